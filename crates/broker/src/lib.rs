@@ -1,37 +1,23 @@
-//! The server process around the engine: listeners, connections, one file per API key, partitions, coordinators, controller.
+//! The server process around the engine.
+//!
+//! The modules are layers, listed here from the lowest to the highest. A layer imports only those before it; `cargo xtask tidy` checks this.
+//!
+//! `runtime`, `observability`, `log`, `controller`, `startup`, `cluster`, `replica`, `maintenance`, `coordinator`, `api`, `network`, `server`.
 
-pub mod admission;
-pub mod adoption;
 pub mod api;
-pub mod buffer_pool;
-mod caught;
-pub mod cleaner;
 pub mod cluster;
-pub mod cold_reads;
-pub mod connection;
-pub mod context;
+mod compat;
 pub mod controller;
 pub mod coordinator;
-mod directory_failure;
-pub mod disk;
-pub mod forward;
-pub mod image;
-pub mod journal;
-pub mod lifecycle;
-pub mod listener;
-pub mod loggers;
-pub mod metrics;
-pub mod metrics_listener;
-pub mod mover;
-pub mod options;
-pub mod partition;
-pub mod producer_ids;
-pub mod refusal;
-pub mod reply;
-pub mod retention;
-pub mod scrape;
+mod log;
+mod maintenance;
+mod network;
+mod observability;
+mod replica;
+mod runtime;
 pub mod server;
-mod stalls;
-pub mod storage;
-pub mod telemetry;
-pub mod waiters;
+mod startup;
+
+pub use compat::*;
+pub use maintenance::Maintenance;
+pub use replica::Replicas;

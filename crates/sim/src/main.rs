@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     }
     if ask.log {
         tracing_subscriber::fmt()
-            .with_env_filter("info,milena_broker::cleaner=debug,openraft=warn")
+            .with_env_filter("info,milena_broker::maintenance::cleaner=debug,openraft=warn")
             .with_writer(io::stderr)
             .without_time()
             .init();

@@ -1,5 +1,6 @@
-//! `cargo xtask tidy`: what the compiler does not hold. Reading order: `rooms` (who may use whom), `names` (what is not written here), `ratchet` (lengths).
+//! `cargo xtask tidy`: what the compiler does not hold. Reading order: `rooms` (who may use whom), `layers` (the same inside the broker), `names` (what is not written here), `ratchet` (lengths).
 
+mod layers;
 pub mod names;
 pub mod ratchet;
 pub mod rooms;
@@ -27,6 +28,7 @@ impl Source {
 pub fn run(root: &Path) -> Result<()> {
     let sources = rust_sources(root)?;
     let mut faults = rooms::faults(root)?;
+    faults.extend(layers::faults(&sources));
     faults.extend(names::faults(&sources));
     faults.extend(ratchet::faults(&sources, &ratchet::read(root)?));
     if faults.is_empty() {

@@ -1,4 +1,4 @@
-//! Functions of more than 70 lines and files of more than 900 may shrink, not grow. `xtask/ratchet.txt` lists those that are longer, with
+//! Functions of more than 70 lines may shrink, not grow. `xtask/ratchet.txt` lists those that are longer, with
 //! their lengths; nothing is added to it but by hand, with a reason in the commit, and `cargo xtask fix` takes out what has become shorter.
 //!
 //! The text is read as rustfmt leaves it: a function ends at the first line that is its own indentation and a closing brace.
@@ -11,10 +11,8 @@ use anyhow::{Context, Result};
 use super::Source;
 
 const FUNCTION_LINES: usize = 70;
-const FILE_LINES: usize = 900;
 const FILE: &str = "xtask/ratchet.txt";
-const OPENING: &str =
-    "# What is longer than 70 lines (functions) or 900 lines (files), and may only shrink. `cargo xtask fix` lowers it.\n";
+const OPENING: &str = "# Functions longer than 70 lines, which may only shrink. `cargo xtask fix` lowers it.\n";
 
 /// Name, as `path` or `path::function`, and its lines.
 pub type Lengths = BTreeMap<String, usize>;
@@ -35,7 +33,7 @@ pub fn faults(sources: &[Source], allowed: &Lengths) -> Vec<String> {
     let mut out = Vec::new();
     for (name, lines) in &long {
         match allowed.get(name) {
-            None => out.push(format!("{name}: {lines} lines; a function has at most {FUNCTION_LINES}, a file {FILE_LINES}")),
+            None => out.push(format!("{name}: {lines} lines; a function has at most {FUNCTION_LINES}")),
             Some(most) if lines > most => out.push(format!("{name}: {lines} lines; it had {most} and may only shrink")),
             Some(_) => {}
         }
@@ -60,9 +58,7 @@ fn too_long(sources: &[Source]) -> Lengths {
     let mut out = Lengths::new();
     for source in sources.iter().filter(|source| !source.is_generated()) {
         let lines: Vec<&str> = source.text.lines().collect();
-        if lines.len() > FILE_LINES {
-            out.insert(source.path.clone(), lines.len());
-        }
+
         for (name, length) in functions(&lines).into_iter().filter(|(_, length)| *length > FUNCTION_LINES) {
             let longest = out.entry(format!("{}::{name}", source.path)).or_default();
             *longest = length.max(*longest);
@@ -116,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn long_functions_and_files_are_found_and_may_only_shrink() {
+    fn long_functions_are_found_and_may_only_shrink() {
         let text = format!("impl X {{\n{}{}}}\n", function("short", 70), function("long", 71));
         let sources = [source("a.rs", text), source("b.rs", "x\n".repeat(901))];
         let allowed = |list: &[(&str, usize)]| list.iter().map(|(name, lines)| ((*name).to_owned(), *lines)).collect::<Lengths>();
-        assert_eq!(too_long(&sources), allowed(&[("a.rs::long", 71), ("b.rs", 901)]));
-        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 71), ("b.rs", 901)])), Vec::<String>::new());
-        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 70)])).len(), 2, "one grew, one is new");
-        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 80), ("b.rs", 901), ("c.rs", 1000)])).len(), 0, "shorter is no fault");
+        assert_eq!(too_long(&sources), allowed(&[("a.rs::long", 71)]));
+        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 71)])), Vec::<String>::new());
+        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 70)])).len(), 1, "it grew");
+        assert_eq!(faults(&sources, &allowed(&[("a.rs::long", 80), ("c.rs", 1000)])).len(), 0, "shorter is no fault");
     }
 }

@@ -15,8 +15,8 @@ use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRe
 use milena_protocol::messages::alter_client_quotas_response::{AlterClientQuotasResponse, EntityData, EntryData};
 
 use super::configs::invalid;
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let read: Vec<Result<(QuotaEntity, Vec<QuotaChange>), Refusal>> = request.entries.iter().map(from_wire).collect();

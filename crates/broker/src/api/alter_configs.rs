@@ -15,8 +15,8 @@ use milena_protocol::messages::alter_configs_request::{AlterConfigsRequest, Alte
 use milena_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 
 use super::configs::{self, Asked};
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let validate_only = request.validate_only;

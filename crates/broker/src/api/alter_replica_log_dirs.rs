@@ -25,11 +25,11 @@ use milena_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 
-use crate::context::Context;
-use crate::disk::future::future_name;
-use crate::mover::Mover;
-use crate::partition::OutOfService;
-use crate::partition::table::NotHere;
+use crate::api::context::Context;
+use crate::maintenance::mover::Mover;
+use crate::replica::log_dirs::future::future_name;
+use crate::replica::partition::OutOfService;
+use crate::replica::partition::table::NotHere;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let mut asked = BTreeMap::<String, BTreeMap<i32, PathBuf>>::new();

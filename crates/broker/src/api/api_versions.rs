@@ -20,7 +20,7 @@ use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsRe
 use milena_protocol::{Cursor, Encoder, ErrorCode};
 
 use super::HandleError;
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Answers in the version asked for, or in version 0 where that does not exist.
 pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) -> Result<(), HandleError> {

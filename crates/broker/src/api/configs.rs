@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigKind, ConfigResource};
 use milena_protocol::ErrorCode;
 
-use crate::context::Context;
-use crate::loggers::LoggerChange;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::observability::loggers::LoggerChange;
+use crate::runtime::refusal::Refusal;
 
 /// Kafka's number of the resource that loggers are; their levels are a broker's own and stored nowhere.
 pub(super) const BROKER_LOGGER: i8 = 8;

@@ -24,8 +24,8 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::repeats::Repeats;
 use super::{consumer_group_heartbeat, operations};
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());

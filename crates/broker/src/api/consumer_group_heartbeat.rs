@@ -26,8 +26,8 @@ use milena_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupH
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::as_java::{hyphenated, java_address};
-use crate::context::{Broker, Context};
-use crate::refusal::Refusal;
+use crate::api::context::{Broker, Context};
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     match heartbeat(context, request).await {

@@ -22,8 +22,8 @@ use milena_protocol::messages::create_topics_request::{CreatableReplicaAssignmen
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse};
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let asked: Vec<CreateTopic> = request.topics.iter().map(from_wire).collect();

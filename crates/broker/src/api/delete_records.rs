@@ -19,11 +19,11 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult};
 
-use crate::context::Context;
-use crate::partition::StartMoves;
-use crate::partition::committed::Uncommitted;
-use crate::refusal::Refusal;
-use crate::retention::move_log_starts;
+use crate::api::context::Context;
+use crate::maintenance::retention::move_log_starts;
+use crate::replica::partition::StartMoves;
+use crate::replica::partition::committed::Uncommitted;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     uncommitted(context, &request).committed(context.broker).await;

@@ -20,8 +20,8 @@ use milena_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteT
 use milena_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let patience = context.patience(request.timeout_ms);

@@ -20,8 +20,8 @@ use milena_protocol::messages::describe_client_quotas_request::{ComponentData, D
 use milena_protocol::messages::describe_client_quotas_response::{DescribeClientQuotasResponse, EntityData, EntryData, ValueData};
 
 use super::configs::invalid;
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 /// What the name of a part must be.
 enum Match {

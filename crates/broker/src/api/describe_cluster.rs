@@ -16,8 +16,8 @@ use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
 use super::operations;
+use crate::api::context::Context;
 use crate::cluster::endpoint_for;
-use crate::context::Context;
 
 /// Kafka's numbers (facts/enums.txt, EndpointType).
 const BROKERS: i8 = 1;

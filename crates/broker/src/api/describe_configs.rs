@@ -26,8 +26,8 @@ use milena_protocol::messages::describe_configs_response::{
 };
 
 use super::configs::{BROKER_LOGGER, check_is_this_broker, invalid};
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 /// What the asker wants beside the values.
 #[derive(Clone, Copy)]

@@ -20,8 +20,8 @@ use milena_protocol::messages::describe_groups_response::{DescribeGroupsResponse
 
 use super::operations;
 use super::repeats::Repeats;
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());

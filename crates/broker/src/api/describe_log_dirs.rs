@@ -24,7 +24,7 @@ use milena_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Which partitions were asked for, by topic; `None`: all.
 type Asked<'a> = Option<BTreeMap<&'a str, BTreeSet<i32>>>;

@@ -16,7 +16,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_quorum_request::{self as asked, DescribeQuorumRequest};
 use milena_protocol::messages::describe_quorum_response::{DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData};
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

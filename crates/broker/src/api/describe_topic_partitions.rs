@@ -25,8 +25,8 @@ use milena_protocol::messages::describe_topic_partitions_response::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::operations;
+use crate::api::context::Context;
 use crate::cluster::endpoint_for;
-use crate::context::Context;
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let image = context.broker.cluster.image();

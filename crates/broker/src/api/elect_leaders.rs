@@ -20,8 +20,8 @@ use milena_protocol::enums::ElectionType;
 use milena_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use milena_protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let kind = match ElectionType::from_wire(request.election_type) {

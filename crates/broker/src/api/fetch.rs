@@ -38,13 +38,13 @@ use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffs
 use milena_protocol::{Cursor, DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
 use super::spare::{Roomy, Spare};
-use crate::admission::Charge;
-use crate::cold_reads::Searching;
-use crate::context::Broker;
-use crate::partition::Partition;
-use crate::partition::read::{Ask, Read};
-use crate::partition::table::{Hosted, HostedTopic};
-use crate::reply::{Output, ReplyHead};
+use crate::api::context::Broker;
+use crate::api::reply::{Output, ReplyHead};
+use crate::replica::cold_reads::Searching;
+use crate::replica::partition::Partition;
+use crate::replica::partition::read::{Ask, Read};
+use crate::replica::partition::table::{Hosted, HostedTopic};
+use crate::runtime::admission::Charge;
 
 /// What a request for more partitions than this has needed is given up once it is answered.
 const KEEP_PARTITIONS: usize = 4096;
@@ -642,8 +642,8 @@ mod tests {
     use milena_os::Os;
 
     use super::*;
-    use crate::partition::tests::{append, with_orders};
-    use crate::partition::turn::Turns;
+    use crate::replica::partition::tests::{append, with_orders};
+    use crate::replica::partition::turn::Turns;
 
     /// What is read from the disk wakes the request by itself. To look again before that would be to look again and again.
     #[tokio::test]

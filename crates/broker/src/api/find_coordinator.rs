@@ -17,10 +17,10 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use crate::api::context::Context;
 use crate::cluster::endpoint_for;
-use crate::context::Context;
+use crate::cluster::forward::Patience;
 use crate::coordinator::{OFFSETS_TOPIC, partition_of};
-use crate::forward::Patience;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -16,7 +16,7 @@ use milena_protocol::messages::get_telemetry_subscriptions_request::GetTelemetry
 use milena_protocol::messages::get_telemetry_subscriptions_response::GetTelemetrySubscriptionsResponse;
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// The best first; the order is a wish.
 const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];

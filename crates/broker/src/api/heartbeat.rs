@@ -18,9 +18,9 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
 use milena_protocol::messages::heartbeat_response::HeartbeatResponse;
 
-use crate::context::Context;
+use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
-use crate::refusal::Refusal;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
     let error_code = match heartbeat(context, request).await {

@@ -20,9 +20,9 @@ use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsR
 use milena_protocol::messages::incremental_alter_configs_response::{AlterConfigsResourceResponse, IncrementalAlterConfigsResponse};
 
 use super::configs::{self, Asked, BROKER_LOGGER, invalid};
-use crate::context::Context;
-use crate::loggers::LoggerChange;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::observability::loggers::LoggerChange;
+use crate::runtime::refusal::Refusal;
 
 const DELETE: i8 = 1;
 

@@ -16,8 +16,8 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use milena_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: ErrorCode| InitProducerIdResponse {

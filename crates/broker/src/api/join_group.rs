@@ -20,8 +20,8 @@ use milena_protocol::messages::join_group_request::JoinGroupRequest;
 use milena_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 
 use super::as_java::{hyphenated, java_address};
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
     let (version, asked_as) = (context.version, request.member_id.clone());

@@ -15,8 +15,8 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::leave_group_request::LeaveGroupRequest;
 use milena_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
     match leave(context, request).await {

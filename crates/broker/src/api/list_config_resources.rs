@@ -15,7 +15,7 @@ use milena_protocol::messages::list_config_resources_request::ListConfigResource
 use milena_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 
 use super::configs::BROKER_LOGGER;
-use crate::context::Context;
+use crate::api::context::Context;
 
 const ALL: [i8; 5] =
     [ConfigKind::Topic as i8, ConfigKind::Broker as i8, BROKER_LOGGER, ConfigKind::ClientMetrics as i8, ConfigKind::Group as i8];

@@ -14,9 +14,9 @@ use milena_engine::group::{ListFilter, Listed};
 use milena_protocol::messages::list_groups_request::ListGroupsRequest;
 use milena_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 
-use crate::context::Context;
+use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
-use crate::refusal::Refusal;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
     let filter = ListFilter { states: request.states_filter, types: request.types_filter };

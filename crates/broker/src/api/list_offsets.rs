@@ -25,10 +25,10 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use milena_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse};
 
-use crate::context::Context;
-use crate::partition::Partition;
-use crate::partition::committed::Uncommitted;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::replica::partition::Partition;
+use crate::replica::partition::committed::Uncommitted;
+use crate::runtime::refusal::Refusal;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -177,8 +177,8 @@ mod tests {
     use milena_testkit::{Client, batches, requests};
 
     use super::*;
-    use crate::partition::tests::{append, with_orders};
-    use crate::partition::turn::Turns;
+    use crate::replica::partition::tests::{append, with_orders};
+    use crate::replica::partition::turn::Turns;
 
     /// Under a steady writer there is always one: what is later than all records that may be seen must not hide them.
     #[tokio::test]

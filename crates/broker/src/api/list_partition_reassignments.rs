@@ -18,7 +18,7 @@ use milena_protocol::messages::list_partition_reassignments_response::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 pub(super) async fn handle(context: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
     let image = context.broker.image();

@@ -29,10 +29,10 @@ use milena_protocol::messages::metadata_response::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::operations;
+use crate::api::context::Context;
 use crate::cluster::endpoint_for;
-use crate::context::Context;
-use crate::forward::Patience;
-use crate::refusal::Refusal;
+use crate::cluster::forward::Patience;
+use crate::runtime::refusal::Refusal;
 
 /// How long a topic that the request makes is waited for. The client asks again in any case.
 const CREATION_WAIT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -11,9 +11,11 @@ mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod as_java;
+pub(crate) mod client_telemetry;
 mod configs;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+pub(crate) mod context;
 mod create_partitions;
 mod create_topics;
 mod delete_groups;
@@ -28,6 +30,7 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod elect_leaders;
+mod errors;
 pub mod fetch;
 mod find_coordinator;
 mod get_telemetry_subscriptions;
@@ -49,6 +52,7 @@ mod operations;
 pub mod produce;
 mod push_telemetry;
 mod repeats;
+pub mod reply;
 mod spare;
 mod sync_group;
 mod unregister_broker;
@@ -100,7 +104,7 @@ use milena_protocol::messages::unregister_broker_request::UnregisterBrokerReques
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder};
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Why a request has no reply; its connection ends.
 #[derive(Debug, thiserror::Error)]

@@ -27,8 +27,8 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let image = context.broker.image();

@@ -18,8 +18,8 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_delete_response::{OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     match delete(context, request).await {

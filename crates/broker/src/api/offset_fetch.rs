@@ -27,8 +27,8 @@ use milena_protocol::messages::offset_fetch_response::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::repeats::Repeats;
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 /// What one topic of a request asks for.
 struct Wanted {

@@ -37,14 +37,14 @@ use milena_protocol::messages::produce_response::{
 use milena_protocol::{Cursor, DecodeError, EncodeError, ErrorCode, Uuid};
 
 use super::spare::{KEEP_BYTES, Roomy, Spare};
-use crate::admission::Charge;
-use crate::context::Broker;
-use crate::metrics::Metrics;
-use crate::partition::table::HostedTopic;
-use crate::partition::turn::Turns;
-use crate::partition::{Acks, Incoming, Partition};
-use crate::refusal::Refusal;
-use crate::reply::{Output, ReplyHead};
+use crate::api::context::Broker;
+use crate::api::reply::{Output, ReplyHead};
+use crate::observability::metrics::Metrics;
+use crate::replica::partition::table::HostedTopic;
+use crate::replica::partition::turn::Turns;
+use crate::replica::partition::{Acks, Incoming, Partition};
+use crate::runtime::admission::Charge;
+use crate::runtime::refusal::Refusal;
 
 /// The client id of those who may write internal topics (rule 141).
 pub(crate) const ADMIN_CLIENT: &[u8] = b"__admin_client";

@@ -18,8 +18,8 @@ use milena_protocol::batch::Codec;
 use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use milena_protocol::messages::push_telemetry_response::PushTelemetryResponse;
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: PushTelemetryRequest) -> PushTelemetryResponse {
     let codec = Codec::ALL.into_iter().find(|codec| *codec as i8 == request.compression_type);

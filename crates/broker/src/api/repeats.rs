@@ -5,7 +5,7 @@
 
 use milena_protocol::ErrorCode;
 
-use crate::refusal::Refusal;
+use crate::runtime::refusal::Refusal;
 
 /// Members or partitions that one request may be told again.
 const MOST: usize = 100;

@@ -16,8 +16,8 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::sync_group_response::SyncGroupResponse;
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
     match sync(context, request).await {

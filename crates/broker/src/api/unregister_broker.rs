@@ -15,8 +15,8 @@ use milena_engine::types::BrokerId;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let patience = context.patience(i32::try_from(context.broker.config.connections.request_timeout.as_millis()).unwrap_or(i32::MAX));

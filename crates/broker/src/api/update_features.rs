@@ -18,8 +18,8 @@ use milena_protocol::enums::FeatureUpgradeType;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use milena_protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 
-use crate::context::Context;
-use crate::refusal::Refusal;
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let update = |update: &FeatureUpdateKey| FeatureUpdate {

@@ -17,8 +17,8 @@ use milena_engine::types::{Now, Offset, PartitionIndex};
 use milena_os::disk::{Disk, OpenOptions};
 use milena_protocol::batch::{BatchHeader, RawBatch, batches};
 
-use crate::disk::recovery::{Marks, recover};
-use crate::disk::{Located, PartitionFiles, stored_batches};
+use crate::log::recovery::{Marks, recover};
+use crate::log::{Located, PartitionFiles, stored_batches};
 
 /// Bytes that are read at once.
 const READ_BYTES: u32 = 1 << 20;

@@ -16,7 +16,7 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::quorum::{LogId, StoredMembership, Types};
-use crate::image::Published;
+use crate::runtime::image::Published;
 
 /// A snapshot in bytes. None is made yet: the log is kept whole.
 pub(super) type SnapshotBytes = Arc<[u8]>;

@@ -2,9 +2,9 @@
 //!
 //! decide → propose → committed → reply. The loop never waits for a commit before its next decision: what it has proposed is
 //! replayed into its machine at once, and each answer waits for the entry that it rests on. What every other room reads is the
-//! image (`crate::image`), which holds committed facts only.
+//! image (`crate::runtime::image`), which holds committed facts only.
 //!
-//! Deliberately not here: any rule about topics or brokers (`engine/metadata`), how a request gets here (`crate::forward`).
+//! Deliberately not here: any rule about topics or brokers (`engine/metadata`), how a request gets here (`crate::cluster::forward`).
 //! Not here yet: more voters, the network between them, snapshots of the log (it is kept whole).
 //!
 //! Invariants
@@ -35,8 +35,8 @@ use tokio::task::JoinHandle;
 use self::machine::Machine;
 use self::quorum::{Facts, Proposed, Quorum, QuorumStopped};
 use self::store::{Store, StoreError};
-use crate::caught::caught;
-use crate::image::Published;
+use crate::runtime::caught::caught;
+use crate::runtime::image::Published;
 
 /// Requests that may wait for the loop; beyond it askers wait to be let in.
 const MAX_QUEUED: usize = 1024;

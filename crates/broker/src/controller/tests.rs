@@ -12,8 +12,8 @@ use milena_os::disk::sim::{Crash, Faults, SimDisk};
 use milena_os::entropy::{Entropy, Random};
 
 use super::*;
-use crate::forward::{Forward, Patience};
-use crate::lifecycle::Home;
+use crate::cluster::forward::{Forward, Patience};
+use crate::startup::lifecycle::Home;
 
 const DIRECTORY: &str = "/data";
 

@@ -11,10 +11,10 @@ use milena_engine::replica::view::Isolation;
 use milena_engine::types::{Offset, ProducerId, TopicId};
 use milena_protocol::batch::{self, ControlType};
 
-use crate::context::Broker;
-use crate::disk::FileSlice;
-use crate::partition::Partition;
-use crate::partition::read::Ask;
+use crate::log::FileSlice;
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::read::Ask;
 
 /// Most bytes that one batch of this topic may inflate to.
 const INFLATED_MAX: usize = 256 * 1024 * 1024;
@@ -29,7 +29,7 @@ pub(super) struct Loaded {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error("the partition cannot be read: {0:?}")]
-    Read(crate::refusal::Refusal),
+    Read(crate::runtime::refusal::Refusal),
     #[error("a file cannot be read: {0}")]
     File(#[from] std::io::Error),
     #[error("at offset {offset}: {what}")]
@@ -37,7 +37,7 @@ pub(super) enum LoadError {
 }
 
 /// A machine without groups, if the partition has no records.
-pub(super) fn of_nothing(broker: &Broker, partition: &Partition) -> Option<Loaded> {
+pub(super) fn of_nothing(broker: &Replicas, partition: &Partition) -> Option<Loaded> {
     let view = partition.view().ok().filter(|view| view.log_start == view.log_end)?;
     let mut machine = GroupShard::new(super::options(&broker.options.config()));
     // Nothing is decided about no groups.
@@ -46,7 +46,7 @@ pub(super) fn of_nothing(broker: &Broker, partition: &Partition) -> Option<Loade
 }
 
 /// Reads the partition from its start to its end, in pieces of `offsets.load.buffer.size`.
-pub(super) async fn load(broker: &Broker, partition: &Arc<Partition>) -> Result<Loaded, LoadError> {
+pub(super) async fn load(broker: &Replicas, partition: &Arc<Partition>) -> Result<Loaded, LoadError> {
     let started = broker.now().monotonic;
     let mut machine = GroupShard::new(super::options(&broker.options.config()));
     let view = partition.view().map_err(|error| LoadError::Read(error.into()))?;
@@ -64,7 +64,7 @@ pub(super) async fn load(broker: &Broker, partition: &Arc<Partition>) -> Result<
     Ok(Loaded { machine, end: from.max(end) })
 }
 
-fn read(broker: &Broker, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
+fn read(broker: &Replicas, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
     let ask = Ask {
         isolation: Isolation::ReadUncommitted,
         want: Want { fetch_offset: from, max_bytes: i32::MAX, current_leader_epoch: -1, last_fetched_epoch: -1 },
@@ -108,7 +108,7 @@ fn replay(machine: &mut GroupShard, bytes: &[u8], from: Offset) -> Result<Offset
 }
 
 /// Topics that groups have committed for and that are no more: deleted while nobody was there to take their offsets along.
-pub(super) fn topics_that_are_gone(broker: &Broker, machine: &GroupShard) -> Vec<DroppedTopic> {
+pub(super) fn topics_that_are_gone(broker: &Replicas, machine: &GroupShard) -> Vec<DroppedTopic> {
     let image = broker.image();
     let is_gone = |topic: &DroppedTopic| match topic.id {
         // Committed before Kafka wrote ids down, or in a transaction.

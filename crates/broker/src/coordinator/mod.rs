@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 
 pub(crate) use shard::Shard;
 
-use crate::context::Broker;
+use crate::replica::Replicas;
 
 /// The topic that holds the state of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -57,7 +57,7 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// The shard of a group, if it is here.
-    pub(crate) fn shard(&self, broker: &Broker, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
+    pub(crate) fn shard(&self, broker: &Replicas, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
         let image = broker.image();
         let topic = image.topic(OFFSETS_TOPIC).ok_or(CoordinatorError::NotCoordinator)?;
         let index = partition_of(topic, group);
@@ -72,7 +72,7 @@ impl Coordinator {
 
     /// Follows one published change, after the partitions have: shards come and go with their partitions, deleted topics lose
     /// what was committed for them, and options that changed (the broker's have been published before) count from now on.
-    pub(crate) fn follow(&self, broker: &Arc<Broker>, image: &Image, delta: &Delta, options_changed: bool) {
+    pub(crate) fn follow(&self, broker: &Arc<Replicas>, image: &Image, delta: &Delta, options_changed: bool) {
         if options_changed {
             let options = options(&broker.options.config());
             self.shards().iter().for_each(|shard| shard.set_options(options.clone()));
@@ -89,7 +89,7 @@ impl Coordinator {
         }
     }
 
-    fn follow_partitions(&self, broker: &Arc<Broker>) {
+    fn follow_partitions(&self, broker: &Arc<Replicas>) {
         let hosted = broker.partitions.hosted();
         let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *shards);
@@ -114,7 +114,7 @@ impl Coordinator {
         }
     }
 
-    fn start(&self, broker: &Arc<Broker>, shard: Shard) -> Arc<Shard> {
+    fn start(&self, broker: &Arc<Replicas>, shard: Shard) -> Arc<Shard> {
         let shard = Arc::new(shard);
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         // Shards that have retired meanwhile.

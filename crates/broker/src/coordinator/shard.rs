@@ -19,11 +19,11 @@ use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 use tokio::sync::oneshot;
 
 use super::{CoordinatorError, load};
-use crate::caught::caught;
-use crate::context::Broker;
-use crate::partition::turn::Turns;
-use crate::partition::{Acks, AppendError, Incoming, OutOfService, Partition};
-use crate::waiters::{Registration, Signal};
+use crate::replica::Replicas;
+use crate::replica::partition::turn::Turns;
+use crate::replica::partition::{Acks, AppendError, Incoming, OutOfService, Partition};
+use crate::runtime::caught::caught;
+use crate::runtime::waiters::{Registration, Signal};
 
 /// Room that a shard keeps from one batch to the next.
 const ROOM_KEPT: usize = 64 * 1024;
@@ -123,7 +123,7 @@ enum Next {
 
 impl Shard {
     /// A partition without records needs no loading: who has just made the topic is served at once.
-    pub(crate) fn new(broker: &Broker, partition: Arc<Partition>) -> Self {
+    pub(crate) fn new(broker: &Replicas, partition: Arc<Partition>) -> Self {
         let signal = Arc::new(Signal::default());
         let loaded = load::of_nothing(broker, &partition);
         let stage = loaded.map_or(Stage::LOADING, |loaded| Stage::Active(Box::new(Active::new(loaded, broker))));
@@ -141,7 +141,7 @@ impl Shard {
     /// Asks the machine and waits for the answer, and for what it rests on to be committed (B1).
     ///
     /// Errors: the shard is loading, or was lost while the answer was awaited, or what was decided cannot be recorded.
-    pub(crate) async fn ask(&self, broker: &Broker, request: impl FnOnce(Waiter) -> Request) -> Result<Reply, CoordinatorError> {
+    pub(crate) async fn ask(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> Request) -> Result<Reply, CoordinatorError> {
         let answer = self.begin(broker, request)?;
         answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
     }
@@ -195,7 +195,7 @@ impl Shard {
     }
 
     /// Decides, appends, replays; everything up to the wait.
-    fn begin(&self, broker: &Broker, request: impl FnOnce(Waiter) -> Request) -> Result<oneshot::Receiver<Answer>, CoordinatorError> {
+    fn begin(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> Request) -> Result<oneshot::Receiver<Answer>, CoordinatorError> {
         let now = broker.now();
         let mut turns = Turns::of(broker);
         let answer = {
@@ -222,7 +222,7 @@ impl Shard {
     }
 
     /// The shard's own task, until the broker stops or the shard retires. Nobody else loads it, so a panic costs the machine and not the task (B3).
-    pub(super) async fn run(self: Arc<Self>, broker: Arc<Broker>) {
+    pub(super) async fn run(self: Arc<Self>, broker: Arc<Replicas>) {
         while caught(self.serve(&broker)).await.is_none() {
             tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), "group_shard_panicked");
             self.lock().load_anew();
@@ -235,7 +235,7 @@ impl Shard {
         }
     }
 
-    async fn serve(&self, broker: &Broker) {
+    async fn serve(&self, broker: &Replicas) {
         loop {
             match self.next() {
                 Next::End => return,
@@ -272,7 +272,7 @@ impl Shard {
         }
     }
 
-    async fn load(&self, broker: &Broker) {
+    async fn load(&self, broker: &Replicas) {
         if !self.lost_is_committed(broker).await {
             return;
         }
@@ -321,7 +321,7 @@ impl Shard {
 
     /// Waits until all that a lost machine had appended is committed: replayed up to the high watermark of this moment, a machine would
     /// never learn of what is committed a moment later. False: there is nothing to load any more.
-    async fn lost_is_committed(&self, broker: &Broker) -> bool {
+    async fn lost_is_committed(&self, broker: &Replicas) -> bool {
         loop {
             let at_least = match *self.lock() {
                 Stage::Loading { at_least, .. } => at_least,
@@ -345,7 +345,7 @@ impl Shard {
 
     /// Does one thing that is due, tells of topics that are gone, and lets out what is committed. What else is due falls due at once
     /// again: others get the lock between.
-    fn look(&self, broker: &Broker) {
+    fn look(&self, broker: &Replicas) {
         let now = broker.now();
         let mut turns = Turns::of(broker);
         {
@@ -369,7 +369,7 @@ impl Shard {
     }
 
     /// One event, if one is due: a shard where much falls due at once must not keep whoever came by.
-    fn do_what_is_due(&self, active: &mut Active, broker: &Broker, now: Now, turns: &mut Turns) -> Result<(), Refused> {
+    fn do_what_is_due(&self, active: &mut Active, broker: &Replicas, now: Now, turns: &mut Turns) -> Result<(), Refused> {
         if active.machine.next_deadline().is_none_or(|at| at > now.monotonic) {
             return Ok(());
         }
@@ -380,7 +380,7 @@ impl Shard {
     /// Appends and replays what was decided, and queues the answers behind it.
     ///
     /// Errors: the machine is in doubt. A decision that alone cannot be recorded is taken back, and who waited for it is told why.
-    fn perform(&self, active: &mut Active, broker: &Broker, now: Now, decision: Decision, turns: &mut Turns) -> Result<(), Refused> {
+    fn perform(&self, active: &mut Active, broker: &Replicas, now: Now, decision: Decision, turns: &mut Turns) -> Result<(), Refused> {
         if !decision.records.is_empty() {
             if let Err(refused) = self.append(active, broker, now, &decision.records, turns) {
                 let Some(why) = refused.of_the_decision_alone() else { return Err(refused) };
@@ -405,7 +405,7 @@ impl Shard {
     }
 
     /// One batch for one decision: it is stored whole or not at all.
-    fn append(&self, active: &mut Active, broker: &Broker, now: Now, records: &[Record], turns: &mut Turns) -> Result<(), Refused> {
+    fn append(&self, active: &mut Active, broker: &Replicas, now: Now, records: &[Record], turns: &mut Turns) -> Result<(), Refused> {
         let hosted = broker.partitions.hosted();
         let config = hosted.by_name(&self.partition.topic).map(|topic| topic.config());
         let config = config.ok_or(AppendError::OutOfService(OutOfService::Deleted))?;
@@ -487,7 +487,7 @@ impl Stage {
 }
 
 impl Active {
-    fn new(loaded: load::Loaded, broker: &Broker) -> Self {
+    fn new(loaded: load::Loaded, broker: &Replicas) -> Self {
         // Held against its bounds when the options were read.
         let codec = Codec::from_attributes(i16::from(broker.config.groups.offsets.compression_codec)).unwrap_or(Codec::None);
         Self {

@@ -9,9 +9,10 @@ use milena_protocol::batch::validate::Checked;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 
 use super::*;
-use crate::forward::Patience;
-use crate::partition::turn::Turns;
-use crate::partition::{Acks, Incoming};
+use crate::api::context::Broker;
+use crate::cluster::forward::Patience;
+use crate::replica::partition::turn::Turns;
+use crate::replica::partition::{Acks, Incoming};
 use crate::server::{self, Server};
 
 /// A broker that coordinates.

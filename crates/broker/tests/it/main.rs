@@ -24,5 +24,6 @@ mod log_life;
 mod metrics;
 mod power;
 mod power_safe;
+mod public_paths;
 mod telemetry;
 mod topics;

@@ -203,3 +203,17 @@ fn a_start_that_takes_long_says_so() {
     broker.signal("-TERM");
     assert_eq!(broker.exit_code(), Some(1));
 }
+
+#[test]
+fn a_logger_name_selects_the_events_of_its_module() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start(directory.path(), &["log.level=off,milena_broker::server=info,milena_broker::connection=debug"]);
+    let mut client = TcpStream::connect(broker.event("listening")["address"].as_str().unwrap()).unwrap();
+    // ApiVersions v0 without a client id.
+    client.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255]).unwrap();
+    client.read_exact(&mut [0; 4]).unwrap();
+    broker.signal("-TERM");
+    let mut log = String::new();
+    broker.lines.read_to_string(&mut log).unwrap();
+    assert!(log.lines().any(|line| line.contains("DEBUG") && line.contains("::connection")), "{log}");
+}

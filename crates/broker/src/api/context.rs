@@ -1,0 +1,100 @@
+//! What every request can reach: the broker's shared rooms, and who asks.
+
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use milena_engine::metadata::Image;
+use milena_engine::replica::fetch_session::FetchSessions;
+use milena_engine::types::{Monotonic, Now};
+
+use super::client_telemetry::Telemetry;
+use crate::cluster::forward::Patience;
+use crate::coordinator::Coordinator;
+use crate::maintenance::Maintenance;
+use crate::observability::loggers::Loggers;
+
+/// One running broker. Dereferences to the state of the lower layers: [`Maintenance`], then [`Replicas`](crate::Replicas).
+#[derive(Debug)]
+pub struct Broker {
+    pub(crate) maintenance: Arc<Maintenance>,
+    pub loggers: Loggers,
+    pub fetch_sessions: Mutex<FetchSessions>,
+    pub telemetry: Telemetry,
+    /// The groups that this broker coordinates.
+    pub coordinator: Coordinator,
+}
+
+impl Deref for Broker {
+    type Target = Maintenance;
+
+    fn deref(&self) -> &Maintenance {
+        &self.maintenance
+    }
+}
+
+// Paths such as `Broker::now` do not resolve through `Deref`.
+impl Broker {
+    /// Reads both clocks.
+    pub fn now(&self) -> Now {
+        self.replicas.now()
+    }
+
+    /// Reads the monotonic clock.
+    pub fn monotonic(&self) -> Monotonic {
+        self.replicas.monotonic()
+    }
+
+    /// The committed metadata.
+    pub fn image(&self) -> Arc<Image> {
+        self.replicas.image()
+    }
+}
+
+/// Who is connected, and where they came in.
+#[derive(Debug, Clone)]
+pub struct Facts {
+    pub peer: SocketAddr,
+    /// The address by which the client reached us; advertised to it unless another one is configured.
+    pub local: SocketAddr,
+    /// Name of the listener, in upper case as configured.
+    pub listener: Arc<str>,
+    /// Name and version of the client's software, if it told them (KIP-511).
+    pub software: Arc<OnceLock<(String, String)>>,
+}
+
+impl Facts {
+    /// Whether the client is librdkafka, or built on it: the clients of other languages name it in their version.
+    pub fn is_librdkafka(&self) -> bool {
+        self.software.get().is_some_and(|(name, version)| name.contains("librdkafka") || version.contains("librdkafka"))
+    }
+}
+
+/// Who asks, and in which version.
+#[derive(Debug, Clone, Copy)]
+pub struct Context<'a> {
+    pub broker: &'a Broker,
+    pub facts: &'a Facts,
+    /// As sent; empty for null.
+    pub client_id: &'a [u8],
+    /// As asked; ApiVersions sees versions that do not exist.
+    pub version: i16,
+}
+
+impl Context<'_> {
+    pub fn now(&self) -> Now {
+        self.broker.now()
+    }
+
+    /// Until when the client waits for something that others do; `timeout_ms` of its request, from now.
+    pub fn patience(&self, timeout_ms: i32) -> Patience {
+        let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        Patience::Until(self.now().monotonic + timeout)
+    }
+
+    /// As text for logs and member ids; what is not UTF-8 is replaced.
+    pub fn client_id(&self) -> std::borrow::Cow<'_, str> {
+        String::from_utf8_lossy(self.client_id)
+    }
+}

@@ -1,0 +1,43 @@
+//! The public module paths, which are independent of the internal layers. Code inside this crate imports from the layers.
+
+pub use crate::api::reply;
+pub use crate::cluster::{forward, producer_ids};
+pub use crate::maintenance::{cleaner, mover, retention};
+pub use crate::network::{buffer_pool, connection, listener};
+pub use crate::observability::{loggers, metrics, metrics_listener};
+pub use crate::replica::{cold_reads, journal};
+pub use crate::runtime::{admission, image, options, refusal, waiters};
+pub use crate::server::scrape;
+pub use crate::startup::{adoption, format as storage, lifecycle};
+
+/// The broker's shared state and the context of a request.
+pub mod context {
+    pub use crate::api::context::*;
+    pub use crate::runtime::shutdown::{Stop, Stopping};
+}
+
+/// Partition files and log directories.
+pub mod disk {
+    pub use crate::log::{
+        FileSlice, Located, OpenFiles, PartitionFiles, closing, compacted, open_files, partition_files, recovery, relocated,
+    };
+    pub use crate::replica::log_dirs::{LogDirectories, Opened, Standing, future, offline};
+
+    /// The log directories of a broker.
+    pub mod log_directory {
+        pub use crate::log::names::PARTITION_METADATA;
+        pub use crate::replica::log_dirs::log_directory::*;
+    }
+}
+
+/// Hosted partitions.
+pub mod partition {
+    pub use crate::maintenance::hosting;
+    pub use crate::replica::partition::*;
+}
+
+/// Metrics that clients push (KIP-714).
+pub mod telemetry {
+    pub use crate::api::client_telemetry::{TakeError, Telemetry};
+    pub use crate::observability::pushed::Pushed;
+}

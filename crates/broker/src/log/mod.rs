@@ -1,0 +1,13 @@
+//! The files of one log. `engine/log` decides what to write and read; this layer performs the I/O.
+
+pub mod closing;
+pub mod compacted;
+pub(crate) mod names;
+pub mod open_files;
+pub mod partition_files;
+pub mod recovery;
+pub mod relocated;
+pub(crate) mod stored_batches;
+
+pub use open_files::OpenFiles;
+pub use partition_files::{FileSlice, Located, PartitionFiles};

@@ -1,0 +1,31 @@
+//! Background work on hosted partitions: opening and removing them, retention, compaction and moves between log directories.
+
+pub mod cleaner;
+pub mod hosting;
+pub mod mover;
+pub mod retention;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use self::cleaner::Cleaner;
+use self::mover::Mover;
+use self::retention::Housekeeping;
+use crate::replica::Replicas;
+
+/// The state of a broker's background work. Dereferences to the [`Replicas`] that it maintains.
+#[derive(Debug)]
+pub struct Maintenance {
+    pub(crate) replicas: Arc<Replicas>,
+    pub housekeeping: Housekeeping,
+    pub cleaner: Cleaner,
+    pub mover: Mover,
+}
+
+impl Deref for Maintenance {
+    type Target = Replicas;
+
+    fn deref(&self) -> &Replicas {
+        &self.replicas
+    }
+}

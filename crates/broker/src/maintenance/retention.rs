@@ -1,0 +1,401 @@
+//! What happens to logs while nobody asks: retention, checkpoints, syncs of closed segments, removal of retired files.
+//!
+//! Behaviour
+//! - Retention is looked at every `log.retention.check.interval.ms` while something is written, and once more behind the last write, change of options
+//!   or DeleteRecords; else when the oldest segment of some partition will be over age, and every hour until then, because the wall clock may be put
+//!   right meanwhile. Retired files go `file.delete.delay.ms` later (rule 82).
+//! - Checkpoints are written `log.flush.offset.checkpoint.interval.ms` after the first write since the last ones; closed segments are
+//!   synced before, so that recovery reads the active ones only.
+//! - `flush.ms` of a topic: what is written is synced so long after it at the latest. (`flush.messages` is met by the append itself.)
+//! - An idle broker sets no timer but for what will expire, and makes no wake-ups.
+//! - Log starts, of retention and of DeleteRecords, are checkpointed before anybody is told of them (rule 22).
+//!
+//! All of it blocks, so it runs on a named thread. Not here: what is over (`engine/log/retain`), compaction (`cleaner`).
+//!
+//! Source: semantics rules 20-22, 82.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use milena_config::TopicConfig;
+use milena_config::broker::LOG_SEGMENT_DELETE_DELAY_MS;
+use milena_engine::log::{Durability, Effects, Log};
+use milena_engine::types::{Monotonic, Now, Offset, Timestamp};
+use milena_os::Os;
+use milena_os::disk::Disk;
+
+use crate::log::PartitionFiles;
+use crate::maintenance::Maintenance;
+use crate::replica::partition::Partition;
+use crate::runtime::background::Background;
+use crate::runtime::dirty_flag::DirtyFlag;
+
+/// Longest wait for what ages by the wall clock: nobody tells when that is put right, or when the machine has slept.
+const WALL_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// Files that are renamed out of the way, and when they go.
+#[derive(Debug)]
+struct Retired {
+    due: Monotonic,
+    files: Vec<PathBuf>,
+    /// A whole folder, likewise.
+    folder: Option<PathBuf>,
+}
+
+/// What the rest of the broker tells the housekeeping, and its thread.
+#[derive(Debug)]
+pub struct Housekeeping {
+    /// Something was written since the last checkpoints.
+    pub(crate) written: Arc<DirtyFlag>,
+    pub(crate) background: Arc<Background>,
+    retired: Mutex<Vec<Retired>>,
+    /// Whose housekeeping it is, for jobs that look at all partitions.
+    broker: OnceLock<Weak<Maintenance>>,
+}
+
+impl Housekeeping {
+    pub fn start(os: &Os) -> io::Result<Self> {
+        Ok(Self {
+            written: Arc::default(),
+            background: Arc::new(Background::start(os)?),
+            retired: Mutex::default(),
+            broker: OnceLock::new(),
+        })
+    }
+
+    /// To be called once the broker is put together.
+    pub(crate) fn belongs_to(&self, broker: &Arc<Maintenance>) {
+        self.broker.get_or_init(|| Arc::downgrade(broker));
+    }
+
+    /// A partition was written to. Costs a load, but for the first time since the last checkpoints.
+    pub fn on_written(&self) {
+        self.written.set();
+    }
+
+    /// Retention options, log starts or partitions changed: what is due is looked at anew.
+    pub fn look_again(&self) {
+        self.written.wake();
+    }
+
+    /// Files of a partition that are out of use go when `file.delete.delay.ms` has passed.
+    pub(crate) fn retire_later(&self, broker: &Maintenance, partition: &Partition, files: Vec<PathBuf>) {
+        if !files.is_empty() {
+            self.retire(broker, partition, files, None);
+        }
+    }
+
+    /// As [`Housekeeping::retire_later`], for the folder that a partition has left, or that of a deleted topic.
+    pub(crate) fn retire_folder_later(&self, broker: &Maintenance, partition: &Partition, folder: PathBuf) {
+        self.retire(broker, partition, Vec::new(), Some(folder));
+    }
+
+    fn retire(&self, broker: &Maintenance, partition: &Partition, files: Vec<PathBuf>, folder: Option<PathBuf>) {
+        let hosted = broker.partitions.hosted();
+        // A deleted topic has no options any more.
+        let by_default = || broker.options.config().settings.get(LOG_SEGMENT_DELETE_DELAY_MS);
+        let delay = hosted.by_id(partition.topic_id).map_or_else(by_default, |topic| topic.config().file_delete_delay_ms);
+        let due = broker.now().monotonic + Duration::from_millis(u64::try_from(delay).unwrap_or(0));
+        self.retired().push(Retired { due, files, folder });
+        self.written.wake();
+    }
+
+    fn retired(&self) -> std::sync::MutexGuard<'_, Vec<Retired>> {
+        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// When what is to be done.
+#[derive(Debug, Default)]
+struct Due {
+    checkpoints: Option<Monotonic>,
+    retention: Option<Monotonic>,
+    flush: Option<Monotonic>,
+    /// Something has happened since retention was last looked at. Checkpoints come sooner, and `written` ends with them.
+    unchecked: bool,
+}
+
+/// Runs until the broker stops.
+pub(crate) async fn run(broker: Arc<Maintenance>) {
+    let mut due = Due { unchecked: true, ..Due::default() };
+    let mut not_before = broker.now().monotonic + broker.config.log.initial_task_delay;
+    loop {
+        set(&broker, &mut due, not_before);
+        let removal = broker.housekeeping.retired().iter().map(|retired| retired.due).min();
+        let next = [due.checkpoints, due.retention, due.flush, removal].into_iter().flatten().min();
+        let deadline = next.map_or(Duration::MAX, |next| next.0);
+        tokio::select! {
+            biased;
+            _ = broker.stopping.begun() => return,
+            () = broker.os.clock.sleep_until(deadline) => {}
+            () = broker.housekeeping.written.woken() => {
+                due.unchecked = true;
+                continue;
+            }
+        }
+        let now = broker.now();
+        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now.monotonic);
+        let round = Round { retention: is_due(due.retention), checkpoints: is_due(due.checkpoints), flush: is_due(due.flush) };
+        if round.retention {
+            due.retention = None;
+            due.unchecked = false;
+            not_before = now.monotonic + broker.config.log.retention_check_interval;
+        }
+        if round.checkpoints {
+            due.checkpoints = None;
+        }
+        if round.flush {
+            due.flush = None;
+        }
+        if round.checkpoints || round.flush {
+            // The next write stirs again.
+            broker.housekeeping.written.clear();
+        }
+        let working = Arc::clone(&broker);
+        if broker.background.run(move || round.perform(&working, now)).await.is_none() {
+            tracing::error!("housekeeping_round_lost");
+        }
+    }
+}
+
+/// Sets what is not set and should be, or is to come sooner.
+fn set(broker: &Maintenance, due: &mut Due, not_before: Monotonic) {
+    let now = broker.now();
+    let written = broker.housekeeping.written.is_set();
+    if written && due.checkpoints.is_none() {
+        due.checkpoints = Some(now.monotonic + broker.config.log.recovery_checkpoint_interval);
+    }
+    if written || due.flush.is_some() {
+        let hosted = broker.partitions.hosted();
+        let wait = hosted.topics().map(|topic| topic.config().flush_ms).filter(|flush_ms| *flush_ms < i64::MAX).min();
+        let flush = wait.map(|wait| now.monotonic + Duration::from_millis(u64::try_from(wait).unwrap_or(0)));
+        // What was written before a change of the option is not kept longer than it says now.
+        due.flush = due.flush.into_iter().chain(flush).min();
+    }
+    // What was written may be too much at any time; what only ages has its moment.
+    due.unchecked |= written;
+    due.retention = if due.unchecked { Some(not_before) } else { oldest(broker).map(|at| monotonic_of(now, at).max(not_before)) };
+}
+
+fn oldest(broker: &Maintenance) -> Option<Timestamp> {
+    let hosted = broker.partitions.hosted();
+    let due =
+        hosted.topics().flat_map(|topic| topic.partitions()).filter_map(|partition| partition.look(|log, _| log.retain_due()).ok()?);
+    due.min()
+}
+
+/// When to look whether the wall clock shows `at`.
+fn monotonic_of(now: Now, at: Timestamp) -> Monotonic {
+    let wait = u64::try_from(at.get().saturating_sub(now.wall.get())).unwrap_or(0);
+    now.monotonic + Duration::from_millis(wait).min(WALL_WAIT_MAX)
+}
+
+/// One visit to all partitions.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    retention: bool,
+    checkpoints: bool,
+    flush: bool,
+}
+
+impl Round {
+    fn perform(self, broker: &Maintenance, now: Now) {
+        let hosted = broker.partitions.hosted();
+        let partitions = || hosted.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
+        let mut done = Ok(());
+        remove_retired(broker, now);
+        if self.retention {
+            let over = |(topic, partition): (_, &Arc<Partition>)| Some((topic, Arc::clone(partition), partition.note_retention(now)?));
+            let over: Vec<_> = partitions().filter_map(over).collect();
+            // First of all: see `Standing::log_start`.
+            if !over.is_empty() {
+                done = begin_where_noted(broker);
+            }
+            for (topic, partition, from) in over {
+                if done.is_ok()
+                    && let Err(error) = partition.retain_from(broker, &topic.config(), now, from)
+                {
+                    broker.on_disk_error(&partition, &error);
+                }
+            }
+        }
+        for (topic, partition) in partitions() {
+            let synced = match self {
+                Self { flush: true, .. } if topic.config().flush_ms < i64::MAX => partition.sync_written(broker),
+                Self { checkpoints: true, .. } => partition.sync_closed(broker).and_then(|()| partition.remove_outdated()),
+                Self { .. } => Ok(()),
+            };
+            if let Err(error) = synced {
+                broker.on_disk_error(partition, &error);
+            }
+        }
+        // What cannot be done without has been told, and the broker stops.
+        if self.checkpoints && done.is_ok() {
+            let _ = broker.write_checkpoints();
+        }
+    }
+}
+
+fn remove_retired(broker: &Maintenance, now: Now) {
+    let due: Vec<Retired> = broker.housekeeping.retired().extract_if(.., |retired| retired.due <= now.monotonic).collect();
+    for retired in due {
+        let Some(directory) = retired.files.first().or(retired.folder.as_ref()).and_then(|path| broker.log_directories.directory_of(path))
+        else {
+            continue;
+        };
+        // What stays there is dropped by a later start.
+        if !broker.log_directories.is_offline(directory)
+            && let Err(error) = retired.remove(broker.log_directories.disk())
+        {
+            broker.on_directory_error(directory, &error);
+        }
+    }
+}
+
+impl Retired {
+    fn remove(&self, disk: &Disk) -> io::Result<()> {
+        PartitionFiles::remove(disk, &self.files)?;
+        match self.folder.as_ref().map(|folder| disk.remove_dir_all(folder)) {
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Some(Ok(()) | Err(_)) | None => Ok(()),
+        }
+    }
+}
+
+/// Lets logs begin where DeleteRecords has noted; returns when that holds.
+pub(crate) async fn move_log_starts(broker: &Maintenance) -> io::Result<()> {
+    let Some(working) = broker.housekeeping.broker.get().and_then(Weak::upgrade) else { return Ok(()) };
+    let moved = broker.background.run(move || begin_where_noted(&working)).await;
+    // Whole segments may lie below now.
+    broker.housekeeping.look_again();
+    moved.unwrap_or_else(|| Err(io::Error::other("the job was lost")))
+}
+
+/// Writes down where logs are to begin, then lets them: whoever is told of a log start, it is still that after a crash. Where that fails, the
+/// partition is out of service.
+fn begin_where_noted(broker: &Maintenance) -> io::Result<()> {
+    let hosted = broker.partitions.hosted();
+    // What is noted from here on is another job's: it may be missing in the checkpoint.
+    let noted = |partition: &Arc<Partition>| Some((Arc::clone(partition), partition.start_to_come()?));
+    let noted: Vec<_> = hosted.topics().flat_map(|topic| topic.partitions()).filter_map(noted).collect();
+    if noted.is_empty() {
+        return Ok(());
+    }
+    // A journal is replayed batch by batch, and a log start in the middle of one cuts none: so what lies below is synced first. Until
+    // then no checkpoint tells of such a start (see `Partition::standings`).
+    for (partition, start) in &noted {
+        let runs_ahead = |log: &Log| log.options().durability == Durability::PowerSafe && log.synced() < *start;
+        if partition.look(|log, _| runs_ahead(log)).unwrap_or(false)
+            && let Err(error) = partition.sync_written(broker)
+        {
+            broker.on_disk_error(partition, &error);
+        }
+    }
+    broker.write_log_starts()?;
+    // Nothing is written in a directory that is offline, so nobody is told either.
+    broker.look_for_failed(noted.iter().map(|(partition, _)| partition));
+    for (partition, start) in noted {
+        if let Err(error) = partition.unless_deleted(partition.begin_at(start)) {
+            broker.on_disk_error(&partition, &error);
+        }
+    }
+    Ok(())
+}
+
+impl Partition {
+    /// The log lets go of what lies below `from`, which is its start on disk already.
+    fn retain_from(&self, broker: &Maintenance, config: &TopicConfig, now: Now, from: Offset) -> io::Result<()> {
+        let mut effects = Effects::default();
+        // Out of service, nothing of it is touched.
+        let _ = self.change(|log, _| log.retain_from(now, from, &mut effects));
+        if !effects.deleted.is_empty() {
+            broker.metrics.segments_deleted.add(u64::try_from(effects.deleted.len()).unwrap_or(0));
+            tracing::info!(topic = %self.topic, partition = self.index.get(), segments = effects.deleted.len(), "segments_retired");
+        }
+        let mut files = Vec::new();
+        self.unless_deleted(self.perform(&effects).map(|renamed| files = renamed))?;
+        if !files.is_empty() {
+            let delay = Duration::from_millis(u64::try_from(config.file_delete_delay_ms).unwrap_or(0));
+            broker.housekeeping.retired().push(Retired { due: now.monotonic + delay, files, folder: None });
+        }
+        Ok(())
+    }
+
+    fn remove_outdated(&self) -> io::Result<()> {
+        if self.is_out_of_service() { Ok(()) } else { self.unless_deleted(self.site().files.remove_outdated()) }
+    }
+
+    /// Syncs the closed segments above the recovery point, and moves it. One whose last batches or index entries are still on their way
+    /// counts as open: another round does it.
+    pub(crate) fn sync_closed(&self, broker: &Maintenance) -> io::Result<()> {
+        // Whoever syncs it may hang in a disk that is offline, and hold the turn for ever.
+        if self.is_out_of_service() {
+            return Ok(());
+        }
+        let _one_after_another = self.syncing();
+        let mut effects = Effects::default();
+        let Ok(_stays) = self.stay() else { return Ok(()) };
+        let plan = self.change(|log, _| {
+            log.take_index(&mut effects);
+            let mut unsynced = log.unsynced_segments();
+            unsynced.retain(|base| *base < log.indexed());
+            (log.indexed(), unsynced)
+        });
+        let Ok((up_to, closed)) = plan else { return Ok(()) };
+        self.unless_deleted(self.perform_staying(&effects).map(drop))?;
+        if !closed.is_empty() {
+            self.unless_deleted(self.sync_segments(broker, closed))?;
+            let _ = self.change(|log, _| log.on_records_flushed(up_to));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use milena_engine::replica::leader::UpTo;
+    use milena_engine::types::Waiter;
+
+    use super::*;
+    use crate::replica::partition::OutOfService;
+    use crate::replica::partition::tests::{append, with_orders};
+    use crate::replica::partition::turn::Turns;
+
+    #[tokio::test]
+    async fn a_shorter_interval_counts_for_what_is_written_already() {
+        let (server, partition) = with_orders(&Os::in_memory(), &[("log.flush.interval.ms", "3600000")]).await;
+        let broker = server.broker();
+        let mut turns = Turns::of_client(broker);
+        append(broker, &partition, Waiter(1), 5, &mut turns);
+        turns.perform(&[], broker);
+        let mut due = Due::default();
+        set(broker, &mut due, Monotonic::default());
+        let before = due.flush.expect("something is written");
+        let hosted = broker.partitions.hosted();
+        let topic = hosted.by_name("orders").expect("made");
+        topic.reconfigure(Arc::new(TopicConfig { flush_ms: 1000, ..TopicConfig::clone(&topic.config()) }));
+        set(broker, &mut due, Monotonic::default());
+        let sooner = due.flush.expect("it is still to be synced");
+        assert!(sooner < before && sooner <= broker.now().monotonic + Duration::from_secs(1), "{sooner:?} {before:?}");
+    }
+
+    /// The checkpoints of a directory that has failed are not written any more.
+    #[tokio::test]
+    async fn a_log_start_that_no_checkpoint_has_is_told_to_nobody() {
+        let options = [("log.dirs", "/a,/b"), ("metadata.log.dir", "/m"), ("durability", "page-cache")];
+        let (server, partition) = with_orders(&Os::in_memory(), &options).await;
+        let broker = server.broker();
+        let mut turns = Turns::of_client(broker);
+        append(broker, &partition, Waiter(1), 5, &mut turns);
+        turns.perform(&[], broker);
+        partition.delete_records(UpTo::HighWatermark).expect("in service");
+        let directory = partition.site().files.folder().parent().expect("in a log directory").to_owned();
+        broker.log_directories.take_offline(&directory, Path::new("/m"), "its disk");
+        move_log_starts(broker).await.expect("the others are written");
+        assert_eq!(partition.out_of_service(), Some(OutOfService::Failed));
+    }
+}

@@ -1,0 +1,5 @@
+//! Accepts connections, reads request frames and sends responses.
+
+pub mod buffer_pool;
+pub mod connection;
+pub mod listener;

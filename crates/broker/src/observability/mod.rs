@@ -1,0 +1,8 @@
+//! Metrics, their HTTP endpoint, and log levels.
+
+mod log_targets;
+pub mod loggers;
+pub mod metrics;
+pub mod metrics_listener;
+pub(crate) mod otlp;
+pub(crate) mod pushed;

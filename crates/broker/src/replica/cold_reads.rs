@@ -1,0 +1,140 @@
+//! Reads of pages that are not in memory: on a few named threads, because a disk that takes its time would hold up everybody whose connection
+//! shares a runtime worker.
+//!
+//! Who reads tries without waiting first (`RWF_NOWAIT`), which for warm pages costs what reading them costs; only what is cold comes
+//! here. When all threads are busy and enough waits for them, connections wait for their turn. Each log directory has threads of its own: nobody
+//! waits for another disk than the one that he reads, and not for that once it is known to hang (`stalls`).
+//!
+//! Source: DESIGN §3 (reads).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use milena_engine::log::Search;
+use milena_engine::types::Waiter;
+use milena_os::Os;
+use milena_os::thread::Worker;
+use tokio::sync::oneshot;
+
+use crate::log::FileSlice;
+use crate::replica::log_dirs::LogDirectories;
+use crate::replica::partition::{OutOfService, Partition};
+use crate::runtime::io_tracker::{self, Calls};
+use crate::runtime::waiters::Waiters;
+
+/// Cold reads of one directory that are in work at once: more make a disk no faster.
+const THREADS: usize = 4;
+/// Reads that may wait for each thread.
+const WAITING_MAX: usize = 32;
+
+/// The threads of all directories that were online at the start.
+#[derive(Debug)]
+pub struct ColdReads {
+    directories: BTreeMap<PathBuf, Arc<Readers>>,
+}
+
+/// Those of one directory.
+#[derive(Debug)]
+struct Readers {
+    threads: Vec<Worker>,
+    /// They are used in turn.
+    next: AtomicUsize,
+    calls: Arc<Calls>,
+}
+
+/// A search that somebody waits for. Dropped before it has a place in a queue, it is not carried out.
+#[derive(Debug)]
+pub(crate) struct Searching(pub(crate) oneshot::Receiver<()>);
+
+impl Searching {
+    /// However it ended.
+    pub(crate) fn is_over(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+impl ColdReads {
+    pub fn start(os: &Os, log_directories: &LogDirectories) -> io::Result<Self> {
+        let mut directories = BTreeMap::new();
+        for (directory, calls) in log_directories.all_calls() {
+            let threads = (0..THREADS).map(|number| os.worker(&format!("cold-reads-{number}"), WAITING_MAX)).collect::<io::Result<_>>()?;
+            directories.insert(directory, Arc::new(Readers { threads, next: AtomicUsize::new(0), calls }));
+        }
+        Ok(Self { directories })
+    }
+
+    /// The disk of `directory` hangs, and a stop must not wait for the threads that are in it.
+    pub(crate) fn replace_threads(&self, directory: &Path) {
+        self.directories.get(directory).iter().flat_map(|readers| &readers.threads).for_each(io_tracker::replace_thread);
+    }
+
+    /// Runs a job that may read cold pages in a partition's `folder`.
+    ///
+    /// Errors: the job's; [`OutOfService`] where the disk hangs.
+    pub(crate) fn run<T: Send + 'static, J: FnOnce() -> io::Result<T> + Send + 'static>(
+        &self,
+        folder: &Path,
+        job: J,
+    ) -> impl Future<Output = io::Result<T>> + use<T, J> {
+        let readers = folder.parent().and_then(|directory| self.directories.get(directory)).cloned();
+        async move { readers.ok_or_else(out_of_service)?.run(job).await }
+    }
+
+    /// Returns once the first `length` bytes of a slice are in memory, which they mostly are.
+    pub(crate) async fn warm(&self, slice: &FileSlice, length: u64) -> io::Result<()> {
+        if slice.file.is_warm(slice.position, length) {
+            return Ok(());
+        }
+        let (file, position) = (Arc::clone(&slice.file), slice.position);
+        // Boxed, or every connection would have room for it.
+        Box::pin(self.run(&slice.folder, move || file.read_ahead(position, length))).await
+    }
+
+    /// Carries `search` out, so that another one finds its pages warm; then `waiter` is woken.
+    pub(crate) fn search(&self, waiters: &Arc<Waiters>, partition: &Partition, search: Search, waiter: Waiter) -> Searching {
+        let (mut tell, told) = oneshot::channel();
+        let site = partition.site();
+        let (there, waiters) = (Arc::clone(&site), Arc::clone(waiters));
+        let searched = self.run(site.files.folder(), move || there.files.find(search).map(drop));
+        // Nobody joins it: it ends with what is returned, at the latest.
+        tokio::spawn(async move {
+            tokio::select! {
+                // First, so that it is handed over also for a fetch that had enough without it: the next one finds it warm.
+                biased;
+                // What is wrong with the files is found again by who asked.
+                _ = searched => {}
+                () = tell.closed() => {}
+            }
+            if tell.send(()).is_ok() {
+                waiters.wake(&[waiter]);
+            }
+        });
+        Searching(told)
+    }
+}
+
+impl Readers {
+    async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+        let thread = &self.threads[self.next.fetch_add(1, Ordering::Relaxed) % THREADS];
+        let calls = Arc::clone(&self.calls);
+        let watched = move || {
+            if calls.is_given_up() {
+                return Err(out_of_service());
+            }
+            let _under_way = calls.begin();
+            job()
+        };
+        tokio::select! {
+            biased;
+            () = self.calls.given_up() => Err(out_of_service()),
+            done = thread.run(watched) => done.map_err(io::Error::other)?,
+        }
+    }
+}
+
+fn out_of_service() -> io::Error {
+    io::Error::other(OutOfService::Failed)
+}

@@ -1,0 +1,41 @@
+//! Maps partition errors to Kafka error codes.
+
+use milena_protocol::ErrorCode;
+
+use super::partition::table::NotHere;
+use super::partition::{AppendError, OutOfService};
+use crate::runtime::refusal::Refusal;
+
+impl From<OutOfService> for Refusal {
+    fn from(error: OutOfService) -> Self {
+        match error {
+            OutOfService::Failed => Self::storage(),
+            OutOfService::Deleted => Self::of(ErrorCode::UnknownTopicOrPartition),
+        }
+    }
+}
+
+impl From<NotHere> for ErrorCode {
+    fn from(error: NotHere) -> Self {
+        match error {
+            NotHere::Unknown => Self::UnknownTopicOrPartition,
+            NotHere::Elsewhere => Self::NotLeaderOrFollower,
+        }
+    }
+}
+
+impl From<NotHere> for Refusal {
+    fn from(error: NotHere) -> Self {
+        Self::of(error.into())
+    }
+}
+
+impl From<AppendError> for Refusal {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::OutOfService(out) => out.into(),
+            AppendError::TooFewReplicas(few) => Self::because(ErrorCode::NotEnoughReplicas, &few),
+            AppendError::Refused(refused) => refused.into(),
+        }
+    }
+}

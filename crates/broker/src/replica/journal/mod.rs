@@ -1,0 +1,600 @@
+//! The journal of one log directory: what `power-safe` partitions append is on stable storage once it is in here.
+//!
+//! ```text
+//! append turn ──copies batches──▶ staging ──(`writing`: one direct write for all that came meanwhile)──▶ file
+//!                                                                        │ (an event)
+//!   acknowledgements ◀── high watermark ◀── durable end of every touched partition, by a task of the runtime
+//! ```
+//!
+//! - Nobody is awake for it while nothing is staged. What is staged beyond [`STAGED_MAX`] stops sockets from being read ([`Journal::room`]); nothing
+//!   spins, and nothing is refused. What was read before that is charged to the memory for requests in flight until it is written, in frames of
+//!   [`FRAME_MAX`]: many connections stage far more together than one does.
+//! - When a quarter of the journal is full, the partitions in it are synced in the background and their files are written again. Only if that
+//!   is too slow the thread does it itself, and everybody waits.
+//! - A file is made, zeroed and synced before it is needed, slowly: a write into it then changes no metadata of the file system.
+//! - A write that fails takes the directory offline, or the broker down where there is no other; nothing is tried again, because nobody knows
+//!   what the disk has.
+//!
+//! Files: `DIRECTORY/milena-journal.N`; a clean stop removes them, so a directory that Milena has left is Kafka's again.
+//!
+//! Not here: what a frame looks like and which file may be written again (`engine/journal`); the metadata log, which syncs itself.
+//!
+//! Budget: a copy of the batches and one lock an append; per group one write and one wake-up of the runtime. Who writes takes no partition's lock,
+//! but in a checkpoint.
+//!
+//! Invariants: J1, J2, J3 of `engine/journal`.
+
+mod found;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
+use milena_engine::log::Log;
+use milena_engine::repairs::Repairs;
+use milena_engine::types::{Now, Offset, Waiter};
+use milena_os::Os;
+use milena_os::clock::Clock;
+use milena_os::disk::{AlignedBuffer, Disk, OpenOptions};
+use milena_os::event::Event;
+use milena_os::thread::{Repeated, Worker, pause};
+use tokio::sync::Notify;
+
+use crate::log::PartitionFiles;
+use crate::replica::Replicas;
+use crate::replica::partition::syncing::sync_all_written;
+use crate::replica::partition::{OutOfService, Partition};
+use crate::runtime::admission::{Admission, Charge};
+use crate::runtime::io_tracker::Calls;
+use found::{Found, Replayed};
+use writing::{EndsInFailure, Writer};
+
+/// Bytes that may wait for the write under way before sockets are no longer read.
+pub const STAGED_MAX: usize = 8 * 1024 * 1024;
+/// Bytes of entries in one frame, unless a single batch has more.
+const FRAME_MAX: usize = 2 * STAGED_MAX;
+/// Room that a staging buffer keeps between writes.
+const KEEP_CAPACITY: usize = FRAME_MAX + ALIGN;
+/// A file is zeroed in pieces of this size. Who waits for the disk waits for one of them at most.
+const ZEROS: usize = 256 * 1024;
+/// For so many times as long as a piece has taken the disk is left to others, if nobody waits for the file.
+const PAUSES: u32 = 3;
+
+/// What is to be written next.
+#[derive(Debug)]
+struct Staged {
+    /// Room for the frame's head, then entries.
+    buffer: AlignedBuffer,
+    entries: u32,
+    touched: Vec<Touched>,
+    /// For the entries.
+    charge: Option<Charge>,
+}
+
+#[derive(Debug)]
+struct Touched {
+    partition: Arc<Partition>,
+    key: Key,
+    /// One past the last offset.
+    end: Offset,
+}
+
+impl Staged {
+    fn new() -> Self {
+        Self { buffer: AlignedBuffer::with_capacity(ALIGN), entries: 0, touched: Vec::new(), charge: None }
+    }
+
+    /// Adds an entry: `length` bytes of batches, up to `end`.
+    fn push<'a>(&mut self, partition: &Arc<Partition>, end: Offset, length: usize, batches: impl Iterator<Item = &'a [u8]>) {
+        let key = Key { topic: partition.topic_id, partition: partition.index };
+        if self.buffer.is_empty() {
+            self.buffer.extend_from_slice(&[0; frame::HEAD]);
+        }
+        let head = frame::entry_head(key, u32::try_from(length).expect("a batch, or less than a frame"));
+        self.buffer.extend_from_slice(&head);
+        batches.for_each(|batch| self.buffer.extend_from_slice(batch));
+        self.entries += 1;
+        match self.touched.last_mut() {
+            Some(last) if Arc::ptr_eq(&last.partition, partition) => last.end = end,
+            Some(_) | None => self.touched.push(Touched { partition: Arc::clone(partition), key, end }),
+        }
+    }
+
+    fn charge(&mut self, bytes: usize, admission: Option<&Arc<Admission>>) {
+        match (&mut self.charge, admission) {
+            (Some(charge), _) => charge.enter_more(bytes),
+            (none @ None, Some(admission)) => *none = Some(admission.enter(bytes)),
+            (None, None) => {}
+        }
+    }
+
+    fn clear(&mut self) {
+        if self.buffer.capacity() > KEEP_CAPACITY {
+            self.buffer = AlignedBuffer::with_capacity(ALIGN);
+        }
+        self.buffer.clear();
+        self.entries = 0;
+        self.touched.clear();
+        self.charge = None;
+    }
+}
+
+#[derive(Debug)]
+struct Staging {
+    staged: Staged,
+    /// Frames before it that are full.
+    full: VecDeque<Staged>,
+    /// Somebody writes, and looks again before he ends.
+    writing: bool,
+    failed: bool,
+}
+
+impl Staging {
+    /// Begins another frame where `length` bytes more would be too much for this one.
+    fn make_room(&mut self, length: usize) {
+        if self.staged.entries > 0 && self.staged.buffer.len() + frame::ENTRY_HEAD + length > FRAME_MAX {
+            self.full.push_back(std::mem::replace(&mut self.staged, Staged::new()));
+        }
+    }
+
+    /// Takes what is to be written next; `spare` stands in for it.
+    fn next(&mut self, spare: &mut Option<Staged>) -> Option<Staged> {
+        let full = self.full.pop_front();
+        if full.is_some() || self.staged.entries == 0 {
+            return full;
+        }
+        Some(std::mem::replace(&mut self.staged, spare.take().unwrap_or_else(Staged::new)))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.full.is_empty() && self.staged.entries == 0
+    }
+
+    fn is_below_limit(&self) -> bool {
+        self.full.is_empty() && self.staged.buffer.len() <= STAGED_MAX
+    }
+}
+
+/// The first of `batches`, as many as one entry takes: how many, their bytes, the end of the last. `None`: there is none.
+fn entry_of<'a>(batches: impl Iterator<Item = (Offset, &'a [u8])>) -> Option<(usize, usize, Offset)> {
+    let mut entry = None;
+    for (end, batch) in batches {
+        let (count, length) = entry.map_or((0, 0), |(count, length, _)| (count, length));
+        if count > 0 && frame::HEAD + frame::ENTRY_HEAD + length + batch.len() > FRAME_MAX {
+            break;
+        }
+        entry = Some((count + 1, length + batch.len(), end));
+    }
+    entry
+}
+
+/// See the head of this file.
+#[derive(Debug)]
+pub struct Journal {
+    disk: Disk,
+    clock: Clock,
+    directory: PathBuf,
+    /// In every frame: whose journal it is.
+    id: [u8; 16],
+    /// Of the directory.
+    calls: Arc<Calls>,
+    worker: Worker,
+    /// What the worker is handed: [`Journal::write_staged`].
+    write_staged: OnceLock<Repeated>,
+    staging: Mutex<Staging>,
+    writer: Mutex<Writer>,
+    /// What is on stable storage and was not told yet.
+    durable: Mutex<Vec<Touched>>,
+    /// As the start log says: it is written past the page cache.
+    direct: AtomicBool,
+    /// Something is staged, and nobody writes.
+    due: AtomicBool,
+    /// The kernel writes ([`Writer`]).
+    begun: AtomicBool,
+    /// Says that there is some; `None`: who writes tells it himself.
+    written: OnceLock<Option<Arc<Event>>>,
+    space: Mutex<Space>,
+    /// What an earlier life has left and nobody has asked for yet.
+    found: Mutex<Found>,
+    /// One at a time makes files.
+    making: Mutex<()>,
+    /// Somebody waits for the file that is made.
+    wanted: AtomicBool,
+    /// A job of the housekeeping is at work for the journal.
+    helped: AtomicBool,
+    over: AtomicBool,
+    room: Notify,
+    broker: OnceLock<Weak<Replicas>>,
+    /// The broker's.
+    admission: OnceLock<Arc<Admission>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn path_of(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{}{number}", found::PREFIX))
+}
+
+impl Journal {
+    /// Opens the journal of `directory`, and looks at what an earlier life has left in it. `id`, `calls`: the directory's. `limit`: bytes of its
+    /// files.
+    ///
+    /// Errors: the disk's; `InvalidData`: the journal is of a newer format, or of another directory.
+    pub(crate) fn open(os: &Os, directory: PathBuf, id: [u8; 16], limit: u64, calls: Arc<Calls>) -> io::Result<Self> {
+        let mut space = Space::new(limit);
+        let (found, sequence) = found::read(&os.disk, &directory, id, &mut space)?;
+        if !found.is_empty() {
+            tracing::info!(directory = %directory.display(), partitions = found.len(), "journal_found");
+        }
+        Ok(Self {
+            disk: os.disk.clone(),
+            clock: os.clock.clone(),
+            directory,
+            id,
+            calls,
+            worker: os.worker("journal", 4)?,
+            write_staged: OnceLock::new(),
+            staging: Mutex::new(Staging { staged: Staged::new(), full: VecDeque::new(), writing: false, failed: false }),
+            writer: Mutex::new(Writer::new(sequence)),
+            durable: Mutex::default(),
+            direct: AtomicBool::new(false),
+            due: AtomicBool::new(false),
+            begun: AtomicBool::new(false),
+            written: OnceLock::new(),
+            space: Mutex::new(space),
+            found: Mutex::new(found),
+            making: Mutex::new(()),
+            wanted: AtomicBool::new(false),
+            helped: AtomicBool::new(false),
+            over: AtomicBool::new(false),
+            room: Notify::new(),
+            broker: OnceLock::new(),
+            admission: OnceLock::new(),
+        })
+    }
+
+    /// To be called once the broker is put together, before anything is appended.
+    ///
+    /// Errors: the process has no descriptor left.
+    pub(crate) fn belongs_to(self: &Arc<Self>, broker: &Arc<Replicas>) -> io::Result<()> {
+        self.broker.get_or_init(|| Arc::downgrade(broker));
+        self.admission.get_or_init(|| Arc::clone(&broker.admission));
+        let journal = Arc::downgrade(self);
+        self.write_staged.get_or_init(|| Repeated::new(move || journal.upgrade().iter().for_each(|journal| journal.write_staged())));
+        let event = broker.os.event()?.map(Arc::new);
+        if let Some(event) = self.written.get_or_init(|| event) {
+            lock(&self.writer).let_kernel_write(event);
+            tokio::spawn(tell_what_is_durable(Arc::downgrade(self), Arc::clone(event)));
+        }
+        Ok(())
+    }
+
+    /// Makes the first file while the broker starts, so that the first acknowledgement does not wait for it. What goes wrong is met again by the
+    /// first write.
+    pub(crate) fn prepare(self: &Arc<Self>) {
+        let journal = Arc::downgrade(self);
+        let _ = self.worker.try_hand_over(move || {
+            let Some(journal) = journal.upgrade() else { return };
+            let (there, size) = {
+                let space = lock(&journal.space);
+                (space.bytes(), space.next_size())
+            };
+            if there == 0 {
+                let _ = journal.make_wanted_file(size, 0);
+            }
+        });
+    }
+
+    /// Whether an earlier life has left something of a partition that was not opened yet.
+    pub(crate) fn found(&self, key: Key) -> bool {
+        lock(&self.found).holds(key)
+    }
+
+    /// Takes out what an earlier life has left of `gone`, on the disk too: a later start would take it for what they have here by then. Copies all the rest,
+    /// and is to be called before anything is opened.
+    pub(crate) fn leave_out(&self, gone: &BTreeSet<Key>) -> io::Result<()> {
+        let (mut writer, mut space, mut found) = (lock(&self.writer), lock(&self.space), lock(&self.found));
+        if !found.leave_out(gone) {
+            return Ok(());
+        }
+        found::write_anew(&self.disk, &self.directory, self.id, &found, &space, writer.next_sequence())?;
+        let mut anew = space.emptied();
+        let (left, sequence) = found::read(&self.disk, &self.directory, self.id, &mut anew)?;
+        (*writer, *space, *found) = (Writer::new(sequence), anew, left);
+        Ok(())
+    }
+
+    /// Appends to `log`, which was recovered, what the journal holds of it beyond its end.
+    ///
+    /// Errors: the disk's; `InvalidData`: the journal does not continue the log.
+    pub(crate) fn replay(&self, key: Key, log: &mut Log, files: &PartitionFiles, now: Now) -> io::Result<Replayed> {
+        let pieces = lock(&self.found).take(key);
+        found::replay(&self.disk, &self.directory, &pieces, log, files, now)
+    }
+
+    /// What was found in it, and done with that.
+    pub(crate) fn repairs(&self) -> Repairs {
+        lock(&self.found).repairs.clone()
+    }
+
+    /// Every partition that there is has been opened: what the journal holds of others belongs to nobody.
+    pub(crate) fn forget_rest(&self) {
+        let gone = lock(&self.found).take_all();
+        if gone > 0 {
+            tracing::info!(directory = %self.directory.display(), partitions = gone, "journal_of_deleted_partitions");
+        }
+    }
+
+    /// Stages batches of `partition` that are in its segment, each with its end. In offset order: the caller holds the append turn (J2). Who has
+    /// staged all that he has calls [`Journal::write_due`].
+    pub(crate) fn submit<'a>(self: &Arc<Self>, partition: &Arc<Partition>, batches: impl Iterator<Item = (Offset, &'a [u8])> + Clone) {
+        {
+            let mut staging = lock(&self.staging);
+            if staging.failed {
+                return;
+            }
+            let mut rest = batches;
+            // Mostly one entry has all of them.
+            while let Some((count, length, end)) = entry_of(rest.clone()) {
+                staging.make_room(length);
+                staging.staged.charge(length, self.admission.get());
+                staging.staged.push(partition, end, length, rest.by_ref().take(count).map(|(_, batch)| batch));
+            }
+            if !staging.is_below_limit() {
+                self.over.store(true, Ordering::Release);
+            }
+            if !staging.writing {
+                self.due.store(true, Ordering::Release);
+            }
+        }
+    }
+
+    /// Whether it is written past the page cache; not known before the first write.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.direct.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that are not known to be in synced segments, and those of all files.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        let space = lock(&self.space);
+        (space.held_bytes(), space.bytes())
+    }
+
+    /// Whether what is staged is below its limit.
+    pub(crate) fn has_room(&self) -> bool {
+        !self.over.load(Ordering::Acquire)
+    }
+
+    /// Returns when what is staged is below its limit. Costs a load where it is.
+    pub(crate) async fn room(&self) {
+        while self.over.load(Ordering::Acquire) {
+            let freed = self.room.notified();
+            tokio::pin!(freed);
+            freed.as_mut().enable();
+            if self.over.load(Ordering::Acquire) {
+                freed.await;
+            }
+        }
+    }
+
+    /// Moves the durable ends of what was written, and wakes who waited for that.
+    fn tell(&self, told: &mut Told) {
+        let _ends = EndsInFailure(self);
+        std::mem::swap(&mut *lock(&self.durable), &mut told.touched);
+        for Touched { partition, end, .. } in told.touched.drain(..) {
+            partition.on_durable(end, &mut told.woken);
+        }
+        if let Some(broker) = self.broker() {
+            broker.waiters.wake(&told.woken);
+        }
+        told.woken.clear();
+    }
+
+    /// As [`Journal::make_file`], for who waits for it.
+    fn make_wanted_file(&self, size: u64, length: u64) -> io::Result<()> {
+        self.wanted.store(true, Ordering::Relaxed);
+        let made = self.make_file(size, length);
+        self.wanted.store(false, Ordering::Relaxed);
+        made
+    }
+
+    /// Makes a file, unless somebody has just made one that has room for `length` bytes. Takes its time until somebody wants one, or the broker
+    /// stops.
+    fn make_file(&self, size: u64, length: u64) -> io::Result<()> {
+        let _one_at_a_time = lock(&self.making);
+        let size = aligned(size);
+        let (number, smaller) = {
+            let mut space = lock(&self.space);
+            if space.has_free(length) {
+                return Ok(());
+            }
+            (space.next_number(), space.give_up_smaller(size))
+        };
+        for number in smaller {
+            self.disk.remove_file(&path_of(&self.directory, number))?;
+        }
+        let path = path_of(&self.directory, number);
+        match self.fill_file(&path, size) {
+            Ok(()) => lock(&self.space).on_added(number, size),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                // The files that are there go round, with more checkpoints.
+                self.disk.remove_file(&path)?;
+                lock(&self.space).on_disk_full();
+                tracing::warn!(directory = %self.directory.display(), bytes = size, "no_room_for_journal_file");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn fill_file(&self, path: &Path, size: u64) -> io::Result<()> {
+        let file = self.disk.open(path, OpenOptions::REPLACE)?;
+        let under_way = self.calls.begin();
+        file.allocate(size)?;
+        drop(under_way);
+        let zeros = vec![0; ZEROS];
+        let mut at = 0;
+        while at < size {
+            let piece = zeros.len().min(usize::try_from(size - at).unwrap_or(usize::MAX));
+            let began = self.clock.monotonic();
+            let under_way = self.calls.begin();
+            file.write_all_at(at, &zeros[..piece])?;
+            if !self.wanted.load(Ordering::Relaxed) && !self.broker().is_some_and(|broker| broker.stopping.has_begun()) {
+                // All at once they would stand before every acknowledgement for a tenth of a second, and more.
+                file.write_back(at, piece as u64)?;
+                drop(under_way);
+                pause(PAUSES * (self.clock.monotonic() - began));
+            }
+            at += piece as u64;
+        }
+        let under_way = self.calls.begin();
+        file.sync_all()?;
+        under_way.again();
+        self.disk.sync_dir(&self.directory)
+    }
+
+    /// Lets the housekeeping sync partitions and make files before the journal has to wait for that.
+    fn ask_for_help(&self) {
+        let (tight, size, needs_file) = {
+            let space = lock(&self.space);
+            let size = space.next_size();
+            (space.is_tight(), size, space.wants_file(size))
+        };
+        // A broker that stops syncs everything, and waits for the housekeeping once.
+        let Some(broker) = self.broker().filter(|broker| (tight || needs_file) && !broker.stopping.has_begun()) else { return };
+        if self.helped.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let directory = self.directory.clone();
+        let job = move |broker: &Replicas| {
+            let Some(journal) = broker.log_directories.journal(&directory).filter(|_| !broker.log_directories.is_offline(&directory))
+            else {
+                return;
+            };
+            let done = match (needs_file, tight) {
+                (true, false) => journal.make_file(size, 0),
+                // The checkpoint waits for it.
+                (true, true) => journal.make_wanted_file(size, 0),
+                (false, _) => Ok(()),
+            };
+            let done = done.and_then(|()| if tight { journal.checkpoint() } else { Ok(()) });
+            journal.helped.store(false, Ordering::Release);
+            if let Err(error) = done {
+                journal.fail(&error, &[]);
+            }
+        };
+        if !broker.run_in_background(job) {
+            self.helped.store(false, Ordering::Release);
+        }
+    }
+
+    /// Syncs the partitions that hold full files back, and frees those files.
+    pub(crate) fn checkpoint(&self) -> io::Result<()> {
+        let Some(broker) = self.broker() else { return Ok(()) };
+        let find = |key: Key| broker.partitions.hosted().by_id(key.topic).and_then(|topic| topic.partition(key.partition)).map(Arc::clone);
+        let owed = lock(&self.space).owed();
+        // Where a partition has moved to, everything that it had is synced.
+        let is_safe = |partition: &Partition, end| partition.is_safe_without_journal(end) || !partition.lies_in(&self.directory);
+        let unsafe_yet = |(key, end)| find(key).filter(|partition| !is_safe(partition, end));
+        let partitions: Vec<Arc<Partition>> = owed.into_iter().filter_map(unsafe_yet).collect();
+        sync_all_written(&broker, &partitions, &self.directory)?;
+        // A recovery reads what the journal holds then, and little more.
+        broker.write_checkpoints_in(&self.directory)?;
+        // Files that are full since then are looked at with what was found out: some may be free already.
+        let safe = |key: Key, end: Offset| match find(key) {
+            Some(partition) => is_safe(&partition, end),
+            None => !lock(&self.found).holds(key),
+        };
+        lock(&self.space).release(safe);
+        Ok(())
+    }
+
+    /// Everything in the journal is in synced segments, and nothing is appended any more: its files go.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        let mut writer = lock(&self.writer);
+        writer.close_files();
+        // The one that a start prepares may be under way.
+        let _one_at_a_time = lock(&self.making);
+        let files = lock(&self.space).files();
+        if files.is_empty() {
+            return Ok(());
+        }
+        for number in files {
+            self.disk.remove_file(&path_of(&self.directory, number))?;
+        }
+        self.disk.sync_dir(&self.directory)
+    }
+
+    /// Nothing more is written, and nobody is told any more that something is safe.
+    pub(crate) fn give_up(&self) {
+        {
+            let mut staging = lock(&self.staging);
+            staging.failed = true;
+            staging.writing = false;
+            staging.staged.clear();
+            staging.full.clear();
+        }
+        self.give_room();
+    }
+
+    fn fail(&self, error: &io::Error, touched: &[Touched]) {
+        self.give_up();
+        let Some(broker) = self.broker() else { return };
+        if broker.on_directory_error(&self.directory, &format_args!("its journal: {error}")) {
+            return;
+        }
+        let mut woken = Vec::new();
+        for touched in touched {
+            touched.partition.take_out_of_service(OutOfService::Failed, &mut woken);
+        }
+        broker.waiters.wake(&woken);
+    }
+
+    fn give_room(&self) {
+        if self.over.swap(false, Ordering::AcqRel) {
+            self.room.notify_waiters();
+        }
+    }
+
+    fn broker(&self) -> Option<Arc<Replicas>> {
+        self.broker.get().and_then(Weak::upgrade)
+    }
+}
+
+/// Room of who tells what is durable.
+#[derive(Debug, Default)]
+struct Told {
+    touched: Vec<Touched>,
+    woken: Vec<Waiter>,
+}
+
+/// Runs until the journal is gone: what is written while a broker stops may be waited for too.
+async fn tell_what_is_durable(journal: Weak<Journal>, written: Arc<Event>) {
+    let mut told = Told::default();
+    loop {
+        let came = written.wait().await;
+        let Some(journal) = journal.upgrade() else { return };
+        if let Err(error) = came {
+            journal.fail(&error, &[]);
+            return;
+        }
+        journal.end_write();
+        journal.tell(&mut told);
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        if let Some(event) = self.written.get().and_then(Option::as_deref) {
+            event.set();
+        }
+    }
+}

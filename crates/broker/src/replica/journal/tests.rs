@@ -1,0 +1,206 @@
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use milena_engine::log::Effects;
+
+use super::*;
+use crate::replica::partition::committed::Uncommitted;
+use crate::replica::partition::tests::{append, with_orders};
+use crate::replica::partition::turn::Turns;
+
+const BATCHES: usize = 40;
+
+/// A disk that stands still: what is staged meanwhile is counted, and is no single frame of any size.
+#[tokio::test]
+async fn what_is_staged_is_charged_and_written_in_frames() {
+    // In a simulated world who stages writes, too.
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    let options = [("durability", "power-safe"), ("log.dirs", &folder.path().to_string_lossy())];
+    let (server, partition) = with_orders(&os, &options).await;
+    let broker = server.broker();
+    let site = partition.site();
+    let journal = site.journal.as_ref().expect("power-safe");
+    let stands_still = lock(&journal.writer);
+    for nth in 0..BATCHES {
+        let mut turns = Turns::of_client(broker);
+        append(broker, &partition, Waiter(u64::MAX), 1 << 20, &mut turns);
+        turns.perform(&[], broker);
+        assert_eq!(journal.has_room(), (nth + 1) << 20 < STAGED_MAX, "batch {nth}");
+    }
+    assert!(broker.admission.held() >= (BATCHES as i64) << 20);
+    {
+        let staging = lock(&journal.staging);
+        let frames: Vec<usize> = staging.full.iter().chain([&staging.staged]).map(|staged| staged.buffer.len()).collect();
+        assert!(frames.iter().all(|bytes| *bytes <= FRAME_MAX), "{frames:?}");
+        assert_eq!(frames.len(), 3, "16 MiB take fifteen of them");
+    }
+    drop(stands_still);
+    for _ in 0..6000 {
+        if broker.admission.held() == 0 && partition.high_watermark() == Offset(BATCHES as i64) {
+            break;
+        }
+        os.clock.sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!((broker.admission.held(), partition.high_watermark()), (0, Offset(BATCHES as i64)));
+    assert!(journal.has_room());
+    server.shutdown(Duration::from_secs(10)).await;
+}
+
+/// With acks=1 a producer has his answer before the journal has his records.
+#[tokio::test]
+async fn who_asks_for_an_end_waits_for_the_journal() {
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    let options = [("durability", "power-safe"), ("log.dirs", &folder.path().to_string_lossy())];
+    let (server, partition) = with_orders(&os, &options).await;
+    let broker = server.broker();
+    let asks = {
+        let site = partition.site();
+        let _stands_still = lock(&site.journal.as_ref().expect("power-safe").writer);
+        let mut turns = Turns::of_client(broker);
+        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], broker);
+        let mut asks = Box::pin(Uncommitted::of(std::iter::once(&partition)).committed(broker));
+        assert!(asks.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        asks
+    };
+    asks.await;
+    assert_eq!(partition.high_watermark(), Offset(1));
+    server.shutdown(Duration::from_secs(10)).await;
+}
+
+/// Its zeros take their time on purpose, and a busy disk is no dead one: a call is looked after as long as it lasts, and not the whole job.
+#[tokio::test]
+async fn a_file_is_made_in_many_calls() {
+    const SIZE: u64 = 16 << 20;
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    // Nobody else makes one.
+    let options = [("durability", "page-cache"), ("log.dirs", &folder.path().to_string_lossy())];
+    let (server, _) = with_orders(&os, &options).await;
+    let journal = Arc::clone(server.broker().log_directories.journals().next().expect("one directory"));
+    let path = path_of(folder.path(), lock(&journal.space).next_number());
+    let making = {
+        let journal = Arc::clone(&journal);
+        milena_os::thread::spawn_named("making", move || journal.make_file(SIZE, u64::MAX)).expect("a thread")
+    };
+    while !os.disk.exists(&path).expect("a sound disk") {
+        os.clock.sleep(Duration::from_millis(1)).await;
+    }
+    {
+        // Behind its last call, if not between two of them, the job waits for this.
+        let _not_done = lock(&journal.space);
+        let waits = (0..1000).any(|_| {
+            milena_os::thread::pause(Duration::from_millis(10));
+            journal.calls.oldest().is_none()
+        });
+        assert!(waits);
+    }
+    making.join().expect("no panic").expect("a sound disk");
+    server.shutdown(Duration::from_secs(10)).await;
+}
+
+#[test]
+fn an_entry_takes_no_more_than_a_frame() {
+    let bytes = vec![0; FRAME_MAX];
+    // Of batches of these sizes, how many the first entry takes.
+    let taken = |sizes: &[usize]| {
+        let batches = sizes.iter().enumerate().map(|(nth, size)| (Offset(nth as i64 + 1), &bytes[..*size]));
+        entry_of(batches).map(|(count, length, end)| (count, length, end.get()))
+    };
+    assert_eq!(taken(&[]), None);
+    assert_eq!(taken(&[100, 100]), Some((2, 200, 2)));
+    assert_eq!(taken(&[100, FRAME_MAX]), Some((1, 100, 1)));
+    assert_eq!(taken(&[FRAME_MAX, 100]), Some((1, FRAME_MAX, 1)));
+}
+
+#[test]
+fn a_damaged_frame_is_told_from_a_torn_one_whatever_its_length() {
+    const ID: [u8; 16] = [7; 16];
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let mut journal = Vec::new();
+    for (sequence, length) in [(1, 100), (2, 300 << 10), (3, 100)] {
+        let mut bytes = vec![0; length];
+        frame::seal(&mut bytes, sequence, ID, 0).expect("short enough");
+        bytes.resize(aligned(length as u64) as usize, 0);
+        journal.extend(bytes);
+    }
+    let next_sequence = |journal: &[u8]| {
+        let file = Disk::Real.open(&path_of(folder.path(), 0), OpenOptions::REPLACE).expect("a file");
+        file.write_all_at(0, journal).expect("written");
+        found::read(&Disk::Real, folder.path(), ID, &mut Space::new(1 << 20)).map(|(_, next)| next)
+    };
+    assert_eq!(next_sequence(&journal).expect("whole"), 4);
+    journal[200 << 10] ^= 1;
+    let refused = next_sequence(&journal).expect_err("what came later is there").to_string();
+    assert!(refused.contains("frame 2 was written whole and is damaged"), "{refused}");
+    let third = journal.len() - ALIGN;
+    journal[third..].fill(0);
+    assert_eq!(next_sequence(&journal).expect("torn"), 2);
+}
+
+/// A client chooses what his records hold, and what is left of them behind the newest frame is nobody's format.
+#[test]
+fn records_that_look_like_another_format_are_no_frame() {
+    const ID: [u8; 16] = [7; 16];
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let next_sequence = |blocks: &[&[u8]]| {
+        let file = Disk::Real.open(&path_of(folder.path(), 0), OpenOptions::REPLACE).expect("a file");
+        for (at, block) in blocks.iter().enumerate() {
+            file.write_all_at((at * ALIGN) as u64, &[*block, &[0; ALIGN][block.len()..]].concat()).expect("written");
+        }
+        found::read(&Disk::Real, folder.path(), ID, &mut Space::new(1 << 20)).map(|(_, next)| next)
+    };
+    let frame = |directory| {
+        let mut bytes = vec![0; 100];
+        frame::seal(&mut bytes, 4, directory, 0).expect("short enough");
+        bytes
+    };
+    let newer = b"MJ02MJ02MJ02MJ02MJ02MJ02MJ02MJ02MJ02MJ02MJ02";
+    assert_eq!(next_sequence(&[&frame(ID), newer]).expect("one frame"), 5);
+    let mut strange = frame([8; 16]);
+    frame::seal(&mut strange, 5, [8; 16], 0).expect("short enough");
+    assert_eq!(next_sequence(&[&frame(ID), &strange]).expect("one frame"), 5);
+    assert!(next_sequence(&[newer]).expect_err("a newer format").to_string().contains("MJ02"));
+    assert!(next_sequence(&[&strange]).expect_err("not ours").to_string().contains("written for directory"));
+}
+
+/// Both write a partition's checkpoint of leader epochs, by way of the same name.
+#[tokio::test]
+async fn a_stop_waits_for_the_housekeeping() {
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    let (server, _) = with_orders(&os, &[("log.dirs", &folder.path().to_string_lossy())]).await;
+    let (release, wait) = std::sync::mpsc::channel::<()>();
+    let (end, mut ended) = tokio::sync::oneshot::channel();
+    let taken = server.broker().replicas.run_in_background(move |_| {
+        let _ = wait.recv();
+        let _ = end.send(());
+    });
+    assert!(taken);
+    let mut stop = Box::pin(server.shutdown(Duration::from_secs(10)));
+    assert!(tokio::time::timeout(Duration::from_millis(50), &mut stop).await.is_err());
+    drop(release);
+    stop.await;
+    assert!(ended.try_recv().is_ok(), "the job was done before the stop was");
+}
+
+/// Who tells it is one task, and nobody would begin or end a write after him.
+#[tokio::test]
+async fn a_panic_over_what_is_durable_ends_the_journal() {
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    let options = [("durability", "power-safe"), ("log.dirs", &folder.path().to_string_lossy())];
+    let (server, partition) = with_orders(&os, &options).await;
+    let broker = server.broker();
+    let site = partition.site();
+    let journal = site.journal.as_ref().expect("power-safe");
+    let stands_still = lock(&journal.writer);
+    let mut turns = Turns::of_client(broker);
+    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+    turns.perform(&[], broker);
+    // A log never begins above what is committed, and that is asserted.
+    partition.change(|log, _| log.advance_start(Offset(1), &mut Effects::default())).expect("in service");
+    let key = Key { topic: partition.topic_id, partition: partition.index };
+    lock(&journal.durable).push(Touched { partition: Arc::clone(&partition), key, end: Offset(0) });
+    let told = catch_unwind(AssertUnwindSafe(|| journal.tell(&mut Told::default())));
+    assert!(told.is_err() && lock(&journal.staging).failed);
+    drop(stands_still);
+}

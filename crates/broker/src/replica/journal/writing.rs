@@ -1,0 +1,326 @@
+//! Who writes what is staged: the kernel while nobody waits for it, or the journal's thread.
+//!
+//! ```text
+//! append turn performed ─▶ begin_write ─▶ the kernel writes ─(an event)─▶ end_write ─▶ begin_write …
+//!                              └─▶ the thread, for what takes longer: then the kernel goes on
+//! ```
+//!
+//! - A frame that finds its place in an open file is begun by the task that has staged it, and ended by the one that tells what is durable. No thread
+//!   is woken for it: two context switches a request at low load instead of five (docs/decisions/0019).
+//! - The thread makes and opens files, begins one anew, waits for a checkpoint, and writes where a file system would let `begin_write` wait.
+//! - One write at a time, whoever does it. `Staging::writing` says that somebody is at it; he looks again before he ends.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_engine::journal::{ALIGN, Place, frame};
+use milena_engine::types::Monotonic;
+use milena_os::disk::{AlignedBuffer, AsyncWriter, DurableFile, Durably, NotBegun, OpenOptions};
+use milena_os::event::Event;
+
+use super::{Journal, Staged, Told, lock, path_of};
+use crate::runtime::io_tracker::UnderWay;
+
+/// What was staged, made into a frame.
+#[derive(Debug)]
+struct Frame {
+    staged: Staged,
+    /// It has this place, and must be written there: a recovery reads no further than to the first gap.
+    place: Option<Place>,
+}
+
+/// What the kernel writes, but for its bytes, which the kernel has.
+#[derive(Debug)]
+struct Begun {
+    frame: Frame,
+    bytes: usize,
+    began: Option<Monotonic>,
+    _call: UnderWay,
+}
+
+/// Used by whoever writes, of whom there is one at a time.
+#[derive(Debug)]
+pub(super) struct Writer {
+    open: BTreeMap<u64, DurableFile>,
+    /// Number of the next frame.
+    sequence: u64,
+    spare: Option<Staged>,
+    /// A frame that was left to the thread.
+    left: Option<Frame>,
+    /// `None`: the thread writes everything.
+    kernel: Option<AsyncWriter>,
+    begun: Option<Begun>,
+}
+
+impl Writer {
+    pub(super) fn new(sequence: u64) -> Self {
+        Self { open: BTreeMap::new(), sequence, spare: None, left: None, kernel: None, begun: None }
+    }
+
+    /// Number of the next frame.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    /// `ended`: set when a write has ended.
+    pub(super) fn let_kernel_write(&mut self, ended: &Arc<Event>) {
+        match AsyncWriter::new(Arc::clone(ended)) {
+            Ok(kernel) => self.kernel = Some(kernel),
+            Err(error) => tracing::debug!(%error, "journal_written_by_its_thread"),
+        }
+    }
+
+    pub(super) fn close_files(&mut self) {
+        self.open.clear();
+    }
+
+    /// The first block of a file that is written again, with a marker (`engine/journal/space`). `before`: what it holds, which stays but for the first
+    /// sector: a disk that tears the write leaves either the old frame whole or the marker.
+    fn marker(&self, directory: [u8; 16], mut before: [u8; ALIGN]) -> AlignedBuffer {
+        let marker = before.first_chunk_mut::<{ frame::HEAD }>().expect("a block is longer");
+        frame::seal(marker, self.sequence - 1, directory, 0).expect("a head is long enough");
+        let mut block = AlignedBuffer::with_capacity(ALIGN);
+        block.extend_from_slice(&before);
+        block
+    }
+}
+
+impl Journal {
+    /// Sees to it that what was staged is written, unless somebody is at it. Costs a load where there is nothing to do.
+    pub(crate) fn write_due(&self) {
+        if !self.due.load(Ordering::Acquire) {
+            return;
+        }
+        {
+            let mut staging = lock(&self.staging);
+            self.due.store(false, Ordering::Release);
+            if staging.writing || staging.is_empty() {
+                return;
+            }
+            staging.writing = true;
+        }
+        self.go_on();
+    }
+
+    fn go_on(&self) {
+        if !self.begin_write() {
+            self.leave_to_thread();
+        }
+    }
+
+    fn leave_to_thread(&self) {
+        let handed_over = self.write_staged.get().is_some_and(|job| self.worker.try_repeat(job).is_ok());
+        if !handed_over {
+            // The broker is being taken down: nobody is told that his records are safe.
+            lock(&self.staging).writing = false;
+        }
+    }
+
+    /// What is to be written next; `None`: nothing, and from here on nobody writes.
+    fn next_frame(&self, writer: &mut Writer) -> Option<Frame> {
+        if let Some(left) = writer.left.take() {
+            return Some(left);
+        }
+        let (next, has_room) = {
+            let mut staging = lock(&self.staging);
+            let next = staging.next(&mut writer.spare);
+            staging.writing = next.is_some();
+            (next, staging.is_below_limit())
+        };
+        let mut staged = next?;
+        if has_room {
+            self.give_room();
+        }
+        frame::seal_checked(&mut staged.buffer, writer.sequence, self.id, staged.entries)
+            .expect("a frame has one batch beyond its limit at most");
+        staged.buffer.pad();
+        Some(Frame { staged, place: None })
+    }
+
+    /// Lets the kernel write what is next. False: it needs the thread.
+    fn begin_write(&self) -> bool {
+        let _ends = EndsInFailure(self);
+        // Who has it may have it for long.
+        let Ok(mut writer) = self.writer.try_lock() else { return false };
+        let writer = &mut *writer;
+        if writer.kernel.is_none() {
+            return false;
+        }
+        let Some(mut frame) = self.next_frame(writer) else { return true };
+        let bytes = frame.staged.buffer.len();
+        frame.place = frame.place.or_else(|| lock(&self.space).take(bytes as u64));
+        let place = frame.place.filter(|place| !place.behind_marker);
+        let file = place.and_then(|place| writer.open.get(&place.file).filter(|file| file.is_async()));
+        let (Some(place), Some(file), Some(kernel)) = (place, file, &mut writer.kernel) else {
+            writer.left = Some(frame);
+            return false;
+        };
+        let (began, call) = (self.broker().map(|broker| broker.monotonic()), self.calls.begin());
+        // Before it may have ended.
+        self.begun.store(true, Ordering::Release);
+        match kernel.begin(file, place.position, std::mem::take(&mut frame.staged.buffer)) {
+            Ok(()) => {
+                writer.begun = Some(Begun { frame, bytes, began, _call: call });
+                true
+            }
+            Err(NotBegun { bytes, error }) => {
+                self.begun.store(false, Ordering::Release);
+                tracing::info!(%error, directory = %self.directory.display(), "journal_written_by_its_thread");
+                frame.staged.buffer = bytes;
+                (writer.left, writer.kernel) = (Some(frame), None);
+                false
+            }
+        }
+    }
+
+    /// Ends the kernel's write, if it has one that has ended, and sees to the next.
+    pub(super) fn end_write(&self) {
+        if !self.begun.load(Ordering::Acquire) {
+            return;
+        }
+        let _ends = EndsInFailure(self);
+        let mut writer = lock(&self.writer);
+        if let Some((buffer, written)) = writer.kernel.as_mut().and_then(AsyncWriter::ended)
+            && let Some(Begun { mut frame, bytes, began, _call }) = writer.begun.take()
+        {
+            self.begun.store(false, Ordering::Release);
+            frame.staged.buffer = buffer;
+            match written {
+                Ok(written) if written == bytes => {
+                    self.on_written(&mut writer, frame, began);
+                    drop(writer);
+                    self.go_on();
+                    self.ask_for_help();
+                }
+                // The thread writes until all is there, or the disk says why not.
+                Ok(_) => {
+                    writer.left = Some(frame);
+                    drop(writer);
+                    self.leave_to_thread();
+                }
+                Err(error) => {
+                    drop(writer);
+                    self.fail(&error, &frame.staged.touched);
+                }
+            }
+        }
+    }
+
+    /// The thread's job: writes a frame, and goes on as long as the kernel cannot.
+    pub(super) fn write_staged(&self) {
+        let _ends = EndsInFailure(self);
+        loop {
+            let mut writer = lock(&self.writer);
+            let Some(frame) = self.next_frame(&mut writer) else { break };
+            let began = self.broker().map(|broker| broker.monotonic());
+            if let Err(error) = self.write(&mut writer, &frame) {
+                drop(writer);
+                self.fail(&error, &frame.staged.touched);
+                break;
+            }
+            self.on_written(&mut writer, frame, began);
+            match self.written.get().and_then(Option::as_deref) {
+                Some(event) => event.set(),
+                None => self.tell(&mut Told::default()),
+            }
+            drop(writer);
+            if self.begin_write() {
+                break;
+            }
+        }
+        self.ask_for_help();
+    }
+
+    fn write(&self, writer: &mut Writer, frame: &Frame) -> io::Result<()> {
+        let buffer = &frame.staged.buffer;
+        let place = match frame.place {
+            Some(place) => place,
+            None => self.place(buffer.len() as u64)?,
+        };
+        if !writer.open.contains_key(&place.file) {
+            let files = lock(&self.space).files();
+            writer.open.retain(|number, _| files.contains(number));
+        }
+        let _under_way = self.calls.begin();
+        let mut before = [0; ALIGN];
+        if place.behind_marker {
+            // What cannot be read is written over all the same.
+            let file = self.disk.open(&path_of(&self.directory, place.file), OpenOptions::READ);
+            let _ = file.and_then(|file| file.read_exact_at(0, &mut before));
+        }
+        let marker = place.behind_marker.then(|| writer.marker(self.id, before));
+        let file = match writer.open.entry(place.file) {
+            std::collections::btree_map::Entry::Occupied(open) => open.into_mut(),
+            std::collections::btree_map::Entry::Vacant(closed) => {
+                let file = self.disk.open_durable(&path_of(&self.directory, place.file))?;
+                let direct = file.durably() == Durably::Direct;
+                self.direct.store(direct, Ordering::Relaxed);
+                if writer.sequence == 1 {
+                    tracing::info!(directory = %self.directory.display(), direct, "journal_begun");
+                }
+                closed.insert(file)
+            }
+        };
+        if let Some(marker) = marker {
+            file.write(0, &marker)?;
+        }
+        file.write(place.position, buffer)
+    }
+
+    /// A frame is on stable storage: what it holds is to be told.
+    fn on_written(&self, writer: &mut Writer, frame: Frame, began: Option<Monotonic>) {
+        let Frame { mut staged, .. } = frame;
+        writer.sequence += 1;
+        {
+            let mut space = lock(&self.space);
+            for touched in &staged.touched {
+                space.on_written(touched.key, touched.end);
+            }
+        }
+        if let (Some(broker), Some(began)) = (self.broker(), began) {
+            broker.metrics.journal_bytes.add(staged.buffer.len() as u64);
+            broker.metrics.journal_write_time.observe(broker.monotonic() - began);
+        }
+        lock(&self.durable).append(&mut staged.touched);
+        staged.clear();
+        writer.spare = Some(staged);
+    }
+
+    /// Finds room for a frame of `length` bytes, whatever it takes.
+    fn place(&self, length: u64) -> io::Result<Place> {
+        for attempt in 0.. {
+            let more = {
+                let mut space = lock(&self.space);
+                if let Some(place) = space.take(length) {
+                    return Ok(place);
+                }
+                let more = space.may_add(space.next_size(), length);
+                if more.is_none() {
+                    space.close_current();
+                }
+                more
+            };
+            match more {
+                Some(size) => self.make_wanted_file(size, length)?,
+                None if attempt > 2 => break,
+                None => self.checkpoint()?,
+            }
+        }
+        Err(io::Error::other("the journal is full, and a partition in it cannot be synced"))
+    }
+}
+
+/// Ends the journal when who writes it, or tells of it, panics: else everybody would wait for it for ever.
+pub(super) struct EndsInFailure<'a>(pub(super) &'a Journal);
+
+impl Drop for EndsInFailure<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.fail(&io::Error::other("who wrote it panicked"), &[]);
+            // Who was about to be told is in no partition's list any more.
+            self.0.broker().iter().for_each(|broker| broker.waiters.wake_all());
+        }
+    }
+}

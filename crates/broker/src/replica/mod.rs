@@ -1,0 +1,86 @@
+//! The partition replicas that this broker hosts, with their journals and log directories.
+//!
+//! Partitions, journals and log directories refer to each other because they implement one durability protocol.
+
+pub(crate) mod append_watchdog;
+mod checkpoints;
+pub mod cold_reads;
+pub(crate) mod directory_failure;
+mod errors;
+pub mod journal;
+pub(crate) mod log_dirs;
+pub(crate) mod partition;
+
+use std::sync::Arc;
+
+use milena_config::BrokerConfig;
+use milena_engine::metadata::Image;
+use milena_engine::types::{Monotonic, Now, Timestamp};
+use milena_os::Os;
+
+use self::append_watchdog::Appends;
+use self::cold_reads::ColdReads;
+use self::directory_failure::FailureListeners;
+use self::log_dirs::LogDirectories;
+use self::partition::table::Table;
+use crate::cluster::Cluster;
+use crate::observability::metrics::Metrics;
+use crate::runtime::admission::Admission;
+use crate::runtime::background::Background;
+use crate::runtime::dirty_flag::DirtyFlag;
+use crate::runtime::options::Options;
+use crate::runtime::shutdown::Stopping;
+use crate::runtime::waiters::Waiters;
+
+/// The part of a broker that stores and serves partitions.
+#[derive(Debug)]
+pub struct Replicas {
+    /// The configuration at startup.
+    pub config: Arc<BrokerConfig>,
+    /// The configuration including dynamic changes.
+    pub options: Options,
+    pub os: Os,
+    pub partitions: Table,
+    pub log_directories: LogDirectories,
+    pub cold_reads: ColdReads,
+    pub waiters: Arc<Waiters>,
+    pub admission: Arc<Admission>,
+    pub metrics: Arc<Metrics>,
+    pub stopping: Stopping,
+    /// This broker's identity, the committed metadata and the connection to the controller.
+    pub cluster: Cluster,
+    pub(crate) appends: Appends,
+    /// The thread that runs retention and journal checkpoints.
+    pub(crate) background: Arc<Background>,
+    /// Set after each append; retention and compaction each wait on one.
+    pub(crate) written: [Arc<DirtyFlag>; 2],
+    pub(crate) failure_listeners: FailureListeners,
+}
+
+impl Replicas {
+    /// Both clocks, read once an event.
+    pub fn now(&self) -> Now {
+        let (wall, monotonic) = self.os.clock.now();
+        Now { wall: Timestamp(wall), monotonic: Monotonic(monotonic) }
+    }
+
+    /// The monotonic half of [`Replicas::now`].
+    pub fn monotonic(&self) -> Monotonic {
+        Monotonic(self.os.clock.monotonic())
+    }
+
+    /// The metadata as it is committed; take one image a request.
+    pub fn image(&self) -> Arc<Image> {
+        self.cluster.image()
+    }
+
+    /// Queues `job` on the background thread. Returns `false` if the queue is full.
+    pub(crate) fn run_in_background(self: &Arc<Self>, job: impl FnOnce(&Self) + Send + 'static) -> bool {
+        let replicas = Arc::downgrade(self);
+        self.background.try_submit(move || {
+            if let Some(replicas) = replicas.upgrade() {
+                job(&replicas);
+            }
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! What is lost on the way to a partition's files, and who is told.
+
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_config::properties::Properties;
+use milena_engine::log::FileKind;
+use milena_os::Os;
+use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
+
+use super::*;
+use crate::api::context::Broker;
+use crate::cluster::forward::Patience;
+use crate::runtime::waiters::Signal;
+use crate::server::{self, Server};
+
+pub(crate) async fn start(os: &Os, options: &[(&str, &str)]) -> Server {
+    let mut properties: Properties = BrokerConfig::without_file();
+    properties.set("listeners", "PLAINTEXT://127.0.0.1:0");
+    properties.set("metrics.listener", "");
+    for (name, value) in options {
+        properties.set(*name, *value);
+    }
+    server::start(BrokerConfig::load(&properties).expect("valid").config, os.clone()).await.expect("starts")
+}
+
+/// Makes a topic unless it is there, and returns its first partition.
+pub(crate) async fn first_of(broker: &Broker, topic: &str) -> Arc<Partition> {
+    let made = broker.cluster.topic_on_first_use(topic);
+    broker.cluster.forward.create_topics(vec![made], false, Patience::Endless).await.expect("answered");
+    first(broker, topic)
+}
+
+pub(crate) fn first(broker: &Broker, topic: &str) -> Arc<Partition> {
+    let partition = broker.partitions.hosted().by_name(topic).and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
+    partition.expect("it is there")
+}
+
+/// A broker with the topic `orders` of one partition.
+pub(crate) async fn with_orders(os: &Os, options: &[(&str, &str)]) -> (Server, Arc<Partition>) {
+    let server = start(os, options).await;
+    let partition = first_of(server.broker(), "orders").await;
+    (server, partition)
+}
+
+/// Appends one record of `length` bytes for `by`: staged in `turns`, or queued at who has the turn.
+pub(crate) fn append(broker: &Broker, partition: &Arc<Partition>, by: Waiter, length: usize, turns: &mut Turns) -> Appended {
+    append_with(broker, partition, by, length, BatchOptions::default(), turns)
+}
+
+/// As [`append`], in a batch with these options.
+pub(crate) fn append_with(
+    broker: &Broker,
+    partition: &Arc<Partition>,
+    by: Waiter,
+    length: usize,
+    options: BatchOptions,
+    turns: &mut Turns,
+) -> Appended {
+    let mut builder = BatchBuilder::new(options);
+    builder.append(1, None, Some(&vec![7; length]), &[]).expect("fits");
+    let mut bytes = builder.build();
+    let checked = Checked {
+        header: BatchHeader::parse(&bytes).expect("whole"),
+        size: bytes.len(),
+        codec: Codec::None,
+        dense: true,
+        misdescribed: false,
+    };
+    let acks = Acks::All { min_insync_replicas: 1 };
+    let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by };
+    partition.append(broker.now(), incoming, turns).expect("appended")
+}
+
+#[tokio::test]
+async fn whoever_waits_at_a_turn_that_is_lost_is_woken() {
+    let os = Os::in_memory();
+    let (server, partition) = with_orders(&os, &[]).await;
+    let broker = server.broker();
+    let signal = Arc::new(Signal::default());
+    let reader = broker.waiters.register(Arc::clone(&signal));
+    assert!(partition.park_reader(Offset::ZERO, reader.waiter()));
+    let mut turns = Turns::of_client(broker);
+    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+    drop(turns);
+    tokio::time::timeout(Duration::from_secs(10), signal.raised()).await.expect("woken");
+    assert_eq!(partition.out_of_service(), Some(OutOfService::Failed));
+}
+
+/// Whoever was to write it hangs in another disk: a clean stop would tell the next start of batches that are not there.
+#[tokio::test]
+async fn a_stop_with_a_batch_unwritten_is_not_clean() {
+    let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
+    let mut turns = Turns::of_client(server.broker());
+    append(server.broker(), &partition, Waiter(u64::MAX), 5, &mut turns);
+    let stopped = server.shutdown(Duration::from_secs(10)).await;
+    assert!(matches!(&stopped, server::Stopped::Unclosed(why) if why.contains("orders-0")), "{stopped:?}");
+}
+
+#[tokio::test]
+async fn who_has_the_turn_writes_what_queues() {
+    let (server, first) = with_orders(&Os::in_memory(), &[("num.partitions", "2")]).await;
+    let broker = server.broker();
+    let second = broker.partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(1))).map(Arc::clone);
+    let second = second.expect("made");
+    let [mut mine, mut anothers] = [(); 2].map(|()| Turns::of_client(broker));
+    append(broker, &first, Waiter(1), 5, &mut mine);
+    append(broker, &second, Waiter(1), 5, &mut mine);
+    for _ in 0..3 {
+        append(broker, &first, Waiter(2), 5, &mut anothers);
+    }
+    anothers.perform(&[], broker);
+    assert_eq!([first.log_end(), second.log_end()], [Offset(0), Offset(0)]);
+    mine.perform(&[], broker);
+    assert_eq!([first.log_end(), second.log_end()], [Offset(4), Offset(1)]);
+    append(broker, &first, Waiter(2), 5, &mut anothers);
+    anothers.perform(&[], broker);
+    assert_eq!(first.log_end(), Offset(5), "the turn was free");
+    server.shutdown(Duration::from_secs(10)).await;
+}
+
+/// Everything else is synced, as after a move: a log takes the entry for written once it has given it.
+#[tokio::test]
+async fn a_sync_writes_the_index_entry_that_it_takes() {
+    let os = Os::in_memory();
+    let (server, partition) = with_orders(&os, &[]).await;
+    let broker = server.broker();
+    let mut turns = Turns::of_client(broker);
+    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+    turns.perform(&[], broker);
+    partition.change(|log, _| log.on_relocated()).expect("in service");
+    partition.sync_written(broker).expect("a sound disk");
+    let time_index = partition.site().files.file(Offset::ZERO, FileKind::TimeIndex).expect("there");
+    assert_eq!(time_index.len().expect("a sound disk"), 12);
+}
+
+/// Whoever makes a folder or writes the metadata then finds the disk full, and so does each start.
+#[tokio::test]
+async fn segments_that_take_their_space_leave_some_to_others() {
+    let os = Os::in_memory();
+    os.sim_disk().expect("simulated").set_free(64 << 20);
+    let options = [("log.preallocate", "true"), ("log.segment.bytes", "1048576"), ("num.partitions", "100"), ("durability", "page-cache")];
+    for topic in ["orders", "payments"] {
+        let server = start(&os, &options).await;
+        first_of(server.broker(), topic).await;
+        let free = os.disk.free_bytes(Path::new("/")).expect("a sound disk");
+        assert!((8 << 20..20 << 20).contains(&free), "{free}");
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+}

@@ -1,0 +1,72 @@
+//! Finding an offset by time: the log plans under the state lock, the files are searched outside it.
+//!
+//! Source: semantics rules 27, 29; observed 13.
+
+use std::io;
+use std::sync::Arc;
+
+use milena_engine::log::{TimeFound, TimeOffset, TimeSearch};
+use milena_engine::replica::view::Isolation;
+use milena_engine::types::{Offset, Timestamp};
+
+use super::Partition;
+use crate::replica::Replicas;
+use crate::runtime::refusal::Refusal;
+
+impl Partition {
+    /// The first record with the timestamp `target` or a later one among those that `isolation` may see; `None` if there is none.
+    ///
+    /// Errors: the partition is out of service, or its files cannot be read or are damaged.
+    pub async fn find_time(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        target: Timestamp,
+        isolation: Isolation,
+    ) -> Result<Option<TimeOffset>, Refusal> {
+        let mut from = Offset::ZERO;
+        let mut tries = 0;
+        loop {
+            let search = self.look(|log, view| log.find_time(target, from.max(view.log_start), view.end(isolation)))??;
+            match self.search_time(broker, search).await {
+                Ok(TimeFound::Nothing) => return Ok(None),
+                Ok(TimeFound::Record(found)) => return Ok(Some(found)),
+                Ok(TimeFound::NextSegment(next)) => from = next,
+                Err(error) if self.files_were_taken(&error, &mut tries) => {}
+                Err(error) => return Err(self.refuse_unreadable(broker, &error)),
+            }
+        }
+    }
+
+    /// The largest timestamp of the records from the log start on, as [`Log::largest_timestamp`] tells of it; `None` if there is none. It is searched for
+    /// where the log begins behind the record that had it.
+    ///
+    /// Errors: as [`Partition::find_time`].
+    ///
+    /// [`Log::largest_timestamp`]: milena_engine::log::Log::largest_timestamp
+    pub async fn largest_timestamp(self: &Arc<Self>, broker: &Replicas) -> Result<Option<TimeOffset>, Refusal> {
+        let mut tries = 0;
+        loop {
+            let (known, search) = self.look(|log, _| (log.largest_timestamp(), log.find_largest_behind_start()))?;
+            let Some(search) = search else { return Ok(known) };
+            match self.search_time(broker, search).await {
+                Ok(TimeFound::Record(found)) => {
+                    return Ok(Some(known.filter(|known| known.timestamp >= found.timestamp).unwrap_or(found)));
+                }
+                Ok(TimeFound::Nothing | TimeFound::NextSegment(_)) => return Ok(known),
+                Err(error) if self.files_were_taken(&error, &mut tries) => {}
+                Err(error) => return Err(self.refuse_unreadable(broker, &error)),
+            }
+        }
+    }
+
+    async fn search_time(self: &Arc<Self>, broker: &Replicas, search: TimeSearch) -> io::Result<TimeFound> {
+        let site = Arc::clone(&self.site());
+        match site.files.find_time_warm(search.clone()) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let there = Arc::clone(&site);
+                broker.cold_reads.run(site.files.folder(), move || there.files.find_time(search)).await
+            }
+            found => found,
+        }
+    }
+}

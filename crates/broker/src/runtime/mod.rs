@@ -1,0 +1,12 @@
+//! Primitives that every layer uses: memory admission, wake-ups, shutdown, and the current metadata image and options.
+
+pub mod admission;
+pub(crate) mod background;
+pub(crate) mod caught;
+pub(crate) mod dirty_flag;
+pub mod image;
+pub(crate) mod io_tracker;
+pub mod options;
+pub mod refusal;
+pub(crate) mod shutdown;
+pub mod waiters;

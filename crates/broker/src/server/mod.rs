@@ -1,0 +1,379 @@
+//! A broker's life: from its directories to listening, and back to a clean stop.
+//!
+//! Start, in this order: directories are locked; listeners are bound, and that of the metrics serves; directories are formatted if they are empty, and taken
+//! over from a Kafka; the metadata quorum leads and publishes what is committed; hosted partitions are opened; the broker registers; then connections are taken.
+//! Nothing is served before everything that was acknowledged can be read again.
+//!
+//! Stop: no new connection and no new request, what was begun is answered, partitions are closed, the clean stop is noted last.
+
+mod disk_watchdog;
+pub mod scrape;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use milena_config::broker::LOG_LEVEL;
+use milena_config::topic_config::Durability;
+use milena_config::{BrokerConfig, Listener as ListenerConfig};
+use milena_engine::replica::fetch_session::FetchSessions;
+use milena_os::Os;
+use milena_os::net::{BindError, ListenOptions, Listener};
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::api::client_telemetry::Telemetry;
+use crate::api::context::Broker;
+use crate::cluster::{Cluster, RegisterError};
+use crate::controller;
+use crate::coordinator::Coordinator;
+use crate::maintenance::Maintenance;
+use crate::maintenance::cleaner::{self, Cleaner};
+use crate::maintenance::hosting;
+use crate::maintenance::mover::{self, Mover};
+use crate::maintenance::retention::{self, Housekeeping};
+use crate::network::listener::{Census, listen};
+use crate::observability::loggers::Loggers;
+use crate::observability::metrics::Metrics;
+use crate::observability::metrics_listener::{self, Exposed, Health, MetricsListenerError};
+use crate::replica::Replicas;
+use crate::replica::append_watchdog::Appends;
+use crate::replica::cold_reads::ColdReads;
+use crate::replica::directory_failure::{self, FailureListeners};
+use crate::replica::log_dirs::LogDirectories;
+use crate::replica::partition::table::Table;
+use crate::runtime::admission::Admission;
+use crate::runtime::options::Options;
+use crate::runtime::shutdown::{Stop, Stopping};
+use crate::runtime::waiters::Waiters;
+use crate::server::scrape::Scraper;
+use crate::startup::lifecycle::{Claimed, Home, HomeError};
+
+/// What a start waits for its resume points at most: a disk may hang.
+const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Memory for requests in flight where `queued.max.request.bytes` sets none.
+const REQUEST_MEMORY: usize = 256 * 1024 * 1024;
+
+/// Why a broker does not start. Nothing is left running.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Home(#[from] HomeError),
+    #[error("the metadata quorum: {0}")]
+    Controller(#[from] controller::StartError),
+    #[error("listeners={listener}: its host has no address: {source}")]
+    NoAddress { listener: String, source: std::io::Error },
+    #[error("listeners={listener}: {source}; give another port, or stop the other process")]
+    Bind { listener: String, source: BindError },
+    #[error("listeners={listener}: {protocol} is not served yet; use PLAINTEXT")]
+    Protocol { listener: String, protocol: &'static str },
+    #[error(transparent)]
+    Metrics(#[from] MetricsListenerError),
+    #[error("registering with the controller: {0}")]
+    Register(#[from] RegisterError),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A running broker.
+#[derive(Debug)]
+pub struct Server {
+    broker: Arc<Broker>,
+    home: Home,
+    addresses: Vec<SocketAddr>,
+    metrics_address: Option<SocketAddr>,
+    listeners: Mutex<JoinSet<()>>,
+    exposed: Arc<Exposed>,
+    metrics: JoinSet<()>,
+    controller: JoinHandle<()>,
+}
+
+/// How much a stop has closed. Who stops a broker for good tells if it was not all; a test that starts it again need not ask.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Stopped {
+    InOrder,
+    /// Why something is left, which the next start recovers.
+    Unclosed(String),
+}
+
+/// Starts a broker; returns when clients can connect. To be called inside a tokio runtime.
+pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
+    // Before the listeners: a broker that was killed has let go of its ports when it has of its directories, for which this waits.
+    let claimed = Claimed::new(&os, &config)?;
+    // Before anything is changed: where a port is taken, the Kafka whose directories they are can start again.
+    let bound = bind_all(&os, &config).await?;
+    let exposed = Arc::new(Exposed::default());
+    // Whoever watches sees the start too: it may have much to recover.
+    let (metrics, metrics_address) = serve_metrics(&os, &config, &exposed).await?;
+    let home = claimed.open(&os, &config)?;
+    let config = Arc::new(config);
+    let (cluster, running) = Cluster::start(&os, &config, &home).await?;
+    let broker = Arc::new(assemble(config, os, &home, cluster)?);
+    broker.housekeeping.belongs_to(&broker.maintenance);
+    let controller = watch_controller(&broker, running);
+    directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
+    hosting::tidy(&broker, &broker.image()).map_err(|error| StartError::Failed(error.to_string()))?;
+    let begun = broker.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
+    begun.map_err(|error| StartError::Failed(error.to_string()))?;
+    if broker.config.topic_defaults().durability == Durability::PowerSafe {
+        broker.log_directories.journals().for_each(|journal| journal.prepare());
+    }
+    host_partitions(&broker);
+    broker.log_directories.journals().for_each(|journal| journal.forget_rest());
+    let repairs = broker.log_directories.repairs();
+    tracing::info!(%repairs, "partitions_opened");
+    let noted = note_resume_points(&broker);
+    let ports: Vec<_> = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
+    // First, because a replica does not lead in a directory that the broker does not register. What cannot be told now is told later.
+    mover::tell_places(&broker).await;
+    broker.cluster.register(&ports, broker.log_directories.ids().0).await?;
+    if let Some(Stop::Failed(why)) = broker.stopping.word() {
+        return Err(StartError::Failed(why));
+    }
+    let census = Arc::new(Census::default());
+    let scraper = expose(&broker, &census, &exposed)?;
+    noted.await;
+    let no_moves = |error: std::io::Error| StartError::Failed(format!("moves between log directories: {error}"));
+    mover::resume_found(&broker).map_err(no_moves)?;
+    let addresses = bound.iter().map(|(_, _, address)| *address).collect();
+    let mut listeners = JoinSet::new();
+    for (listener, socket, address) in bound {
+        tracing::info!(listener = %listener.name, %address, "listening");
+        listeners.spawn(listen(Arc::clone(&broker), Arc::from(listener.name), socket, Arc::clone(&census)));
+    }
+    listeners.spawn(retention::run(Arc::clone(&broker.maintenance)));
+    listeners.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
+    listeners.spawn(
+        disk_watchdog::start(&broker, &scraper).map_err(|error| StartError::Failed(format!("a thread that watches the disks: {error}")))?,
+    );
+    mover::start(&broker.maintenance, &mut listeners).map_err(no_moves)?;
+    cleaner::start(&broker.maintenance, &mut listeners).map_err(|error| StartError::Failed(format!("a cleaner thread: {error}")))?;
+    exposed.set_health(Health::Serving);
+    Ok(Server { broker, home, addresses, metrics_address, listeners: Mutex::new(listeners), exposed, metrics, controller })
+}
+
+/// Begins to write where the next recovery may go on in each partition: a clean stop leaves nothing of that, and what follows may be a kill, after
+/// which every active segment would be read whole. Returns who waits until it is written, which nobody does for long.
+///
+/// Where a partition could not be opened, what the checkpoints say of it stays as it is.
+fn note_resume_points(broker: &Arc<Broker>) -> impl Future<Output = ()> + use<> {
+    let (tell, told) = tokio::sync::oneshot::channel();
+    let note = |broker: &Replicas| {
+        let _ = broker.write_checkpoints();
+        let _ = tell.send(());
+    };
+    if broker.stopping.word().is_some() || broker.partitions.hosted().topics().next().is_none() {
+        drop(note);
+    } else if !broker.replicas.run_in_background(note) {
+        tracing::warn!("checkpoints_not_written");
+    }
+    let clock = broker.os.clock.clone();
+    async move {
+        tokio::select! {
+            biased;
+            // Also when nobody will tell.
+            _ = told => {}
+            () = clock.sleep(RESUME_POINTS_PATIENCE) => {}
+        }
+    }
+}
+
+impl Server {
+    /// The first listener's address, as a client's `bootstrap.servers` has it.
+    pub fn bootstrap(&self) -> String {
+        self.addresses.first().map(SocketAddr::to_string).unwrap_or_default()
+    }
+
+    /// In the order of `listeners`.
+    pub fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// Where metrics and health are served.
+    pub fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_address
+    }
+
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+
+    /// Whether a log directory is offline: threads may hang in its disk for ever.
+    pub fn has_lost_directory(&self) -> bool {
+        self.broker.log_directories.offline().next().is_some()
+    }
+
+    /// Returns, with the reason, when the broker cannot go on by itself.
+    pub async fn wait_stopped(&self) -> String {
+        match self.broker.stopping.begun().await {
+            Stop::Failed(why) => why,
+            Stop::Asked => "asked to stop".to_owned(),
+        }
+    }
+
+    /// Stops: answers what was begun, closes the partitions, notes the clean stop. Takes `deadline` at most; what is not done by then
+    /// is recovered by the next start.
+    pub async fn shutdown(self, deadline: Duration) -> Stopped {
+        self.broker.stopping.ask();
+        // The first reason stands.
+        let why = self.broker.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });
+        let failed = why.is_some();
+        self.exposed.set_health(why.map_or(Health::Stopping, Health::Failed));
+        let until = self.broker.now().monotonic + deadline;
+        let mut listeners = self.listeners.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let all_ended = async { while listeners.join_next().await.is_some() {} };
+        tokio::select! {
+            biased;
+            () = all_ended => {}
+            () = self.broker.os.clock.sleep_until(until.0) => tracing::warn!("connections_cut_off"),
+        }
+        drop(self.metrics);
+        self.broker.coordinator.ended().await;
+        // It may be writing the same files of a partition as who closes that.
+        self.broker.background.settled().await;
+        let closed = self.broker.close_partitions();
+        let mut home = self.home;
+        let mut stopped = Stopped::InOrder;
+        match closed.and_then(|()| if failed { Ok(()) } else { self.broker.log_directories.remove_journals() }) {
+            Ok(()) if !failed => {
+                home.log_directories.retain(|directory| self.broker.log_directories.is_in_order(&directory.path));
+                let noted = self.broker.cluster.broker_epoch().map(|epoch| home.write_clean_stop(&self.broker.os, epoch));
+                if let Some(Err(error)) = noted {
+                    tracing::error!(%error, "clean_stop_not_noted");
+                    stopped = Stopped::Unclosed(error.to_string());
+                }
+            }
+            Ok(()) => {}
+            Err(error) => {
+                tracing::error!(%error, "partitions_not_closed");
+                stopped = Stopped::Unclosed(error.to_string());
+            }
+        }
+        // Here, because a runtime that ends cuts its tasks off in any order.
+        let controller_ended = async {
+            self.broker.cluster.end_controller().await;
+            let _ = self.controller.await;
+        };
+        tokio::select! {
+            biased;
+            () = controller_ended => {}
+            () = self.broker.os.clock.sleep_until(until.0) => tracing::warn!("controller_cut_off"),
+        }
+        stopped
+    }
+}
+
+type Bound = (ListenerConfig, Listener, SocketAddr);
+
+async fn bind_all(os: &Os, config: &BrokerConfig) -> Result<Vec<Bound>, StartError> {
+    let mut bound = Vec::new();
+    for listener in config.listeners.iter().filter(|listener| !listener.controller) {
+        if listener.protocol != milena_config::listener::SecurityProtocol::Plaintext {
+            return Err(StartError::Protocol { listener: listener.to_string(), protocol: listener.protocol.name() });
+        }
+        let no_address = |source| StartError::NoAddress { listener: listener.to_string(), source };
+        let address = os.net.place(listener.host.as_deref(), listener.port).await.map_err(no_address)?;
+        let options = ListenOptions {
+            backlog: config.connections.listen_backlog,
+            send_buffer: config.connections.send_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
+            receive_buffer: config.connections.receive_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
+        };
+        let refused = |source| StartError::Bind { listener: listener.to_string(), source };
+        let socket = os.net.bind(address, options).map_err(refused)?;
+        let address = socket.local_addr().map_err(no_address)?;
+        bound.push((listener.clone(), socket, address));
+    }
+    Ok(bound)
+}
+
+fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) -> Result<Broker, StartError> {
+    let memory = usize::try_from(config.connections.request_memory_bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(REQUEST_MEMORY);
+    let directories = home.log_directories.iter().map(|directory| (directory.path.clone(), directory.clean));
+    let failed = |error: std::io::Error| StartError::Failed(error.to_string());
+    let mut log_directories = LogDirectories::load(os.disk.clone(), directories).map_err(failed)?;
+    let ids = home.log_directories.iter().map(|directory| directory.id.0);
+    log_directories.open_journals(&os, ids, config.log.journal_bytes).map_err(failed)?;
+    home.offline.iter().for_each(|(path, why)| log_directories.add_offline(path.clone(), why.to_string()));
+    log_directories.cordon(&config.cordoned_log_dirs);
+    let cold_reads =
+        ColdReads::start(&os, &log_directories).map_err(|error| StartError::Failed(format!("a thread for cold reads: {error}")))?;
+    let housekeeping = Housekeeping::start(&os).map_err(|error| StartError::Failed(format!("the housekeeping thread: {error}")))?;
+    let cleaner = Cleaner::default();
+    let replicas = Arc::new(Replicas {
+        partitions: Table::default(),
+        log_directories,
+        cold_reads,
+        appends: Appends::default(),
+        background: Arc::clone(&housekeeping.background),
+        written: [Arc::clone(&housekeeping.written), Arc::clone(&cleaner.written)],
+        failure_listeners: FailureListeners::default(),
+        waiters: Arc::new(Waiters::default()),
+        admission: Arc::new(Admission::new(memory)),
+        metrics: Arc::new(Metrics::default()),
+        stopping: Stopping::default(),
+        options: Options::new(Arc::clone(&config)),
+        config: Arc::clone(&config),
+        cluster,
+        os,
+    });
+    Ok(Broker {
+        maintenance: Arc::new(Maintenance { replicas, housekeeping, cleaner, mover: Mover::default() }),
+        fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
+        telemetry: Telemetry::default(),
+        coordinator: Coordinator::default(),
+        loggers: Loggers::new(&config.settings.get(LOG_LEVEL)).map_err(|error| StartError::Failed(error.to_string()))?,
+    })
+}
+
+/// Stops the broker when the metadata log fails: nothing can be decided any more. The task ends with the controller.
+fn watch_controller(broker: &Arc<Broker>, running: controller::Running) -> JoinHandle<()> {
+    let broker = Arc::downgrade(broker);
+    tokio::spawn(async move {
+        let why = match running.await {
+            Ok(Ok(())) => return,
+            Ok(Err(stopped)) => format!("the metadata quorum stopped: {}", stopped.reason),
+            Err(panicked) => format!("the controller panicked: {panicked}"),
+        };
+        if let Some(broker) = Weak::upgrade(&broker) {
+            tracing::error!(reason = %why, "controller_stopped");
+            broker.stopping.fail(why);
+        }
+    })
+}
+
+fn host_partitions(broker: &Arc<Broker>) {
+    let weak = Arc::downgrade(broker);
+    broker.failure_listeners.register(move || weak.upgrade().iter().for_each(|broker| broker.coordinator.retire_failed()));
+    let weak = Arc::downgrade(broker);
+    broker.cluster.published.subscribe(Box::new(move |image, delta| {
+        if let Some(broker) = Weak::upgrade(&weak) {
+            let options_changed = hosting::follow(&broker, image, delta);
+            broker.coordinator.follow(&broker.replicas, image, delta, options_changed);
+        }
+    }));
+}
+
+fn expose(broker: &Arc<Broker>, census: &Arc<Census>, exposed: &Exposed) -> Result<Arc<Scraper>, StartError> {
+    let scraper = Scraper::start(&broker.os, broker, Arc::clone(census));
+    let scraper = Arc::new(scraper.map_err(|error| StartError::Failed(format!("the thread for metrics: {error}")))?);
+    broker.metrics.process_start.set(broker.now().wall.get() / 1000);
+    let scraping = Arc::clone(&scraper);
+    exposed.scrape_by(move || {
+        let scraper = Arc::clone(&scraping);
+        Box::pin(async move { scraper.text().await })
+    });
+    Ok(scraper)
+}
+
+/// Serves until what is returned is dropped.
+async fn serve_metrics(os: &Os, config: &BrokerConfig, exposed: &Arc<Exposed>) -> Result<(JoinSet<()>, Option<SocketAddr>), StartError> {
+    let mut serving = JoinSet::new();
+    let Some(place) = &config.metrics_listener else { return Ok((serving, None)) };
+    let listener = metrics_listener::bind(os, place).await?;
+    let address = listener.local_addr().ok();
+    if let Some(address) = address {
+        tracing::info!(%address, "metrics_listening");
+    }
+    serving.spawn(metrics_listener::serve(os.clone(), listener, Arc::clone(exposed)));
+    Ok((serving, address))
+}

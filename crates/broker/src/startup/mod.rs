@@ -1,0 +1,5 @@
+//! Prepares data directories before a node serves: locking, formatting, and adopting directories written by Kafka.
+
+pub mod adoption;
+pub mod format;
+pub mod lifecycle;

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+mod configuration;
 mod log_queue;
 mod logging;
 mod server;
@@ -33,6 +34,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // First, before the heap grows. A failure only costs memory.
+    let _ = milena_os::process::disable_transparent_huge_pages();
     let done = match Arguments::parse().command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),

@@ -10,15 +10,14 @@ use anyhow::{Context, bail};
 use milena_broker::adoption;
 use milena_broker::server::{self, Server, Stopped};
 use milena_config::broker::NUM_IO_THREADS;
-use milena_config::properties::Properties;
 use milena_config::{BrokerConfig, Loaded, Warning};
 use milena_engine::metadata::adoption::Carried;
 use milena_os::Os;
 use milena_os::clock::Clock;
-use milena_os::disk::Disk;
 use milena_os::process::{self, TerminationSignals, end_after, keep_code_in_use, raise_open_files_limit, take_signals_apart};
 use milena_os::thread::run_apart;
 
+use crate::configuration;
 use crate::log_queue::QUEUE;
 use crate::logging::Reload;
 
@@ -30,6 +29,7 @@ use crate::logging::Reload;
 #[command(after_help = "Examples:\n  milena server\n  milena server server.properties\n  \
     milena server --override listeners=PLAINTEXT://0.0.0.0:9092 --override log.dirs=/var/lib/milena\n  milena server --check server.properties\n\n\
     An option may also come from the environment: MILENA_LOG_RETENTION_MS=1000 is log.retention.ms=1000.\n\
+    KAFKA_* and KAFKA_CFG_* variables work the same way, for options that nothing else sets.\n\
     Every option is described in docs/reference/config.md.")]
 pub(crate) struct Arguments {
     /// Options as `name=value` lines, in the format of Java properties.
@@ -58,10 +58,12 @@ const WORKERS: std::ops::RangeInclusive<usize> = 2..=8;
 
 /// Returns once the broker has stopped in order; every failure before or after is told as an error.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let Loaded { config, warnings } = load(arguments.file.as_deref(), &arguments.overrides, process::environment())?;
+    let (Loaded { config, warnings }, notices) =
+        configuration::load(arguments.file.as_deref(), &arguments.overrides, process::environment())?;
     let log_filter = crate::logging::filter(&config)?;
     if arguments.check {
         print!("{}", report(&warnings));
+        notices.iter().for_each(|notice| println!("  {notice}"));
         return match adoption::preview(&Os::real(), &config) {
             None => Ok(()),
             Some(carried) => {
@@ -72,6 +74,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     take_signals_apart().context("cannot start a thread")?;
     let logging = crate::logging::start(&config, log_filter)?;
+    notices.iter().for_each(configuration::log);
     for warning in &warnings {
         tell(warning);
     }
@@ -107,28 +110,14 @@ fn of_a_kafka(carried: &Carried) -> String {
     format!("a Kafka has left the directories; a start takes them over\n{lines}")
 }
 
-/// The options of `file` (none: those of a node without one), over which the environment wins, and over both `overrides` (`name=value`).
+/// Loads the configuration for a command that has no log: notices go to standard error.
 pub(crate) fn load(
     file: Option<&Path>,
     overrides: &[String],
     environment: impl Iterator<Item = (String, String)>,
 ) -> anyhow::Result<Loaded> {
-    let mut properties = match file {
-        None => BrokerConfig::without_file(),
-        Some(file) => {
-            let bytes = Disk::Real.read(file).with_context(|| format!("cannot read {}", file.display()))?;
-            Properties::parse(&bytes).with_context(|| format!("{}", file.display()))?
-        }
-    };
-    let mut passed_over = properties.set_environment(environment);
-    for pair in overrides {
-        properties.set_pair(pair).context("--override")?;
-    }
-    let mut loaded = BrokerConfig::load(&properties).map_err(|faults| {
-        let lines: Vec<String> = faults.0.iter().map(|fault| format!("  {fault}")).collect();
-        anyhow::anyhow!("cannot start with these options:\n{}", lines.join("\n"))
-    })?;
-    loaded.warnings.append(&mut passed_over);
+    let (loaded, notices) = configuration::load(file, overrides, environment)?;
+    notices.iter().for_each(|notice| eprintln!("milena: {notice}"));
     Ok(loaded)
 }
 
@@ -238,6 +227,7 @@ fn patience(deadline: Duration, stall_timeout: Duration, failed: bool) -> Durati
 mod tests {
     use super::*;
     use clap::Parser;
+    use milena_config::properties::Properties;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -26,7 +26,7 @@ impl Properties {
     }
 }
 
-fn option_name(text: &str) -> String {
+pub(crate) fn option_name(text: &str) -> String {
     text.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_")
 }
 

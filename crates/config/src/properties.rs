@@ -8,10 +8,12 @@
 //! escapes              \t \n \r \f \\ \= \: \# \! \u00e9; any other escaped character is itself
 //! ```
 //!
-//! A later line of the same key wins. Text is UTF-8; bytes that are not are read as Latin-1, which is what Java does.
+//! A later line of the same key wins. Text is UTF-8 or UTF-16; a line that is neither is read as Latin-1, as in Java.
 //! Not here: what a key means.
 
 use std::collections::BTreeMap;
+
+use crate::encoding;
 
 /// Keys and values as they stand in a file, without meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,20 +32,19 @@ pub enum PropertiesError {
 }
 
 impl Properties {
-    /// Reads a whole file.
+    /// Parses a whole file and refuses lines without a key. For hand-edited files, use [`crate::sources::Sources`].
     pub fn parse(bytes: &[u8]) -> Result<Self, PropertiesError> {
-        let text = match std::str::from_utf8(bytes) {
-            Ok(text) => text.strip_prefix('\u{feff}').unwrap_or(text).to_owned(),
-            Err(_) => bytes.iter().copied().map(char::from).collect(),
-        };
+        Self::parse_text(&encoding::decode(bytes).unwrap_or_else(|_| encoding::utf8_or_latin1(bytes)))
+    }
+
+    pub(crate) fn parse_text(text: &str) -> Result<Self, PropertiesError> {
         let mut values = BTreeMap::new();
-        for (line, logical) in logical_lines(&text) {
-            let (key, value) = split(&logical);
-            let key = unescape(key, line)?;
+        for entry in entries(text) {
+            let Entry { line, key, value } = entry?;
             if key.is_empty() {
                 return Err(PropertiesError::NoKey { line });
             }
-            values.insert(key, unescape(value, line)?);
+            values.insert(key, value);
         }
         Ok(Self { values })
     }
@@ -77,6 +78,21 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Properties {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
         Self { values: pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect() }
     }
+}
+
+/// An unescaped key, possibly empty, and its value, with the number of the line on which they start.
+pub(crate) struct Entry {
+    pub(crate) line: usize,
+    pub(crate) key: String,
+    pub(crate) value: String,
+}
+
+/// The entries of a file in order, including duplicates.
+pub(crate) fn entries(text: &str) -> impl Iterator<Item = Result<Entry, PropertiesError>> {
+    logical_lines(text).into_iter().map(|(line, logical)| {
+        let (key, value) = split(&logical);
+        Ok(Entry { line, key: unescape(key, line)?, value: unescape(value, line)? })
+    })
 }
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];

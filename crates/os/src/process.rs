@@ -43,6 +43,21 @@ pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
+/// The names of the variables that [`environment`] omits because their values are not UTF-8.
+pub fn non_utf8_variables() -> impl Iterator<Item = String> {
+    std::env::vars_os().filter(|(_, value)| value.to_str().is_none()).filter_map(|(name, _)| name.into_string().ok())
+}
+
+/// Disables transparent huge pages for this process, where they would inflate the resident size of a sparsely used heap.
+///
+/// mimalloc's `no_thp` feature only stops requesting them, which has no effect where the host setting is `always`.
+pub fn disable_transparent_huge_pages() -> io::Result<()> {
+    let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    // SAFETY: this operation takes only integers and does not change the contents of memory.
+    let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Ends the process with `code`, as it stands.
 pub fn end(code: i32) -> ! {
     std::process::exit(code)

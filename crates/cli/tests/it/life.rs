@@ -42,7 +42,7 @@ impl Broker {
     }
 
     fn signal(&self, name: &str) {
-        let done = Command::new("kill").args([name, &self.child.id().to_string()]).status().expect("kill is everywhere");
+        let done = Command::new("sh").args(["-c", &format!("kill {name} {}", self.child.id())]).status().expect("kill is everywhere");
         assert!(done.success());
     }
 
@@ -216,4 +216,30 @@ fn a_logger_name_selects_the_events_of_its_module() {
     let mut log = String::new();
     broker.lines.read_to_string(&mut log).unwrap();
     assert!(log.lines().any(|line| line.contains("DEBUG") && line.contains("::connection")), "{log}");
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "reads the state of a real process")]
+fn transparent_huge_pages_are_disabled() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start(directory.path(), &["metrics.listener="]);
+    broker.event("listening");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.child.id())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
+#[test]
+fn log_dir_is_obeyed_unless_the_default_directory_holds_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |pair| Broker::start(directory.path(), &["metrics.listener=", pair]);
+    let exists = |name| milena_os::disk::Disk::Real.exists(&directory.path().join(name)).unwrap();
+    start("log.dir=first").event("listening");
+    assert!(exists("first/meta.properties") && !exists("milena-data"));
+
+    start("node.id=1").event("listening");
+    let mut broker = start("log.dir=second");
+    let warning = broker.event("configuration_warning");
+    assert!(warning["reason"].as_str().unwrap().starts_with("milena-data already holds"), "{warning}");
+    broker.event("listening");
+    assert!(!exists("second"));
 }

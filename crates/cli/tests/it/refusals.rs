@@ -62,3 +62,15 @@ fn options_are_checked_without_a_start() {
     assert_eq!((bad.status.code(), text(&bad.stdout)), (Some(1), String::new()));
     assert!(text(&bad.stderr).contains("num.partitions=0: must be at least 1"));
 }
+
+#[test]
+fn check_names_the_kafka_variables_that_it_reads() {
+    use std::os::unix::ffi::OsStrExt;
+    let check = |value: &[u8]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_milena"));
+        command.args(["server", "--check"]).env("KAFKA_NUM_PARTITIONS", std::ffi::OsStr::from_bytes(value)).output().unwrap()
+    };
+    assert!(text(&check(b"3").stdout).contains("KAFKA_NUM_PARTITIONS sets `num.partitions`"));
+    assert!(text(&check(b"0").stderr).contains("note: environment variable KAFKA_NUM_PARTITIONS sets"));
+    assert!(text(&check(b"\xe9").stdout).contains("KAFKA_NUM_PARTITIONS: its value is not valid UTF-8"));
+}

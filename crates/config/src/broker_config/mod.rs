@@ -421,6 +421,13 @@ fn take_over(properties: &mut Properties) -> Vec<Warning> {
         });
     }
     network::take_over_addresses(properties);
+    for warning in &mut warnings {
+        if let Warning::TakenOver { name, by } = *warning
+            && properties.get(by).is_none()
+        {
+            *warning = Warning::Replaced { name, instead: by };
+        }
+    }
     warnings.dedup();
     warnings
 }

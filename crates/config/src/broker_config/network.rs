@@ -11,7 +11,7 @@ use crate::settings::Settings;
 /// Options of 0.8 to 2.8 that became one listener.
 const ADDRESSES: [(&str, &str, &str); 2] =
     [("host.name", "port", "listeners"), ("advertised.host.name", "advertised.port", "advertised.listeners")];
-const DEFAULT_PORT: &str = "9092";
+const DEFAULT_PORT: u16 = 9092;
 /// Addresses that mean "every interface": good to bind, nowhere to connect to.
 const EVERYWHERE: [&str; 3] = ["", "0.0.0.0", "::"];
 
@@ -20,15 +20,25 @@ pub(super) fn is_part_of_an_address(name: &str) -> bool {
 }
 
 /// Builds `listeners` and `advertised.listeners` of the old host and port options, where the new ones are absent.
+///
+/// A missing host or port is taken from the PLAINTEXT listener. Without such a listener the old options have no effect.
 pub(super) fn take_over_addresses(properties: &mut Properties) {
-    let bound_port = properties.get("port").unwrap_or(DEFAULT_PORT).trim().to_owned();
     for (host, port, listeners) in ADDRESSES {
-        let (host, port) = (properties.get(host), properties.get(port));
-        if properties.get(listeners).is_none() && (host.is_some() || port.is_some()) {
-            let place = format!("PLAINTEXT://{}:{}", host.unwrap_or_default().trim(), port.unwrap_or(&bound_port).trim());
-            properties.set(listeners, place);
+        let (host, port) = (properties.get(host).map(str::trim), properties.get(port).map(str::trim));
+        if properties.get(listeners).is_some() || (host.is_none() && port.is_none()) {
+            continue;
         }
+        let Some(bound) = plaintext_address(properties) else { continue };
+        let host = host.unwrap_or(if EVERYWHERE.contains(&bound.host.as_str()) { "" } else { &bound.host });
+        let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() };
+        let port = port.map_or_else(|| bound.port.to_string(), str::to_owned);
+        properties.set(listeners, format!("PLAINTEXT://{host}:{port}"));
     }
+}
+
+fn plaintext_address(properties: &Properties) -> Option<HostPort> {
+    let Some(listeners) = properties.get("listeners") else { return Some(HostPort { host: String::new(), port: DEFAULT_PORT }) };
+    listeners.split(',').filter_map(|text| parse_listener(text).ok()).find(|(name, _)| name == "PLAINTEXT").map(|(_, address)| address)
 }
 
 /// Every listener with its protocol and advertised address.

@@ -96,7 +96,7 @@ impl Net {
         match self {
             Self::Tcp => {
                 let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
+                tcp::configure(&stream)?;
                 Ok(Stream::Tcp(stream))
             }
             Self::Memory(net) => net.connect(address).map(Stream::Memory),
@@ -134,7 +134,7 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                stream.set_nodelay(true)?;
+                tcp::configure(&stream)?;
                 Ok((Stream::Tcp(stream), canonical(peer)))
             }
             Self::Memory(listener) => {

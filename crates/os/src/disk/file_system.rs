@@ -31,20 +31,21 @@ pub(super) const EXT4: u64 = 0xef53;
 pub(super) const XFS: u64 = 0x5846_5342;
 pub(super) const NFS: u64 = 0x6969;
 
-/// File systems whose own sync is known to wait for everything and to tell of failures: ext4, XFS, Btrfs, F2FS, ZFS, tmpfs.
+/// File systems whose own sync is known to wait for everything and to tell of failures: ext4, XFS, Btrfs, F2FS, tmpfs.
 /// Others may promise less: FUSE need not do anything, overlays and networks pass it on or not.
-const KNOWN: [u64; 6] = [EXT4, XFS, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x0102_1994];
+/// ZFS is excluded because its `syncfs` can return success without having written the data.
+const KNOWN: [u64; 5] = [EXT4, XFS, 0x9123_683e, 0xf2f5_2010, 0x0102_1994];
 
-/// Since this Linux `syncfs` tells of failed write-backs.
-const TELLS_SINCE: (u32, u32) = (5, 8);
+/// `syncfs` reports failed data write-back since Linux 5.8, but errors of the file system's own sync (its journal commit) only since 5.17.
+const TELLS_SINCE: (u32, u32) = (5, 17);
 
 impl FileSystem {
     /// `None`: its sync is not to be relied upon; sync each file.
     pub(super) fn open(directory: &Path) -> io::Result<Option<Self>> {
         let file = File::open(directory)?;
         let kind = fstatfs(&file)?.f_type;
-        let known = u64::try_from(kind).is_ok_and(|kind| KNOWN.contains(&kind));
-        Ok((known && kernel().is_some_and(|kernel| kernel >= TELLS_SINCE)).then_some(Self::of(Place::Real(file))))
+        let reliable = kernel().is_some_and(|kernel| syncfs_is_reliable(kind.cast_unsigned(), kernel));
+        Ok(reliable.then_some(Self::of(Place::Real(file))))
     }
 
     pub(super) fn simulated(disk: Arc<SimDisk>) -> Self {
@@ -82,6 +83,10 @@ impl FileSystem {
     }
 }
 
+fn syncfs_is_reliable(kind: u64, kernel: (u32, u32)) -> bool {
+    KNOWN.contains(&kind) && kernel >= TELLS_SINCE
+}
+
 /// Major and minor number of the running kernel.
 fn kernel() -> Option<(u32, u32)> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
@@ -99,6 +104,14 @@ mod tests {
         for name in ["a", "b"] {
             disk.create_dir_all(&root.join(name)).unwrap();
             disk.open(&root.join(name).join("0.log"), OpenOptions::CREATE).unwrap().write_all_at(0, b"content").unwrap();
+        }
+    }
+
+    #[test]
+    fn syncfs_is_used_only_where_it_reports_every_error() {
+        const ZFS: u64 = 0x2fc1_2fc1;
+        for (kind, kernel, expected) in [(EXT4, (5, 16), false), (EXT4, (5, 17), true), (XFS, (6, 1), true), (ZFS, (6, 8), false)] {
+            assert_eq!(syncfs_is_reliable(kind, kernel), expected, "{kind:#x} on {kernel:?}");
         }
     }
 

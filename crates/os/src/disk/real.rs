@@ -42,7 +42,7 @@ pub(super) fn metadata(path: &Path) -> io::Result<Metadata> {
 
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     match rustix::fs::renameat_with(rustix::fs::CWD, one, rustix::fs::CWD, other, rustix::fs::RenameFlags::EXCHANGE) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
+        Err(Errno::INVAL | Errno::NOSYS | Errno::PERM | Errno::OPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
         result => Ok(result?),
     }
 }
@@ -65,7 +65,8 @@ pub(super) fn read_warm_at(file: &File, position: u64, bytes: &mut [u8]) -> io::
         Ok(read) => Ok(Some(read)),
         // The kernel has begun to read the page, so that cachestat would count it as there.
         Err(Errno::AGAIN) => Ok(None),
-        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INTR) => read_at(file, position, bytes).map(Some),
+        // A seccomp filter rejects calls it does not list with EPERM. If the file itself is at fault, the plain read fails too.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::INTR) => read_at(file, position, bytes).map(Some),
         Err(error) => Err(error.into()),
     }
 }
@@ -98,7 +99,7 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len) {
         Ok(()) => Ok(()),
         // Some file systems cannot; the length at least is as promised, and a full disk is met by the write.
-        Err(rustix::io::Errno::OPNOTSUPP) => {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => {
             if file.metadata()?.len() < len {
                 file.set_len(len)?;
             }
@@ -110,7 +111,7 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
 
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len) {
-        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -243,11 +244,20 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// Bytes that are asked for at once: a reader that goes on finds them, and the disk is at work meanwhile.
 const ASKED_FOR: u64 = 1 << 20;
 
+/// The kernel truncates one `WILLNEED` to the device's read-ahead or request size, whichever is larger. This is the default read-ahead size.
+const WILL_NEED_STEP: u64 = 128 << 10;
+
+/// Advice that the kernel rejects is not an error: only the reads can report a disk failure.
 pub(super) fn read_ahead(file: &File, position: u64, len: u64) -> io::Result<()> {
     // Else the kernel reads ahead by itself, megabytes at once, in the name of whoever reads or sends the page before: that took him milliseconds.
-    rustix::fs::fadvise(file, 0, None, Advice::Random)?;
+    let _ = rustix::fs::fadvise(file, 0, None, Advice::Random);
     // WILLNEED only starts the reading; one byte of each piece then waits for it, without copying the rest.
-    rustix::fs::fadvise(file, position, NonZeroU64::new(len.max(ASKED_FOR)), Advice::WillNeed)?;
+    let end = position.saturating_add(len.max(ASKED_FOR)).min(file.metadata()?.len());
+    // Steps start on page boundaries; an unaligned one would span one page more than the kernel accepts.
+    let start = position - position % rustix::param::page_size() as u64;
+    for step in (start..end).step_by(WILL_NEED_STEP as usize) {
+        let _ = rustix::fs::fadvise(file, step, NonZeroU64::new(WILL_NEED_STEP.min(end - step)), Advice::WillNeed);
+    }
     for at in last_bytes(position, position.saturating_add(len), 64 << 10) {
         if read_at(file, at, &mut [0])? == 0 {
             return Ok(()); // the file ends before
@@ -296,6 +306,20 @@ mod tests {
         read_ahead(&file, 0, 300_000).unwrap();
         assert_eq!((read_warm_at(&file, 200_000, &mut bytes).unwrap(), bytes), (Some(100), [7; 100]));
         assert_eq!(read_warm_at(&file, 300_000, &mut bytes).unwrap(), Some(0), "the end");
+    }
+
+    #[test]
+    fn read_ahead_loads_a_range_larger_than_the_device_limit() {
+        const LEN: u64 = 24 << 20;
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&vec![7; LEN as usize], 0).unwrap();
+        file.sync_all().unwrap();
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        read_ahead(&file, 100, LEN).unwrap();
+        let page = rustix::param::page_size() as u64;
+        let probed = || last_bytes(0, LEN, page).filter(|at| is_warm(&file, *at, 1)).count() as u64;
+        let cached = cachestat(&file, 0, LEN).map_or_else(probed, |found| found.cached) * page;
+        assert!(cached > LEN / 10 * 9, "only {cached} of {LEN} bytes are cached");
     }
 
     #[test]

@@ -32,6 +32,12 @@ pub(super) fn bind(address: SocketAddr, options: ListenOptions) -> io::Result<Tc
     socket.listen(options.backlog)
 }
 
+/// Sets the options of a new connection. Keepalive detects peers that vanished without closing it.
+pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    Ok(rustix::net::sockopt::set_socket_keepalive(stream, true)?)
+}
+
 /// One `recv(2)` if the socket is readable. A short one has emptied the socket, so the next look waits for the kernel's word instead of
 /// asking in vain: one system call less a request.
 pub(super) fn try_read(stream: &TcpStream, bytes: &mut [u8]) -> io::Result<usize> {
@@ -68,5 +74,23 @@ pub(super) fn shutdown(stream: &TcpStream) -> io::Result<()> {
         // The peer has gone already.
         Ok(()) | Err(rustix::io::Errno::NOTCONN) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::{Listener, Net, Stream};
+
+    #[tokio::test]
+    async fn both_ends_of_a_connection_use_keepalive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connected = Net::Tcp.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = Listener::Tcp(listener).accept().await.unwrap();
+        for stream in [connected, accepted] {
+            let Stream::Tcp(stream) = stream else { panic!("expected a TCP stream") };
+            assert!(rustix::net::sockopt::socket_keepalive(&stream).unwrap());
+            assert!(stream.nodelay().unwrap());
+        }
     }
 }

@@ -26,8 +26,6 @@ mod content;
 mod kernel;
 mod power;
 mod session;
-#[cfg(test)]
-mod tests;
 mod tree;
 
 use std::io;

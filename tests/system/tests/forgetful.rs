@@ -1,24 +1,43 @@
-//! The file system as mounted: what programs see of it, and what a cut leaves. Where nobody may mount there is nothing to test.
+//! The file system as mounted: what programs see of it, and what a cut leaves.
+//! The tests are reported as ignored where the process cannot mount FUSE.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
+use libtest_mimic::{Arguments, Completion, Trial};
+use milena_system::forgetful::{Fault, Forgetful, Operation};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags, fallocate, renameat_with, syncfs};
+use rustix::io::Errno;
 
-use super::*;
+fn main() -> std::process::ExitCode {
+    let trials = vec![
+        trial("programs_see_an_ordinary_file_system", programs_see_an_ordinary_file_system),
+        trial("only_what_was_synced_is_sure", only_what_was_synced_is_sure),
+        trial("a_data_synchronous_write_is_sure_when_it_returns", a_data_synchronous_write_is_sure_when_it_returns),
+        trial("a_cut_in_a_sync_leaves_whoever_asked_without_an_answer", a_cut_in_a_sync_leaves_whoever_asked_without_an_answer),
+        trial("what_is_told_to_fail_fails", what_is_told_to_fail_fails),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
 
-/// With the folder that it is mounted in. `None`: not on this machine.
-fn mounted(seed: u64) -> Option<(tempfile::TempDir, Forgetful)> {
-    let folder = tempfile::tempdir().unwrap();
-    match Forgetful::mount(&folder.path().join("disk"), seed) {
-        Ok(disk) => Some((folder, disk)),
-        Err(error) => {
-            eprintln!("skipped: this process may not mount: {error}");
-            None
+fn trial(name: &str, test: fn()) -> Trial {
+    Trial::ignorable_test(name, move || {
+        if let Err(error) = mounted(0).map(|(_folder, disk)| drop(disk)) {
+            return Ok(Completion::ignored_with(format!("cannot mount FUSE: {error}")));
         }
-    }
+        test();
+        Ok(Completion::Completed)
+    })
+}
+
+/// Returns the file system and the directory that contains its mount point.
+fn mounted(seed: u64) -> std::io::Result<(tempfile::TempDir, Forgetful)> {
+    let folder = tempfile::tempdir().unwrap();
+    Forgetful::mount(&folder.path().join("disk"), seed).map(|disk| (folder, disk))
 }
 
 fn names(folder: &Path) -> Vec<String> {
@@ -28,9 +47,8 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-#[test]
 fn programs_see_an_ordinary_file_system() {
-    let Some((_folder, disk)) = mounted(1) else { return };
+    let (_folder, disk) = mounted(1).unwrap();
     let root = disk.path();
     fs::create_dir_all(root.join("a/b")).unwrap();
     let bytes: Vec<u8> = (0..3_000_000_u32).map(|n| (n % 251) as u8).collect();
@@ -66,9 +84,8 @@ fn programs_see_an_ordinary_file_system() {
     assert_eq!(names(root), ["a"]);
 }
 
-#[test]
 fn only_what_was_synced_is_sure() {
-    let Some((_folder, mut disk)) = mounted(2) else { return };
+    let (_folder, mut disk) = mounted(2).unwrap();
     let root = disk.path().to_owned();
     let (mut all, mut none, mut torn, mut nameless) = (0, 0, 0, 0);
     for round in 0..60_u8 {
@@ -97,10 +114,9 @@ fn only_what_was_synced_is_sure() {
 }
 
 /// As the broker's journal is written: the kernel must tell of the sync, or acknowledged records would be lost by the test alone.
-#[test]
 fn a_data_synchronous_write_is_sure_when_it_returns() {
     for direct in [OFlags::DIRECT, OFlags::empty()] {
-        let Some((_folder, mut disk)) = mounted(3) else { return };
+        let (_folder, mut disk) = mounted(3).unwrap();
         let path = disk.path().join("journal");
         let file = File::create(&path).unwrap();
         fallocate(&file, FallocateFlags::empty(), 0, 1 << 16).unwrap();
@@ -123,9 +139,8 @@ fn a_data_synchronous_write_is_sure_when_it_returns() {
     }
 }
 
-#[test]
 fn a_cut_in_a_sync_leaves_whoever_asked_without_an_answer() {
-    let Some((_folder, mut disk)) = mounted(4) else { return };
+    let (_folder, mut disk) = mounted(4).unwrap();
     let file = File::create(disk.path().join("file")).unwrap();
     let syncing = thread::spawn(move || {
         let done = file.write_all_at(b"content", 0).and_then(|()| file.sync_data());
@@ -139,9 +154,8 @@ fn a_cut_in_a_sync_leaves_whoever_asked_without_an_answer() {
     File::create(disk.path().join("again")).unwrap().sync_all().unwrap();
 }
 
-#[test]
 fn what_is_told_to_fail_fails() {
-    let Some((_folder, disk)) = mounted(5) else { return };
+    let (_folder, disk) = mounted(5).unwrap();
     let fault = |operation, errno, after, lasting| Fault { operation, name: ".log", errno, after, lasting };
     let mut file = OpenOptions::new().read(true).write(true).create_new(true).open(disk.path().join("0.log")).unwrap();
     disk.fail(fault(Operation::Write, Errno::NOSPC, 1, true));

@@ -1,0 +1,25 @@
+//! Tests of optional kernel features. Where the host lacks one, its tests are reported as ignored.
+
+mod async_write;
+mod seccomp;
+
+use libtest_mimic::{Arguments, Completion, Trial};
+
+fn main() -> std::process::ExitCode {
+    let trials = vec![
+        trial("async_write::what_has_ended_is_there", async_write::probe, async_write::what_has_ended_is_there),
+        trial("async_write::an_error_comes_with_the_bytes", async_write::probe, async_write::an_error_comes_with_the_bytes),
+        trial("seccomp::rejected_calls_are_not_disk_failures", seccomp::probe, seccomp::rejected_calls_are_not_disk_failures),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+fn trial(name: &str, probe: fn() -> std::io::Result<()>, test: fn()) -> Trial {
+    Trial::ignorable_test(name, move || {
+        if let Err(error) = probe() {
+            return Ok(Completion::ignored_with(format!("not available on this host: {error}")));
+        }
+        test();
+        Ok(Completion::Completed)
+    })
+}

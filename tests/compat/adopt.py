@@ -5,7 +5,7 @@
 
 MILENA: the binary. KAFKA runs a Kafka of one node: `start FOLDER --port PORT --set NAME=VALUE...` makes and starts one whose files are
 FOLDER/1/server.properties and FOLDER/1/data, `stop FOLDER` and `kill FOLDER 1` end it, `restart FOLDER 1` starts it again, `tool NAME ARG...`
-runs one of its tools. Without KAFKA nothing is checked, and it says so. --gib: how much to fill in (1). --kill: Kafka is killed, not stopped.
+runs one of its tools. The default is reference_kafka.py. --gib: how much to fill in (1). --kill: Kafka is killed, not stopped.
 
 Held: what `--check` says; every record, the ends of all partitions and the groups' offsets through Milena as through Kafka, the segments
 byte for byte the same; Milena appends; and Kafka, with its own metadata log back in place, has all of it, Milena's records too, and takes
@@ -23,6 +23,7 @@ import sys
 import tempfile
 import time
 
+import reference_kafka
 from broker import free_port, listens
 
 TOPIC, PARTITIONS, RECORD = "filled", 4, 1024
@@ -105,8 +106,7 @@ def start(milena, options, port, log):
 
 def main():
     if "KAFKA" not in os.environ:
-        print("SKIPPED, NOTHING WAS CHECKED: set KAFKA to a program that runs a Kafka and its tools", file=sys.stderr)
-        return
+        os.environ["KAFKA"] = reference_kafka.install()
     parser = argparse.ArgumentParser()
     parser.add_argument("milena", type=pathlib.Path)
     parser.add_argument("--gib", type=float, default=1)

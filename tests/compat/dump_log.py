@@ -4,7 +4,7 @@
     KAFKA_TOOL='PROGRAM [ARG]...' tests/compat/dump_log.py MILENA
 
 MILENA: the binary. KAFKA_TOOL runs one of Kafka's tools when the tool's script name and its arguments follow.
-Without KAFKA_TOOL nothing is checked, and it says so.
+The default is `reference_kafka.py tool`.
 
 A topic with small segments is filled by Kafka's producer with every codec; then the broker is killed, its folder is dumped, the broker
 starts again, stops cleanly, and the folder is dumped again. Each time: every batch is valid, offsets are dense from 0 to the last
@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 
+import reference_kafka
 from broker import free_port, listens
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -87,8 +88,7 @@ def check(folder, when):
 
 def main():
     if "KAFKA_TOOL" not in os.environ:
-        print("SKIPPED, NOTHING WAS CHECKED: set KAFKA_TOOL to a command that runs Kafka's tools", file=sys.stderr)
-        return
+        os.environ["KAFKA_TOOL"] = f"{reference_kafka.install()} tool"
     milena = pathlib.Path(sys.argv[1]).resolve()
     with tempfile.TemporaryDirectory() as folder:
         folder, port = pathlib.Path(folder), free_port()

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 
 const USAGE: &str = "usage: cargo xtask <command>
   verify              all that must hold before a commit is handed over: format, generated code, lints, tests
+  build               builds all debug binaries, reusing the crates compiled for the tests
   fix                 formats, and writes anew what is generated or printed
   tidy                who uses whom, names, and how long functions and files are
   docs [--check]      writes docs/reference from the facts, and from the rows of options and metrics; --check: says what is stale
@@ -17,8 +18,11 @@ const USAGE: &str = "usage: cargo xtask <command>
   compat tools [ARGS] Kafka's own command-line tools against the binary (tests/compat/tools/run)
   compat librdkafka [ARGS]
                       librdkafka's own tests against the binary (tests/compat/librdkafka/run)
+  compat storage [--milena FILE]
+                      on-disk compatibility with Apache Kafka (tests/compat/dump_log.py and adopt.py)
   system [ARGS]       kill -9, power cuts, failing disks, crowds (tests/system)
   simulate [SEEDS]    crashes of a simulated disk: seeds that are always the same, 400 or so many new ones, and every bug on purpose
+  simulate --quick    the sample that CI runs: 60 seeds, no injected bugs
   bench [ARGS]        what it costs beside a bare loop (bench)
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   release-check       all of the above and what is too long for every commit: 30 kills, 100 power cuts, 1,000 seeds, fuzzing, long benches
@@ -46,11 +50,14 @@ fn run(words: &[&str]) -> Result<()> {
         ["fix"] => fix::run(&root),
         ["tidy"] => tidy::run(&root),
         ["verify"] => verify::run(&root),
+        ["build"] => verify::build(&root),
+        ["compat", "storage", rest @ ..] => outside::storage(&root, rest),
         ["compat", "tools", rest @ ..] => outside::tools(&root, rest),
         ["compat", "librdkafka", rest @ ..] => outside::librdkafka(&root, rest),
         ["compat", rest @ ..] => outside::compat(&root, rest),
         ["system", rest @ ..] => outside::system(&root, rest),
         ["simulate"] => simulate::simulate(&root, "400"),
+        ["simulate", "--quick"] => simulate::quick(&root),
         ["simulate", seeds] => simulate::simulate(&root, seeds),
         ["fuzz"] => fuzz::fuzz(&root, None),
         ["fuzz", seconds] => fuzz::fuzz(&root, Some(seconds)),

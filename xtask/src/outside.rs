@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::command::{built, cargo, run, target_directory};
 
@@ -21,6 +21,19 @@ pub fn tools(root: &Path, words: &[&str]) -> Result<()> {
 /// librdkafka's own suite: `tests/compat/librdkafka/run`.
 pub fn librdkafka(root: &Path, words: &[&str]) -> Result<()> {
     judge(root, &root.join("tests/compat/librdkafka/run"), words)
+}
+
+/// On-disk compatibility: Kafka's dump tool reads Milena's segments, and a Kafka data directory is adopted and handed back.
+pub fn storage(root: &Path, words: &[&str]) -> Result<()> {
+    let milena = match words {
+        [] => built(root, "milena")?,
+        ["--milena", path] => PathBuf::from(path),
+        _ => bail!("usage: cargo xtask compat storage [--milena FILE]"),
+    };
+    let milena = milena.to_str().context("the target directory's name is not UTF-8")?;
+    run(root, &root.join("tests/compat/dump_log.py"), &[milena])?;
+    run(root, &root.join("tests/compat/adopt.py"), &[milena])?;
+    run(root, &root.join("tests/compat/adopt.py"), &[milena, "--kill"])
 }
 
 /// Kills, power cuts, failing disks, crowds: the crate `tests/system`.

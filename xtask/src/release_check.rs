@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 
 use crate::command::{built, run};
-use crate::{fuzz, outside, release, verify};
+use crate::{fuzz, outside, release, simulate, verify};
 
 /// Kills of the real process at random moments.
 const KILLS: &str = "30";
@@ -20,13 +20,16 @@ const SEEDS: &str = "0..1000";
 /// Runs every part in turn and ends with the names of those that failed.
 pub fn release_check(root: &Path) -> Result<()> {
     type Part = (&'static str, fn(&Path) -> Result<()>);
-    let parts: [Part; 12] = [
+    let parts: &[Part] = &[
         ("verify", verify::run),
-        ("oracle", |root| crate::command::cargo(root, &["test", "--quiet", "--package", "milena-oracle"])),
+        ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
         ("clients", |root| outside::compat(root, &[])),
+        ("Kafka's tools", |root| outside::tools(root, &[])),
+        ("Kafka's storage", |root| outside::storage(root, &[])),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
+        ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
         ("fuzz", |root| fuzz::fuzz(root, None)),
         ("release", |root| release::release(root).map(drop)),
         ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
@@ -35,7 +38,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("a million a second", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
     ];
     let mut failed = Vec::new();
-    for (name, part) in parts {
+    for &(name, part) in parts {
         let began = Instant::now();
         println!("=== {name}");
         match part(root) {

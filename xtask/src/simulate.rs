@@ -1,4 +1,4 @@
-//! `cargo xtask simulate [SEEDS]`: the crash simulation as CI runs it, within five minutes on two cores.
+//! `cargo xtask simulate [SEEDS]`: the crash simulation. CI runs the `--quick` sample.
 //!
 //! Seeds that are always the same, then some that are new each time (they are printed, and so is the command that repeats a failure), then
 //! every bug on purpose until it is found. Those take a build of their own: a line in the engine asks for them.
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::command::{cargo, run, target_directory};
+use crate::verify;
 
 /// Seeds of each world that every run has.
 const FIXED: &str = "0..200";
@@ -16,16 +17,29 @@ const JOBS: &str = "2";
 
 /// `fresh`: how many new seeds.
 pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
-    let simulator = build(root, &[])?;
-    // With the table: what a clean stop leaves must need no repair.
-    run(root, &simulator, &["--jobs", JOBS, "--seeds", FIXED, "--table"])?;
-    run(root, &simulator, &["--jobs", JOBS, "--fresh", fresh])?;
-    let simulator = build(root, &["--features", "planted"])?;
-    run(root, &simulator, &["--jobs", JOBS, "--planted-all"])
+    run_seeds(root, FIXED, fresh)?;
+    injected_bugs(root)
 }
 
-/// Not the optimised build: its parts are built already where tests were run, and its checks of arithmetic are on.
-fn build(root: &Path, words: &[&str]) -> Result<PathBuf> {
-    cargo(root, &[&["build", "--quiet", "--package", "milena-sim"], words].concat())?;
-    Ok(target_directory(root).join("debug/milena-sim"))
+/// A sample of the seeds, without the injected bugs and their separate build.
+pub fn quick(root: &Path) -> Result<()> {
+    run_seeds(root, "0..50", "10")
+}
+
+/// Checks that the simulation detects every injected bug.
+fn injected_bugs(root: &Path) -> Result<()> {
+    cargo(root, &["build", "--quiet", "--package", "milena-sim", "--features", "planted"])?;
+    run(root, &simulator(root), &["--jobs", JOBS, "--planted-all"])
+}
+
+fn run_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
+    verify::build(root)?;
+    // `--table` also checks that a clean shutdown leaves nothing to repair.
+    run(root, &simulator(root), &["--jobs", JOBS, "--seeds", fixed, "--table"])?;
+    run(root, &simulator(root), &["--jobs", JOBS, "--fresh", fresh])
+}
+
+/// The debug build, which has overflow checks.
+fn simulator(root: &Path) -> PathBuf {
+    target_directory(root).join("debug/milena-sim")
 }

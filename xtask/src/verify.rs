@@ -1,7 +1,6 @@
 //! `cargo xtask verify`: everything that must hold before a commit is handed over. It writes nothing.
 //!
-//! Not here: what looks at the running binary from outside (`outside`), and the crate that compares with another protocol crate
-//! (`cargo test -p milena-oracle`, which builds for minutes); `.ci/run` runs all of them.
+//! Tests that drive the binary with third-party clients are in `outside`; `.ci/run` adds a sample of them.
 
 use std::path::Path;
 use std::time::Instant;
@@ -11,7 +10,8 @@ use anyhow::Result;
 use crate::command::cargo;
 use crate::{codegen, docs, tidy};
 
-const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "milena-oracle"];
+/// Linting the oracle would compile its large dependency a second time.
+const LINTED: [&str; 3] = ["--workspace", "--exclude", "milena-oracle"];
 
 /// Runs every step in order and ends with the first that fails.
 pub fn run(root: &Path) -> Result<()> {
@@ -19,8 +19,13 @@ pub fn run(root: &Path) -> Result<()> {
     step("tidy", || tidy::run(root))?;
     step("generated code", || codegen::run(root, true))?;
     step("printed pages", || docs::check_facts(root))?;
-    step("clippy", || cargo(root, &[&["clippy"], &PACKAGES[..], &["--all-targets", "--quiet", "--", "-D", "warnings"]].concat()))?;
-    step("tests", || cargo(root, &[&["test"], &PACKAGES[..], &["--quiet"]].concat()))
+    step("clippy", || cargo(root, &[&["clippy"], &LINTED[..], &["--all-targets", "--quiet", "--", "-D", "warnings"]].concat()))?;
+    step("tests", || cargo(root, &["test", "--workspace", "--quiet", "--no-fail-fast"]))
+}
+
+/// Builds every binary with the features that the tests use, so that both share their compiled crates.
+pub fn build(root: &Path) -> Result<()> {
+    cargo(root, &["build", "--workspace", "--quiet", "--bins", "--tests"])
 }
 
 fn step(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {

@@ -360,11 +360,31 @@ pub(crate) fn read_meta(os: &Os, directory: &Path, node: BrokerId) -> Result<Opt
 fn check_empty(os: &Os, path: &Path) -> Result<(), HomeError> {
     let names = os.disk.read_dir(path).map_err(failed(path))?;
     let refuse = |found: &str| Err(HomeError::NotEmpty { path: path.to_owned(), found: found.to_owned() });
-    match names.iter().find(|name| !OF_NOBODY.contains(&name.as_str())) {
+    match names.iter().find(|name| !OF_NOBODY.contains(&name.as_str()) && !is_harmless(name)) {
         Some(found) => refuse(found),
         None if store::has_decisions(os, path)? => refuse(METADATA_FOLDER),
         None => Ok(()),
     }
+}
+
+/// Whether an entry is a placeholder or was left by version control, a file manager or a storage system.
+fn is_harmless(name: &str) -> bool {
+    const VISIBLE: [&str; 9] = [
+        "readme",
+        "readme.md",
+        "readme.txt",
+        "thumbs.db",
+        "desktop.ini",
+        "$recycle.bin",
+        "system volume information",
+        "@eadir",
+        "#recycle",
+    ];
+    // A topic name may start with a dot, so a hidden entry can still be a partition directory. `.Trash-1000` is a desktop's trash.
+    let is_partition = name.rsplit_once('-').is_some_and(|(topic, suffix)| {
+        topic != ".Trash" && (suffix.parse::<u32>().is_ok() || matches!(suffix, "delete" | "future" | "stray"))
+    });
+    (name.starts_with('.') && name != CLEAN_STOP && !is_partition) || VISIBLE.iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
 /// What a cluster has agreed on with ZooKeeper's help is not here. One that was migrated has a metadata log, and keeps its `meta.properties`.

@@ -229,6 +229,24 @@ fn transparent_huge_pages_are_disabled() {
 }
 
 #[test]
+fn a_new_directory_may_hold_harmless_files_but_no_data() {
+    let (directory, disk) = (tempfile::tempdir().unwrap(), milena_os::disk::Disk::Real);
+    let start = || Broker::start(directory.path(), &["metrics.listener=", "log.dirs=."]);
+    let files = [".gitkeep", ".keep", "._data", "README.md", "Thumbs.db"].map(|name| directory.path().join(name));
+    let directories = [".snapshot", ".Trash-1000"].map(|name| directory.path().join(name));
+    files.iter().for_each(|path| disk.write_atomically(path, b"").unwrap());
+    directories.iter().for_each(|path| disk.create_dir_all(path).unwrap());
+    for name in ["orders-0", ".orders-0", ".orders-0.1f-delete", ".kafka_cleanshutdown"] {
+        disk.create_dir_all(&directory.path().join(name)).unwrap();
+        assert_eq!(start().exit_code(), Some(1), "{name}");
+        disk.remove_dir_all(&directory.path().join(name)).unwrap();
+    }
+    start().event("listening");
+    start().event("listening");
+    assert!(files.iter().chain(&directories).all(|path| disk.exists(path).unwrap()));
+}
+
+#[test]
 fn log_dir_is_obeyed_unless_the_default_directory_holds_data() {
     let directory = tempfile::tempdir().unwrap();
     let start = |pair| Broker::start(directory.path(), &["metrics.listener=", pair]);

@@ -1,55 +1,55 @@
-# Alarms for Prometheus. What to do for each: docs/manual/operating.md, under its name. Thresholds are a place to start.
+# Prometheus alert rules. Each has a runbook in docs/manual/operating.md. Tune the thresholds for your workload.
 groups:
   - name: milena
     rules:
       - alert: MilenaDown
-        # A broker that was scraped within an hour and is not now; or none was.
+        # Fires for each broker that disappeared within the last hour, or if none was scraped in that time.
         expr: >-
           absent(last_over_time(milena_build_info[1h]))
           or (max by (instance) (last_over_time(milena_build_info[1h])) unless on (instance) milena_build_info)
         for: 1m
-        annotations: {summary: "{{ if $labels.instance }}{{ $labels.instance }}: this broker is not scraped any more{{ else }}no broker is scraped{{ end }}"}
+        annotations: {summary: "{{ if $labels.instance }}{{ $labels.instance }}: broker is down or unreachable{{ else }}no broker is being scraped{{ end }}"}
       - alert: MilenaDiskFailed
         expr: milena_log_directory_in_service == 0 or milena_partitions_failed > 0 or milena_disk_errors_total > 0
-        annotations: {summary: "{{ $labels.instance }} {{ $labels.directory }}: files cannot be read or written"}
+        annotations: {summary: "{{ $labels.instance }} {{ $labels.directory }}: disk I/O failure"}
       - alert: MilenaDiskFilling
         expr: milena_log_directory_free_bytes / milena_log_directory_size_bytes < 0.1
         for: 5m
-        annotations: {summary: "{{ $labels.instance }} {{ $labels.directory }}: less than a tenth is free"}
+        annotations: {summary: "{{ $labels.instance }} {{ $labels.directory }}: less than 10% of disk space is free"}
       - alert: MilenaNotCompacting
         expr: milena_cleaner_uncleanable_partitions > 0
-        annotations: {summary: "{{ $labels.instance }}: partitions that cannot be compacted"}
+        annotations: {summary: "{{ $labels.instance }}: some partitions cannot be compacted"}
       - alert: MilenaCompactionBehind
         expr: milena_cleaner_waiting_partitions > 0
         for: 1h
-        annotations: {summary: "{{ $labels.instance }}: partitions wait for compaction for an hour"}
+        annotations: {summary: "{{ $labels.instance }}: compaction has had a backlog for an hour"}
       - alert: MilenaGroupBehind
-        # The highest of the last minutes: a scrape that had no time to look a topic up tells too little of it, or nothing.
+        # Uses the recent maximum, because a scrape that runs out of lookup time underreports or omits the lag.
         expr: max_over_time(milena_group_lag_seconds[5m]) > 600
         for: 5m
-        annotations: {summary: "group {{ $labels.group }} has not read what came {{ $value }} s ago in {{ $labels.topic }}"}
+        annotations: {summary: "group {{ $labels.group }} is {{ $value }} s behind on topic {{ $labels.topic }}"}
       - alert: MilenaGroupStuck
         expr: milena_group_awaited_members > 0
         for: 10m
-        annotations: {summary: "a rebalance of group {{ $labels.group }} waits for {{ $value }} members"}
+        annotations: {summary: "a rebalance of group {{ $labels.group }} is waiting for {{ $value }} members"}
       - alert: MilenaMembersLost
         expr: sum by (instance) (increase(milena_group_rebalances_total{cause=~"session_over|member_late"}[15m])) > 5
-        annotations: {summary: "{{ $labels.instance }}: members of groups fall silent or are late"}
+        annotations: {summary: "{{ $labels.instance }}: group members are timing out"}
       - alert: MilenaSlowProduce
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(milena_request_seconds_bucket{api="Produce"}[5m]))) > 0.5
         for: 5m
-        annotations: {summary: "{{ $labels.instance }}: one produce request in a hundred takes {{ $value }} s"}
+        annotations: {summary: "{{ $labels.instance }}: p99 produce latency is {{ $value }} s"}
       - alert: MilenaJournalBehind
         expr: rate(milena_journal_waits_total[5m]) > 1
         for: 5m
-        annotations: {summary: "{{ $labels.instance }}: producers wait for the journal"}
+        annotations: {summary: "{{ $labels.instance }}: producers are waiting for the journal"}
       - alert: MilenaMemoryUsedUp
         expr: rate(milena_request_memory_waits_total[5m]) > 1
         for: 5m
-        annotations: {summary: "{{ $labels.instance }}: requests wait for memory"}
+        annotations: {summary: "{{ $labels.instance }}: requests are waiting for memory"}
       - alert: MilenaConnectionsRefused
         expr: increase(milena_connections_refused_total[5m]) > 0
-        annotations: {summary: "{{ $labels.instance }}: a limit on connections refuses clients"}
+        annotations: {summary: "{{ $labels.instance }}: clients are being refused by a connection limit"}
       - alert: MilenaStrangers
         expr: increase(milena_connections_failed_total[5m]) > 10
-        annotations: {summary: "{{ $labels.instance }}: connections bring what is no request"}
+        annotations: {summary: "{{ $labels.instance }}: connections are sending invalid requests"}

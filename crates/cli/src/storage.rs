@@ -1,5 +1,5 @@
-//! `milena storage`: formats a node's directories, looks at them, and tells what Kafka's releases are made of. Words and output are those of
-//! `kafka-storage`.
+//! `milena storage`: formats a node's directories, looks at them, and tells what Kafka's releases are made of. Commands and output
+//! formats are those of `kafka-storage`.
 //!
 //! Not here: what formatting is (`milena_broker::storage`).
 
@@ -132,7 +132,7 @@ fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()
     let ask = Format { cluster_id: arguments.cluster_id.clone(), ignore_formatted: arguments.ignore_formatted, levels };
     let Report { formatted, ignored } = format(os, &config, &ask)?;
     for path in ignored {
-        println!("I/O error trying to read log directory {}. Ignoring...", path.display());
+        println!("Skipping unreadable log directory {}.", path.display());
     }
     if formatted.is_empty() {
         println!("All of the log directories are already formatted.");
@@ -158,13 +158,11 @@ fn check_quorum(config: &BrokerConfig, standalone: bool) -> anyhow::Result<()> {
     let has_servers = !config.settings.get(CONTROLLER_QUORUM_BOOTSTRAP_SERVERS).is_empty();
     if has_voters && standalone {
         bail!(
-            "You cannot specify controller.quorum.voters and format the node with --initial-controllers or --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify controller.quorum.bootstrap.servers instead."
+            "controller.quorum.voters defines a static quorum, but --standalone creates a dynamic one: drop the flag, or replace the option with controller.quorum.bootstrap.servers"
         );
     }
     if !has_voters && has_servers && !standalone {
-        bail!(
-            "Because controller.quorum.voters is not set on this controller, you must specify one of the following: --standalone, --initial-controllers, or --no-initial-controllers."
-        );
+        bail!("the quorum has no initial voter: set controller.quorum.voters, or pass --standalone");
     }
     Ok(())
 }
@@ -223,8 +221,7 @@ fn feature_dependencies(name: &str, level: i16) -> anyhow::Result<()> {
 }
 
 fn parse_feature(pair: &str) -> anyhow::Result<(String, i16)> {
-    let (name, level) = pair.split_once('=').with_context(|| format!("Can't parse feature=level string {pair}: equals sign not found."))?;
-    let level =
-        level.trim().parse().with_context(|| format!("Can't parse feature=level string {pair}: unable to parse {level} as a short."))?;
+    let (name, level) = pair.split_once('=').with_context(|| format!("--feature {pair}: expected NAME=LEVEL"))?;
+    let level = level.trim().parse().with_context(|| format!("--feature {pair}: level `{level}` is not a 16-bit integer"))?;
     Ok((name.trim().to_owned(), level))
 }

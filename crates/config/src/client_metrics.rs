@@ -33,7 +33,7 @@ const PROPERTIES: [&str; 6] =
 pub enum ClientMetricsConfigError {
     #[error("Unknown client metrics configuration: {name}")]
     Unknown { name: String },
-    #[error("Invalid value {shown} for interval.ms, interval must be between 100 and 3600000 (1 hour)")]
+    #[error("Invalid value {shown} for interval.ms: the range is 100 to 3600000")]
     Interval { shown: String },
     #[error(transparent)]
     Bad(#[from] BadValue),

@@ -257,7 +257,7 @@ pub enum ErrorCode {
     ShareSessionNotFound = 122,
     /// the share session epoch is not the expected one.
     InvalidShareSessionEpoch = 123,
-    /// the share-group state epoch did not match.
+    /// the request has a stale epoch for the share partition.
     FencedStateEpoch = 124,
     /// the voter key is not that of the receiver.
     InvalidVoterKey = 125,
@@ -878,7 +878,7 @@ impl ErrorCode {
             ErrorCode::InvalidRecordState => "the record is not in a state that allows this acknowledgement",
             ErrorCode::ShareSessionNotFound => "the share session is not known",
             ErrorCode::InvalidShareSessionEpoch => "the share session epoch is not the expected one",
-            ErrorCode::FencedStateEpoch => "the share-group state epoch did not match",
+            ErrorCode::FencedStateEpoch => "the request has a stale epoch for the share partition",
             ErrorCode::InvalidVoterKey => "the voter key is not that of the receiver",
             ErrorCode::DuplicateVoter => "the voter is in the set already",
             ErrorCode::VoterNotFound => "the voter is not in the set",

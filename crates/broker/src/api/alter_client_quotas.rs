@@ -44,9 +44,9 @@ fn from_wire(asked: &Asked) -> Result<(QuotaEntity, Vec<QuotaChange>), Refusal> 
     let mut entity = QuotaEntity::new();
     for part in &asked.entity {
         let known = QuotaPart::from_name(&part.entity_type);
-        let known = known.ok_or_else(|| invalid(format!("Unhandled client quota entity type: {}", part.entity_type)))?;
+        let known = known.ok_or_else(|| invalid(format!("unknown quota entity type `{}`", part.entity_type)))?;
         if entity.insert(known, part.entity_name.clone()).is_some() {
-            return Err(invalid(format!("Invalid client quota entity, duplicate entity entry {}", part.entity_type)));
+            return Err(invalid(format!("the quota entity names type `{}` twice", part.entity_type)));
         }
     }
     let change = |op: &milena_protocol::messages::alter_client_quotas_request::OpData| QuotaChange {

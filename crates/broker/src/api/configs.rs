@@ -40,7 +40,7 @@ pub(super) async fn perform_each<R>(
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<&Named> = names.iter().filter(|name| !seen.insert(*name)).collect();
     let ask = |(name, resource)| match twice.contains(name) {
-        true => Asked::Refused(invalid("Each resource must appear at most once.")),
+        true => Asked::Refused(invalid("the request names this resource more than once")),
         false => from_wire(context, resource).unwrap_or_else(Asked::Refused),
     };
     let asked = names.iter().zip(resources).map(ask).collect();
@@ -63,8 +63,8 @@ pub(super) fn check_is_this_broker(context: &Context<'_>, name: &str) -> Result<
     let me = context.broker.config.node_id;
     match name.parse::<i32>() {
         Ok(id) if id == me => Ok(()),
-        Ok(id) => Err(invalid(format!("Unexpected broker id, expected {me} or empty string, but received {id}"))),
-        Err(_) => Err(invalid(format!("Broker id must be an integer, but it is: {name}"))),
+        Ok(id) => Err(invalid(format!("this is broker {me}; send requests about broker {id} to that broker"))),
+        Err(_) => Err(invalid(format!("`{name}` is not a numeric broker id"))),
     }
 }
 
@@ -78,9 +78,9 @@ pub(super) fn check_names<'a>(settings: impl Iterator<Item = (&'a str, bool)>) -
         }
     }
     if !missing.is_empty() {
-        return Err(invalid(format!("Null value not supported for : {}", missing.join(","))));
+        return Err(invalid(format!("these options need a value: {}", missing.join(","))));
     }
-    if twice { Err(invalid("Error due to duplicate config keys")) } else { Ok(()) }
+    if twice { Err(invalid("the request names an option of this resource more than once")) } else { Ok(()) }
 }
 
 async fn perform(context: &Context<'_>, asked: Vec<Asked>, validate_only: bool) -> Vec<Result<(), Refusal>> {

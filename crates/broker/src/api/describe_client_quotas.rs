@@ -54,10 +54,10 @@ fn read(components: Vec<ComponentData>) -> Result<Filter, Refusal> {
     let mut filter = Filter::new();
     for component in components {
         if component.entity_type.is_empty() {
-            return Err(invalid("Invalid empty entity type."));
+            return Err(invalid("a filter component has no entity type"));
         }
         let part = QuotaPart::from_name(&component.entity_type).ok_or_else(|| {
-            let why = format!("Custom entity type '{}' not supported", component.entity_type);
+            let why = format!("unknown quota entity type `{}`", component.entity_type);
             Refusal::because(ErrorCode::UnsupportedVersion, &why)
         })?;
         let wanted = match (component.match_type, component.r#match) {
@@ -68,7 +68,7 @@ fn read(components: Vec<ComponentData>) -> Result<Filter, Refusal> {
             (number, _) => return Err(invalid(format!("Unknown match type {number}"))),
         };
         if filter.insert(part, wanted).is_some() {
-            return Err(invalid(format!("Entity type {} cannot appear more than once in the filter.", component.entity_type)));
+            return Err(invalid(format!("the filter names entity type `{}` twice", component.entity_type)));
         }
     }
     if filter.contains_key(&QuotaPart::Ip) && filter.len() > 1 {

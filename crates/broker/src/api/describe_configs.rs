@@ -99,9 +99,9 @@ fn entries(context: &Context<'_>, kind: i8, name: &str) -> Result<Vec<Entry>, Re
             check_is_this_broker(context, name)?;
             describe::broker(&broker.options.levels())
         }
-        ConfigKind::Group if name.is_empty() => return Err(invalid("Group name must not be empty")),
+        ConfigKind::Group if name.is_empty() => return Err(invalid("a group resource needs a name")),
         ConfigKind::Group => describe::group(&overrides, &broker.options.levels()),
-        ConfigKind::ClientMetrics if name.is_empty() => return Err(invalid("Client metrics subscription name must not be empty")),
+        ConfigKind::ClientMetrics if name.is_empty() => return Err(invalid("a client metrics resource needs a name")),
         ConfigKind::ClientMetrics => describe::client_metrics(&overrides),
     })
 }

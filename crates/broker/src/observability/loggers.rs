@@ -73,9 +73,9 @@ pub struct LoggerChange {
 /// Why levels stay as they were; all of a request, or none.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoggerError {
-    #[error("Logger {name} does not exist!")]
+    #[error("unknown logger `{name}`")]
     Unknown { name: String },
-    #[error("Cannot set the log level of {name} to {level} as it is not a supported log level. Valid log levels are {}", LEVELS.join(", "))]
+    #[error("unknown level `{level}` for logger `{name}`; use one of {}", LEVELS.join(", "))]
     Level { name: String, level: String },
     #[error("the root logger always has a level; set another one instead of removing it")]
     Root,

@@ -49,7 +49,7 @@ pub struct Formatted {
 /// Why nothing, or not everything, was formatted. What scripts may look for is worded as in Kafka.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    #[error("Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.", path.display())]
+    #[error("Log directory {} is already formatted. Pass --ignore-formatted to skip it.", path.display())]
     AlreadyFormatted { path: PathBuf },
     #[error("Invalid cluster.id in: {}/{META}. Expected {expected}, but read {found}", path.display())]
     OtherCluster { path: PathBuf, expected: String, found: String },
@@ -62,7 +62,7 @@ pub enum FormatError {
 pub enum LevelsError {
     #[error(transparent)]
     NotKnown(#[from] releases::NotKnown),
-    #[error("Unsupported feature: {name}. Supported features are: {}", Levels::names().collect::<Vec<_>>().join(", "))]
+    #[error("Unsupported feature: {name}. Use one of {}", Levels::names().collect::<Vec<_>>().join(", "))]
     Unsupported { name: String },
     #[error("feature {name} at level {level} is not served by this release, which serves levels {lowest} to {highest}")]
     NotServed { name: String, level: i16, lowest: i16, highest: i16 },

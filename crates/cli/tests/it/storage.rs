@@ -31,9 +31,9 @@ fn words_of_one_kind_of_quorum_do_not_fit_the_other() {
     };
     let (voters, servers) = ("controller.quorum.voters=1@127.0.0.1:2", "controller.quorum.bootstrap.servers=127.0.0.1:2");
     let (code, _, error) = format(voters, &["--standalone"]);
-    assert!(code == Some(1) && error.contains("You cannot specify controller.quorum.voters"), "{error}");
+    assert!(code == Some(1) && error.contains("controller.quorum.voters defines a static quorum"), "{error}");
     let (code, _, error) = format(servers, &[]);
-    assert!(code == Some(1) && error.contains("you must specify one of the following: --standalone"), "{error}");
+    assert!(code == Some(1) && error.contains("or pass --standalone"), "{error}");
     let (code, out, error) = format(servers, &["--standalone"]);
     assert!(code == Some(0) && out.contains("Formatting dynamic metadata voter directory"), "{out}{error}");
 }
@@ -49,9 +49,9 @@ fn directories_are_formatted_once() {
 
     let format = |rest: &[&str]| run(&[&["format", "-c", &file, "-t", ID], rest].concat());
     for (rest, why) in [
-        (&["--release-version", "9.9"][..], "Unknown metadata.version '9.9'. Supported metadata.version are: 3.3-IV3, "),
-        (&["--feature", "nosuch=1"], "Unsupported feature: nosuch. Supported features are: "),
-        (&["--feature", "nosuch"], "Can't parse feature=level string nosuch: equals sign not found."),
+        (&["--release-version", "9.9"][..], "Unknown metadata.version '9.9'. Use one of 3.3-IV3, "),
+        (&["--feature", "nosuch=1"], "Unsupported feature: nosuch. Use one of "),
+        (&["--feature", "nosuch"], "--feature nosuch: expected NAME=LEVEL"),
         (&["--add-scram", "SCRAM-SHA-256=[name=a,password=b]"], "--add-scram: "),
     ] {
         let (code, out, error) = format(rest);
@@ -67,10 +67,7 @@ fn directories_are_formatted_once() {
         path("two")
     );
     assert!(code == Some(0) && out.ends_with(&told), "{out}");
-    let again = format!(
-        "milena: Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.\n",
-        path("one")
-    );
+    let again = format!("milena: Log directory {} is already formatted. Pass --ignore-formatted to skip it.\n", path("one"));
     assert_eq!(format(&[]), (Some(1), String::new(), again));
     assert_eq!(format(&["--ignore-formatted"]), (Some(0), "All of the log directories are already formatted.\n".to_owned(), String::new()));
     let (code, _, error) = run(&["format", "-c", &file, "-t", "other", "--ignore-formatted"]);

@@ -88,8 +88,7 @@ impl Metadata {
 /// Why a broker stays in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnregisterBrokerError {
-    /// Worded as in Kafka: `kafka-cluster` prints it.
-    #[error("Broker ID {id} is not currently registered")]
+    #[error("broker {id} is not registered")]
     NotRegistered { id: BrokerId },
     /// Kafka forgets it all the same, and it then runs on outside of the cluster until somebody restarts it (observed 38).
     #[error("broker {id} is alive; stop it first")]

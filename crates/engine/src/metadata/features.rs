@@ -61,41 +61,35 @@ pub enum FeatureDirection {
     UnsafeDowngrade,
 }
 
-/// Why no level was changed. Worded as in Kafka: `kafka-features` prints it.
+/// Why no level was changed. `kafka-features` prints the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateFeaturesError {
-    #[error(
-        "The update failed for all features since the following feature had an error: Invalid update version {level} for feature {name}. {why}"
-    )]
+    #[error("no feature was changed: cannot set {name} to level {level}: {why}")]
     Invalid { name: String, level: i16, why: FeatureFault },
-    #[error(
-        "The update failed for all features since the following feature had an error: Unsupported metadata.version downgrade from {present} to {level}. Refusing to perform the requested downgrade because it might delete metadata information."
-    )]
+    #[error("no feature was changed: lowering metadata.version from {present} to {level} could lose metadata")]
     MetadataDowngrade { present: i16, level: i16 },
-    #[error(
-        "The update failed for all features since the following feature had an error: Unsupported metadata.version downgrade from {present} to {level}. Unsafe metadata downgrade is not supported in this version."
-    )]
+    #[error("no feature was changed: metadata.version cannot go from {present} to {level}, even as an unsafe downgrade")]
     UnsafeMetadataDowngrade { present: i16, level: i16 },
 }
 
 /// What is wrong with one level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureFault {
-    #[error("The controller does not support the given upgrade type.")]
+    #[error("unknown upgrade type")]
     Direction,
-    #[error("A feature version cannot be less than 0.")]
+    #[error("the level is negative")]
     Negative,
-    #[error("Feature {name} not found.")]
+    #[error("unknown feature `{name}`")]
     NotFound { name: String },
-    #[error("Local controller {controller} does not support this feature.")]
+    #[error("the feature is unknown to controller {controller}")]
     Unsupported { controller: BrokerId },
-    #[error("Local controller {controller} only supports versions {lowest}-{highest}")]
+    #[error("controller {controller} supports levels {lowest} to {highest}")]
     OutOfRange { controller: BrokerId, lowest: i16, highest: i16 },
-    #[error("Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.")]
+    #[error("the level is below the current one; request a downgrade")]
     DowngradeNotAllowed,
-    #[error("Can't downgrade to a newer version.")]
+    #[error("the level is above the current one; request an upgrade")]
     UpgradeNotAllowed,
-    #[error("It depends on metadata.version level {needed}, and that is at {present}.")]
+    #[error("it needs metadata.version {needed}, but the cluster is at {present}")]
     Needs { needed: i16, present: i16 },
 }
 
@@ -286,9 +280,9 @@ mod tests {
         let decision = crate::metadata::brokers::tests::step(&mut metadata, crate::metadata::Request::UpdateFeatures(ask));
         let Reply::UpdateFeatures(Err(refused)) = &decision.replies[0].1 else { panic!("{decision:?}") };
         assert!(decision.records.is_empty());
-        let words = "Invalid update version 1 for feature nosuch. Local controller 1 does not support this feature.";
+        let words = "cannot set nosuch to level 1: the feature is unknown to controller 1";
         assert!(refused.to_string().ends_with(words), "{refused}");
-        for (direction, words) in [(FeatureDirection::SafeDowngrade, "might delete"), (FeatureDirection::UnsafeDowngrade, "Unsafe")] {
+        for (direction, words) in [(FeatureDirection::SafeDowngrade, "could lose"), (FeatureDirection::UnsafeDowngrade, "unsafe")] {
             let update = FeatureUpdate { name: METADATA.to_owned(), level: 29, direction };
             let refused = check_update(metadata.image(), &update, BrokerId(1)).expect_err("no way back").to_string();
             assert!(refused.contains(words), "{refused}");

@@ -44,7 +44,7 @@ pub enum GrowTopicError {
     Unknown { name: String },
     #[error("Topic already has {count} partition(s).")]
     Same { count: i32 },
-    #[error("The topic {name} currently has {present} partition(s); {asked} would not be an increase.")]
+    #[error("cannot shrink topic `{name}` from {present} to {asked} partitions")]
     Fewer { name: String, present: i32, asked: i32 },
     #[error(
         "{name} keeps its {present} partition(s): from their number the cluster computes where it keeps each group or producer, and \

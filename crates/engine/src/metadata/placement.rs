@@ -13,7 +13,7 @@ use crate::types::BrokerId;
 pub enum PlacementError {
     #[error("the replication factor is {asked}, and {brokers} brokers are registered")]
     TooFewBrokers { asked: i16, brokers: usize },
-    #[error("All brokers are currently fenced, or have all their log directories cordoned.")]
+    #[error("no broker can host a replica: each is fenced or has only cordoned log directories")]
     NoneUsable,
 }
 

@@ -48,7 +48,7 @@ pub struct QuotaChange {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterQuotasError {
-    #[error("Invalid empty client quota entity")]
+    #[error("the quota entity has no components")]
     NoEntity,
     #[error("an address has quotas of its own, not together with a user or a client id")]
     Mixed,
@@ -58,7 +58,7 @@ pub enum AlterQuotasError {
     NoAddress { name: String },
     #[error("Invalid configuration key {key}")]
     Key { key: String },
-    #[error("Quota {key} must be greater than 0")]
+    #[error("quota {key} needs a positive value")]
     NotAboveZero { key: String },
     #[error("{key} is at most {most}")]
     TooLarge { key: String, most: i64 },

@@ -54,13 +54,13 @@ const FEATURES: [Feature; 6] = [
 /// Why a release or a feature's level is not known.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotKnown {
-    #[error("Unknown metadata.version '{name}'. Supported metadata.version are: {}", names().collect::<Vec<_>>().join(", "))]
+    #[error("Unknown metadata.version '{name}'. Use one of {}", names().collect::<Vec<_>>().join(", "))]
     Release { name: String },
     #[error("Unknown metadata.version {level}")]
     MetadataVersion { level: i16 },
     #[error("Unknown feature: {name}")]
     Feature { name: String },
-    #[error("Feature level {level} is not supported for feature {name}")]
+    #[error("feature {name} has no level {level}")]
     Level { name: String, level: i16 },
 }
 

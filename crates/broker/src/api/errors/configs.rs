@@ -98,7 +98,7 @@ pub(super) fn of_topic_config(error: &TopicConfigError) -> Refusal {
 /// As tools are used to read it: they print what they are told, and scripts compare.
 fn of_value(error: ErrorCode, bad: &BadValue) -> Refusal {
     let why = match &bad.error {
-        ValueError::NotBoolean => "Expected value to be either true or false".to_owned(),
+        ValueError::NotBoolean => "use true or false".to_owned(),
         ValueError::NotNumber { kind } => format!("Not a number of type {}", kind.name().to_uppercase()),
         ValueError::NotAllowed { allowed } => match allowed.strip_prefix("one of ") {
             Some(words) => format!("String must be one of: {words}"),

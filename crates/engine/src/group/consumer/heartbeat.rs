@@ -44,25 +44,21 @@ pub enum ConsumerHeartbeatError {
     OtherKind(GroupId),
     #[error("Cannot upgrade classic group {group}: {why}")]
     CannotUpgrade { group: GroupId, why: &'static str },
-    #[error("The consumer group has reached its maximum capacity of {max_size} members.")]
+    #[error("the group is full: group.consumer.max.size is {max_size}")]
     Full { max_size: usize },
-    #[error("Member {member} is not a member of group {group}.")]
+    #[error("group {group} has no member {member}")]
     UnknownMember { member: MemberId, group: GroupId },
-    #[error("Instance id {0} is unknown.")]
+    #[error("no member has instance id {0}")]
     UnknownInstance(InstanceId),
-    #[error("Static member {member} with instance id {instance} was fenced by member {owner}.")]
+    #[error("member {member} is fenced: instance id {instance} now belongs to member {owner}")]
     FencedInstance { member: MemberId, instance: InstanceId, owner: MemberId },
-    #[error("Static member {member} with instance id {instance} cannot join the group because the instance id is owned by member {owner}.")]
+    #[error("member {owner} must release instance id {instance} before member {member} can use it")]
     UnreleasedInstance { member: MemberId, instance: InstanceId, owner: MemberId },
-    #[error(
-        "The consumer group member has a {} member epoch ({asked}) than the one known by the group coordinator ({current}). \
-         The member must abandon all its partitions and rejoin.",
-        if asked > current { "greater" } else { "smaller" }
-    )]
+    #[error("member epoch {asked} is fenced (the current epoch is {current}); release all partitions and join again")]
     FencedEpoch { asked: i32, current: i32 },
-    #[error("ServerAssignor {asked} is not supported. Supported assignors: {offered}.")]
+    #[error("ServerAssignor {asked} is not supported. Use one of {offered}.")]
     UnsupportedAssignor { asked: String, offered: String },
-    #[error("SubscribedTopicRegex `{regex}` is not a valid regular expression: {why}.")]
+    #[error("cannot compile the subscription pattern `{regex}`: {why}")]
     InvalidRegex { regex: String, why: String },
 }
 
@@ -71,27 +67,27 @@ pub(in crate::group) fn validate(ask: &ConsumerHeartbeat, offered: &[String]) ->
     let refuse = |why| Err(ConsumerHeartbeatError::Invalid(why));
     let is_empty = |text: Option<&str>| text == Some("");
     if ask.member.as_str().is_empty() {
-        return refuse("MemberId can't be empty.");
+        return refuse("the member id is empty");
     }
     if ask.group.as_str().is_empty() {
-        return refuse("GroupId can't be empty.");
+        return refuse("the group id is empty");
     }
     if is_empty(ask.instance.as_ref().map(InstanceId::as_str)) {
-        return refuse("InstanceId can't be empty.");
+        return refuse("the instance id is empty");
     }
     if is_empty(ask.rack.as_deref()) {
-        return refuse("RackId can't be empty.");
+        return refuse("the rack id is empty");
     }
     match ask.epoch {
-        0 if ask.rebalance_timeout_ms == -1 => return refuse("RebalanceTimeoutMs must be provided in first request."),
+        0 if ask.rebalance_timeout_ms == -1 => return refuse("a joining member needs a rebalance timeout"),
         0 if ask.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
-            return refuse("TopicPartitions must be empty when (re-)joining.");
+            return refuse("a joining member must send an empty list of owned partitions");
         }
         0 if ask.topics.is_none() && ask.regex.is_none() => {
-            return refuse("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.");
+            return refuse("a joining member needs a subscription: topic names or a pattern");
         }
-        AWAY if ask.instance.is_none() => return refuse("InstanceId can't be null."),
-        i32::MIN..AWAY => return refuse("MemberEpoch is invalid."),
+        AWAY if ask.instance.is_none() => return refuse("leaving temporarily (member epoch -2) needs an instance id"),
+        i32::MIN..AWAY => return refuse("the member epoch is below -2"),
         _ => {}
     }
     if ask.client_id.len() > NAME_MAX {

@@ -14,7 +14,7 @@ use lz4_flex::block::{CompressTable, DecompressError as BlockError, compress_int
 use twox_hash::XxHash32;
 
 use super::super::reader::Reader;
-use super::{Codec, DecompressError};
+use super::{Codec, DecompressError, UnportableFrame};
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Version 1, independent blocks.
@@ -27,6 +27,7 @@ const VERSION_BITS: u8 = 0b1100_0000;
 const INDEPENDENT: u8 = 1 << 5;
 const BLOCK_CHECKSUM: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
+const CONTENT_CHECKSUM: u8 = 1 << 2;
 const RESERVED: u8 = 1 << 1;
 const DICTIONARY: u8 = 1;
 const STORED: u32 = 1 << 31;
@@ -95,6 +96,21 @@ pub(super) fn looks_whole(data: &[u8]) -> bool {
     std::iter::from_fn(|| next_block(&mut reader, &frame).transpose()).all(|block| block.is_ok())
 }
 
+pub(super) fn unportable(data: &[u8]) -> Option<UnportableFrame> {
+    let mut reader = Reader::new(data);
+    let frame = frame_header(&mut reader, HeaderChecksum::Ignored).ok()?;
+    let mut ended = false;
+    while let Some(block) = next_block(&mut reader, &frame).ok()? {
+        // A compressed block of one byte is a token without literals.
+        let is_empty = block.bytes.len() == usize::from(!block.stored);
+        if ended && !is_empty {
+            return Some(UnportableFrame::Lz4DataAfterEnd);
+        }
+        ended = is_empty;
+    }
+    (frame.content_checksum && reader.fixed::<4>().is_none()).then_some(UnportableFrame::Lz4ChecksumMissing)
+}
+
 struct Block<'a> {
     /// As it is, not compressed.
     stored: bool,
@@ -121,6 +137,7 @@ fn next_block<'a>(reader: &mut Reader<'a>, frame: &Frame) -> Result<Option<Block
 struct Frame {
     block_size: usize,
     block_checksums: bool,
+    content_checksum: bool,
 }
 
 fn frame_header(reader: &mut Reader<'_>, checksum: HeaderChecksum) -> Result<Frame, DecompressError> {
@@ -151,7 +168,7 @@ fn frame_header(reader: &mut Reader<'_>, checksum: HeaderChecksum) -> Result<Fra
     if checksum == HeaderChecksum::Checked && stated != header_checksum(described.get(..length).ok_or(CUT)?) {
         return Err(DecompressError::Checksum { codec: Codec::Lz4 });
     }
-    Ok(Frame { block_size, block_checksums: flg & BLOCK_CHECKSUM != 0 })
+    Ok(Frame { block_size, block_checksums: flg & BLOCK_CHECKSUM != 0, content_checksum: flg & CONTENT_CHECKSUM != 0 })
 }
 
 fn header_checksum(described: &[u8]) -> u8 {

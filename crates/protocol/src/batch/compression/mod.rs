@@ -9,9 +9,11 @@
 
 mod gzip;
 mod lz4;
+mod portable;
 mod snappy;
 mod zstd;
 
+pub use self::portable::{UnportableFrame, check_portable};
 use super::header::COMPRESSION_BITS;
 
 /// How the records of a batch are compressed; the numbers are those of the attribute bits.

@@ -5,14 +5,20 @@
 
 use std::cell::RefCell;
 
-use zstd::zstd_safe::{CCtx, DCtx, compress_bound, find_frame_compressed_size, get_error_name};
+use zstd::zstd_safe::{CCtx, DCtx, compress_bound, find_frame_compressed_size, get_error_name, get_frame_content_size};
 
-use super::{Codec, DecompressError};
+use super::{Codec, DecompressError, UnportableFrame};
 
 /// Kafka's default.
 const DEFAULT_LEVEL: i32 = 3;
 /// Room for a first try: one block of the format.
 const FIRST_RESERVE: usize = 128 * 1024;
+/// Streaming decoders, including Java's, reject larger windows by default.
+const WINDOW_LOG_MAX: u8 = 27;
+/// The window descriptor for that size: the exponent above 2^10, then three mantissa bits.
+const WINDOW_DESCRIPTOR_MAX: u8 = (WINDOW_LOG_MAX - 10) << 3;
+/// Frame header flag: there is no window descriptor, and the window is the content size.
+const SINGLE_SEGMENT: u8 = 1 << 5;
 
 thread_local! {
     static COMPRESS: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
@@ -74,6 +80,23 @@ pub(super) fn looks_whole(data: &[u8]) -> bool {
         rest = after;
     }
     !data.is_empty()
+}
+
+pub(super) fn unportable(mut data: &[u8]) -> Option<UnportableFrame> {
+    while !data.is_empty() {
+        // Skippable frames have another magic number and no window.
+        if let [0x28, 0xb5, 0x2f, 0xfd, flags, descriptor, ..] = *data {
+            let too_wide = match flags & SINGLE_SEGMENT {
+                0 => descriptor > WINDOW_DESCRIPTOR_MAX,
+                _ => !matches!(get_frame_content_size(data), Ok(Some(size)) if size <= 1 << WINDOW_LOG_MAX),
+            };
+            if too_wide {
+                return Some(UnportableFrame::ZstdWindow);
+            }
+        }
+        data = data.get(find_frame_compressed_size(data).ok().filter(|size| *size > 0)?..)?;
+    }
+    None
 }
 
 /// The library's error 70: the destination is too small. Codes are handed out negated.

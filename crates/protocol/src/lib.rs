@@ -17,4 +17,4 @@ pub mod wire;
 pub use any::{AnyRequest, AnyResponse};
 pub use api::{ApiInfo, ApiKey};
 pub use errors::ErrorCode;
-pub use wire::{Cursor, DecodeError, DecodeProblem, EncodeError, Encoder, RawTaggedField, Records, Splice, Uuid, ViewArray};
+pub use wire::{Budget, Cursor, DecodeError, DecodeProblem, EncodeError, Encoder, RawTaggedField, Records, Splice, Uuid, ViewArray};

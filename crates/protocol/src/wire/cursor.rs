@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::tagged::put_in_order;
-use super::{DecodeError, DecodeProblem, RawTaggedField, Records, Uuid};
+use super::{Budget, DecodeError, DecodeProblem, RawTaggedField, Records, Uuid};
 
 /// Memory that any frame may use for its values, in bytes, whatever its size.
 const FREE_MEMORY: usize = 64 * 1024;
@@ -29,6 +29,7 @@ pub struct Cursor<'a> {
     rest: &'a [u8],
     length: usize,
     memory: usize,
+    budget: Budget,
     source: Option<&'a Bytes>,
     error: Option<DecodeError>,
 }
@@ -44,7 +45,7 @@ impl<'a> Cursor<'a> {
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         let memory = bytes.len().saturating_mul(MEMORY_PER_BYTE).saturating_add(FREE_MEMORY);
-        Cursor { rest: bytes, length: bytes.len(), memory, source: None, error: None }
+        Cursor { rest: bytes, length: bytes.len(), memory, budget: Budget::new(usize::MAX), source: None, error: None }
     }
 
     /// Reads `bytes`; byte fields share it, and keep it alive as long as they live.
@@ -57,6 +58,15 @@ impl<'a> Cursor<'a> {
     #[must_use]
     pub fn with_memory(mut self, bytes: usize) -> Self {
         self.memory = self.memory.min(bytes);
+        self
+    }
+
+    /// Refuses a message whose estimated handling cost exceeds `budget`. Meant for requests: by default a cursor has no such limit, so
+    /// responses and stored records of any width decode.
+    #[must_use]
+    #[inline]
+    pub fn with_budget(mut self, budget: Budget) -> Self {
+        self.budget = budget;
         self
     }
 
@@ -246,7 +256,16 @@ impl<'a> Cursor<'a> {
     }
 
     fn owned_text(&mut self, bytes: &[u8]) -> String {
-        if self.charge(bytes.len()) { String::from_utf8_lossy(bytes).into_owned() } else { String::new() }
+        if !self.charge(bytes.len()) {
+            return String::new();
+        }
+        // Replacement characters can triple the length, so the budget counts the converted text.
+        let text = String::from_utf8_lossy(bytes);
+        if let Err(problem) = self.budget.charge_text(text.len()) {
+            self.fail(problem);
+            return String::new();
+        }
+        text.into_owned()
     }
 
     fn owned_bytes(&mut self, bytes: &'a [u8]) -> Bytes {
@@ -302,7 +321,13 @@ impl<'a> Cursor<'a> {
     pub(crate) fn count(&mut self, flexible: bool, nullable: bool, size: usize) -> Option<usize> {
         let at = self.rest;
         match self.length(flexible) {
-            Some(count) if count.saturating_mul(size) <= self.rest.len() => Some(count),
+            Some(count) if count.saturating_mul(size) <= self.rest.len() => match self.budget.charge_elements(count) {
+                Ok(()) => Some(count),
+                Err(problem) => {
+                    self.fail(problem);
+                    Some(0)
+                }
+            },
             Some(count) => {
                 let left = self.rest.len();
                 self.rest = at;
@@ -335,12 +360,15 @@ impl<'a> Cursor<'a> {
             return Some(Vec::new());
         }
         let mut elements = Vec::with_capacity(count);
+        let scope = self.budget.scope;
         for _ in 0..count {
             if self.failed() {
                 break;
             }
+            self.budget.scope = scope.nested();
             elements.push(read(self, version));
         }
+        self.budget.scope = scope;
         Some(elements)
     }
 

@@ -12,6 +12,7 @@
 
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
+mod budget;
 mod cursor;
 mod encoder;
 mod errors;
@@ -20,6 +21,7 @@ mod tagged;
 mod uuid;
 mod view;
 
+pub use budget::Budget;
 pub use cursor::Cursor;
 pub use encoder::{Encoder, Splice};
 pub(crate) use encoder::{write_compact_string, write_i8, write_i16, write_i32, write_i64, write_plain_string, write_uuid};

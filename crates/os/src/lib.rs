@@ -7,6 +7,7 @@
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
+mod cgroup;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

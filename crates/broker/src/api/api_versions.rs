@@ -17,9 +17,9 @@ use milena_engine::metadata::{Image, SUPPORTED_FEATURES};
 use milena_protocol::api::{self as facts, ApiKey};
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
-use milena_protocol::{Cursor, Encoder, ErrorCode};
+use milena_protocol::{Encoder, ErrorCode};
 
-use super::HandleError;
+use super::{HandleError, limits};
 use crate::api::context::Context;
 
 /// Answers in the version asked for, or in version 0 where that does not exist.
@@ -29,7 +29,7 @@ pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) 
         unknown_version().encode(encoder, low)?;
         return Ok(());
     }
-    let request = ApiVersionsRequest::decode(&mut Cursor::new(body), context.version)?;
+    let request = ApiVersionsRequest::decode(&mut limits::cursor(context.broker, body), context.version)?;
     let response = if context.version >= 3 && !is_well_formed(&request) {
         ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code(), ..ApiVersionsResponse::default() }
     } else {

@@ -31,8 +31,10 @@ pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupDescribe
     let mut groups = Vec::with_capacity(request.group_ids.len());
     let (mut seen, mut repeats) = (BTreeSet::new(), Repeats::new());
     for group_id in request.group_ids {
-        let mut described = describe(context, &group_id).await;
-        if !seen.insert(group_id.clone()) {
+        let again = !seen.insert(group_id.clone());
+        let mut described =
+            if again && repeats.is_spent() { Err(Refusal::of(ErrorCode::InvalidRequest)) } else { describe(context, &group_id).await };
+        if again {
             let members = described.as_ref().map_or(0, |group| group.members.len());
             described = repeats.take(members.max(1)).and(described);
         }

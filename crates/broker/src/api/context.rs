@@ -10,6 +10,7 @@ use milena_engine::replica::fetch_session::FetchSessions;
 use milena_engine::types::{Monotonic, Now};
 
 use super::client_telemetry::Telemetry;
+use super::refused_batches::RefusedBatches;
 use crate::cluster::forward::Patience;
 use crate::coordinator::Coordinator;
 use crate::maintenance::Maintenance;
@@ -22,6 +23,7 @@ pub struct Broker {
     pub loggers: Loggers,
     pub fetch_sessions: Mutex<FetchSessions>,
     pub telemetry: Telemetry,
+    pub(crate) refused_batches: RefusedBatches,
     /// The groups that this broker coordinates.
     pub coordinator: Coordinator,
 }

@@ -19,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_config::describe::{self, Entry, Given};
 use milena_config::option::Kind;
 use milena_engine::metadata::{ConfigKind, ConfigResource, check_topic_name};
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use milena_protocol::{Budget, ErrorCode};
 
 use super::configs::{BROKER_LOGGER, check_is_this_broker, invalid};
+use super::limits;
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -38,7 +39,8 @@ struct Wanted {
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let wanted = Wanted { synonyms: request.include_synonyms, documentation: request.include_documentation };
-    let results = each_once(request.resources).into_iter().map(|asked| describe(context, asked, wanted));
+    let mut budget = Some(limits::budget(context.broker));
+    let results = each_once(request.resources).into_iter().map(|asked| describe(context, asked, wanted, &mut budget));
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
 
@@ -58,14 +60,14 @@ fn each_once(asked: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResource
     once
 }
 
-fn describe(context: &Context<'_>, asked: DescribeConfigsResource, wanted: Wanted) -> DescribeConfigsResult {
+fn describe(context: &Context<'_>, asked: DescribeConfigsResource, wanted: Wanted, budget: &mut Option<Budget>) -> DescribeConfigsResult {
     let told = DescribeConfigsResult {
         error_message: None,
         resource_type: asked.resource_type,
         resource_name: asked.resource_name,
         ..DescribeConfigsResult::default()
     };
-    match entries(context, told.resource_type, &told.resource_name) {
+    match entries_within(context, told.resource_type, &told.resource_name, budget) {
         Ok(entries) => {
             let named: Option<BTreeSet<String>> = asked.configuration_keys.map(|keys| keys.into_iter().collect());
             let is_wanted = |entry: &Entry| named.as_ref().is_none_or(|keys| keys.contains(&entry.name));
@@ -74,6 +76,22 @@ fn describe(context: &Context<'_>, asked: DescribeConfigsResource, wanted: Wante
         }
         Err(refusal) => DescribeConfigsResult { error_code: refusal.error.code(), error_message: refusal.message, ..told },
     }
+}
+
+/// Topics must exist, so their number is bounded. A client can invent any number of other resources, so each of their options is charged
+/// to `budget`, which becomes `None` when it runs out.
+fn entries_within(context: &Context<'_>, kind: i8, name: &str, budget: &mut Option<Budget>) -> Result<Vec<Entry>, Refusal> {
+    if ConfigKind::from_number(kind) == Some(ConfigKind::Topic) {
+        return entries(context, kind, name);
+    }
+    if let Some(left) = budget {
+        let entries = entries(context, kind, name)?;
+        if left.charge_elements(entries.len()).is_ok() {
+            return Ok(entries);
+        }
+        *budget = None;
+    }
+    Err(invalid("the response would be too large; describe fewer resources per request"))
 }
 
 fn entries(context: &Context<'_>, kind: i8, name: &str) -> Result<Vec<Entry>, Refusal> {

@@ -35,8 +35,9 @@ use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestView};
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData};
-use milena_protocol::{Cursor, DecodeError, EncodeError, ErrorCode, Records, Uuid};
+use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
+use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::Broker;
 use crate::api::reply::{Output, ReplyHead};
@@ -148,7 +149,7 @@ pub(crate) fn begin(
     scratch: &mut Scratch,
     by: Waiter,
 ) -> Result<Box<PendingFetch>, DecodeError> {
-    let request = FetchRequestView::decode(&mut Cursor::new(body), reply.version)?;
+    let request = FetchRequestView::decode(&mut limits::cursor(broker, body), reply.version)?;
     let mut pending = scratch.idle.pop().unwrap_or_default();
     pending.clear();
     let now = reply.began;

@@ -39,6 +39,7 @@ mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
 mod leave_group;
+mod limits;
 mod list_config_resources;
 mod list_groups;
 pub mod list_offsets;
@@ -51,6 +52,7 @@ pub mod offset_for_leader_epoch;
 mod operations;
 pub mod produce;
 mod push_telemetry;
+pub(crate) mod refused_batches;
 mod repeats;
 pub mod reply;
 mod spare;
@@ -102,7 +104,7 @@ use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
-use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder};
+use milena_protocol::{DecodeError, EncodeError, Encoder};
 
 use crate::api::context::Context;
 
@@ -139,7 +141,7 @@ macro_rules! single {
             key: ApiKey::$key,
             handler: Handler::Single(|context, body, encoder| {
                 Box::pin(async move {
-                    let request = <$request>::decode(&mut cursor(body), context.version)?;
+                    let request = <$request>::decode(&mut limits::cursor(context.broker, body), context.version)?;
                     let response = $module::handle(context, request).await;
                     response.encode(encoder, context.version)?;
                     Ok(())
@@ -147,14 +149,6 @@ macro_rules! single {
             }),
         }
     };
-}
-
-/// The most bytes of memory that a request decodes to beside its own length. Its answer often has as many items, and larger ones: of 100 MiB with a name
-/// of one letter in every other byte, both took gigabytes.
-const DECODED_MAX: usize = 64 << 20;
-
-fn cursor(body: &[u8]) -> Cursor<'_> {
-    Cursor::new(body).with_memory(body.len().saturating_add(DECODED_MAX))
 }
 
 /// By rising key.
@@ -220,18 +214,6 @@ pub(crate) fn handler(key: ApiKey) -> Option<Handler> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_request_of_many_small_things_is_refused() {
-        let keys = |count: usize, length: usize| {
-            let request = FindCoordinatorRequest { coordinator_keys: vec!["k".repeat(length); count], ..FindCoordinatorRequest::default() };
-            let mut encoder = Encoder::new();
-            request.encode(&mut encoder, 4).expect("encodes");
-            FindCoordinatorRequest::decode(&mut cursor(&encoder.buf), 4).map(|request| request.coordinator_keys.len())
-        };
-        assert_eq!(keys(3000, 30_000), Ok(3000), "90 MB");
-        assert!(keys(10_000_000, 1).is_err(), "20 MB");
-    }
 
     #[test]
     fn the_table_is_sorted() {

@@ -53,6 +53,11 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetFetchRequest) -
         let mut seen = BTreeSet::new();
         for asked in request.groups {
             let again = !seen.insert(asked.group_id.clone());
+            if again && repeats.is_spent() {
+                let error_code = ErrorCode::InvalidRequest.code();
+                groups.push(OffsetFetchResponseGroup { group_id: asked.group_id, error_code, ..OffsetFetchResponseGroup::default() });
+                continue;
+            }
             let mut answer = one_of_many(context, asked, stability, &mut repeats).await;
             let partitions = answer.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
             if again && let Err(refusal) = repeats.take(partitions.max(1)) {

@@ -20,6 +20,7 @@
 //!
 //! Source: semantics rules 6, 10-18, 76-80, 141; observed 6-11.
 
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,14 +29,17 @@ use milena_config::TopicConfig;
 use milena_config::topic_config::{CompressionType, TimestampType};
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
+use milena_protocol::batch::compression::check_portable;
 use milena_protocol::batch::validate::{self, BatchError, Checked, Checks, FAULTS_KEPT};
 use milena_protocol::batch::{self, BatchHeader, Codec, Target, recompress};
 use milena_protocol::messages::produce_request::ProduceRequestView;
 use milena_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
-use milena_protocol::{Cursor, DecodeError, EncodeError, ErrorCode, Uuid};
+use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
+use super::limits;
+use super::refused_batches::RefusedBatches;
 use super::spare::{KEEP_BYTES, Roomy, Spare};
 use crate::api::context::Broker;
 use crate::api::reply::{Output, ReplyHead};
@@ -56,7 +60,7 @@ pub(crate) struct Request<'a> {
     pub now: Now,
     /// Sent by `ADMIN_CLIENT`.
     pub admin: bool,
-    /// How many produce requests the connection has brought before; 0 if one of them had a compressed batch that said what was not so.
+    /// How many produce requests the connection has brought before; 0 once a batch was refused or corrected.
     pub number: u64,
     /// Header and body; batches are patched in place.
     pub frame: &'a mut [u8],
@@ -65,6 +69,7 @@ pub(crate) struct Request<'a> {
     /// Where `frame` begins in the received bytes.
     pub at: usize,
     pub by: Waiter,
+    pub peer: &'a SocketAddr,
 }
 
 /// Most bytes that one batch, or all of an ordinary request, may inflate to: far above what any client sends, and little for a broker.
@@ -106,7 +111,7 @@ pub(crate) struct PendingProduce {
     reply: Option<ReplyHead>,
     acks: i16,
     transactional: bool,
-    /// A compressed batch said of its records what was not so, and was put right.
+    /// A batch failed validation, or a compressed one had to be corrected. Ends sampling for the connection.
     misdescribed: bool,
     deadline: Monotonic,
     topics: Vec<Topic>,
@@ -173,6 +178,15 @@ impl Validation {
         self.left = INFLATED_MAX.max(length.saturating_mul(INFLATED_FOLD));
         self.faults_left = FAULTS_KEPT;
         self.misdescribed = false;
+    }
+
+    /// Validates a batch, and checks that Java consumers can decompress it.
+    fn accept(&mut self, batch: &mut [u8], checks: &Checks) -> Result<Checked, Refusal> {
+        let checked = self.check(batch, checks)?;
+        // Kafka returns this code for any frame that it cannot decompress.
+        check_portable(checked.codec, &batch[batch::HEADER_SIZE..checked.size])
+            .map_err(|fault| Refusal::because(ErrorCode::UnknownServerError, &fault))?;
+        Ok(checked)
     }
 
     fn check(&mut self, batch: &mut [u8], checks: &Checks) -> Result<Checked, BatchError> {
@@ -246,8 +260,7 @@ pub(crate) fn begin(
     let mut pending = scratch.idle.take();
     read(&mut pending, broker, &request)?;
     let version = request.reply.version;
-    let Request { now, frame, at, by, admin, number, .. } = request;
-    let check_compressed_records = broker.config.log.compressed_records_check.looks_into(number);
+    let Request { now, frame, at, by, admin, number, peer, .. } = request;
     scratch.validation.begin(frame.len());
     let PendingProduce { topics, items, names, acks, transactional, .. } = &mut *pending;
     let hosted = broker.partitions.hosted();
@@ -255,6 +268,8 @@ pub(crate) fn begin(
         let there = if version >= 13 { hosted.by_id(topic.id) } else { hosted.by_name(&names[topic.name.clone()]) };
         for item in &mut items[topic.items.clone()] {
             let bytes = item.records.clone().map(|records| (&mut frame[records.clone()], at + records.start..at + records.end));
+            let number = if scratch.validation.misdescribed { 0 } else { number };
+            let check_compressed_records = broker.config.log.compressed_records_check.looks_into(number);
             let ask = Ask {
                 now,
                 version,
@@ -264,6 +279,8 @@ pub(crate) fn begin(
                 by,
                 check_compressed_records,
                 metrics: &broker.metrics,
+                peer,
+                refused: &broker.refused_batches,
             };
             item.outcome = match append(there, item.index, bytes, &ask, &mut scratch.validation, turns) {
                 Ok(appended) => appended,
@@ -286,7 +303,7 @@ pub(crate) fn begin(
 fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) -> Result<(), DecodeError> {
     let frame = &request.frame[..];
     let body = &frame[request.body..];
-    let view = ProduceRequestView::decode(&mut Cursor::new(body), request.reply.version)?;
+    let view = ProduceRequestView::decode(&mut limits::cursor(broker, body), request.reply.version)?;
     pending.reply = Some(request.reply);
     pending.acks = view.acks;
     pending.transactional = view.transactional_id.is_some();
@@ -323,6 +340,8 @@ struct Ask<'a> {
     /// Whether `milena.compressed.records.check` wants it.
     check_compressed_records: bool,
     metrics: &'a Metrics,
+    peer: &'a SocketAddr,
+    refused: &'a RefusedBatches,
 }
 
 /// Refusals come in Kafka's order: acks, topic, partition, then what is wrong with the batch, then what the log says.
@@ -346,7 +365,10 @@ fn append(
     let config = hosted.config();
     let (batch, at) = bytes.ok_or(Refusal::of(ErrorCode::InvalidRecord))?;
     let checks = checks(&config, ask, scratch.left);
-    let checked = scratch.check(batch, &checks)?;
+    let checked = scratch.accept(batch, &checks).inspect_err(|refusal| {
+        scratch.misdescribed = true;
+        ask.refused.log(ask.now.monotonic, ask.peer, &hosted.name, index, refusal);
+    })?;
     if checked.header.is_transactional() {
         // Until there are transactions a transactional batch has no coordinator that could ever end it.
         let error = if ask.transactional { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::TransactionalIdAuthorizationFailed };

@@ -21,6 +21,11 @@ impl Repeats {
         Self { left: MOST }
     }
 
+    /// Whether every further repeat is refused, so that looking it up would be wasted work.
+    pub(super) fn is_spent(&self) -> bool {
+        self.left == 0
+    }
+
     /// `answers`: members or partitions that are told again; a group counts as one at least.
     ///
     /// Errors: that is too many; from then on no repeat is answered.

@@ -7,6 +7,7 @@
 //! Stop: no new connection and no new request, what was begun is answered, partitions are closed, the clean stop is noted last.
 
 mod disk_watchdog;
+mod request_memory;
 pub mod scrape;
 
 use std::net::SocketAddr;
@@ -23,6 +24,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::api::client_telemetry::Telemetry;
 use crate::api::context::Broker;
+use crate::api::refused_batches::RefusedBatches;
 use crate::cluster::{Cluster, RegisterError};
 use crate::controller;
 use crate::coordinator::Coordinator;
@@ -50,9 +52,6 @@ use crate::startup::lifecycle::{Claimed, Home, HomeError};
 
 /// What a start waits for its resume points at most: a disk may hang.
 const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Memory for requests in flight where `queued.max.request.bytes` sets none.
-const REQUEST_MEMORY: usize = 256 * 1024 * 1024;
 
 /// Why a broker does not start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -287,7 +286,7 @@ async fn bind_all(os: &Os, config: &BrokerConfig) -> Result<Vec<Bound>, StartErr
 }
 
 fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) -> Result<Broker, StartError> {
-    let memory = usize::try_from(config.connections.request_memory_bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(REQUEST_MEMORY);
+    let memory = request_memory::bytes(&config, os.memory_limit());
     let directories = home.log_directories.iter().map(|directory| (directory.path.clone(), directory.clean));
     let failed = |error: std::io::Error| StartError::Failed(error.to_string());
     let mut log_directories = LogDirectories::load(os.disk.clone(), directories).map_err(failed)?;
@@ -320,6 +319,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         maintenance: Arc::new(Maintenance { replicas, housekeeping, cleaner, mover: Mover::default() }),
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
+        refused_batches: RefusedBatches::default(),
         coordinator: Coordinator::default(),
         loggers: Loggers::new(&config.settings.get(LOG_LEVEL)).map_err(|error| StartError::Failed(error.to_string()))?,
     })

@@ -13,6 +13,7 @@ use milena_testkit::{Client, batches, requests};
 use crate::door::{broker, create, produce};
 
 const BELIEVING: (&str, &str) = ("milena.compressed.records.check", "none");
+const SAMPLED: (&str, &str) = ("milena.compressed.records.check", "sampled");
 
 /// A batch of one record: header and frame are sound, and there is none.
 fn hollow(now: i64) -> Records {
@@ -62,20 +63,41 @@ async fn takes_hollow(client: &mut Client, os: &Os) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_a_connection_that_has_sent_much_samples_are_looked_at() {
-    for (options, expected) in [(&[][..], 15), (&[("milena.compressed.records.check", "all")][..], 0)] {
+async fn sampling_is_opt_in_and_ends_at_the_first_refusal() {
+    // Request 112 is the first sample after the initial hundred.
+    for (options, valid, expected) in [(&[][..], 100, 0..0), (&[SAMPLED], 100, 100..112), (&[SAMPLED], 0, 0..0)] {
         let os = Os::simulated(6);
         let (server, mut client) = broker(&os, options).await;
         create(&mut client, "one", 1, &[]).await;
-        let mut taken = Vec::new();
-        for number in 0..116 {
-            if takes_hollow(&mut client, &os).await {
-                taken.push(number);
-            }
+        for _ in 0..valid {
+            produce(&mut client, "one", batches::of_values(os.clock.now().0, &[b"value"])).await;
         }
-        // 112 is the next that sixteen divides.
-        assert_eq!(taken.len(), expected, "{taken:?}");
-        assert!(taken.iter().all(|number| *number >= 100 && *number != 112));
+        for number in valid..130 {
+            assert_eq!(takes_hollow(&mut client, &os).await, expected.contains(&number), "request {number}, {options:?}");
+        }
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frame_that_java_cannot_read_is_refused_in_every_mode() {
+    for options in [&[][..], &[SAMPLED], &[BELIEVING]] {
+        let os = Os::simulated(9);
+        let (server, mut client) = broker(&os, options).await;
+        create(&mut client, "one", 1, &[]).await;
+        let plain = batches::of_values(os.clock.now().0, &[b"value"]);
+        let (header, records) = plain.bytes().expect("a batch").split_at(HEADER_SIZE);
+        for (window_log, expected) in [(27, ErrorCode::None), (28, ErrorCode::UnknownServerError)] {
+            let last_raw_block = u8::try_from(records.len() << 3 | 1).expect("short");
+            let frame = [0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3, last_raw_block, 0, 0];
+            let mut header = BatchHeader::parse(header).expect("a header");
+            header.attributes = Codec::Zstd.bits();
+            header.batch_length += i32::try_from(frame.len()).expect("short");
+            let mut batch = [&header.to_bytes()[..], &frame, records].concat();
+            renew_crc(&mut batch);
+            let response = client.call(&requests::produce("one", Records::Bytes(batch.into())), 9).await.expect("answered");
+            assert_eq!(response.responses[0].partition_responses[0].error_code, expected.code(), "{options:?}");
+        }
         server.shutdown(Duration::from_secs(10)).await;
     }
 }
@@ -86,7 +108,7 @@ async fn of_a_connection_that_has_sent_much_samples_are_looked_at() {
 async fn who_was_put_right_once_is_looked_into_from_then_on() {
     const LATER: i64 = 500;
     let os = Os::simulated(7);
-    let (server, mut client) = broker(&os, &[]).await;
+    let (server, mut client) = broker(&os, &[SAMPLED]).await;
     create(&mut client, "one", 1, &[]).await;
     let now = os.clock.now().0;
     let lz4 = BatchOptions { codec: Codec::Lz4, ..BatchOptions::default() };

@@ -25,5 +25,6 @@ mod metrics;
 mod power;
 mod power_safe;
 mod public_paths;
+mod request_limits;
 mod telemetry;
 mod topics;

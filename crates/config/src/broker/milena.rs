@@ -6,11 +6,11 @@ options! { MILENA_ROWS:
     /// What an acknowledgement with acks=all promises: `power-safe`, that every in-sync replica has the batch on stable storage, by way of a
     /// journal; `page-cache`, as with Kafka, that every in-sync replica has written it, and a power cut on all of them may lose it.
     DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, ReadOnly, Works, own;
-    /// Which compressed batches are inflated to look at their records before they are taken: `all`, as Kafka does; `sampled`, those of the first
-    /// hundred produce requests of a connection and of one in sixteen after them; or `none`. Of the others the checksum, the header and the frame
-    /// of the codec are checked; a broken record inside is found by its readers then, not told to its producer. Inflating costs more than all the
-    /// rest. Gzip, compacted topics and topics that compress anew are looked into regardless.
-    COMPRESSED_RECORDS_CHECK: string "milena.compressed.records.check" = "sampled", OneOf(&["all", "sampled", "none"]), Medium, ReadOnly, Works, own;
+    /// Which compressed batches are decompressed to validate their records: `all`, as in Kafka; `sampled`, those in the first 100 produce
+    /// requests of a connection and in every 16th after that, or all of them once a batch was refused or corrected; or `none`. Other batches
+    /// get only CRC, header and frame checks. That saves CPU, but a malformed record is then acknowledged and can block consumers or make them
+    /// skip records. Gzip batches, compacted topics and topics that recompress are always validated.
+    COMPRESSED_RECORDS_CHECK: string "milena.compressed.records.check" = "all", OneOf(&["all", "sampled", "none"]), Medium, ReadOnly, Works, own;
     /// How long a read, write or sync may take before its log directory counts as failed. Some disks come back after a minute or two of silence, by
     /// themselves or by another path; a shorter time is for where a quick failure is worth more than that.
     DISK_STALL_TIMEOUT_MS: int "milena.disk.stall.timeout.ms" = "120000", AtLeast(100), Medium, ReadOnly, Works, own;
@@ -28,7 +28,9 @@ options! { MILENA_ROWS:
     /// Whether metrics name each partition: its size, its offsets, the lag of groups in it. Else they are told by topic, so that 10,000 partitions
     /// do not make a scrape of megabytes.
     METRICS_PER_PARTITION: boolean "milena.metrics.per.partition" = "false", Any, Low, ReadOnly, Works, own;
-    /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit. At least `socket.request.max.bytes`.
+    /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit. If set, at least `socket.request.max.bytes`.
+    /// If not set, the default is lowered to an eighth of the cgroup memory limit, but not below 16 MiB. The value in effect, clamped to between
+    /// 128 MiB and 1 GiB, also limits a single request to one array element (such as a topic or partition) per KiB.
     REQUEST_MEMORY_BYTES: long "milena.request.memory.bytes" = "268435456", AtLeast(1_048_576), Medium, ReadOnly, Works, own;
     /// A connection whose half-sent request brings no byte for this long is closed, so that it does not hold memory for ever.
     REQUEST_STALL_TIMEOUT_MS: int "milena.request.stall.timeout.ms" = "10000", AtLeast(1), Medium, ReadOnly, Works, own;

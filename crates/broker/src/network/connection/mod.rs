@@ -136,7 +136,7 @@ pub(crate) struct Connection {
     turns: Turns,
     /// What was read last began a Produce: before more is read, the journals must have room.
     produced: bool,
-    /// How many Produce requests have begun; `None`: one of them had a compressed batch that said what was not so, and all that follow are looked into.
+    /// How many Produce requests have begun; `None`: a batch was refused or corrected, which ends sampling.
     produce_requests: Option<u64>,
     /// When the client last sent something, or got an answer: who waits for one is not silent.
     last_heard: Monotonic,
@@ -281,7 +281,7 @@ impl Connection {
             if key == ApiKey::Produce && !matches!(self.ring.back(), Some(Pending::Fetch(_))) {
                 let admin = head.client_id == produce::ADMIN_CLIENT;
                 let number = self.produce_requests.unwrap_or(0);
-                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by };
+                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer: &self.facts.peer };
                 let pending = produce::begin(&self.broker, request, &mut scratch.produce, &mut self.turns)
                     .map_err(|error| End::Decode { key, version, error })?;
                 self.broker.metrics.requests.count(key, version);

@@ -7,6 +7,8 @@ pub(crate) mod dirty_flag;
 pub mod image;
 pub(crate) mod io_tracker;
 pub mod options;
+#[allow(dead_code)] // until the quorum and the fetchers use it
+pub(crate) mod peer;
 pub mod refusal;
 pub(crate) mod shutdown;
 pub mod waiters;

@@ -1,0 +1,119 @@
+//! An outbound connection to another node, with one request in flight.
+//!
+//! It uses `os::net`, so the simulator can delay and cut it. Retries and routing belong to the caller.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_client::wire::{self, Header, Request, ResponseError};
+use milena_os::Os;
+use milena_os::net::Stream;
+use milena_protocol::{EncodeError, Encoder};
+
+/// A response buffer grows by at most this much beyond the bytes received, so a wrong size prefix cannot exhaust memory.
+const READ_STEP_BYTES: usize = 4 << 20;
+
+/// The host and port of another node's listener.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Address {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
+/// Why a call has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    /// The request was not sent.
+    #[error("cannot connect: {0}")]
+    Connect(io::Error),
+    #[error("connection lost: {0}")]
+    Io(#[from] io::Error),
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+    #[error("invalid response size {0}")]
+    FrameSize(i32),
+    #[error("cannot encode the request: {0}")]
+    Encode(#[from] EncodeError),
+    #[error(transparent)]
+    Response(#[from] ResponseError),
+}
+
+/// Connects on first use, and again after a failed or cancelled call.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    os: Os,
+    address: Address,
+    client_id: Bytes,
+    stream: Option<Stream>,
+    correlation_id: i32,
+    encoder: Encoder,
+}
+
+impl Peer {
+    pub(crate) fn new(os: Os, address: Address, client_id: &str) -> Self {
+        let client_id = Bytes::copy_from_slice(client_id.as_bytes());
+        Self { os, address, client_id, stream: None, correlation_id: 0, encoder: Encoder::new() }
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// Sends `request` and waits for its response. `timeout` includes connecting. Cancel-safe: a dropped call closes the connection.
+    pub(crate) async fn call<R: Request>(&mut self, request: &R, version: i16, timeout: Duration) -> Result<R::Response, PeerError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let header = Header { version, correlation_id: self.correlation_id, client_id: self.client_id.clone() };
+        wire::encode_request(&mut self.encoder, &header, request)?;
+        let clock = self.os.clock.clone();
+        let (stream, frame) = tokio::select! {
+            biased;
+            exchanged = self.exchange() => exchanged?,
+            () = clock.sleep(timeout) => return Err(PeerError::TimedOut(timeout)),
+        };
+        let response = wire::decode_response::<R>(&frame, &header)?;
+        self.stream = Some(stream);
+        Ok(response)
+    }
+
+    async fn exchange(&mut self) -> Result<(Stream, Bytes), PeerError> {
+        let stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => self.connect().await.map_err(PeerError::Connect)?,
+        };
+        stream.write_all(&self.encoder.buf).await?;
+        let frame = read_frame(&stream).await?;
+        Ok((stream, frame))
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let mut failure = io::Error::from(io::ErrorKind::NotFound);
+        for address in self.os.net.resolve(&self.address.host, self.address.port).await? {
+            match self.os.net.connect(address).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+}
+
+async fn read_frame(stream: &Stream) -> Result<Bytes, PeerError> {
+    let mut size = [0; 4];
+    stream.read_exact(&mut size).await?;
+    let size = i32::from_be_bytes(size);
+    let length = usize::try_from(size).map_err(|_| PeerError::FrameSize(size))?;
+    let mut frame = Vec::new();
+    while frame.len() < length {
+        let filled = frame.len();
+        frame.resize(length.min(filled + READ_STEP_BYTES), 0);
+        stream.read_exact(&mut frame[filled..]).await?;
+    }
+    Ok(frame.into())
+}

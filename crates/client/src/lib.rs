@@ -1,0 +1,3 @@
+//! An async client for Milena and Apache Kafka.
+
+pub mod wire;

@@ -1,0 +1,215 @@
+//! Routes requests to the right node, and retries them.
+//!
+//! Nothing here runs in the background: metadata is fetched when a caller needs it.
+//!
+//! Reading order: this file, `discovery` (metadata and coordinator requests), `metadata` (the cache), `pool` (connections).
+
+mod discovery;
+mod metadata;
+mod pool;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use milena_protocol::ErrorCode;
+use tokio::time::{Instant, timeout_at};
+
+pub(crate) use self::discovery::Query;
+pub use self::metadata::Node;
+pub(crate) use self::metadata::{Metadata, PartitionMetadata, TopicMetadata, Topics};
+pub(crate) use self::pool::Lane;
+use self::pool::Pool;
+use crate::backoff::{Backoff, deadline_after};
+use crate::connection::Connection;
+use crate::wire::Request;
+use crate::{ClientConfig, Error, ErrorKind, Result, TopicPartition, lock};
+
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+
+/// Where a request goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Target {
+    Any,
+    Node(i32),
+    /// With `bootstrap.servers`, the broker that metadata names as the controller; it forwards to the real one.
+    Controller,
+    Leader(TopicPartition),
+    /// The coordinator of this group.
+    Group(String),
+    /// The coordinator of this transactional ID.
+    Transaction(String),
+    /// `host:port`, whether or not metadata lists it.
+    Address(String),
+}
+
+/// The connections and metadata of one client. Connections close when the last clone is dropped.
+#[derive(Debug, Clone)]
+pub(crate) struct Cluster(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    config: Arc<ClientConfig>,
+    bootstrap: Vec<String>,
+    pool: Pool,
+    metadata: Mutex<Arc<Metadata>>,
+    /// By key type and key.
+    coordinators: Mutex<BTreeMap<(i8, String), Node>>,
+    /// The start of the first metadata request since the last one that succeeded.
+    failing_since: Mutex<Option<Instant>>,
+}
+
+impl Cluster {
+    /// Validates `config`, without any I/O.
+    pub(crate) fn new(config: ClientConfig) -> Result<Self> {
+        let bootstrap = config.bootstrap_addresses()?;
+        for warning in config.warnings() {
+            tracing::warn!(warning, "property_ignored");
+        }
+        let config = Arc::new(config);
+        let pool = Pool::new(config.clone());
+        let (metadata, coordinators, failing_since) = Default::default();
+        Ok(Self(Arc::new(Shared { config, bootstrap, pool, metadata, coordinators, failing_since })))
+    }
+
+    pub(crate) fn config(&self) -> &ClientConfig {
+        &self.0.config
+    }
+
+    /// The deadline of a call that starts now.
+    pub(crate) fn deadline(&self) -> Instant {
+        deadline_after(self.config().api_timeout)
+    }
+
+    pub(crate) fn backoff(&self) -> Backoff {
+        self.config().backoff()
+    }
+
+    pub(crate) fn cached(&self) -> Arc<Metadata> {
+        lock(&self.0.metadata).clone()
+    }
+
+    /// Applies a leader hint (KIP-951), and returns whether it was newer than the cache.
+    pub(crate) fn apply_hint(&self, partition: &TopicPartition, leader: i32, leader_epoch: i32, endpoint: Option<Node>) -> bool {
+        leader >= 0 && self.update(|metadata| metadata.apply_hint(partition, leader, leader_epoch, endpoint))
+    }
+
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Metadata) -> T) -> T {
+        change(Arc::make_mut(&mut lock(&self.0.metadata)))
+    }
+
+    /// Fetches `topics` without creating them, and returns the updated cache. Errors of single topics are inside it.
+    pub(crate) async fn metadata(&self, topics: Topics, deadline: Instant) -> Result<Arc<Metadata>> {
+        let query = Query::new(topics);
+        self.retry(deadline, || self.refresh(&query)).await
+    }
+
+    /// The node behind `target`, which must not be `Any` or `Address`.
+    pub(crate) async fn coordinator(&self, target: &Target, deadline: Instant) -> Result<Node> {
+        self.retry(deadline, || self.resolve(target)).await
+    }
+
+    /// [`call`](Self::call) for a request that is the same in every version. The response is not checked for errors.
+    pub(crate) async fn request<R: Request + Clone>(&self, target: &Target, deadline: Instant, request: &R) -> Result<R::Response> {
+        self.call(target, deadline, |_| Ok(request.clone()), Ok).await
+    }
+
+    /// Sends the request that `build` returns for the negotiated version, and passes the response to `check`.
+    ///
+    /// After a retriable error, from the connection or from `check`, it looks `target` up again and retries until `deadline`.
+    pub(crate) async fn call<R: Request, T>(
+        &self,
+        target: &Target,
+        deadline: Instant,
+        mut build: impl FnMut(i16) -> Result<R>,
+        mut check: impl FnMut(R::Response) -> Result<T>,
+    ) -> Result<T> {
+        let mut backoff = self.backoff();
+        let mut last = None;
+        loop {
+            let attempt = async {
+                let connection = self.connection(target).await?;
+                let version = connection.version::<R>()?;
+                check(connection.call(&build(version)?, version, self.config().request_timeout).await?)
+            };
+            let error = match timeout_at(deadline, attempt).await {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(error)) => error,
+                Err(_) => {
+                    self.invalidate(target);
+                    return Err(self.timed_out(R::KEY.name(), last));
+                }
+            };
+            if error.is_retriable() {
+                self.invalidate(target);
+            }
+            last = Some(error.clone());
+            backoff.wait(deadline, error).await?;
+        }
+    }
+
+    /// Repeats `attempt` with back-off while it fails with a retriable error, until `deadline`.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(&self, deadline: Instant, mut attempt: impl FnMut() -> F) -> Result<T> {
+        let mut backoff = self.backoff();
+        let mut last = None;
+        loop {
+            match timeout_at(deadline, attempt()).await {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(error)) => backoff.wait(deadline, last.insert(error).clone()).await?,
+                Err(_) => return Err(self.timed_out("the request", last)),
+            }
+        }
+    }
+
+    /// Makes one attempt to get the general connection to `target`.
+    pub(crate) async fn connection(&self, target: &Target) -> Result<Connection> {
+        self.connection_on(target, Lane::General).await
+    }
+
+    pub(crate) async fn connection_on(&self, target: &Target, lane: Lane) -> Result<Connection> {
+        match target {
+            Target::Any => self.any_connection(true).await,
+            Target::Address(address) => self.0.pool.get(address, lane).await,
+            _ => self.0.pool.get(&self.resolve(target).await?.address(), lane).await,
+        }
+    }
+
+    /// Makes the next request to `target` look it up again.
+    pub(crate) fn invalidate(&self, target: &Target) {
+        match target {
+            Target::Any | Target::Address(_) => {}
+            Target::Node(id) => self.update(|metadata| drop(metadata.nodes.remove(id))),
+            Target::Controller => self.update(|metadata| metadata.controller = -1),
+            Target::Leader(partition) => self.update(|metadata| drop(metadata.topics.remove(partition.topic()))),
+            Target::Group(group) => drop(lock(&self.0.coordinators).remove(&(GROUP_KEY, group.clone()))),
+            Target::Transaction(id) => drop(lock(&self.0.coordinators).remove(&(TRANSACTION_KEY, id.clone()))),
+        }
+    }
+
+    async fn resolve(&self, target: &Target) -> Result<Node> {
+        let topics = match target {
+            Target::Group(group) => return self.find_coordinator(GROUP_KEY, group).await,
+            Target::Transaction(id) => return self.find_coordinator(TRANSACTION_KEY, id).await,
+            Target::Leader(partition) => Topics::Named(vec![partition.topic().to_owned()]),
+            Target::Any | Target::Address(_) | Target::Node(_) | Target::Controller => Topics::None,
+        };
+        let find = |metadata: &Metadata| match target {
+            Target::Node(id) => metadata.node(*id).cloned(),
+            Target::Leader(partition) => metadata.node(metadata.leader(partition)?).cloned(),
+            _ => metadata.node(metadata.controller).cloned().map_err(|_| Error::from(ErrorCode::NotController).context("no controller")),
+        };
+        match find(&self.cached()) {
+            Ok(node) => Ok(node),
+            Err(_) => find(&*self.refresh(&Query::new(topics)).await?),
+        }
+    }
+
+    fn timed_out(&self, what: &str, last: Option<Error>) -> Error {
+        match last {
+            Some(last) => Error::timeout(format!("{what} timed out"), Some(last)),
+            None => {
+                Error::new(ErrorKind::Timeout, format!("{what} timed out: no response from the cluster at {}", self.0.bootstrap.join(",")))
+            }
+        }
+    }
+}

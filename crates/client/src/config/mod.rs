@@ -1,0 +1,234 @@
+//! Settings that the producer, consumer and admin client share.
+
+pub(crate) mod property;
+
+use std::time::Duration;
+
+use self::property::{Expected, Property, choice, int32, integer, millis, size};
+use crate::backoff::Backoff;
+use crate::{Error, ErrorKind, Result};
+
+/// How to reach a cluster. Common settings have typed methods; [`set`](Self::set) takes any of Kafka's property names.
+///
+/// ```
+/// use std::time::Duration;
+/// use milena_client::ClientConfig;
+///
+/// let config = ClientConfig::new("broker-1:9092,broker-2:9092")
+///     .request_timeout(Duration::from_secs(10))
+///     .set("retry.backoff.ms", "250")?
+///     .set("client.idd", "billing")?;
+/// assert_eq!(config.warnings(), ["ignoring unknown property client.idd; did you mean client.id?"]);
+/// # Ok::<(), milena_client::Error>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct ClientConfig {
+    pub(crate) bootstrap_servers: String,
+    pub(crate) bootstrap_controllers: String,
+    pub(crate) client_id: String,
+    pub(crate) request_timeout: Duration,
+    pub(crate) api_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) max_idle: Duration,
+    pub(crate) reconnect_backoff: Duration,
+    pub(crate) reconnect_backoff_max: Duration,
+    pub(crate) retry_backoff: Duration,
+    pub(crate) retry_backoff_max: Duration,
+    pub(crate) metadata_max_age: Duration,
+    pub(crate) rebootstrap: bool,
+    pub(crate) rebootstrap_trigger: Duration,
+    /// `None` leaves the size to the operating system.
+    pub(crate) send_buffer_bytes: Option<u32>,
+    pub(crate) receive_buffer_bytes: Option<u32>,
+    pub(crate) max_response_bytes: usize,
+    pub(crate) warnings: Vec<String>,
+}
+
+const PROPERTIES: &[Property<ClientConfig>] = &[
+    ("bootstrap.servers", |c, v| text(v).map(|v| c.bootstrap_servers = v)),
+    ("bootstrap.controllers", |c, v| text(v).map(|v| c.bootstrap_controllers = v)),
+    ("client.id", |c, v| text(v).map(|v| c.client_id = v)),
+    ("request.timeout.ms", |c, v| millis(v).map(|v| c.request_timeout = v)),
+    ("default.api.timeout.ms", |c, v| millis(v).map(|v| c.api_timeout = v)),
+    ("socket.connection.setup.timeout.ms", |c, v| millis(v).map(|v| c.connect_timeout = v)),
+    ("connections.max.idle.ms", |c, v| integer(v, -1..=i64::MAX).map(|v| c.max_idle = Duration::from_millis(v.cast_unsigned()))),
+    ("reconnect.backoff.ms", |c, v| millis(v).map(|v| c.reconnect_backoff = v)),
+    ("reconnect.backoff.max.ms", |c, v| millis(v).map(|v| c.reconnect_backoff_max = v)),
+    ("retry.backoff.ms", |c, v| millis(v).map(|v| c.retry_backoff = v)),
+    ("retry.backoff.max.ms", |c, v| millis(v).map(|v| c.retry_backoff_max = v)),
+    ("metadata.max.age.ms", |c, v| millis(v).map(|v| c.metadata_max_age = v)),
+    ("metadata.recovery.strategy", |c, v| choice(v, &[("rebootstrap", true), ("none", false)]).map(|v| c.rebootstrap = v)),
+    ("metadata.recovery.rebootstrap.trigger.ms", |c, v| millis(v).map(|v| c.rebootstrap_trigger = v)),
+    ("send.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.send_buffer_bytes = v.try_into().ok())),
+    ("receive.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.receive_buffer_bytes = v.try_into().ok())),
+    ("receive.message.max.bytes", |c, v| size(v, 1000).map(|v| c.max_response_bytes = v)),
+    ("security.protocol", |_, v| {
+        choice(v, &[("PLAINTEXT", ())]).map_err(|_| Expected("PLAINTEXT, because this client does not support TLS or SASL".into()))
+    }),
+];
+
+/// Text that fits a protocol string.
+pub(crate) fn text(value: &str) -> Result<String, Expected> {
+    if value.len() <= i16::MAX as usize { Ok(value.to_owned()) } else { Err(Expected("at most 32767 bytes".into())) }
+}
+
+impl Default for ClientConfig {
+    /// Kafka's defaults, without bootstrap addresses.
+    fn default() -> Self {
+        Self {
+            bootstrap_servers: String::new(),
+            bootstrap_controllers: String::new(),
+            client_id: "milena-client".into(),
+            request_timeout: Duration::from_secs(30),
+            api_timeout: Duration::from_secs(60),
+            connect_timeout: Duration::from_secs(10),
+            max_idle: Duration::from_secs(540),
+            reconnect_backoff: Duration::from_millis(50),
+            reconnect_backoff_max: Duration::from_secs(1),
+            retry_backoff: Duration::from_millis(100),
+            retry_backoff_max: Duration::from_secs(1),
+            metadata_max_age: Duration::from_secs(300),
+            rebootstrap: true,
+            rebootstrap_trigger: Duration::from_secs(300),
+            send_buffer_bytes: None,
+            receive_buffer_bytes: None,
+            max_response_bytes: 128 << 20,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+impl ClientConfig {
+    /// Kafka's defaults with `bootstrap_servers`, a comma-separated list of `host:port`.
+    pub fn new(bootstrap_servers: impl Into<String>) -> Self {
+        Self::default().bootstrap_servers(bootstrap_servers)
+    }
+
+    /// `bootstrap.servers`: the brokers to contact first, as a comma-separated list of `host:port`.
+    #[must_use]
+    pub fn bootstrap_servers(mut self, addresses: impl Into<String>) -> Self {
+        self.bootstrap_servers = addresses.into();
+        self
+    }
+
+    /// `bootstrap.controllers`: makes an admin client talk to the controllers instead of the brokers (KIP-919).
+    #[must_use]
+    pub fn bootstrap_controllers(mut self, addresses: impl Into<String>) -> Self {
+        self.bootstrap_controllers = addresses.into();
+        self
+    }
+
+    /// `client.id`: the name under which brokers log this client and apply quotas to it.
+    #[must_use]
+    pub fn client_id(mut self, id: impl Into<String>) -> Self {
+        self.client_id = id.into();
+        self
+    }
+
+    /// `request.timeout.ms`: how long to wait for one response before closing the connection and retrying. Default: 30 s.
+    #[must_use]
+    pub fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = timeout;
+        self
+    }
+
+    /// `default.api.timeout.ms`: the limit on a consumer or admin call, including its retries. Default: 60 s.
+    #[must_use]
+    pub fn api_timeout(mut self, timeout: Duration) -> Self {
+        self.api_timeout = timeout;
+        self
+    }
+
+    /// Sets a property by its Kafka name. An invalid value is an error; an unknown name adds to [`warnings`](Self::warnings).
+    pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
+        self.set_or_warn::<()>(name, value.as_ref(), &[])?;
+        Ok(self)
+    }
+
+    /// One message for each property that was ignored. They are also logged when a client is created.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// `other` holds the caller's own properties, which are candidates for the nearest name.
+    pub(crate) fn set_or_warn<C>(&mut self, name: &str, value: &str, other: &[Property<C>]) -> Result<()> {
+        if !property::apply(PROPERTIES, self, name, value)? {
+            let known = PROPERTIES.iter().map(|(name, _)| *name).chain(other.iter().map(|(name, _)| *name));
+            self.warnings.push(property::ignored(name, known));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn backoff(&self) -> Backoff {
+        Backoff::new(self.retry_backoff, self.retry_backoff_max)
+    }
+
+    pub(crate) fn uses_controllers(&self) -> bool {
+        !self.bootstrap_controllers.trim().is_empty()
+    }
+
+    /// The validated bootstrap addresses, each as `host:port`.
+    pub(crate) fn bootstrap_addresses(&self) -> Result<Vec<String>> {
+        let (name, list) = match (self.uses_controllers(), self.bootstrap_servers.trim().is_empty()) {
+            (true, false) => return Err(Error::new(ErrorKind::Config, "set only one of bootstrap.servers and bootstrap.controllers")),
+            (true, true) => ("bootstrap.controllers", &self.bootstrap_controllers),
+            (false, _) => ("bootstrap.servers", &self.bootstrap_servers),
+        };
+        let invalid = |entry| Error::new(ErrorKind::Config, format!("invalid address `{entry}` in {name}: expected host:port"));
+        let entries = list.split([',', ' ', '\t', '\r', '\n']).filter(|entry| !entry.is_empty());
+        let addresses = entries.map(|entry| parse_address(entry).ok_or_else(|| invalid(entry))).collect::<Result<Vec<_>>>()?;
+        if addresses.is_empty() {
+            return Err(Error::new(ErrorKind::Config, format!("{name} is empty: expected a list of host:port")));
+        }
+        Ok(addresses)
+    }
+}
+
+/// Accepts `host:port` and `[ipv6]:port`, with an optional listener prefix such as `PLAINTEXT://`.
+fn parse_address(entry: &str) -> Option<String> {
+    let address = entry.split_once("://").map_or(entry, |(_, address)| address);
+    let (host, port) = address.rsplit_once(':')?;
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let valid = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:%".contains(c));
+    valid.then_some(join_address(host, port.parse().ok()?))
+}
+
+pub(crate) fn join_address(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bootstrap_lists_are_normalized_or_rejected() {
+        let parsed = ClientConfig::new(" a:1, PLAINTEXT://b.c:2,[::1]:3,\r\n").bootstrap_addresses().unwrap();
+        assert_eq!(parsed, ["a:1", "b.c:2", "[::1]:3"]);
+        for list in ["", ",", "host", "host:", ":1", "host:65536", "host:x", "a:1,b", "http://a/b:1"] {
+            assert_eq!(ClientConfig::new(list).bootstrap_addresses().unwrap_err().kind(), ErrorKind::Config, "{list}");
+        }
+        assert!(ClientConfig::new("a:1").bootstrap_controllers("a:2").bootstrap_addresses().is_err());
+    }
+
+    #[test]
+    fn invalid_values_name_the_property_and_what_is_expected() {
+        let error = ClientConfig::default().set("request.timeout.ms", "-1").unwrap_err();
+        assert!(error.to_string().starts_with("invalid value `-1` for request.timeout.ms: expected an integer from 0"));
+        assert!(!error.is_retriable());
+    }
+
+    #[test]
+    fn a_secure_protocol_is_never_downgraded_to_plaintext() {
+        for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
+            assert!(ClientConfig::default().set("security.protocol", protocol).is_err());
+        }
+    }
+
+    #[test]
+    fn warnings_omit_values() {
+        let config = ClientConfig::default().set("ssl.key.password", "secret").unwrap().set("color", "secret").unwrap();
+        assert_eq!(config.warnings().len(), 2);
+        assert!(!format!("{config:?}").contains("secret"));
+    }
+}

@@ -1,0 +1,104 @@
+//! Opens a socket and negotiates API versions (KIP-35, KIP-511).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI32;
+
+use bytes::Bytes;
+use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
+use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
+use milena_protocol::{ApiKey, Encoder, ErrorCode};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use super::frames::Frames;
+use super::{Connection, Shared, driver};
+use crate::backoff::deadline_after;
+use crate::wire::{self, Header};
+use crate::{ClientConfig, Error, ErrorKind, Result};
+
+/// An ApiVersions response takes about 1 KiB.
+const HANDSHAKE_BYTES: usize = 1 << 20;
+
+impl Connection {
+    /// Connects to `address` (`host:port`) within `socket.connection.setup.timeout.ms`.
+    pub(crate) async fn open(address: &str, config: &ClientConfig) -> Result<Self> {
+        let deadline = deadline_after(config.connect_timeout);
+        let client_id = Bytes::from(config.client_id.clone());
+        let mut stream = connect(address, config, deadline).await.map_err(|error| error.context(address))?;
+        let silent = || {
+            let waited = config.connect_timeout.as_millis();
+            Error::new(ErrorKind::Timeout, format!("connected, but got no ApiVersions response in {waited} ms; is this a Kafka listener?"))
+        };
+        let negotiated = timeout_at(deadline, negotiate(&mut stream, &client_id)).await;
+        let versions = negotiated.unwrap_or_else(|_| Err(silent())).map_err(|error| error.context(address))?;
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let address: Arc<str> = address.into();
+        tokio::spawn(driver::run(stream, receiver, address.clone(), Frames::new(config.max_response_bytes), config.max_idle));
+        Ok(Self(Arc::new(Shared { address, client_id, versions, next_correlation_id: AtomicI32::new(1), commands })))
+    }
+}
+
+/// Tries every IP address of the host, giving each an equal share of the remaining time.
+async fn connect(address: &str, config: &ClientConfig, deadline: Instant) -> Result<TcpStream> {
+    let failed = |message: String| Error::new(ErrorKind::Connection, message);
+    let resolved = timeout_at(deadline, tokio::net::lookup_host(address)).await.map_err(|_| failed("the DNS lookup timed out".into()))?;
+    let resolved: Vec<SocketAddr> = resolved.map_err(|error| failed(format!("cannot resolve the host: {error}")))?.collect();
+    let mut last = failed("the host has no IP address".into());
+    for (index, ip) in resolved.iter().enumerate() {
+        let share = deadline.saturating_duration_since(Instant::now()) / u32::try_from(resolved.len() - index).unwrap_or(u32::MAX);
+        last = match tokio::time::timeout(share, connect_ip(*ip, config)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failed(format!("cannot connect: {error}")),
+            Err(_) => failed(format!("cannot connect: no answer in {} ms", share.as_millis())),
+        };
+    }
+    Err(last)
+}
+
+async fn connect_ip(address: SocketAddr, config: &ClientConfig) -> std::io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_keepalive(true)?;
+    if let Some(size) = config.send_buffer_bytes {
+        socket.set_send_buffer_size(size)?;
+    }
+    if let Some(size) = config.receive_buffer_bytes {
+        socket.set_recv_buffer_size(size)?;
+    }
+    let stream = socket.connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn negotiate(stream: &mut TcpStream, client_id: &Bytes) -> Result<ApiVersionsResponse> {
+    let request = ApiVersionsRequest {
+        client_software_name: env!("CARGO_PKG_NAME").into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    };
+    let mut header = Header { version: ApiVersionsRequest::HIGHEST, correlation_id: 0, client_id: client_id.clone() };
+    let mut frames = Frames::new(HANDSHAKE_BYTES);
+    let mut encoder = Encoder::new();
+    loop {
+        wire::encode_request(&mut encoder, &header, &request).map_err(Error::encode)?;
+        stream.write_all(&encoder.buf).await.map_err(|error| Error::new(ErrorKind::Connection, format!("cannot write: {error}")))?;
+        let frame = frames.read(stream).await.map_err(|error| match error.kind() {
+            ErrorKind::Protocol => error.context("not a plaintext Kafka listener").permanent(),
+            _ => error.context("no ApiVersions response"),
+        })?;
+        // A server that does not know the request's version responds in version 0, with the versions it does know.
+        let rejected = frame.get(4..6) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes());
+        let response = wire::decode_response::<ApiVersionsRequest>(
+            &frame,
+            &Header { version: if rejected { 0 } else { header.version }, ..header.clone() },
+        )
+        .map_err(|error| Error::new(ErrorKind::Protocol, format!("not a plaintext Kafka listener: {error}")).permanent())?;
+        if !rejected || header.version == 0 {
+            return Error::check(response.error_code, None).map(|()| response);
+        }
+        let theirs = response.api_keys.iter().find(|entry| entry.api_key == ApiKey::ApiVersions.code());
+        header.version = theirs.map_or(0, |entry| entry.max_version).clamp(0, header.version - 1);
+    }
+}

@@ -1,15 +1,14 @@
-//! Who is in the cluster: registration, epochs, fencing (rule 101).
+//! Broker registration (rules 101, 110).
 //!
-//! A broker registers with each start. Its epoch is the offset of that registration (or more, in an adopted cluster), so that what an earlier life of it still
-//! sends can be told apart (M5). Where it led, a leader is chosen anew, as far as that is needed:
-//! - After a clean stop (it names the epoch that it stopped with) nothing it had is in doubt: its partitions stay as they are.
-//! - Otherwise it may have lost what it had not synced, so each partition that it leads or led last gets a new leader epoch, by
-//!   which followers and readers find out that offsets may mean something else now.
-//! - Where its replica is in a log directory that it did not bring along, it does not lead (`directories`).
+//! A broker registers at every startup. Its epoch is the offset of that registration (or more, in an adopted cluster), which fences
+//! requests from its earlier incarnations (M5). A registration takes the broker out of every ISR, and what remains of its eligibility
+//! depends on how it stopped (`partitions::Restart`). Only a sole replica keeps its leader epoch, and only after a clean shutdown.
 
+use crate::metadata::partitions::Restart;
 use crate::metadata::record::{BrokerFeature, BrokerRegistration, DirectoryId, Endpoint};
-use crate::metadata::{Metadata, Record, Reply, features, partitions};
-use crate::types::BrokerId;
+use crate::metadata::sessions::Contact;
+use crate::metadata::{Broker, Metadata, Record, Reply, features};
+use crate::types::{BrokerId, Monotonic};
 
 /// A broker's start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,29 +37,45 @@ pub enum RegisterBrokerError {
     NoListener { id: BrokerId },
     #[error("a broker's node.id is 0 or above; {id} is not")]
     NegativeId { id: BrokerId },
+    #[error("another running broker has node.id={id}; stop it, or give this broker another node.id")]
+    Duplicate { id: BrokerId },
+    #[error("the controller is still checking which brokers survived before it replaces the registration of broker {id}")]
+    NotYet { id: BrokerId },
+    #[error("the cluster uses {name} {level}, and broker {id} supports {lowest} to {highest}; run a release that supports it")]
+    UnsupportedFeature { id: BrokerId, name: String, level: i16, lowest: i16, highest: i16 },
 }
 
 impl Metadata {
-    pub(super) fn register_broker(&self, ask: RegisterBroker) -> (Vec<Record>, Reply) {
-        if ask.id.get() < 0 {
-            return (vec![], Reply::RegisterBroker(Err(RegisterBrokerError::NegativeId { id: ask.id })));
+    pub(super) fn register_broker(&mut self, now: Monotonic, ask: RegisterBroker) -> (Vec<Record>, Reply) {
+        let id = ask.id;
+        let before = self.image.broker(id).cloned();
+        if let Err(error) = self.check_registration(&ask, before.as_deref()) {
+            return (vec![], Reply::RegisterBroker(Err(error)));
         }
-        if ask.endpoints.is_empty() {
-            return (vec![], Reply::RegisterBroker(Err(RegisterBrokerError::NoListener { id: ask.id })));
-        }
-        let before = self.image.broker(ask.id);
-        if let Some(repeated) = before.filter(|known| known.incarnation == ask.incarnation) {
+        if let Some(repeated) = before.as_ref().filter(|known| known.incarnation == ask.incarnation) {
             return (vec![], Reply::RegisterBroker(Ok(Registered { epoch: repeated.epoch })));
         }
-        let unclean = before.is_some_and(|known| ask.clean_stop_of != Some(known.epoch));
-        let id = ask.id;
+        let mut ended = vec![];
+        if before.as_ref().is_some_and(|known| !known.fenced) && self.sessions.contact(id).is_some() {
+            self.sessions.on_dead(id);
+            if !self.sessions.dead_are_due(now) {
+                return (vec![], Reply::RegisterBroker(Err(RegisterBrokerError::NotYet { id })));
+            }
+            ended = self.end_sessions(now);
+            ended.retain(|broker| *broker != id);
+        }
+        let entry = self.image.offset().plus(1);
+        self.sessions.on_heartbeat(now, id);
+        self.sessions.note_fenced(id, entry);
         // An adopted log begins anew at 0, and what the broker registered with before is larger.
-        let epoch = self.image.offset().plus(1).get().max(before.map_or(0, |known| known.epoch.saturating_add(1)));
-        let mut records = features::of_a_new_cluster(&self.image);
-        let mut after = self.image.clone();
-        records.iter().for_each(|record| after.apply(record));
-        records.extend(self.min_insync_replicas_of_the_cluster(&after));
-        records.push(Record::RegisterBroker(BrokerRegistration {
+        let epoch = entry.get().max(before.as_ref().map_or(0, |known| known.epoch.saturating_add(1)));
+        let restart = before.map_or(Restart::Unclean, |known| restart_of(&known, &ask));
+
+        let mut draft = self.draft();
+        features::of_a_new_cluster(&self.image).into_iter().for_each(|record| draft.push(record));
+        self.min_insync_replicas_of_the_cluster(&draft.image).into_iter().for_each(|record| draft.push(record));
+        draft.fence(&ended);
+        draft.push(Record::RegisterBroker(BrokerRegistration {
             id,
             incarnation: ask.incarnation,
             epoch,
@@ -71,18 +86,56 @@ impl Metadata {
             in_controlled_shutdown: false,
             directories: ask.directories,
         }));
-        let mut after = self.image.clone();
-        records.iter().for_each(|record| after.apply(record));
-        let left = partitions::leave_lost_directories(&after, id);
-        left.iter().for_each(|record| after.apply(record));
-        records.extend(left);
-        if unclean || !ask.caught_up {
-            records.extend(partitions::restart_leadership(&after, id));
-        } else {
-            records.extend(partitions::elect_where_there_is_none(&after));
-        }
-        (records, Reply::RegisterBroker(Ok(Registered { epoch })))
+        draft.reconcile(Some((id, restart)));
+        (draft.records, Reply::RegisterBroker(Ok(Registered { epoch })))
     }
+
+    fn check_registration(&self, ask: &RegisterBroker, before: Option<&Broker>) -> Result<(), RegisterBrokerError> {
+        let id = ask.id;
+        if id.get() < 0 {
+            return Err(RegisterBrokerError::NegativeId { id });
+        }
+        if ask.endpoints.is_empty() {
+            return Err(RegisterBrokerError::NoListener { id });
+        }
+        // The local broker is the controller's own build.
+        if self.sessions.is_local(id) {
+            return Ok(());
+        }
+        if before.is_some_and(|known| known.incarnation != ask.incarnation && self.may_be_running(known, ask)) {
+            return Err(RegisterBrokerError::Duplicate { id });
+        }
+        for (name, level) in self.image.features() {
+            if let Some((lowest, highest)) = features::range_without(&ask.features, name, level) {
+                return Err(RegisterBrokerError::UnsupportedFeature { id, name: name.to_owned(), level, lowest, highest });
+            }
+        }
+        Ok(())
+    }
+
+    /// A process that holds the directory locks or the ports of a silent broker has replaced it.
+    fn may_be_running(&self, known: &Broker, successor: &RegisterBroker) -> bool {
+        let took_its_place = shares_directory(known, successor) || known.endpoints == successor.endpoints;
+        match self.sessions.contact(known.id) {
+            None | Some(Contact::Dead) => false,
+            Some(Contact::Heartbeating) if !known.fenced => true,
+            Some(Contact::Heartbeating | Contact::Unconfirmed | Contact::Disconnected) => !took_its_place,
+        }
+    }
+}
+
+fn restart_of(known: &Broker, ask: &RegisterBroker) -> Restart {
+    match ask.clean_stop_of {
+        Some(epoch) if epoch == known.epoch => Restart::Clean,
+        // Startup removes the marker, so one from an earlier incarnation is in a restored copy.
+        Some(_) => Restart::DataLost,
+        None if known.directories.is_empty() || shares_directory(known, ask) => Restart::Unclean,
+        None => Restart::DataLost,
+    }
+}
+
+fn shares_directory(known: &Broker, ask: &RegisterBroker) -> bool {
+    known.directories.iter().any(|directory| ask.directories.contains(directory))
 }
 
 /// Why a broker stays in the cluster.
@@ -96,17 +149,19 @@ pub enum UnregisterBrokerError {
 }
 
 impl Metadata {
-    /// Forgets a broker, and takes it out of the in-sync sets where others are in sync too.
-    pub(super) fn unregister_broker(&self, id: BrokerId) -> (Vec<Record>, Reply) {
+    /// Forgets a fenced broker. Its replicas stay assigned, and are no longer eligible for a clean election.
+    pub(super) fn unregister_broker(&mut self, id: BrokerId) -> (Vec<Record>, Reply) {
         let Some(broker) = self.image.broker(id) else {
             return (vec![], Reply::UnregisterBroker(Err(UnregisterBrokerError::NotRegistered { id })));
         };
         if !broker.fenced {
             return (vec![], Reply::UnregisterBroker(Err(UnregisterBrokerError::Alive { id })));
         }
-        let mut records = partitions::leave(&self.image, id);
-        records.push(Record::UnregisterBroker { broker: id, broker_epoch: broker.epoch });
-        (records, Reply::UnregisterBroker(Ok(())))
+        self.sessions.remove(id);
+        let mut draft = self.draft();
+        draft.push(Record::UnregisterBroker { broker: id, broker_epoch: broker.epoch });
+        draft.reconcile(Some((id, Restart::Unclean)));
+        (draft.records, Reply::UnregisterBroker(Ok(())))
     }
 }
 

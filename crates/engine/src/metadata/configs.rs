@@ -151,7 +151,7 @@ impl Metadata {
             Ok(())
         });
         let results = results.collect();
-        (records, Reply::AlterConfigs(results))
+        (self.with_partition_changes(records), Reply::AlterConfigs(results))
     }
 
     /// `settings`: what topics and groups fall back to.

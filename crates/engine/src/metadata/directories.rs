@@ -3,8 +3,10 @@
 //! The controller chooses nothing here: it notes what is so, or what is about to be. A directory that fails is out of the broker's registration
 //! until the broker registers with it again; meanwhile its replicas there do not lead (rules 84, 103).
 
+use crate::metadata::heartbeats::{remaining_directories, unchanged};
+use crate::metadata::partitions::{Draft, Restart};
 use crate::metadata::record::DirectoryId;
-use crate::metadata::{BrokerChange, Metadata, PartitionChange, Record, Reply, partitions};
+use crate::metadata::{BrokerChange, Metadata, PartitionChange, Record, Reply};
 use crate::types::{BrokerId, PartitionIndex, TopicId};
 
 /// Where replicas of one broker lie.
@@ -32,49 +34,49 @@ pub enum AssignDirectoryError {
 impl Metadata {
     /// One result per replica, in the order asked. What is noted already needs no record.
     pub(super) fn assign_directories(&self, ask: &AssignDirectories) -> (Vec<Record>, Reply) {
-        let mut image = self.image.clone();
-        let mut records = vec![];
-        let mut assign = |(topic, index, directory): &(TopicId, PartitionIndex, DirectoryId)| {
-            let unknown = || AssignDirectoryError::UnknownPartition { index: *index };
-            let partition = image.topic_by_id(*topic).and_then(|topic| topic.partitions.get(index)).ok_or_else(unknown)?;
-            let place = partition.replicas.iter().position(|replica| *replica == ask.broker);
-            let place = place.ok_or(AssignDirectoryError::NotReplica { broker: ask.broker, index: *index })?;
-            let mut directories = partition.directories.clone();
-            if let Some(present) = directories.get_mut(place).filter(|present| *present != directory) {
-                *present = *directory;
-                let change =
-                    PartitionChange { topic_id: *topic, index: *index, directories: Some(directories), ..PartitionChange::default() };
-                let record = Record::PartitionChange(change);
-                image.apply(&record);
-                records.push(record);
-            }
-            Ok(())
-        };
-        let results = ask.replicas.iter().map(&mut assign).collect();
-        (records, Reply::AssignDirectories(results))
+        let mut draft = self.draft();
+        let results = ask.replicas.iter().map(|replica| assign(&mut draft, ask.broker, *replica)).collect();
+        (draft.records, Reply::AssignDirectories(results))
     }
 
-    /// Another replica that is in sync leads, or nobody. What is known already needs no record; a broker's last directory stays, because a broker
-    /// without any has stopped.
+    pub(super) fn assign_directories_in_epoch(&self, broker_epoch: i64, ask: &AssignDirectories) -> (Vec<Record>, Reply) {
+        let mut draft = self.draft();
+        let sender = self.image.check_broker_epoch(ask.broker, broker_epoch);
+        let results = sender.map(|_| ask.replicas.iter().map(|replica| assign(&mut draft, ask.broker, *replica)).collect());
+        (draft.records, Reply::AssignDirectoriesInEpoch(results))
+    }
+
+    /// Another replica that is in sync leads, or nobody. What is known already needs no record.
     pub(super) fn lose_directories(&self, ask: &LoseDirectories) -> (Vec<Record>, Reply) {
         let Some(broker) = self.image.broker(ask.broker) else { return (vec![], Reply::LoseDirectories(0)) };
-        let left: Vec<DirectoryId> = broker.directories.iter().copied().filter(|id| !ask.directories.contains(id)).collect();
-        if left.is_empty() || left.len() == broker.directories.len() {
-            return (vec![], Reply::LoseDirectories(0));
-        }
-        let change = Record::BrokerChange(BrokerChange {
-            broker: broker.id,
-            broker_epoch: broker.epoch,
-            fenced: None,
-            in_controlled_shutdown: None,
-            directories: Some(left),
-        });
-        let mut after = self.image.clone();
-        after.apply(&change);
-        let changes = partitions::leave_lost_directories(&after, ask.broker);
-        let partitions = changes.len();
-        (std::iter::once(change).chain(changes).collect(), Reply::LoseDirectories(partitions))
+        let Some(left) = remaining_directories(broker, &ask.directories) else { return (vec![], Reply::LoseDirectories(0)) };
+        let mut draft = self.draft();
+        draft.push(Record::BrokerChange(BrokerChange { directories: Some(left), ..unchanged(broker) }));
+        draft.reconcile(None);
+        let partitions = draft.records.len() - 1;
+        (draft.records, Reply::LoseDirectories(partitions))
     }
+}
+
+fn assign(draft: &mut Draft<'_>, broker: BrokerId, replica: (TopicId, PartitionIndex, DirectoryId)) -> Result<(), AssignDirectoryError> {
+    let (topic_id, index, directory) = replica;
+    let partition = draft.image.topic_by_id(topic_id).and_then(|topic| topic.partitions.get(&index));
+    let partition = partition.ok_or(AssignDirectoryError::UnknownPartition { index })?;
+    if partition.directory(broker).ok_or(AssignDirectoryError::NotReplica { broker, index })? == directory {
+        return Ok(());
+    }
+    let was_lost = !draft.image.has_directory_of(partition, broker);
+    let is_replicated = partition.replicas.len() > 1;
+    let places = partition.replicas.iter().zip(&partition.directories);
+    let directories = Some(places.map(|(replica, present)| if *replica == broker { directory } else { *present }).collect());
+    draft.push(Record::PartitionChange(PartitionChange { topic_id, index, directories, ..PartitionChange::default() }));
+    if was_lost && is_replicated {
+        // The broker has created the replica again, empty.
+        draft.change(topic_id, index, |change| change.restarted(broker, Restart::DataLost));
+    } else if was_lost || is_replicated {
+        draft.change(topic_id, index, |change| change);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Leaders elected because somebody asks for it (rule 102), not because a broker came or went (`partitions`).
 
-use crate::metadata::partitions::led_by;
-use crate::metadata::{Image, Metadata, Partition, PartitionChange, Record, RecoveryState, Reply, Topic};
+use crate::metadata::partitions::{Draft, Election};
+use crate::metadata::{Image, Metadata, Partition, Record, Reply, Topic};
 use crate::types::{BrokerId, PartitionIndex};
 
 /// Which replica is to lead.
@@ -46,23 +46,22 @@ pub enum ElectLeaderError {
 
 impl Metadata {
     pub(super) fn elect_leaders(&self, ask: &ElectLeaders) -> (Vec<Record>, Reply) {
-        let mut round = Round { image: self.image.clone(), kind: ask.kind, records: vec![] };
+        let mut round = Round { draft: self.draft(), kind: ask.kind };
         let elected = match &ask.partitions {
             Some(topics) => topics.iter().map(|(topic, indexes)| round.elect_named(topic, indexes)).collect(),
             None => self.image.topics().map(|topic| round.elect_all(topic)).collect(),
         };
-        (round.records, Reply::ElectLeaders(elected))
+        (round.draft.records, Reply::ElectLeaders(elected))
     }
 }
 
 /// One request's elections: a partition that is named twice is elected once.
-struct Round {
-    image: Image,
+struct Round<'a> {
+    draft: Draft<'a>,
     kind: ElectionKind,
-    records: Vec<Record>,
 }
 
-impl Round {
+impl Round<'_> {
     fn elect_named(&mut self, topic: &str, indexes: &[PartitionIndex]) -> ElectedTopic {
         let partitions = indexes.iter().map(|index| (*index, self.elect(topic, *index))).collect();
         ElectedTopic { topic: topic.to_owned(), partitions }
@@ -75,22 +74,20 @@ impl Round {
     }
 
     fn elect(&mut self, name: &str, index: PartitionIndex) -> Result<(), ElectLeaderError> {
-        let topic = self.image.topic(name).ok_or_else(|| ElectLeaderError::UnknownTopic { topic: name.to_owned() })?;
+        let image = &self.draft.image;
+        let topic = image.topic(name).ok_or_else(|| ElectLeaderError::UnknownTopic { topic: name.to_owned() })?;
         let unknown = || ElectLeaderError::UnknownPartition { topic: name.to_owned(), index };
         let partition = topic.partitions.get(&index).ok_or_else(unknown)?;
-        let blank = PartitionChange { topic_id: topic.id, index, ..PartitionChange::default() };
-        let change = match self.kind {
-            ElectionKind::Preferred => preferred(&self.image, partition, blank)?,
-            ElectionKind::Unclean => unclean(&self.image, partition, blank)?,
+        let election = match self.kind {
+            ElectionKind::Preferred => preferred(image, partition)?,
+            ElectionKind::Unclean => unclean(image, partition)?,
         };
-        let record = Record::PartitionChange(change);
-        self.image.apply(&record);
-        self.records.push(record);
+        self.draft.change(topic.id, index, |change| change.election(election));
         Ok(())
     }
 }
 
-fn preferred(image: &Image, partition: &Partition, blank: PartitionChange) -> Result<PartitionChange, ElectLeaderError> {
+fn preferred(image: &Image, partition: &Partition) -> Result<Election, ElectLeaderError> {
     let first = partition.replicas.first().copied().ok_or(ElectLeaderError::NoneAvailable)?;
     if partition.leader == Some(first) {
         return Err(ElectLeaderError::NotNeeded);
@@ -98,21 +95,17 @@ fn preferred(image: &Image, partition: &Partition, blank: PartitionChange) -> Re
     if !(partition.isr.contains(&first) && image.serves(partition, first)) {
         return Err(ElectLeaderError::PreferredNotAvailable { broker: first });
     }
-    Ok(PartitionChange { leader: Some(Some(first)), ..blank })
+    Ok(Election::Preferred)
 }
 
-/// One that is in sync goes first; one that is not is alone in sync from then on, and has to recover.
-fn unclean(image: &Image, partition: &Partition, blank: PartitionChange) -> Result<PartitionChange, ElectLeaderError> {
+fn unclean(image: &Image, partition: &Partition) -> Result<Election, ElectLeaderError> {
     if partition.leader.is_some_and(|leader| image.serves(partition, leader)) {
         return Err(ElectLeaderError::NotNeeded);
     }
-    let live = || partition.replicas.iter().copied().filter(|id| image.serves(partition, *id));
-    if let Some(clean) = live().find(|id| partition.isr.contains(id)) {
-        return Ok(PartitionChange { leader: Some(Some(clean)), ..blank });
+    if !partition.replicas.iter().any(|id| image.serves(partition, *id)) {
+        return Err(ElectLeaderError::NoneAvailable);
     }
-    let any = live().next().ok_or(ElectLeaderError::NoneAvailable)?;
-    let recovery = Some(RecoveryState::Recovering);
-    Ok(PartitionChange { recovery, ..led_by(partition, Some(any), blank) })
+    Ok(Election::Unclean)
 }
 
 #[cfg(test)]

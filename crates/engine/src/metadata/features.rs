@@ -3,7 +3,7 @@
 //! A level is listed as supported only when everything that it promises is served: a client that finds `transaction.version` 2
 //! in force sends requests which a level 0 broker must refuse.
 
-use crate::metadata::{Image, Metadata, Record, Reply, releases};
+use crate::metadata::{BrokerFeature, Image, Metadata, Record, Reply, releases};
 use crate::types::BrokerId;
 
 /// Name of the feature whose level says which metadata records may be written.
@@ -85,6 +85,8 @@ pub enum FeatureFault {
     Unsupported { controller: BrokerId },
     #[error("controller {controller} supports levels {lowest} to {highest}")]
     OutOfRange { controller: BrokerId, lowest: i16, highest: i16 },
+    #[error("broker {broker} supports levels {lowest} to {highest}")]
+    BrokerOutOfRange { broker: BrokerId, lowest: i16, highest: i16 },
     #[error("the level is below the current one; request a downgrade")]
     DowngradeNotAllowed,
     #[error("the level is above the current one; request an upgrade")]
@@ -98,7 +100,7 @@ impl Metadata {
         match self.feature_levels(ask) {
             Err(error) => (vec![], Reply::UpdateFeatures(Err(error))),
             Ok(_) if ask.validate_only => (vec![], Reply::UpdateFeatures(Ok(()))),
-            Ok(records) => (records, Reply::UpdateFeatures(Ok(()))),
+            Ok(records) => (self.with_partition_changes(records), Reply::UpdateFeatures(Ok(()))),
         }
     }
 
@@ -118,7 +120,7 @@ impl Metadata {
 fn check_update(image: &Image, update: &FeatureUpdate, controller: BrokerId) -> Result<Option<Record>, UpdateFeaturesError> {
     let FeatureUpdate { name, level, .. } = update;
     let present = image.feature_level(name);
-    if let Some(why) = fault_of(present, update, controller) {
+    if let Some(why) = fault_of(present, update, controller).or_else(|| broker_fault(image, update)) {
         return Err(UpdateFeaturesError::Invalid { name: name.clone(), level: *level, why });
     }
     // A lower level would not know all the facts that are in the log.
@@ -166,6 +168,19 @@ fn fault_of(present: i16, update: &FeatureUpdate, controller: BrokerId) -> Optio
         return Some(FeatureFault::DowngradeNotAllowed);
     }
     (level > present && *direction != FeatureDirection::Upgrade).then_some(FeatureFault::UpgradeNotAllowed)
+}
+
+fn broker_fault(image: &Image, update: &FeatureUpdate) -> Option<FeatureFault> {
+    image.brokers().find_map(|broker| {
+        let (lowest, highest) = range_without(&broker.features, &update.name, update.level)?;
+        Some(FeatureFault::BrokerOutOfRange { broker: broker.id, lowest, highest })
+    })
+}
+
+/// The levels of `name` that a broker supports, if `level` is not among them. A broker that lists no features is not checked.
+pub(super) fn range_without(supported: &[BrokerFeature], name: &str, level: i16) -> Option<(i16, i16)> {
+    let (lowest, highest) = supported.iter().find(|feature| feature.name == name).map_or((0, 0), |found| (found.lowest, found.highest));
+    (!supported.is_empty() && !(lowest..=highest).contains(&level)).then_some((lowest, highest))
 }
 
 /// The facts that put a new cluster at its first levels; nothing for a cluster that has them.

@@ -353,6 +353,7 @@ impl Partition {
             assert!(self.isr.contains(&leader), "M1: leader {leader} is not in sync");
         }
         assert!(self.isr.iter().all(|replica| self.replicas.contains(replica)), "M1: in sync, and no replica");
+        assert!(self.elr.iter().all(|replica| !self.isr.contains(replica)), "M6: both in sync and eligible");
         assert_eq!(self.replicas.len(), self.directories.len(), "a directory for each replica");
         assert!(self.leader_epoch.get() >= 0 && self.epoch.get() >= 0, "M2");
     }

@@ -5,8 +5,7 @@
 //! other rooms read: that one is applied entry by entry as they are committed.
 //!
 //! Deliberately not here: consensus and the bytes of the log (`broker/controller`), who waits on which connection, access
-//! control lists (a later room), the sessions of other brokers (they come with the second node, and with
-//! them the first timer).
+//! control lists. Broker sessions, timers and reported log positions are soft state, which a new controller rebuilds from heartbeats.
 //!
 //! Invariants, cited by assertions and tests:
 //! - M1: a partition's leader is one of its in-sync replicas, and each of those is one of its replicas.
@@ -14,9 +13,11 @@
 //! - M3: a topic id is used once; a name belongs to one topic at a time, and no new name differs from another in `.` and `_` only (rule 42).
 //! - M4: a producer id is in one block only, whoever crashed.
 //! - M5: a broker's epoch rises with each of its registrations.
+//! - M6: every ISR and ELR member holds all committed records, and no replica is in both.
 //!
-//! Reading order: `record` (the facts), `image` (their sum), `topics`, `placement`, `more_partitions`, `partitions`, `elections`,
-//! `reassignments`, `directories`, `configs`, `quotas`, `scram`, `brokers`, `features`, `producer_ids`; apart from all: `adoption`.
+//! Reading order: `record`, `image`, `topics`, `placement`, `more_partitions`, `partitions`, `isr`, `elections`, `reassignments`,
+//! `brokers`, `sessions`, `heartbeats`, `recovery`, `timers`, `directories`, `configs`, `quotas`, `scram`, `features`, `producer_ids`;
+//! apart from all: `adoption`.
 
 pub mod adoption;
 mod brokers;
@@ -24,7 +25,9 @@ mod configs;
 mod directories;
 mod elections;
 mod features;
+mod heartbeats;
 mod image;
+mod isr;
 mod more_partitions;
 mod partitions;
 mod placement;
@@ -32,8 +35,11 @@ mod producer_ids;
 mod quotas;
 mod reassignments;
 mod record;
+mod recovery;
 pub mod releases;
 mod scram;
+mod sessions;
+mod timers;
 mod topics;
 
 use std::sync::Arc;
@@ -50,7 +56,9 @@ pub use features::{
     FeatureDirection, FeatureFault, FeatureUpdate, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES, SupportedFeature,
     UpdateFeatures, UpdateFeaturesError,
 };
+pub use heartbeats::{BrokerEpochError, BrokerStatus, ConnectionLoss, Heartbeat, WantedState};
 pub use image::{Broker, Delta, Image, Partition, Topic};
+pub use isr::{AlterPartitionError, AlterPartitions, AlteredPartition, IsrChange};
 pub use more_partitions::{CreatePartitions, GrowTopic, GrowTopicError, GrowTopicResult};
 pub use placement::PlacementError;
 pub use producer_ids::{AllocateProducerIdsError, BLOCK_SIZE, ProducerIdBlock};
@@ -60,6 +68,7 @@ pub use record::{
     BrokerChange, BrokerFeature, BrokerRegistration, DirectoryId, Endpoint, EntryError, PartitionChange, PartitionRegistration, Record,
     RecoveryState, SecurityProtocol, decode_entry, encode_entry,
 };
+pub use recovery::LogPosition;
 pub use scram::{ScramCredential, ScramMechanism, ScramUser};
 pub(crate) use topics::TOPIC_NAME_MAX;
 pub use topics::{
@@ -90,6 +99,19 @@ pub enum Request {
     UnregisterBroker {
         broker: BrokerId,
     },
+    Heartbeat(Heartbeat),
+    AlterPartitions(AlterPartitions),
+    /// `AssignDirectories`, if the broker is still registered with `broker_epoch`.
+    AssignDirectoriesInEpoch {
+        broker_epoch: i64,
+        assignment: AssignDirectories,
+    },
+    /// The controller's node lost its connection to the incarnation of `broker` that has `broker_epoch`.
+    ConnectionLost {
+        broker: BrokerId,
+        broker_epoch: i64,
+        loss: ConnectionLoss,
+    },
 }
 
 /// What a waiter is told when the decision's records are committed.
@@ -117,6 +139,12 @@ pub enum Reply {
     LoseDirectories(usize),
     UpdateFeatures(Result<(), UpdateFeaturesError>),
     UnregisterBroker(Result<(), UnregisterBrokerError>),
+    Heartbeat(Result<BrokerStatus, BrokerEpochError>),
+    /// One result per partition, in the order asked.
+    AlterPartitions(Result<Vec<Result<AlteredPartition, AlterPartitionError>>, BrokerEpochError>),
+    /// One result per replica, in the order asked.
+    AssignDirectoriesInEpoch(Result<Vec<Result<(), AssignDirectoryError>>, BrokerEpochError>),
+    ConnectionLost,
 }
 
 /// Facts to append as one entry, and who is to be told what once it is committed.
@@ -152,12 +180,15 @@ impl Default for Options {
 pub struct Metadata {
     image: Image,
     options: Options,
+    sessions: sessions::Sessions,
+    positions: recovery::Positions,
+    schedule: timers::Schedule,
 }
 
 impl Metadata {
     /// Starts from everything that is committed.
     pub fn new(image: Image, options: Options) -> Self {
-        Self { image, options }
+        Self { image, options, sessions: Default::default(), positions: Default::default(), schedule: Default::default() }
     }
 
     /// Everything replayed so far, committed or not.
@@ -165,10 +196,10 @@ impl Metadata {
         &self.image
     }
 
-    /// Makes facts; changes nothing. One arm per request, one function per arm.
-    pub fn decide(&mut self, _now: Now, waiter: Waiter, request: Request) -> Decision {
+    /// Returns records, and changes only soft state. One arm per request, one function per arm.
+    pub fn decide(&mut self, now: Now, waiter: Waiter, request: Request) -> Decision {
         let (records, reply) = match request {
-            Request::RegisterBroker(ask) => self.register_broker(ask),
+            Request::RegisterBroker(ask) => self.register_broker(now.monotonic, ask),
             Request::CreateTopics(ask) => self.create_topics(&ask),
             Request::DeleteTopics(ask) => self.delete_topics(&ask),
             Request::CreatePartitions(ask) => self.create_partitions(&ask),
@@ -181,6 +212,10 @@ impl Metadata {
             Request::LoseDirectories(ask) => self.lose_directories(&ask),
             Request::UpdateFeatures(ask) => self.update_features(&ask),
             Request::UnregisterBroker { broker } => self.unregister_broker(broker),
+            Request::Heartbeat(ask) => self.heartbeat(now.monotonic, ask),
+            Request::AlterPartitions(ask) => self.alter_partitions(&ask),
+            Request::AssignDirectoriesInEpoch { broker_epoch, assignment } => self.assign_directories_in_epoch(broker_epoch, &assignment),
+            Request::ConnectionLost { broker, broker_epoch, loss } => self.lose_connection(now.monotonic, broker, broker_epoch, loss),
         };
         Decision { records, replies: vec![(waiter, reply)] }
     }

@@ -1,105 +1,307 @@
-//! Who leads a partition, and when that changes (rules 38, 142).
+//! Builds every change of a partition's leader, ISR, eligible leader replicas and replica set (rules 38-40, 99, 142).
 //!
-//! Not here yet: the changes that a leader asks for (ISR), and who is eligible while too few are in sync; they come with the second node.
+//! A caller states what it wants and [`ChangeBuilder::build`] derives the rest from the image, so all decisions keep these properties:
+//! - Every ISR member can serve: its broker is live and has the replica's log directory. Without the ELR feature, the last members
+//!   stay listed while the partition has no leader.
+//! - Every ISR and ELR member holds all committed records. The leader does not advance the high watermark while the ISR is below the
+//!   minimum, so replicas that leave then stay eligible until the ISR reaches the minimum again (KIP-966).
+//! - A member that restarts uncleanly moves to the last known ELR. Only `recovery` or an unclean election makes it leader.
+
+use milena_config::option::Key;
+use milena_config::settings::Settings;
+use milena_config::value::Typed;
+use milena_config::{broker, topic};
 
 use crate::metadata::features::ELR;
-use crate::metadata::{Image, Partition, PartitionChange, Record};
-use crate::types::BrokerId;
+use crate::metadata::topics::directory;
+use crate::metadata::{ConfigResource, Image, Metadata, Partition, PartitionChange, Record, RecoveryState, Topic};
+use crate::types::{BrokerId, PartitionIndex, TopicId};
 
-/// The first replica that is in sync and may serve, in the order of the replicas; the present leader if it is one. Where nobody is in sync, one
-/// that was when the last of them went (KIP-966).
-fn clean_leader(image: &Image, partition: &Partition) -> Option<BrokerId> {
-    let fit = |id: &BrokerId| partition.isr.contains(id) && image.serves(partition, *id);
-    let eligible = if partition.elr.is_empty() { &partition.last_known_elr } else { &partition.elr };
-    let was_in_sync = |id: &BrokerId| partition.isr.is_empty() && eligible.contains(id) && image.serves(partition, *id);
-    let first = |fit: &dyn Fn(&BrokerId) -> bool| partition.replicas.iter().copied().find(fit);
-    partition.leader.filter(fit).or_else(|| first(&fit)).or_else(|| first(&was_in_sync))
-}
+impl Image {
+    /// The ISR size below which the leader of `partition` must not advance the high watermark: `min.insync.replicas`, at most the number
+    /// of replicas (rule 98). `settings` are the node's static options.
+    pub fn min_insync_replicas(&self, topic: &str, partition: &Partition, settings: &Settings) -> usize {
+        self.configured_min_isr(topic, settings).min(partition.replicas.len())
+    }
 
-/// `elected` leads. Who was not in sync is so alone (M1).
-pub(super) fn led_by(partition: &Partition, elected: Option<BrokerId>, blank: PartitionChange) -> PartitionChange {
-    let change = PartitionChange { leader: Some(elected), ..blank };
-    match elected.filter(|id| !partition.isr.contains(id)) {
-        Some(id) => PartitionChange { isr: Some(vec![id]), elr: Some(vec![]), last_known_elr: Some(vec![]), ..change },
-        None => change,
+    fn configured_min_isr(&self, topic: &str, settings: &Settings) -> usize {
+        let configured = self.topic_setting(topic, topic::MIN_INSYNC_REPLICAS, broker::MIN_INSYNC_REPLICAS, settings);
+        usize::try_from(configured).unwrap_or(1).max(1)
+    }
+
+    /// The topic's override, else the cluster-wide default, else the static option.
+    fn topic_setting<T: Typed>(&self, topic: &str, of_topic: Key<T>, of_broker: Key<T>, settings: &Settings) -> T {
+        let stored = |resource, key: &Key<T>| T::from_value(key.row.parse(self.configs(&resource)?.get(key.row.name)?).ok()?);
+        let stored = stored(ConfigResource::topic(topic), &of_topic).or_else(|| stored(ConfigResource::cluster(), &of_broker));
+        stored.unwrap_or_else(|| settings.get(of_broker))
     }
 }
 
-/// After an unclean restart of `broker`: a new leader epoch wherever it leads, or is to lead because nobody does. Elsewhere it may lack
-/// something now, and is not eligible for having been in sync.
-pub(super) fn restart_leadership(image: &Image, broker: BrokerId) -> Vec<Record> {
-    let mut changes = vec![];
-    for_each(image, |change, partition| {
-        let elected = clean_leader(image, partition);
-        if partition.leader == Some(broker) || (partition.leader.is_none() && elected.is_some()) {
-            changes.push(Record::PartitionChange(led_by(partition, elected, change)));
-        } else if partition.elr.contains(&broker) {
-            let elr = partition.elr.iter().copied().filter(|id| *id != broker).collect();
-            changes.push(Record::PartitionChange(PartitionChange { elr: Some(elr), ..change }));
-        }
-    });
-    changes
+/// What a replica's log is worth after its broker restarted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restart {
+    /// The log is complete.
+    Clean,
+    /// Records that were not flushed may be missing.
+    Unclean,
+    /// The directory is new, or an older copy.
+    DataLost,
 }
 
-/// A leader for each partition that has none and may have one.
-pub(super) fn elect_where_there_is_none(image: &Image) -> Vec<Record> {
-    let mut changes = vec![];
-    for_each(image, |change, partition| {
-        if let (None, Some(elected)) = (partition.leader, clean_leader(image, partition)) {
-            changes.push(Record::PartitionChange(led_by(partition, Some(elected), change)));
-        }
-    });
-    changes
+/// How the leader is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Election {
+    /// Keeps a valid leader, else elects one as the topic's options allow.
+    IfNeeded,
+    /// The first replica, if it is in the ISR.
+    Preferred,
+    /// As `IfNeeded`, but any live replica will do.
+    Unclean,
+    /// The replica that `recovery` chose, if there is no clean candidate.
+    Recovered(BrokerId),
 }
 
-/// `broker` neither leads nor is in sync where its replica is in a directory that it does not have. If nobody else is in sync, nobody leads;
-/// then it stays eligible where the cluster keeps account of that (KIP-966), and in sync where it does not.
-pub(super) fn leave_lost_directories(image: &Image, broker: BrokerId) -> Vec<Record> {
-    let notes_eligible = image.feature_level(ELR) > 0;
-    let mut changes = vec![];
-    for_each(image, |change, partition| {
-        if image.has_directory_of(partition, broker) {
+/// The options that govern the partitions of one topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TopicRules<'a> {
+    image: &'a Image,
+    topic_id: TopicId,
+    min_isr: usize,
+    tracks_elr: bool,
+    allows_unclean: bool,
+}
+
+impl<'a> TopicRules<'a> {
+    /// `image` already contains the decision's broker and config records.
+    pub(super) fn new(image: &'a Image, settings: &Settings, topic: &Topic) -> Self {
+        let (of_topic, of_broker) = (topic::UNCLEAN_LEADER_ELECTION_ENABLE, broker::UNCLEAN_LEADER_ELECTION_ENABLE);
+        Self {
+            image,
+            topic_id: topic.id,
+            min_isr: image.configured_min_isr(&topic.name, settings),
+            tracks_elr: image.feature_level(ELR) > 0,
+            allows_unclean: image.topic_setting(&topic.name, of_topic, of_broker, settings),
+        }
+    }
+
+    pub(super) fn change(self, index: PartitionIndex, partition: &'a Partition) -> ChangeBuilder<'a> {
+        ChangeBuilder { rules: self, index, before: partition, next: partition.clone(), election: Election::IfNeeded, restarted: None }
+    }
+}
+
+/// One partition's change in the making.
+#[derive(Debug)]
+pub(super) struct ChangeBuilder<'a> {
+    rules: TopicRules<'a>,
+    index: PartitionIndex,
+    before: &'a Partition,
+    next: Partition,
+    election: Election,
+    restarted: Option<(BrokerId, Restart)>,
+}
+
+impl ChangeBuilder<'_> {
+    /// Sets the ISR and recovery state that the leader asks for.
+    pub(super) fn isr(mut self, isr: Vec<BrokerId>, recovery: RecoveryState) -> Self {
+        (self.next.isr, self.next.recovery) = (isr, recovery);
+        self
+    }
+
+    /// Sets the replicas and the reassignment in progress, which completes at once if it can.
+    pub(super) fn replicas(mut self, replicas: Vec<BrokerId>, adding: Vec<BrokerId>, removing: Vec<BrokerId>) -> Self {
+        self.set_replicas(replicas);
+        (self.next.adding, self.next.removing) = (adding, removing);
+        self
+    }
+
+    pub(super) fn election(self, election: Election) -> Self {
+        Self { election, ..self }
+    }
+
+    /// Takes `broker` out of the ISR. If it is elected again, it leads in a new leader epoch.
+    pub(super) fn restarted(self, broker: BrokerId, restart: Restart) -> Self {
+        // No other replica can have diverged from a sole replica that lost nothing.
+        let is_unaffected = restart == Restart::Clean && self.before.replicas.len() == 1;
+        Self { restarted: (!is_unaffected).then_some((broker, restart)), ..self }
+    }
+
+    /// Returns `None` if nothing changes.
+    pub(super) fn build(mut self) -> Option<PartitionChange> {
+        let (image, before, restarted) = (self.rules.image, self.before, self.restarted.map(|(broker, _)| broker));
+        self.next.isr.retain(|id| image.serves(before, *id) && Some(*id) != restarted);
+        self.complete_reassignment();
+        self.collect_eligible();
+        self.elect();
+        self.trim_eligible();
+        self.difference()
+    }
+
+    fn set_replicas(&mut self, replicas: Vec<BrokerId>) {
+        let directory_of = |id: &BrokerId| self.next.directory(*id).unwrap_or_else(|| directory(self.rules.image, *id));
+        self.next.directories = replicas.iter().map(directory_of).collect();
+        self.next.isr.retain(|id| replicas.contains(id));
+        self.next.replicas = replicas;
+    }
+
+    /// Completes when every added replica is in sync, and removing the others leaves enough in sync.
+    fn complete_reassignment(&mut self) {
+        let next = &self.next;
+        if (next.adding.is_empty() && next.removing.is_empty()) || !next.adding.iter().all(|id| next.isr.contains(id)) {
             return;
         }
-        let others: Vec<BrokerId> = partition.isr.iter().copied().filter(|id| *id != broker).collect();
-        let leads = partition.leader == Some(broker);
-        let shrinks = others.len() < partition.isr.len() && (notes_eligible || !others.is_empty());
-        if leads || shrinks {
-            let next = others.iter().copied().find(|id| image.serves(partition, *id));
-            let last = shrinks && others.is_empty();
-            changes.push(Record::PartitionChange(PartitionChange {
-                leader: leads.then_some(next),
-                isr: shrinks.then_some(others),
-                elr: last.then(|| vec![broker]),
-                last_known_elr: last.then(|| vec![broker]),
-                ..change
-            }));
+        let target: Vec<BrokerId> = next.replicas.iter().copied().filter(|id| !next.removing.contains(id)).collect();
+        let lowers_factor = next.removing.len() > next.adding.len();
+        let needed = if lowers_factor { target.len() } else { self.rules.min_isr.min(target.len()) };
+        if target.iter().filter(|id| next.isr.contains(id)).count() >= needed.max(1) {
+            self.set_replicas(target);
+            (self.next.adding, self.next.removing) = (vec![], vec![]);
         }
-    });
-    changes
+    }
+
+    /// Makes every replica that leaves the ISR eligible; `trim_eligible` drops those that the leader can move past.
+    fn collect_eligible(&mut self) {
+        let (before, next) = (self.before, &mut self.next);
+        let is_outside = |id: &BrokerId| next.replicas.contains(id) && !next.isr.contains(id);
+        next.elr = before.elr.iter().chain(&before.isr).copied().filter(is_outside).collect();
+        next.last_known_elr = before.last_known_elr.iter().copied().filter(is_outside).collect();
+        match self.restarted {
+            None | Some((_, Restart::Clean)) => {}
+            Some((broker, Restart::Unclean)) => {
+                if next.elr.contains(&broker) && !next.last_known_elr.contains(&broker) {
+                    next.last_known_elr.push(broker);
+                }
+                next.elr.retain(|id| *id != broker);
+            }
+            Some((broker, Restart::DataLost)) => {
+                next.elr.retain(|id| *id != broker);
+                next.last_known_elr.retain(|id| *id != broker);
+            }
+        }
+    }
+
+    fn elect(&mut self) {
+        let next = &self.next;
+        let in_isr = |id: &BrokerId| next.isr.contains(id);
+        let live = || next.replicas.iter().copied().filter(|id| self.rules.image.serves(next, *id));
+        let preferred = next.replicas.first().copied().filter(|_| self.election == Election::Preferred);
+        let clean = (preferred.filter(in_isr).or(next.leader.filter(in_isr)).or_else(|| live().find(in_isr)))
+            .or_else(|| live().find(|id| next.elr.contains(id)))
+            // A sole replica has the best log there is.
+            .or_else(|| live().find(|_| next.replicas.len() == 1));
+        let unclean = || match self.election {
+            Election::Recovered(broker) => live().find(|id| *id == broker),
+            Election::IfNeeded | Election::Preferred if !self.rules.allows_unclean => None,
+            Election::IfNeeded | Election::Preferred | Election::Unclean => {
+                live().find(|id| next.last_known_elr.contains(id)).or_else(|| live().next())
+            }
+        };
+        let leader = clean.or_else(unclean);
+        self.next.leader = leader;
+        if let Some(leader) = leader.filter(|id| !self.next.isr.contains(id)) {
+            self.next.isr = vec![leader];
+            if clean.is_none() {
+                (self.next.elr, self.next.last_known_elr, self.next.recovery) = (vec![], vec![], RecoveryState::Recovering);
+            }
+        }
+    }
+
+    fn trim_eligible(&mut self) {
+        let next = &mut self.next;
+        let min_isr = if self.rules.tracks_elr { self.rules.min_isr.min(next.replicas.len()) } else { 1 };
+        if next.isr.len() >= min_isr {
+            (next.elr, next.last_known_elr) = (vec![], vec![]);
+        } else if let Some(leader) = next.leader {
+            next.last_known_elr.retain(|id| *id != leader && !next.elr.contains(id));
+            next.elr.retain(|id| *id != leader);
+        } else if !self.rules.tracks_elr {
+            next.isr = std::mem::take(&mut next.elr);
+        } else if let Some(last) = self.before.leader.filter(|id| next.elr.contains(id) && !next.last_known_elr.contains(id)) {
+            // Kafka's tools show the last leader of an offline partition in this list.
+            next.last_known_elr.push(last);
+        }
+    }
+
+    fn difference(self) -> Option<PartitionChange> {
+        fn changed<T: PartialEq>(before: &T, next: T) -> Option<T> {
+            (*before != next).then_some(next)
+        }
+        let (before, next) = (self.before, self.next);
+        // A new leader epoch also ends the fetches of a removed replica (rule 142).
+        let removes_replica = before.replicas.iter().any(|id| !next.replicas.contains(id));
+        let leader_restarted = self.restarted.is_some_and(|(broker, _)| before.leader == Some(broker));
+        let blank = PartitionChange { topic_id: self.rules.topic_id, index: self.index, ..PartitionChange::default() };
+        let change = PartitionChange {
+            leader: (next.leader != before.leader || removes_replica || leader_restarted).then_some(next.leader),
+            isr: changed(&before.isr, next.isr),
+            directories: (next.replicas != before.replicas).then_some(next.directories),
+            replicas: changed(&before.replicas, next.replicas),
+            removing: changed(&before.removing, next.removing),
+            adding: changed(&before.adding, next.adding),
+            recovery: changed(&before.recovery, next.recovery),
+            elr: changed(&before.elr, next.elr),
+            last_known_elr: changed(&before.last_known_elr, next.last_known_elr),
+            ..blank
+        };
+        (change != blank).then_some(change)
+    }
 }
 
-/// `broker` is in sync nowhere from now on, but where nobody else is.
-pub(super) fn leave(image: &Image, broker: BrokerId) -> Vec<Record> {
-    let mut changes = vec![];
-    for_each(image, |change, partition| {
-        let others: Vec<BrokerId> = partition.isr.iter().copied().filter(|id| *id != broker).collect();
-        let leads = partition.leader == Some(broker);
-        let changed = others.len() < partition.isr.len() && !others.is_empty();
-        if leads || changed {
-            let next = others.iter().copied().find(|id| image.serves(partition, *id));
-            let leader = leads.then_some(next);
-            changes.push(Record::PartitionChange(PartitionChange { leader, isr: changed.then_some(others), ..change }));
-        }
-    });
-    changes
+/// The records of one decision, and the image after them.
+#[derive(Debug)]
+pub(super) struct Draft<'a> {
+    pub image: Image,
+    pub records: Vec<Record>,
+    settings: &'a Settings,
 }
 
-/// Calls with a change that changes nothing yet, and the partition it is for.
-fn for_each(image: &Image, mut visit: impl FnMut(PartitionChange, &Partition)) {
-    for topic in image.topics() {
-        for (index, partition) in &topic.partitions {
-            visit(PartitionChange { topic_id: topic.id, index: *index, ..PartitionChange::default() }, partition);
+impl Metadata {
+    pub(super) fn draft(&self) -> Draft<'_> {
+        Draft { image: self.image.clone(), records: vec![], settings: &self.options.settings }
+    }
+
+    /// Appends the partition changes that follow from new options or feature levels in `records`.
+    pub(super) fn with_partition_changes(&self, records: Vec<Record>) -> Vec<Record> {
+        let governing = [topic::MIN_INSYNC_REPLICAS.row.name, topic::UNCLEAN_LEADER_ELECTION_ENABLE.row.name, ELR];
+        let governs = |record: &Record| matches!(record, Record::Config { name, .. } | Record::FeatureLevel { name, .. } if governing.contains(&name.as_str()));
+        if !records.iter().any(governs) {
+            return records;
+        }
+        let mut draft = self.draft();
+        records.into_iter().for_each(|record| draft.push(record));
+        draft.reconcile(None);
+        draft.records
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn push(&mut self, record: Record) {
+        self.image.apply(&record);
+        self.records.push(record);
+    }
+
+    /// Changes one partition as `shape` describes. Does nothing if the partition does not exist.
+    pub(super) fn change(&mut self, topic: TopicId, index: PartitionIndex, shape: impl FnOnce(ChangeBuilder<'_>) -> ChangeBuilder<'_>) {
+        let Some(topic) = self.image.topic_by_id(topic) else { return };
+        let Some(partition) = topic.partitions.get(&index) else { return };
+        if let Some(change) = shape(TopicRules::new(&self.image, self.settings, topic).change(index, partition)).build() {
+            self.push(Record::PartitionChange(change));
+        }
+    }
+
+    /// Brings every partition in line with the brokers and options in the image, in one pass and with at most one record each.
+    pub(super) fn reconcile(&mut self, restarted: Option<(BrokerId, Restart)>) {
+        let image = self.image.clone();
+        for topic in image.topics() {
+            let rules = TopicRules::new(&image, self.settings, topic);
+            for (index, partition) in &topic.partitions {
+                let mut builder = rules.change(*index, partition);
+                if let Some((broker, restart)) = restarted.filter(|(broker, _)| partition.replicas.contains(broker)) {
+                    builder = builder.restarted(broker, restart);
+                }
+                if let Some(change) = builder.build() {
+                    self.push(Record::PartitionChange(change));
+                }
+            }
         }
     }
 }

@@ -1,13 +1,11 @@
 //! Replicas moved to other brokers (rule 40).
 //!
-//! A partition that is being reassigned has all its old and new replicas, and lists what it adds and removes; it is done when every
-//! new one is in sync. A request whose replicas are in sync already is done at once: another order, fewer replicas.
-//!
-//! Not here yet: the end of a reassignment that had to wait; it comes with the leader's changes of the in-sync set.
+//! A partition that is being reassigned has all its old and new replicas, and lists which it adds and removes. `partitions` completes the
+//! reassignment in the change that brings the last new replica into the ISR, or at once if none has to catch up.
 
-use crate::metadata::record::DirectoryId;
-use crate::metadata::topics::{check_brokers, directory};
-use crate::metadata::{AssignmentError, Image, Metadata, Partition, PartitionChange, Record, Reply};
+use crate::metadata::partitions::Draft;
+use crate::metadata::topics::check_brokers;
+use crate::metadata::{AssignmentError, Metadata, Partition, Record, Reply};
 use crate::types::{BrokerId, PartitionIndex};
 
 /// Partitions that are to have other replicas.
@@ -51,113 +49,62 @@ pub enum ReassignError {
 
 impl Metadata {
     pub(super) fn reassign_partitions(&self, ask: &ReassignPartitions) -> (Vec<Record>, Reply) {
-        let mut image = self.image.clone();
-        let mut records = vec![];
+        let mut draft = self.draft();
         let topics = ask.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|(index, target)| {
-                let decided = decide(&image, &topic.name, *index, target.as_deref(), ask.allow_replication_factor_change);
-                let result = decided.map(|change| {
-                    if let Some(change) = change {
-                        let record = Record::PartitionChange(change);
-                        image.apply(&record);
-                        records.push(record);
-                    }
-                });
-                (*index, result)
+                (*index, reassign(&mut draft, &topic.name, *index, target.as_deref(), ask.allow_replication_factor_change))
             });
             ReassignedTopic { name: topic.name.clone(), partitions: partitions.collect() }
         });
         let topics = topics.collect();
-        (records, Reply::ReassignPartitions(topics))
+        (draft.records, Reply::ReassignPartitions(topics))
     }
 }
 
-/// Returns what changes; `None`: nothing has to.
-fn decide(
-    image: &Image,
+fn reassign(
+    draft: &mut Draft<'_>,
     name: &str,
     index: PartitionIndex,
     target: Option<&[BrokerId]>,
     other_factor: bool,
-) -> Result<Option<PartitionChange>, ReassignError> {
-    let topic = image.topic(name).ok_or_else(|| ReassignError::UnknownTopic { topic: name.to_owned() })?;
+) -> Result<(), ReassignError> {
+    let topic = draft.image.topic(name).ok_or_else(|| ReassignError::UnknownTopic { topic: name.to_owned() })?;
     let unknown = || ReassignError::UnknownPartition { topic: name.to_owned(), index };
     let partition = topic.partitions.get(&index).ok_or_else(unknown)?;
-    let blank = PartitionChange { topic_id: topic.id, index, ..PartitionChange::default() };
-    let Some(target) = target else { return given_up(image, partition, blank).map(Some) };
-    check_brokers(image, index, target)?;
-    let present = before(partition);
-    if !other_factor && present.len() != target.len() {
-        return Err(ReassignError::ReplicationFactor { index, present: present.len(), asked: target.len() });
+    let original = without(&partition.replicas, &partition.adding);
+    let Some(target) = target else {
+        check_cancel(partition, &original)?;
+        draft.change(topic.id, index, |change| change.replicas(original, vec![], vec![]));
+        return Ok(());
+    };
+    check_brokers(&draft.image, index, target)?;
+    if !other_factor && original.len() != target.len() {
+        return Err(ReassignError::ReplicationFactor { index, present: original.len(), asked: target.len() });
     }
-    if partition.replicas == target && partition.adding.is_empty() && partition.removing.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(towards(image, partition, &present, target, blank)))
+    // A replica that a superseded reassignment added may be needed until this one completes.
+    let mut removing = without(&partition.replicas, target);
+    removing.retain(|id| original.contains(id) || has_committed_records(partition, *id));
+    let adding = without(target, &original);
+    let replicas = [target, &removing].concat();
+    draft.change(topic.id, index, |change| change.replicas(replicas, adding, removing));
+    Ok(())
 }
 
-/// The replicas as they were before a reassignment began.
-fn before(partition: &Partition) -> Vec<BrokerId> {
-    partition.replicas.iter().copied().filter(|id| !partition.adding.contains(id)).collect()
-}
-
-fn given_up(image: &Image, partition: &Partition, blank: PartitionChange) -> Result<PartitionChange, ReassignError> {
+fn check_cancel(partition: &Partition, original: &[BrokerId]) -> Result<(), ReassignError> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
         return Err(ReassignError::NotInProgress);
     }
-    let replicas = before(partition);
-    let change = settled(image, partition, &replicas, blank);
-    if change.isr.as_ref().unwrap_or(&partition.isr).is_empty() { Err(ReassignError::NobodyInSync) } else { Ok(change) }
+    let suffices =
+        |id: &BrokerId| if partition.leader.is_some() { partition.isr.contains(id) } else { has_committed_records(partition, *id) };
+    if original.iter().any(suffices) { Ok(()) } else { Err(ReassignError::NobodyInSync) }
 }
 
-/// On the way to `target`, or there if all of it is in sync.
-fn towards(image: &Image, partition: &Partition, present: &[BrokerId], target: &[BrokerId], blank: PartitionChange) -> PartitionChange {
-    if target.iter().all(|id| partition.isr.contains(id)) {
-        return settled(image, partition, target, blank);
-    }
-    let removing: Vec<BrokerId> = present.iter().copied().filter(|id| !target.contains(id)).collect();
-    let adding: Vec<BrokerId> = target.iter().copied().filter(|id| !present.contains(id)).collect();
-    let mut replicas = target.to_vec();
-    replicas.extend(&removing);
-    PartitionChange {
-        directories: Some(directories(image, partition, &replicas)),
-        replicas: Some(replicas),
-        removing: Some(removing),
-        adding: Some(adding),
-        ..blank
-    }
+fn has_committed_records(partition: &Partition, broker: BrokerId) -> bool {
+    [&partition.isr, &partition.elr, &partition.last_known_elr].iter().any(|members| members.contains(&broker))
 }
 
-/// `replicas` and no others; another leader where the present one is not among them.
-fn settled(image: &Image, partition: &Partition, replicas: &[BrokerId], blank: PartitionChange) -> PartitionChange {
-    let isr: Vec<BrokerId> = partition.isr.iter().copied().filter(|id| replicas.contains(id)).collect();
-    let leads = partition.leader.is_some_and(|leader| replicas.contains(&leader));
-    let fit = || replicas.iter().copied().find(|id| isr.contains(id) && image.serves(partition, *id));
-    PartitionChange {
-        // Also the same again where a replica leaves: its fetches must end (rule 142).
-        leader: if leads && isr.len() == partition.isr.len() {
-            None
-        } else if leads {
-            Some(partition.leader)
-        } else {
-            Some(fit())
-        },
-        directories: Some(directories(image, partition, replicas)),
-        replicas: Some(replicas.to_vec()),
-        removing: Some(vec![]),
-        adding: Some(vec![]),
-        isr: Some(isr),
-        ..blank
-    }
-}
-
-/// Those that stay keep theirs.
-fn directories(image: &Image, partition: &Partition, replicas: &[BrokerId]) -> Vec<DirectoryId> {
-    let known = |id: &BrokerId| {
-        let place = partition.replicas.iter().position(|replica| replica == id)?;
-        partition.directories.get(place).copied()
-    };
-    replicas.iter().map(|id| known(id).unwrap_or_else(|| directory(image, *id))).collect()
+fn without(brokers: &[BrokerId], excluded: &[BrokerId]) -> Vec<BrokerId> {
+    brokers.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,93 @@
+//! What the active controller does when time passes: it ends sessions and holds periodic elections. A lone node has no deadline.
+
+use std::time::Duration;
+
+use milena_config::broker;
+
+use crate::metadata::partitions::{Draft, Election};
+use crate::metadata::sessions::Sessions;
+use crate::metadata::{Metadata, Record};
+use crate::types::{BrokerId, Monotonic, Now};
+
+/// Leaders that one rebalance moves at most, so that brokers and clients absorb the changes in steps.
+const REBALANCE_MAX: usize = 1000;
+/// The pause after a rebalance that reached [`REBALANCE_MAX`].
+const REBALANCE_PAUSE: Duration = Duration::from_millis(100);
+
+/// When the periodic elections are due; `None`: never.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Schedule {
+    rebalance: Option<Monotonic>,
+    unclean_election: Option<Monotonic>,
+}
+
+impl Metadata {
+    /// Starts sessions and timers. Call it once, when this state machine becomes the active controller's.
+    ///
+    /// `local_broker` is the broker in the controller's own process. Its session never expires, so it needs only one heartbeat.
+    pub fn on_activate(&mut self, now: Now, local_broker: Option<BrokerId>) {
+        self.sessions = Sessions::new(now.monotonic, &self.image, self.session_timeout(), local_broker);
+        let rebalances = self.options.settings.get(broker::AUTO_LEADER_REBALANCE_ENABLE);
+        self.schedule = Schedule {
+            rebalance: rebalances.then(|| now.monotonic + self.rebalance_interval()),
+            // At once, because this controller's static options may allow what the last one's did not.
+            unclean_election: Some(now.monotonic),
+        };
+    }
+
+    /// When [`Metadata::on_timer`] has work, possibly in the past. Every decision can change it.
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        let periodic =
+            [self.schedule.rebalance, self.schedule.unclean_election].into_iter().flatten().filter(|_| self.has_several_brokers());
+        periodic.chain(self.sessions.next_deadline()).min()
+    }
+
+    /// Returns the records that are due, to be appended as one entry.
+    pub fn on_timer(&mut self, now: Now) -> Vec<Record> {
+        let now = now.monotonic;
+        let is_due = |deadline: Option<Monotonic>| deadline.is_some_and(|deadline| deadline <= now) && self.has_several_brokers();
+        let (rebalances, elects) = (is_due(self.schedule.rebalance), is_due(self.schedule.unclean_election));
+        let ended = self.end_sessions(now);
+        let mut draft = self.draft();
+        if draft.fence(&ended) || elects {
+            draft.reconcile(None);
+        }
+        let moved = if rebalances { rebalance(&mut draft) } else { 0 };
+        let records = draft.records;
+        if rebalances {
+            self.schedule.rebalance = Some(now + if moved == REBALANCE_MAX { REBALANCE_PAUSE } else { self.rebalance_interval() });
+        }
+        if elects {
+            let interval_ms = self.options.settings.get(broker::UNCLEAN_LEADER_ELECTION_INTERVAL_MS);
+            self.schedule.unclean_election = Some(now + Duration::from_millis(interval_ms.unsigned_abs()));
+        }
+        records
+    }
+
+    pub(super) fn session_timeout(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.options.settings.get(broker::BROKER_SESSION_TIMEOUT_MS)).unwrap_or(0))
+    }
+
+    fn rebalance_interval(&self) -> Duration {
+        Duration::from_secs(self.options.settings.get(broker::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS).unsigned_abs())
+    }
+
+    fn has_several_brokers(&self) -> bool {
+        self.image.brokers().nth(1).is_some()
+    }
+}
+
+/// Hands partitions back to their preferred leaders, and returns how many.
+fn rebalance(draft: &mut Draft<'_>) -> usize {
+    let image = draft.image.clone();
+    let partitions = image.topics().flat_map(|topic| topic.partitions.iter().map(|(index, partition)| (topic.id, *index, partition)));
+    let movable = partitions.filter(|(_, _, partition)| {
+        let can_take_over = |first: &BrokerId| partition.isr.contains(first) && image.serves(partition, *first);
+        partition.replicas.first().is_some_and(|first| partition.leader != Some(*first) && can_take_over(first))
+    });
+    let before = draft.records.len();
+    for (topic_id, index, _) in movable.take(REBALANCE_MAX) {
+        draft.change(topic_id, index, |change| change.election(Election::Preferred));
+    }
+    draft.records.len() - before
+}

@@ -12,8 +12,8 @@ pub enum EncodingError {
     Nul { line: usize },
 }
 
-/// Decodes UTF-16 of either byte order, with or without a byte order mark; anything else as [`utf8_or_latin1`].
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
+/// Decodes UTF-16 of either byte order, with or without a byte order mark; anything else as UTF-8 or, failing that, as Latin-1.
+pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(EncodingError::Utf32),
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes)?,

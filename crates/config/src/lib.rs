@@ -31,6 +31,7 @@ pub mod option;
 pub mod print;
 pub mod properties;
 mod reasons;
+pub mod releases;
 pub mod retired;
 pub mod settings;
 pub mod sources;
@@ -40,6 +41,7 @@ pub mod value;
 
 pub use broker_config::{BrokerConfig, CleanerConfig, Loaded, Warning};
 pub use dynamic::Levels;
+pub use encoding::decode as decode_text;
 pub use group_config::GroupConfig;
 pub use listener::{HostPort, Listener};
 pub use topic_config::TopicConfig;

@@ -7,7 +7,7 @@ use crate::encoding;
 use crate::properties::{Entry, Properties, entries};
 
 /// Unlike [`Properties::parse`], skips lines without a key (such as a ruler of `=`), which Kafka tolerates too.
-pub(super) fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Properties, SourceError> {
+pub fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Properties, SourceError> {
     let mut properties = Properties::default();
     let mut lines = BTreeMap::new();
     for entry in entries(&encoding::decode(bytes)?) {

@@ -19,6 +19,7 @@ use crate::properties::{Properties, PropertiesError};
 use crate::{BrokerConfig, Loaded, Warning};
 
 pub use crate::encoding::EncodingError;
+pub use file::parse as parse_file;
 pub use notice::Notice;
 
 /// The raw configuration input of a process.

@@ -1,6 +1,7 @@
 //! An async client for Milena and Apache Kafka.
 #![allow(dead_code, unused_imports, reason = "the producer, consumer and admin client that use the core follow")]
 
+pub mod admin;
 mod backoff;
 mod cluster;
 mod config;

@@ -1,0 +1,107 @@
+//! Reading, setting and deleting the committed offsets of a group.
+
+use std::collections::BTreeMap;
+
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use milena_protocol::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use milena_protocol::messages::offset_fetch_response::OffsetFetchResponse;
+
+use super::routing::{AtMost, by_topic, check, indexes_by_topic, routed};
+use super::{Admin, Each};
+use crate::cluster::Target;
+use crate::{Result, TopicPartition};
+
+/// The last version of OffsetCommit and OffsetFetch that identifies topics by name, as these calls do.
+const BY_NAME: i16 = 9;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupOffset {
+    pub offset: i64,
+    pub leader_epoch: Option<i32>,
+    pub metadata: String,
+}
+
+impl Admin {
+    /// All committed offsets of a group; none if the group does not exist.
+    pub async fn list_group_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, GroupOffset>> {
+        let build = |version| {
+            let group_id = group.to_owned();
+            Ok(AtMost::<_, BY_NAME>(if version >= 8 {
+                let groups = vec![OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() }];
+                OffsetFetchRequest { groups, ..Default::default() }
+            } else {
+                OffsetFetchRequest { group_id, topics: None, ..Default::default() }
+            }))
+        };
+        self.cluster.call(&Target::Group(group.to_owned()), self.cluster.deadline(), build, fetched_offsets).await
+    }
+
+    /// Commits offsets for a group that has no members. A group with members rejects them with `UNKNOWN_MEMBER_ID`.
+    pub async fn alter_group_offsets(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<Each<TopicPartition, ()>> {
+        let partitions = offsets.iter().map(|(partition, offset)| {
+            (
+                partition,
+                OffsetCommitRequestPartition { partition_index: partition.partition(), committed_offset: *offset, ..Default::default() },
+            )
+        });
+        let topics = by_topic(partitions).map(|(name, partitions)| OffsetCommitRequestTopic { name, partitions, ..Default::default() });
+        let request = OffsetCommitRequest { group_id: group.to_owned(), topics: topics.collect(), ..Default::default() };
+        self.call(&Target::Group(group.to_owned()), AtMost::<_, BY_NAME>(request), |response| {
+            let mut results = Each::new();
+            for topic in response.topics {
+                let partition = |index| TopicPartition::new(topic.name.as_str(), index);
+                results.extend(topic.partitions.iter().map(|it| (partition(it.partition_index), check(it.error_code, None))));
+            }
+            routed(results)
+        })
+        .await
+    }
+
+    /// Deletes offsets of topics that the group does not subscribe to.
+    pub async fn delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<Each<TopicPartition, ()>> {
+        let topics = indexes_by_topic(partitions).map(|(name, indexes)| OffsetDeleteRequestTopic {
+            name,
+            partitions: indexes.into_iter().map(|partition_index| OffsetDeleteRequestPartition { partition_index }).collect(),
+        });
+        let request = OffsetDeleteRequest { group_id: group.to_owned(), topics: topics.collect() };
+        self.call(&Target::Group(group.to_owned()), request, |response| {
+            check(response.error_code, None)?;
+            let mut results = Each::new();
+            for topic in response.topics {
+                let partition = |index| TopicPartition::new(topic.name.as_str(), index);
+                results.extend(topic.partitions.iter().map(|it| (partition(it.partition_index), check(it.error_code, None))));
+            }
+            Ok(results)
+        })
+        .await
+    }
+}
+
+fn fetched_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, GroupOffset>> {
+    let mut offsets = BTreeMap::new();
+    let mut add = |topic: &str, index: i32, offset: i64, epoch: i32, metadata: Option<String>| {
+        if offset >= 0 {
+            let committed = GroupOffset { offset, leader_epoch: (epoch >= 0).then_some(epoch), metadata: metadata.unwrap_or_default() };
+            offsets.insert(TopicPartition::new(topic, index), committed);
+        }
+    };
+    check(response.error_code, None)?;
+    for topic in response.topics {
+        for it in topic.partitions {
+            check(it.error_code, None)?;
+            add(&topic.name, it.partition_index, it.committed_offset, it.committed_leader_epoch, it.metadata);
+        }
+    }
+    for group in response.groups {
+        check(group.error_code, None)?;
+        for topic in group.topics {
+            for it in topic.partitions {
+                check(it.error_code, None)?;
+                add(&topic.name, it.partition_index, it.committed_offset, it.committed_leader_epoch, it.metadata);
+            }
+        }
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,209 @@
+//! Listing, describing and deleting groups.
+
+use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
+use milena_protocol::messages::consumer_group_describe_response::{Assignment, Member};
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
+use milena_protocol::messages::describe_groups_response::DescribedGroupMember;
+use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
+use milena_protocol::messages::list_groups_request::ListGroupsRequest;
+use milena_protocol::records::consumer_protocol::consumer_protocol_assignment::ConsumerProtocolAssignment;
+use milena_protocol::{Cursor, ErrorCode};
+
+use super::Admin;
+use super::routing::{check, failure, missing};
+use crate::cluster::{Target, Topics};
+use crate::{ErrorKind, Node, Result, TopicPartition};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupListing {
+    pub id: String,
+    /// `Classic`, `Consumer`, `Share` or `Streams`.
+    pub group_type: String,
+    /// `consumer` for consumers; empty for a group that only stores offsets.
+    pub protocol_type: String,
+    /// `Stable`, `Empty` and so on.
+    pub state: String,
+}
+
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct GroupDescription {
+    pub id: String,
+    /// `Classic` or `Consumer`.
+    pub group_type: String,
+    pub state: String,
+    /// Empty while a classic group has no members.
+    pub assignor: String,
+    pub coordinator: Node,
+    /// `None` in a classic group.
+    pub epoch: Option<i32>,
+    pub target_assignment_epoch: Option<i32>,
+    /// Ordered by member id.
+    pub members: Vec<GroupMember>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupMember {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    pub assignment: Vec<TopicPartition>,
+    /// `None` in a classic group.
+    pub target_assignment: Option<Vec<TopicPartition>>,
+    pub epoch: Option<i32>,
+    /// Whether a member of a KIP-848 group uses that protocol rather than the classic one.
+    pub upgraded: Option<bool>,
+}
+
+impl Admin {
+    /// Lists the groups of all brokers, ordered by id. Fails if one broker does, because the list would be incomplete.
+    pub async fn list_groups(&self) -> Result<Vec<GroupListing>> {
+        let metadata = self.cluster.metadata(Topics::None, self.cluster.deadline()).await?;
+        let mut groups = Vec::new();
+        for id in metadata.nodes.keys() {
+            let target = Target::Node(*id);
+            let listed =
+                self.call(&target, ListGroupsRequest::default(), |response| check(response.error_code, None).map(|()| response.groups));
+            groups.extend(listed.await?.into_iter().map(|group| GroupListing {
+                id: group.group_id,
+                group_type: group_type(&group.group_type),
+                protocol_type: group.protocol_type,
+                state: group.group_state,
+            }));
+        }
+        groups.sort_by(|a, b| a.id.cmp(&b.id));
+        // Two brokers may list a group while its coordinator moves.
+        groups.dedup_by(|a, b| a.id == b.id);
+        Ok(groups)
+    }
+
+    /// Describes a classic or KIP-848 group. An unknown group is the error `GROUP_ID_NOT_FOUND`.
+    pub async fn describe_group(&self, group: &str) -> Result<GroupDescription> {
+        let mut description = match self.describe_consumer_group(group).await {
+            Err(error)
+                if error.kind() == ErrorKind::UnsupportedVersion
+                    || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) =>
+            {
+                self.describe_classic_group(group).await?
+            }
+            described => described?,
+        };
+        description.members.sort_by(|a, b| a.id.cmp(&b.id));
+        Ok(description)
+    }
+
+    /// Deletes an empty group and its offsets.
+    pub async fn delete_group(&self, group: &str) -> Result<()> {
+        let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()], ..Default::default() };
+        self.call(&Target::Group(group.to_owned()), request, |response| {
+            check(response.results.first().ok_or_else(|| missing(&group))?.error_code, None)
+        })
+        .await
+    }
+
+    /// Removes a static member without waiting for its session to expire.
+    pub async fn remove_static_member(&self, group: &str, instance_id: &str) -> Result<()> {
+        let members = vec![MemberIdentity { group_instance_id: Some(instance_id.to_owned()), ..Default::default() }];
+        let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
+        self.call(&Target::Group(group.to_owned()), request, |response| {
+            check(response.error_code, None)?;
+            check(response.members.first().ok_or_else(|| missing(&instance_id))?.error_code, None)
+        })
+        .await
+    }
+
+    async fn describe_consumer_group(&self, id: &str) -> Result<GroupDescription> {
+        let target = Target::Group(id.to_owned());
+        let request = ConsumerGroupDescribeRequest { group_ids: vec![id.to_owned()], ..Default::default() };
+        let described = self.call(&target, request, |response| {
+            let group = response.groups.into_iter().next().ok_or_else(|| missing(&id))?;
+            check(group.error_code, group.error_message.as_deref()).map(|()| group)
+        });
+        let group = described.await?;
+        Ok(GroupDescription {
+            id: group.group_id,
+            group_type: "Consumer".to_owned(),
+            state: group.group_state,
+            assignor: group.assignor_name,
+            coordinator: self.cluster.coordinator(&target, self.cluster.deadline()).await?,
+            epoch: Some(group.group_epoch),
+            target_assignment_epoch: Some(group.assignment_epoch),
+            members: group.members.into_iter().map(consumer_member).collect(),
+        })
+    }
+
+    async fn describe_classic_group(&self, id: &str) -> Result<GroupDescription> {
+        let target = Target::Group(id.to_owned());
+        let request = DescribeGroupsRequest { groups: vec![id.to_owned()], ..Default::default() };
+        let described = self.call(&target, request, |response| {
+            let group = response.groups.into_iter().next().ok_or_else(|| missing(&id))?;
+            check(group.error_code, group.error_message.as_deref()).map(|()| group)
+        });
+        let group = described.await?;
+        // Before version 6, an unknown group is described as dead.
+        if group.group_state == "Dead" {
+            return Err(failure(ErrorCode::GroupIdNotFound, format!("group {id} does not exist")));
+        }
+        let of_consumers = group.protocol_type == "consumer";
+        Ok(GroupDescription {
+            id: group.group_id,
+            group_type: "Classic".to_owned(),
+            state: group.group_state,
+            assignor: group.protocol_data,
+            coordinator: self.cluster.coordinator(&target, self.cluster.deadline()).await?,
+            epoch: None,
+            target_assignment_epoch: None,
+            members: group.members.into_iter().map(|member| classic_member(member, of_consumers)).collect(),
+        })
+    }
+}
+
+/// Brokers send the type in lower case, and none before ListGroups 5.
+fn group_type(listed: &str) -> String {
+    let mut letters = listed.chars();
+    letters.next().map_or_else(|| "Classic".to_owned(), |first| first.to_uppercase().chain(letters).collect())
+}
+
+fn consumer_member(member: Member) -> GroupMember {
+    let assigned = |it: Assignment| partitions(it.topic_partitions.into_iter().map(|topic| (topic.topic_name, topic.partitions)));
+    GroupMember {
+        id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        host: member.client_host,
+        assignment: assigned(member.assignment),
+        target_assignment: Some(assigned(member.target_assignment)),
+        epoch: Some(member.member_epoch),
+        upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
+    }
+}
+
+fn classic_member(member: DescribedGroupMember, is_consumer: bool) -> GroupMember {
+    // The coordinator does not validate assignments, and they are empty during a rebalance.
+    let mut cursor = Cursor::new(&member.member_assignment);
+    let version = cursor.i16().min(ConsumerProtocolAssignment::HIGHEST);
+    let assignment = ConsumerProtocolAssignment::decode(&mut cursor, version).ok().filter(|_| is_consumer).unwrap_or_default();
+    GroupMember {
+        assignment: partitions(assignment.assigned_partitions.into_iter().map(|topic| (topic.topic, topic.partitions))),
+        id: member.member_id,
+        instance_id: member.group_instance_id,
+        client_id: member.client_id,
+        host: member.client_host,
+        target_assignment: None,
+        epoch: None,
+        upgraded: None,
+    }
+}
+
+fn partitions(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for (topic, indexes) in topics {
+        all.extend(indexes.into_iter().map(|index| TopicPartition::new(topic.as_str(), index)));
+    }
+    all.sort();
+    all
+}

@@ -1,0 +1,68 @@
+//! Cluster administration: topics, configurations, groups, offsets, replicas, quotas and the metadata quorum.
+//!
+//! Every call finds the node that serves it and retries transient failures until `default.api.timeout.ms` has passed. A call about
+//! several items returns [`Each`]: the outer `Result` is that of the request, the inner ones are those of the items.
+//!
+//! ACLs, delegation tokens, transactions, share groups and streams groups are not covered.
+//!
+//! ```no_run
+//! use milena_client::ClientConfig;
+//! use milena_client::admin::{Admin, NewTopic};
+//!
+//! # async fn example() -> milena_client::Result<()> {
+//! let admin = Admin::new(ClientConfig::new("localhost:9092"))?;
+//! for (name, created) in admin.create_topics(&[NewTopic::new("orders").partitions(6)]).await? {
+//!     println!("{name} has the id {}", created?);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+
+mod configs;
+mod group_offsets;
+mod groups;
+mod nodes;
+mod partitions;
+mod quorum;
+mod quotas;
+mod replicas;
+mod routing;
+mod topics;
+
+use std::collections::BTreeMap;
+
+pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
+pub use group_offsets::GroupOffset;
+pub use groups::{GroupDescription, GroupListing, GroupMember};
+pub use milena_protocol::enums::{ConfigResourceType, ConfigSource, ElectionType, FeatureUpgradeType};
+pub use nodes::{ClusterDescription, FeatureUpdate, Features, NodeDescription};
+pub use partitions::{ActiveProducer, ListedOffset, OffsetSpec};
+pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
+pub use quotas::{QuotaEntity, QuotaMatch, ScramCredential};
+pub use replicas::{LogDir, Reassignment, ReplicaLog, ReplicationFactorChange};
+pub use topics::{NewTopic, PartitionDescription, TopicDescription, TopicListing};
+
+use crate::cluster::Cluster;
+use crate::{ClientConfig, Result};
+
+/// One result for each item of a request.
+pub type Each<K, V> = BTreeMap<K, Result<V>>;
+
+/// An administrative client. Clones share their connections.
+#[derive(Clone)]
+pub struct Admin {
+    cluster: Cluster,
+}
+
+impl Admin {
+    /// Validates the configuration. Connections are opened by the first call that needs them.
+    pub fn new(config: ClientConfig) -> Result<Self> {
+        Ok(Self { cluster: Cluster::new(config)? })
+    }
+}
+
+impl std::fmt::Debug for Admin {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Admin").finish_non_exhaustive()
+    }
+}

@@ -19,6 +19,7 @@ use crate::broker;
 use crate::broker_config::{Fault, cordons_everything, relation_faults};
 use crate::option::{Kind, OptionRow, Update};
 use crate::settings::{BadValue, Settings};
+use crate::throttle::Throttle;
 use crate::topic_config::Overrides;
 use crate::value::Value;
 
@@ -62,7 +63,7 @@ pub const NOT_LIVE: &[(&str, &str)] = &[("num.io.threads", "the threads are star
 pub const MOVE_BYTES_PER_SECOND: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Rates of copying, which `kafka-reassign-partitions` sets for one broker. They have no rows, for the same reason.
-pub(crate) const RATES: [&str; 3] = [MOVE_BYTES_PER_SECOND, "leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+pub const RATES: [&str; 3] = [MOVE_BYTES_PER_SECOND, "leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
 /// One broker's options, level by level. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -145,6 +146,16 @@ impl Levels {
         set.filter(|rate| *rate < i64::MAX).map(i64::unsigned_abs)
     }
 
+    /// Bytes per second that this broker may send (`Leader`) or fetch (`Follower`) for throttled replicas; `None`: no limit.
+    pub fn replication_bytes_per_second(&self, side: Throttle) -> Option<u64> {
+        let name = match side {
+            Throttle::Leader => RATES[1],
+            Throttle::Follower => RATES[2],
+        };
+        let set = [&self.broker, &self.cluster].into_iter().find_map(|level| rate(level.get(name)?));
+        set.filter(|rate| *rate < i64::MAX).map(i64::unsigned_abs)
+    }
+
     /// Whether no log directory of the broker takes new partitions (KIP-1066).
     ///
     /// The directories are those of the file: where it is another node's, only `*` is understood of what is set for that broker.
@@ -194,8 +205,8 @@ pub fn check_each(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigErro
             check_class(name, row, text)?;
         }
     }
-    match new.get(MOVE_BYTES_PER_SECOND).filter(|text| rate(text).is_none()) {
-        Some(text) => Err(DynamicConfigError::NoRate { name: MOVE_BYTES_PER_SECOND, text: text.clone() }),
+    match RATES.into_iter().find_map(|name| Some((name, new.get(name).filter(|text| rate(text).is_none())?))) {
+        Some((name, text)) => Err(DynamicConfigError::NoRate { name, text: text.clone() }),
         None => Ok(()),
     }
 }

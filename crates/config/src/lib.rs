@@ -35,6 +35,7 @@ pub mod releases;
 pub mod retired;
 pub mod settings;
 pub mod sources;
+pub mod throttle;
 pub mod topic;
 pub mod topic_config;
 pub mod value;

@@ -2,15 +2,12 @@
 
 // What a later release brings.
 pub(crate) const ACCESS: &str = "access control comes in a later release";
-pub(crate) const CLUSTER: &str = "clusters of several nodes come in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
 pub(crate) const OAUTH: &str = "login by token comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
 pub(crate) const QUOTAS: &str = "quotas come in a later release";
-pub(crate) const RACK: &str = "racks matter with clusters of several nodes, which come in a later release";
 pub(crate) const SASL: &str = "SASL comes in a later release";
 pub(crate) const SHARE: &str = "share groups come in a later release";
-pub(crate) const SNAPSHOTS: &str = "the metadata log is kept whole in this release";
 pub(crate) const STREAMS: &str = "streams groups come in a later release";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
 pub(crate) const TLS: &str = "TLS comes in a later release";
@@ -19,8 +16,11 @@ pub(crate) const TRANSACTIONS: &str = "transactions come in a later release";
 
 // What works differently here, and has nothing to adjust.
 pub(crate) const ADMISSION: &str = "requests are admitted by the memory that they take, not by their number";
+pub(crate) const AUTOTUNING: &str = "the kernel sizes the buffers of connections between nodes";
 pub(crate) const BUFFERS: &str = "write buffers are not kept by size";
 pub(crate) const CHECKPOINTS: &str = "all checkpoints are written together, at log.flush.offset.checkpoint.interval.ms";
+pub(crate) const CONNECT_TIMEOUT: &str = "the timeout of a request to another node includes connecting";
+pub(crate) const CONTROLLER_FIRST: &str = "controller listeners always open first, and the others once the broker has joined";
 pub(crate) const INSTANT: &str = "a start takes milliseconds";
 pub(crate) const JAVA: &str = "it is about Java";
 pub(crate) const METRICS: &str = "the metrics tell how long things take";
@@ -29,6 +29,9 @@ pub(crate) const NO_NOOP: &str = "an idle node writes nothing";
 pub(crate) const ONE_ENTRY: &str = "an entry of the metadata log is one decision, whatever its size";
 pub(crate) const PURGATORY: &str = "who waits is found by what it waits for; there is no list to clean";
 pub(crate) const REPORTERS: &str = "metrics are Prometheus, at metrics.listener";
+pub(crate) const REQUEST_TIMEOUT: &str = "requests to the controller are bounded by request.timeout.ms";
+pub(crate) const SNAPSHOTS: &str =
+    "the metadata log keeps metadata.log.max.record.bytes.between.snapshots of the entries before its snapshot";
 pub(crate) const STABLE: &str = "only finished versions exist here";
 pub(crate) const THREADS: &str = "all work is done by the threads of num.io.threads";
 pub(crate) const WITH_RETENTION: &str = "idle producers are forgotten when retention is looked at";

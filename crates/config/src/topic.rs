@@ -2,7 +2,7 @@
 
 use crate::broker;
 use crate::option::{OptionRow, options};
-use crate::reasons::{CLUSTER, QUOTAS, TIERING};
+use crate::reasons::TIERING;
 
 options! { KAFKA:
     /// What becomes of old records: `delete` by age and size, `compact` keeps the last of each key, both do both, empty keeps all.
@@ -24,13 +24,13 @@ options! { KAFKA:
     /// A partition is synced to disk after this long.
     FLUSH_MS: long "flush.ms" = "9223372036854775807", AtLeast(0), Medium, OnResource, Works => [broker::LOG_FLUSH_INTERVAL_MS.times(1), broker::LOG_FLUSH_SCHEDULER_INTERVAL_MS.times(1)];
     /// Replicas whose fetching counts against the limit of their broker, as `partition:broker`; `*` for all.
-    FOLLOWER_REPLICATION_THROTTLED_REPLICAS: list "follower.replication.throttled.replicas" = "", ThrottledReplicas, Medium, OnResource, Later(QUOTAS);
+    FOLLOWER_REPLICATION_THROTTLED_REPLICAS: list "follower.replication.throttled.replicas" = "", ThrottledReplicas, Medium, OnResource, Works;
     /// Bytes of records between two entries of an index.
     INDEX_INTERVAL_BYTES: int "index.interval.bytes" = "4096", AtLeast(0), Medium, OnResource, Works => [broker::LOG_INDEX_INTERVAL_BYTES.times(1)];
     /// Size of a segment, without a lower bound, for tests.
     INTERNAL_SEGMENT_BYTES: int "internal.segment.bytes" = null, Any, Medium, OnResource, Works, internal;
     /// Replicas whose serving counts against the limit of their broker, as `partition:broker`; `*` for all.
-    LEADER_REPLICATION_THROTTLED_REPLICAS: list "leader.replication.throttled.replicas" = "", ThrottledReplicas, Medium, OnResource, Later(QUOTAS);
+    LEADER_REPLICATION_THROTTLED_REPLICAS: list "leader.replication.throttled.replicas" = "", ThrottledReplicas, Medium, OnResource, Works;
     /// How much of a partition stays on local disk when it is also remote; -2 means `retention.bytes`.
     LOCAL_RETENTION_BYTES: long "local.retention.bytes" = "-2", AtLeast(-2), Medium, OnResource, Later(TIERING) => [broker::LOG_LOCAL_RETENTION_BYTES.times(1)];
     /// How long records that are also remote stay on local disk; -2 means as long as `retention.ms`.
@@ -72,7 +72,7 @@ options! { KAFKA:
     /// Age at which a partition's active segment is closed.
     SEGMENT_MS: long "segment.ms" = "604800000", AtLeast(1), Medium, OnResource, Works => [broker::LOG_ROLL_MS.times(1), broker::LOG_ROLL_HOURS.times(3_600_000)];
     /// Whether a replica that may lack acknowledged records can become leader when no other is left.
-    UNCLEAN_LEADER_ELECTION_ENABLE: boolean "unclean.leader.election.enable" = "false", Any, Medium, OnResource, Later(CLUSTER) => [broker::UNCLEAN_LEADER_ELECTION_ENABLE.times(1)];
+    UNCLEAN_LEADER_ELECTION_ENABLE: boolean "unclean.leader.election.enable" = "false", Any, Medium, OnResource, Works => [broker::UNCLEAN_LEADER_ELECTION_ENABLE.times(1)];
 }
 
 options! { OWN:

@@ -1,7 +1,7 @@
 //! Options: the group coordinator; classic, consumer and streams groups.
 
 use crate::option::options;
-use crate::reasons::{BUFFERS, CLUSTER, NO_LINGER, STREAMS, THREADS};
+use crate::reasons::{BUFFERS, NO_LINGER, STREAMS, THREADS};
 
 options! { GROUPS_ROWS:
     /// Which kinds of groups are served: `classic`, `consumer`, `share`, `streams`; of the last two none is yet.
@@ -25,7 +25,7 @@ options! { GROUPS_ROWS:
     /// Bytes that are read at once when the state of groups is loaded.
     OFFSETS_LOAD_BUFFER_SIZE: int "offsets.load.buffer.size" = "5242880", AtLeast(1), High, ReadOnly, Works;
     /// How long a commit may wait for the in-sync replicas before it fails.
-    OFFSETS_COMMIT_TIMEOUT_MS: int "offsets.commit.timeout.ms" = "5000", AtLeast(1), High, ReadOnly, Later(CLUSTER);
+    OFFSETS_COMMIT_TIMEOUT_MS: int "offsets.commit.timeout.ms" = "5000", AtLeast(1), High, ReadOnly, Works;
     /// Longest text that a client may attach to a committed offset.
     OFFSET_METADATA_MAX_BYTES: int "offset.metadata.max.bytes" = "4096", Any, High, ReadOnly, Works;
     /// How long committed offsets outlive the last member of their group.

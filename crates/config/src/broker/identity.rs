@@ -1,7 +1,7 @@
 //! Options: who this process is, and how it stays a member of its cluster.
 
 use crate::option::options;
-use crate::reasons::{CLUSTER, INSTANT, PROVIDERS, RACK, STABLE};
+use crate::reasons::{CONTROLLER_FIRST, INSTANT, PROVIDERS, STABLE};
 
 options! { IDENTITY_ROWS:
     /// What this process is: `broker`, `controller` or both. Where it is absent, as in files from before 3.3, the process is both.
@@ -11,17 +11,17 @@ options! { IDENTITY_ROWS:
     /// Older name of `node.id`; where both are given they must agree.
     BROKER_ID: int "broker.id" = "-1", Any, High, ReadOnly, Works;
     /// Rack or zone in which this broker stands, for spreading replicas and for reading from one nearby.
-    BROKER_RACK: string "broker.rack" = null, Any, Medium, ReadOnly, Later(RACK);
+    BROKER_RACK: string "broker.rack" = null, Any, Medium, ReadOnly, Works;
     /// Listeners that open before the broker has joined its cluster; none given means those of the controllers.
-    EARLY_START_LISTENERS: list "early.start.listeners" = null, Unique, High, ReadOnly, Later(CLUSTER);
+    EARLY_START_LISTENERS: list "early.start.listeners" = null, Unique, High, ReadOnly, Never(CONTROLLER_FIRST);
     /// How long a starting broker tries to register with the controllers before it gives up.
-    INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: int "initial.broker.registration.timeout.ms" = "60000", Any, Medium, ReadOnly, Later(CLUSTER);
+    INITIAL_BROKER_REGISTRATION_TIMEOUT_MS: int "initial.broker.registration.timeout.ms" = "60000", Any, Medium, ReadOnly, Works;
     /// How often a broker tells the active controller that it lives; above half of the session timeout is too seldom.
-    BROKER_HEARTBEAT_INTERVAL_MS: int "broker.heartbeat.interval.ms" = "2000", Any, Medium, ReadOnly, Later(CLUSTER);
+    BROKER_HEARTBEAT_INTERVAL_MS: int "broker.heartbeat.interval.ms" = "2000", Any, Medium, ReadOnly, Works;
     /// After this long without a heartbeat the controller fences a broker and moves its leaderships away.
-    BROKER_SESSION_TIMEOUT_MS: int "broker.session.timeout.ms" = "9000", Any, Medium, ReadOnly, Later(CLUSTER);
+    BROKER_SESSION_TIMEOUT_MS: int "broker.session.timeout.ms" = "9000", Any, Medium, ReadOnly, Works;
     /// Whether a stopping broker hands its leaderships to others first.
-    CONTROLLED_SHUTDOWN_ENABLE: boolean "controlled.shutdown.enable" = "true", Any, Medium, ReadOnly, Later(CLUSTER);
+    CONTROLLED_SHUTDOWN_ENABLE: boolean "controlled.shutdown.enable" = "true", Any, Medium, ReadOnly, Works;
     /// Names of the sources that `${name:path:key}` in a value may refer to.
     CONFIG_PROVIDERS: list "config.providers" = "", Unique, Low, ClusterWide, Later(PROVIDERS);
     /// Whether versions of the protocol that are still being designed are offered.

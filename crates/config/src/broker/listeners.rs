@@ -1,7 +1,7 @@
 //! Options: listeners, connections and the limits that hold strangers in check.
 
 use crate::option::options;
-use crate::reasons::{ADMISSION, CLUSTER, SASL, THREADS};
+use crate::reasons::{ADMISSION, CONNECT_TIMEOUT, SASL, THREADS};
 
 options! { LISTENERS_ROWS:
     /// Where this node listens: a list of `NAME://host:port`. An empty host is every interface, port 0 any free port.
@@ -36,7 +36,7 @@ options! { LISTENERS_ROWS:
     /// Memory that requests in flight may hold together; -1 leaves the limit to `milena.request.memory.bytes`.
     QUEUED_MAX_REQUEST_BYTES: long "queued.max.request.bytes" = "-1", Any, Medium, ReadOnly, Works;
     /// How long this broker waits for the answer to a request of its own.
-    REQUEST_TIMEOUT_MS: int "request.timeout.ms" = "30000", Any, High, ReadOnly, Later(CLUSTER);
+    REQUEST_TIMEOUT_MS: int "request.timeout.ms" = "30000", Any, High, ReadOnly, Works;
     /// Most connections at one time; one more is closed at once.
     MAX_CONNECTIONS: int "max.connections" = "2147483647", AtLeast(0), Medium, ClusterWide, Works;
     /// Most connections from one address at one time.
@@ -53,9 +53,9 @@ options! { LISTENERS_ROWS:
     /// How long a login lasts before the client must repeat it; 0 is for ever.
     CONNECTIONS_MAX_REAUTH_MS: long "connections.max.reauth.ms" = "0", Any, Medium, ReadOnly, Later(SASL);
     /// How long the first attempt to connect to another node may take.
-    SOCKET_CONNECTION_SETUP_TIMEOUT_MS: long "socket.connection.setup.timeout.ms" = "10000", Any, Medium, ReadOnly, Later(CLUSTER);
+    SOCKET_CONNECTION_SETUP_TIMEOUT_MS: long "socket.connection.setup.timeout.ms" = "10000", Any, Medium, ReadOnly, Never(CONNECT_TIMEOUT);
     /// How long an attempt to connect to another node may take after several have failed.
-    SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS: long "socket.connection.setup.timeout.max.ms" = "30000", Any, Medium, ReadOnly, Later(CLUSTER);
+    SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS: long "socket.connection.setup.timeout.max.ms" = "30000", Any, Medium, ReadOnly, Never(CONNECT_TIMEOUT);
     /// Most partitions in one page of DescribeTopicPartitions.
     MAX_REQUEST_PARTITION_SIZE_LIMIT: int "max.request.partition.size.limit" = "2000", AtLeast(1), Medium, ReadOnly, Works;
 }

@@ -1,6 +1,6 @@
 //! What must hold between options, and which values this release refuses. Each function adds to the faults; none stops at the first.
 
-use super::{Fault, Warning, log_dirs, network, node_id};
+use super::{Fault, Warning, cluster, log_dirs, network};
 use crate::broker::{self, *};
 use crate::option::{Effect, Key};
 use crate::properties::Properties;
@@ -9,7 +9,7 @@ use crate::settings::Settings;
 
 pub(super) fn relations(settings: &Settings, faults: &mut Vec<Fault>) {
     identity(settings, faults);
-    quorum(settings, faults);
+    cluster::check_quorum(settings, faults);
     times_and_sizes(settings, faults);
     groups(settings, faults);
     directories(settings, faults);
@@ -22,37 +22,6 @@ fn identity(settings: &Settings, faults: &mut Vec<Fault>) {
     let (node, broker) = (settings.optional(NODE_ID), settings.get(BROKER_ID));
     if broker >= 0 && node.is_some_and(|node| node != broker) {
         faults.push(Fault::Differ { left: "node.id", right: "broker.id" });
-    }
-    let Some(roles) = settings.optional(PROCESS_ROLES) else { return };
-    if roles.len() < 2 {
-        let instead = "a node is broker and controller in one until clusters of several nodes come; write process.roles=broker,controller";
-        faults.push(Fault::NotYet { option: "process.roles", value: roles.join(","), instead });
-    }
-}
-
-/// A quorum of this node alone is served; every other is for a later release.
-fn quorum(settings: &Settings, faults: &mut Vec<Fault>) {
-    let instead = "clusters of several nodes do; name this node only";
-    let voters = settings.get(CONTROLLER_QUORUM_VOTERS);
-    let mut ids = Vec::new();
-    for voter in &voters {
-        match voter.split_once('@').map(|(id, place)| (id.trim().parse::<i32>(), crate::listener::HostPort::parse(place))) {
-            Some((Ok(id), Ok(_))) => ids.push(id),
-            _ => {
-                let why = "write id@host:port";
-                faults.push(Fault::Refused { option: "controller.quorum.voters", value: voter.clone(), why });
-            }
-        }
-    }
-    if voters.len() > 1 {
-        faults.push(Fault::NotYet { option: "controller.quorum.voters", value: voters.join(","), instead });
-    } else if ids.first().is_some_and(|id| *id != node_id(settings)) {
-        let why = "names another node than node.id; a node alone is its own voter";
-        faults.push(Fault::Refused { option: "controller.quorum.voters", value: voters.join(","), why });
-    }
-    let servers = settings.get(CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
-    if servers.len() > 1 {
-        faults.push(Fault::NotYet { option: "controller.quorum.bootstrap.servers", value: servers.join(","), instead });
     }
 }
 

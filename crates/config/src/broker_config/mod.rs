@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker;
-use crate::listener::{HostPort, Listener, ListenerError};
+use crate::listener::{HostPort, Listener, ListenerError, SecurityProtocol};
 use crate::option::{Effect, Key};
 use crate::properties::{Properties, PropertiesError};
 use crate::retired::{self, Fate};
@@ -19,9 +19,12 @@ use crate::topic_config::{Overrides, TopicConfig};
 use crate::value::Value;
 
 mod check;
+mod cluster;
 mod network;
 #[cfg(test)]
 mod tests;
+
+pub use cluster::{LeadershipConfig, RaftConfig, ReplicationConfig, Roles, StaticVoter};
 
 /// Everything that a broker is told at start.
 #[derive(Debug, Clone)]
@@ -276,9 +279,7 @@ pub enum Warning {
     NotYet { name: &'static str, why: &'static str },
     #[error("`{name}` has no effect yet: {}", crate::dynamic::ONE_LISTENER)]
     OneListener { name: String },
-    #[error(
-        "the listener {listener} is not opened in this release: ask another one what you would ask the controller (`--bootstrap-server`)"
-    )]
+    #[error("the controller listener {listener} is not opened, because this release serves PLAINTEXT only; use `--bootstrap-server`")]
     ControllerListener { listener: String },
     #[error("`{name}` has no effect: {why}")]
     WithoutEffect { name: &'static str, why: &'static str },
@@ -352,9 +353,11 @@ impl BrokerConfig {
         warnings.dedup();
         check::relations(&settings, &mut faults);
         check::java_classes(&settings, &mut faults, &mut warnings);
-        let listeners = network::listeners(&settings, &mut faults);
-        let of_controllers = listeners.iter().filter(|listener| listener.controller);
-        warnings.extend(of_controllers.map(|listener| Warning::ControllerListener { listener: listener.to_string() }));
+        let mut listeners = network::listeners(&settings, &mut faults);
+        let standalone = cluster::is_standalone(&settings, &listeners);
+        cluster::complete_listeners(&settings, &mut listeners, &mut faults);
+        let not_served = listeners.iter().filter(|listener| listener.controller && listener.protocol != SecurityProtocol::Plaintext);
+        warnings.extend(not_served.map(|listener| Warning::ControllerListener { listener: listener.to_string() }));
         let inter_broker_listener = network::inter_broker(&settings, &listeners, &mut faults);
         let metrics_listener = network::metrics_listener(&settings, &mut faults);
         // Its faults are among those of the relations.
@@ -363,7 +366,7 @@ impl BrokerConfig {
             return Err(Faults(faults));
         }
         let mut settings = settings;
-        stand_in(&mut settings);
+        stand_in(&mut settings, standalone);
         let read = Reader { settings };
         Ok(Loaded { config: read.config(listeners, inter_broker_listener, metrics_listener, per_ip), warnings })
     }
@@ -465,7 +468,7 @@ pub(crate) fn relation_faults(settings: &Settings) -> Vec<Fault> {
 
 /// Writes down what a lone node takes for options that were not given and whose defaults it cannot use, so that whoever asks is told
 /// what is in force.
-fn stand_in(settings: &mut Settings) {
+fn stand_in(settings: &mut Settings, standalone: bool) {
     let node = node_id(settings);
     for key in [broker::NODE_ID, broker::BROKER_ID] {
         settings.set(key.row, Value::Int(node));
@@ -473,9 +476,9 @@ fn stand_in(settings: &mut Settings) {
     if !settings.is_given(broker::PROCESS_ROLES) {
         settings.set(broker::PROCESS_ROLES.row, Value::List(vec!["broker".to_owned(), "controller".to_owned()]));
     }
-    // Kafka's 3 could never be met.
+    // A standalone node could never meet Kafka's default of 3.
     for key in [broker::OFFSETS_TOPIC_REPLICATION_FACTOR, broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR] {
-        if !settings.is_given(key) {
+        if standalone && !settings.is_given(key) {
             settings.set(key.row, Value::Short(1));
         }
     }

@@ -124,6 +124,9 @@ pub(super) fn inter_broker(settings: &Settings, listeners: &[Listener], faults: 
     }
     let option = if named.is_some() { "inter.broker.listener.name" } else { "security.inter.broker.protocol" };
     let name = named.unwrap_or(protocol).to_ascii_uppercase();
+    if !super::cluster::roles(settings).broker {
+        return name;
+    }
     if !listeners.iter().any(|listener| listener.name == name && !listener.controller) && faults.is_empty() {
         let why = "is no listener of this broker; name one of `listeners`";
         faults.push(Fault::UnknownListener { option, name: name.clone(), why });

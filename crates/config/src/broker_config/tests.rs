@@ -37,8 +37,7 @@ fn files_of_many_ages_start() {
     assert_eq!(config.listeners[0].advertised, Some(HostPort { host: "localhost".to_owned(), port: 9092 }));
     assert_eq!(load("").unwrap().config.listeners[0].to_string(), "PLAINTEXT://:9092");
     // Kafka has a line in its log for it, no more.
-    let heartbeats = load("broker.heartbeat.interval.ms=5000").unwrap().warnings;
-    assert!(matches!(heartbeats[..], [Warning::NotYet { name: "broker.heartbeat.interval.ms", .. }]), "{heartbeats:?}");
+    assert_eq!(load("broker.heartbeat.interval.ms=5000").unwrap().warnings, []);
 }
 
 /// Of the three options for one time only the one that wins is held against its bounds, and whatever is below 0 is for ever.
@@ -150,8 +149,12 @@ fn every_fault_is_reported_at_once() {
 fn one_rule_one_fault() {
     let cases = [
         ("node.id=1\nbroker.id=2", "node.id and broker.id"),
-        ("process.roles=broker\nnode.id=1", "process.roles=broker comes in a later release"),
-        ("controller.quorum.voters=1@a:1,2@b:1", "controller.quorum.voters=1@a:1,2@b:1 comes in a later release"),
+        ("process.roles=broker\nnode.id=1", "a broker must know its controllers"),
+        ("controller.quorum.voters=1@a:1,2@b:1", "a controller in a cluster needs a listener"),
+        ("controller.quorum.voters=1@a:1,1@b:1", "names an id or an address twice"),
+        ("process.roles=broker\ncontroller.quorum.voters=1@a:1", "does not include controller"),
+        ("process.roles=broker\ncontroller.quorum.voters=2@a:1", "has no host by which other nodes can reach it"),
+        ("process.roles=controller", "process.roles does not include broker"),
         ("controller.quorum.voters=5@a:1", "names another node than node.id"),
         ("controller.quorum.voters=a:1", "write id@host:port"),
         ("log.roll.ms=0", "log.roll.ms=0"),
@@ -223,10 +226,10 @@ fn what_has_no_effect_is_told_once() {
 }
 
 #[test]
-fn who_asks_the_controller_is_told_where_to_ask() {
+fn a_standalone_node_skips_a_controller_listener_with_tls() {
     let warnings = load(
         "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER,ELSEWHERE\n\
-                         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,ELSEWHERE:PLAINTEXT",
+                         listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT,ELSEWHERE:PLAINTEXT",
     )
     .unwrap()
     .warnings;

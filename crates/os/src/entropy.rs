@@ -2,7 +2,9 @@
 //!
 //! Not here: secrets' formats and identifiers with a meaning; callers make those from the bytes.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use rustix::rand::{GetRandomFlags, getrandom};
 
@@ -90,6 +92,12 @@ impl Random {
     /// A number in `low..=high`; `low` if they are the wrong way round.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
+    }
+
+    /// A whole number of milliseconds in `range`.
+    pub fn duration(&mut self, range: &RangeInclusive<Duration>) -> Duration {
+        let [low, high] = [range.start(), range.end()].map(|bound| u64::try_from(bound.as_millis()).unwrap_or(u64::MAX));
+        Duration::from_millis(self.between(low, high))
     }
 
     /// True `per_mille` times in a thousand.

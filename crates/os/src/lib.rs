@@ -91,9 +91,11 @@ impl Os {
     }
 
     /// A worker for what blocks: a named thread, or the caller itself where the disk is simulated and never blocks.
+    /// On a disk with [latency](SimDisk::set_latency) it is a task of the current runtime.
     pub fn worker(&self, name: &str, depth: usize) -> std::io::Result<thread::Worker> {
-        match self.disk {
+        match &self.disk {
             Disk::Real => thread::Worker::start(name, depth),
+            Disk::Sim(disk) if disk.has_latency() => Ok(thread::Worker::simulated(name, depth, Arc::clone(disk))),
             Disk::Sim(_) => Ok(thread::Worker::Inline),
         }
     }

@@ -99,7 +99,7 @@ impl Net {
                 tcp::configure(&stream)?;
                 Ok(Stream::Tcp(stream))
             }
-            Self::Memory(net) => net.connect(address).map(Stream::Memory),
+            Self::Memory(net) => net.handshake(address).await.map(Stream::Memory),
         }
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
+use crate::disk::sim::SimDisk;
 
 /// Starts a thread called `name` (the kernel shows the first 15 bytes).
 pub fn spawn_named<T: Send + 'static>(name: &str, body: impl FnOnce() -> T + Send + 'static) -> io::Result<JoinHandle<T>> {
@@ -96,6 +97,17 @@ enum Job {
     Again(Repeated),
 }
 
+impl Job {
+    fn run(self) {
+        let job = || match self {
+            Self::Once(Once(job)) => job(),
+            Self::Again(Repeated(job)) => job(),
+        };
+        // A job that panics loses its own result only; the thread serves on.
+        let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+    }
+}
+
 struct Once(Box<dyn FnOnce() + Send>);
 
 /// A job that is handed over again and again, without an allocation each time.
@@ -134,6 +146,8 @@ pub struct ThreadWorker {
     jobs: Option<mpsc::Sender<Job>>,
     queue: Arc<Queue>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// A task serves the queue instead of a thread.
+    simulated: bool,
 }
 
 /// Jobs, and which thread takes them.
@@ -155,12 +169,18 @@ impl Queue {
                 jobs.blocking_recv()
             };
             let Some(job) = next else { return };
-            let job = || match job {
-                Job::Once(Once(job)) => job(),
-                Job::Again(Repeated(job)) => job(),
-            };
-            // A job that panics loses its own result only; the thread serves on.
-            let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+            job.run();
+        }
+    }
+
+    async fn serve_with_latency(&self, disk: &SimDisk) {
+        let jobs = || self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some(job) = std::future::poll_fn(|context| jobs().poll_recv(context)).await {
+            let latency = disk.next_latency();
+            if !latency.is_zero() {
+                tokio::time::sleep(latency).await;
+            }
+            job.run();
         }
     }
 }
@@ -177,12 +197,31 @@ impl Worker {
         let queue = Arc::new(Queue { jobs: Mutex::new(queue), thread: AtomicU64::new(0) });
         let serving = Arc::clone(&queue);
         let thread = spawn_named(name, move || serving.serve(0))?;
-        Ok(Self::Thread(ThreadWorker { name: name.to_owned(), jobs: Some(jobs), queue, thread: Mutex::new(Some(thread)) }))
+        Ok(Self::Thread(ThreadWorker {
+            name: name.to_owned(),
+            jobs: Some(jobs),
+            queue,
+            thread: Mutex::new(Some(thread)),
+            simulated: false,
+        }))
+    }
+
+    /// A task of the current runtime that runs each job after the latency of `disk`. Dropping it does not wait for queued jobs.
+    pub(crate) fn simulated(name: &str, depth: usize, disk: Arc<SimDisk>) -> Self {
+        let (jobs, queue) = mpsc::channel::<Job>(depth.max(1));
+        let queue = Arc::new(Queue { jobs: Mutex::new(queue), thread: AtomicU64::new(0) });
+        let serving = Arc::clone(&queue);
+        drop(tokio::spawn(async move { serving.serve_with_latency(&disk).await }));
+        Self::Thread(ThreadWorker { name: name.to_owned(), jobs: Some(jobs), queue, thread: Mutex::new(None), simulated: true })
     }
 
     /// Another thread does what waits and what comes: the job under way may never return. If it does, its thread ends; nobody waits for it.
     pub fn replace_thread(&self) -> io::Result<()> {
         let Self::Thread(worker) = self else { return Ok(()) };
+        if worker.simulated {
+            // Simulated jobs are late but never hang.
+            return Ok(());
+        }
         let mut thread = worker.thread.lock().unwrap_or_else(PoisonError::into_inner);
         let number = worker.queue.thread.fetch_add(1, Ordering::AcqRel) + 1;
         let serving = Arc::clone(&worker.queue);
@@ -259,6 +298,19 @@ impl Drop for ThreadWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn disk_latency_delays_jobs_and_keeps_their_order() {
+        let os = crate::Os::simulated(1);
+        let latency = Duration::from_millis(40);
+        os.sim_disk().unwrap().set_latency(latency..=latency);
+        let (worker, done) = (os.worker("test", 4).unwrap(), Arc::new(AtomicU64::new(0)));
+        let (began, first) = (os.clock.monotonic(), Arc::clone(&done));
+        worker.try_hand_over(move || first.store(7, Ordering::Release)).unwrap();
+        assert_eq!(done.load(Ordering::Acquire), 0);
+        assert_eq!(worker.run(move || done.load(Ordering::Acquire)).await, Ok(7));
+        assert_eq!(os.clock.monotonic() - began, 2 * latency);
+    }
 
     #[tokio::test]
     async fn jobs_run_in_order_on_the_named_thread() {

@@ -22,7 +22,9 @@
 //!
 //! Bytes rot where somebody says so ([`SimDisk::rot_end`]).
 //!
-//! Not modelled: slowness (time is the clock's), permissions, links.
+//! Calls take no time, but jobs on worker threads can be delayed ([`SimDisk::set_latency`]).
+//!
+//! Not modelled: permissions, links.
 //! With [`Faults::NONE`] and no crash it is a memory disk.
 //! Every operation with its outcome goes into [`SimDisk::trace`]: same seed, same calls, same trace.
 
@@ -32,9 +34,11 @@ mod names;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, IoSlice};
+use std::ops::RangeInclusive;
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use self::content::{Content, PAGE};
 pub use self::faults::{Fault, Faults, Operation, Suffered};
@@ -65,6 +69,7 @@ pub struct SimDisk {
 struct State {
     random: Random,
     faults: Faults,
+    latency: Option<RangeInclusive<Duration>>,
     names: Names,
     files: BTreeMap<Inode, OpenFile>,
     next_inode: Inode,
@@ -124,6 +129,7 @@ impl SimDisk {
         let state = State {
             random: Random::new(seed),
             faults,
+            latency: None,
             names: Names::new(),
             files: BTreeMap::new(),
             next_inode: ROOT + 1,
@@ -208,6 +214,20 @@ impl SimDisk {
     /// What fails by chance from now on.
     pub fn set_faults(&self, faults: Faults) {
         self.state().faults = faults;
+    }
+
+    /// Delays each job of a [worker](crate::Os::worker) by a random time in `latency`. Workers created before the first call stay inline.
+    pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
+        self.state().latency = Some(latency);
+    }
+
+    pub(crate) fn has_latency(&self) -> bool {
+        self.state().latency.is_some()
+    }
+
+    pub(crate) fn next_latency(&self) -> Duration {
+        let state = &mut *self.state();
+        state.latency.as_ref().map_or(Duration::ZERO, |latency| state.random.duration(latency))
     }
 
     /// From now on `bytes` more may be written (rounded down to pages); existing content stays.

@@ -1,7 +1,10 @@
 //! A network in memory: byte streams with bounded buffers between addresses of one process.
 //!
 //! Fault model: with a seed, any read or write may come out short, as on a real socket; [`MemoryNet::cut`] ends connections as a dying process
-//! or a pulled cable does: what is in flight is lost, and both ends see a reset. Not modelled yet: delay, loss between living ends.
+//! or a pulled cable does: what is in flight is lost, and both ends see a reset. Connections opened by a [`MemoryNet::host`] also pass through
+//! `links`, which adds delay and partitions.
+
+mod links;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -9,7 +12,9 @@ use std::io::{self, IoSlice, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
+use self::links::{Links, Payload, Route};
 use crate::entropy::Random;
 
 /// Bytes that one direction of a connection holds before its writer waits.
@@ -18,9 +23,12 @@ const CAPACITY: usize = 64 << 10;
 /// Of a thousand reads and writes of a seeded network, how many come out short.
 const SHORT_PER_MILLE: u32 = 200;
 
+/// A network, or one host's view of it.
 #[derive(Debug)]
 pub struct MemoryNet {
-    state: Mutex<NetState>,
+    state: Arc<Mutex<NetState>>,
+    links: Arc<Mutex<Links>>,
+    host: Option<IpAddr>,
 }
 
 #[derive(Debug)]
@@ -68,7 +76,31 @@ impl MemoryNet {
     pub fn new(seed: u64) -> Arc<Self> {
         let random = (seed != 0).then(|| Random::new(seed));
         let state = NetState { listeners: BTreeMap::new(), connections: Vec::new(), names: BTreeMap::new(), next_port: FIRST_PORT, random };
-        Arc::new(Self { state: Mutex::new(state) })
+        Arc::new(Self { state: Arc::new(Mutex::new(state)), links: Arc::new(Mutex::new(Links::new(seed))), host: None })
+    }
+
+    /// The same network as seen by the host at `ip`. Its connections come from `ip`, and its wildcard and loopback addresses mean `ip`.
+    pub fn host(&self, ip: IpAddr) -> Arc<Self> {
+        Arc::new(Self { state: Arc::clone(&self.state), links: Arc::clone(&self.links), host: Some(ip) })
+    }
+
+    /// Closes every socket of the host at `ip`, as the kernel does when a process dies. Peers first receive what was already sent.
+    pub fn close_sockets(&self, ip: IpAddr) {
+        let (listeners, closed) = {
+            let mut state = lock(&self.state);
+            let listeners: Vec<_> = state.listeners.extract_if(.., |address, _| address.ip() == ip).collect();
+            let closed: Vec<_> = state.connections.iter().flat_map(|connection| connection.sockets_of(ip)).collect();
+            (listeners, closed)
+        };
+        drop(listeners);
+        closed.into_iter().for_each(|(outgoing, incoming)| close(&outgoing, &incoming));
+    }
+
+    /// Resets the connections between two hosts, as a firewall that loses its state does. Unread bytes are lost.
+    pub fn reset_connections(&self, one: IpAddr, other: IpAddr) {
+        let is_between = |connection: &&Connection| [[one, other], [other, one]].contains(&connection.ends.map(|end| end.ip()));
+        let pipes: Vec<_> = lock(&self.state).connections.iter().filter(is_between).flat_map(|found| found.pipes.clone()).collect();
+        pipes.iter().filter_map(Weak::upgrade).for_each(|pipe| pipe.reset());
     }
 
     /// From now on, `host` is known so.
@@ -102,6 +134,7 @@ impl MemoryNet {
     }
 
     pub(super) fn bind(self: &Arc<Self>, mut address: SocketAddr, backlog: u32) -> io::Result<MemoryListener> {
+        address = self.on_host(address);
         let mut state = lock(&self.state);
         if address.port() == 0 {
             address.set_port(state.take_port());
@@ -115,11 +148,33 @@ impl MemoryNet {
         Ok(MemoryListener { net: Arc::clone(self), address, queue })
     }
 
-    pub(super) fn connect(&self, address: SocketAddr) -> io::Result<MemoryStream> {
+    /// Connects after a round trip, so the attempt hangs while either direction is blocked.
+    pub(super) async fn handshake(&self, address: SocketAddr) -> io::Result<MemoryStream> {
+        let address = self.on_host(address);
+        let Some(host) = self.host else { return self.connect(address) };
+        self.route(host, address.ip()).travel().await;
+        let connected = self.connect(address);
+        self.route(address.ip(), host).travel().await;
+        connected
+    }
+
+    fn on_host(&self, address: SocketAddr) -> SocketAddr {
+        let is_local = address.ip().is_unspecified() || address.ip().is_loopback();
+        self.host.filter(|_| is_local).map_or(address, |ip| SocketAddr::new(ip, address.port()))
+    }
+
+    fn route(&self, from: IpAddr, to: IpAddr) -> Route {
+        Route { links: Arc::downgrade(&self.links), from, to }
+    }
+
+    fn connect(&self, address: SocketAddr) -> io::Result<MemoryStream> {
         let mut state = lock(&self.state);
         let queue = state.listener(address).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let client = SocketAddr::new(address.ip(), state.take_port());
-        let [there, back] = [(); 2].map(|()| Arc::new(Pipe::new(state.random.as_mut().map(Random::fork))));
+        let client = SocketAddr::new(self.host.unwrap_or(address.ip()), state.take_port());
+        let [there, back] = [(client, address), (address, client)].map(|(from, to)| {
+            let route = self.host.map(|_| self.route(from.ip(), to.ip()));
+            Arc::new(Pipe::new(state.random.as_mut().map(Random::fork), route))
+        });
         state.connections.retain(|connection| connection.pipes.iter().any(|pipe| pipe.strong_count() > 0));
         let pipes = [Arc::downgrade(&there), Arc::downgrade(&back)];
         state.connections.push(Connection { ends: [client, address], pipes });
@@ -128,6 +183,14 @@ impl MemoryNet {
         let stream = MemoryStream { incoming: back, outgoing: there, local: client, peer: address };
         queue.offer(accepted)?;
         Ok(stream)
+    }
+}
+
+impl Connection {
+    /// The outgoing and incoming pipe of each end that is at `ip`.
+    fn sockets_of(&self, ip: IpAddr) -> impl Iterator<Item = (Arc<Pipe>, Arc<Pipe>)> {
+        let ends = (0..2).filter(move |end| self.ends[*end].ip() == ip);
+        ends.filter_map(|end| self.pipes[end].upgrade().zip(self.pipes[1 - end].upgrade()))
     }
 }
 
@@ -210,11 +273,21 @@ pub struct MemoryStream {
 #[derive(Debug)]
 struct Pipe {
     state: Mutex<PipeState>,
+    /// `None`: everything arrives at once.
+    route: Option<Route>,
 }
 
 #[derive(Debug)]
 struct PipeState {
+    /// Written and not yet read, including what is still in transit.
     bytes: VecDeque<u8>,
+    /// How many of `bytes` the reader can see.
+    arrived: usize,
+    /// When the last packet is due; later packets must not overtake it.
+    last_due: Duration,
+    /// The writer has ended its side.
+    shut_down: bool,
+    /// The end of the stream has reached the reader.
     ended: bool,
     reader_gone: bool,
     reset: bool,
@@ -223,10 +296,22 @@ struct PipeState {
     random: Option<Random>,
 }
 
+/// What travels from the writer of a pipe to its reader.
+#[derive(Debug)]
+enum Signal {
+    Bytes(usize),
+    End,
+    /// The socket is closed, so the pipe in the opposite direction has no reader.
+    Close(Arc<Pipe>),
+}
+
 impl Pipe {
-    fn new(random: Option<Random>) -> Self {
+    fn new(random: Option<Random>, route: Option<Route>) -> Self {
         let state = PipeState {
             bytes: VecDeque::new(),
+            arrived: 0,
+            last_due: Duration::ZERO,
+            shut_down: false,
             ended: false,
             reader_gone: false,
             reset: false,
@@ -234,7 +319,30 @@ impl Pipe {
             writers: Vec::new(),
             random,
         };
-        Self { state: Mutex::new(state) }
+        Self { state: Mutex::new(state), route }
+    }
+
+    fn send(self: &Arc<Self>, signal: Signal) {
+        match &self.route {
+            Some(route) => route.send(Payload::Stream(Arc::clone(self), signal)),
+            None => self.receive(signal),
+        }
+    }
+
+    fn receive(&self, signal: Signal) {
+        match signal {
+            Signal::Bytes(count) => {
+                let mut state = lock(&self.state);
+                // A reset may have discarded them.
+                state.arrived = (state.arrived + count).min(state.bytes.len());
+                wake_all(state, |state| &mut state.readers);
+            }
+            Signal::End => self.change(|state| state.ended = true),
+            Signal::Close(opposite) => {
+                self.change(|state| state.ended = true);
+                opposite.change(|state| state.reader_gone = true);
+            }
+        }
     }
 
     fn change(&self, change: impl FnOnce(&mut PipeState)) {
@@ -250,6 +358,7 @@ impl Pipe {
         self.change(|state| {
             state.reset = true;
             state.bytes.clear();
+            state.arrived = 0;
         });
     }
 
@@ -258,22 +367,23 @@ impl Pipe {
         if state.reset {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        if state.bytes.is_empty() && !state.ended && !bytes.is_empty() {
+        if state.arrived == 0 && !state.ended && !bytes.is_empty() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let wanted = bytes.len().min(state.bytes.len());
+        let wanted = bytes.len().min(state.arrived);
         let wanted = state.shorten(wanted);
         let read = state.bytes.read(&mut bytes[..wanted])?;
+        state.arrived -= read;
         wake_all(state, |state| &mut state.writers);
         Ok(read)
     }
 
-    fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn write(self: &Arc<Self>, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = lock(&self.state);
         if state.reset {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        if state.reader_gone || state.ended {
+        if state.reader_gone || state.shut_down {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         let offered: usize = slices.iter().map(|slice| slice.len()).sum();
@@ -288,7 +398,8 @@ impl Pipe {
             state.bytes.extend(&slice[..turn]);
             left -= turn;
         }
-        wake_all(state, |state| &mut state.readers);
+        drop(state);
+        self.send(Signal::Bytes(taken));
         Ok(taken)
     }
 }
@@ -311,7 +422,7 @@ fn wake_all(mut state: MutexGuard<'_, PipeState>, list: impl Fn(&mut PipeState) 
 impl MemoryStream {
     pub(super) fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = lock(&self.incoming.state);
-        if !state.bytes.is_empty() || state.ended || state.reset {
+        if state.arrived > 0 || state.ended || state.reset {
             return Poll::Ready(Ok(()));
         }
         register(&mut state.readers, context.waker());
@@ -320,7 +431,7 @@ impl MemoryStream {
 
     pub(super) fn poll_writable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = lock(&self.outgoing.state);
-        if state.bytes.len() < CAPACITY || state.ended || state.reader_gone || state.reset {
+        if state.bytes.len() < CAPACITY || state.shut_down || state.reader_gone || state.reset {
             return Poll::Ready(Ok(()));
         }
         register(&mut state.writers, context.waker());
@@ -340,7 +451,8 @@ impl MemoryStream {
     }
 
     pub(super) fn shutdown(&self) {
-        self.outgoing.change(|state| state.ended = true);
+        self.outgoing.change(|state| state.shut_down = true);
+        self.outgoing.send(Signal::End);
     }
 
     pub(super) fn local_addr(&self) -> SocketAddr {
@@ -354,9 +466,13 @@ impl MemoryStream {
 
 impl Drop for MemoryStream {
     fn drop(&mut self) {
-        self.outgoing.change(|state| state.ended = true);
-        self.incoming.change(|state| state.reader_gone = true);
+        close(&self.outgoing, &self.incoming);
     }
+}
+
+fn close(outgoing: &Arc<Pipe>, incoming: &Arc<Pipe>) {
+    outgoing.change(|state| state.shut_down = true);
+    outgoing.send(Signal::Close(Arc::clone(incoming)));
 }
 
 /// Keeps each waiting task once.

@@ -10,8 +10,14 @@ pub mod batches;
 pub mod broker;
 pub mod call;
 pub mod client;
+pub mod cluster;
+pub mod logs;
+mod process;
 pub mod requests;
+pub mod simulation;
 
 pub use broker::TestBroker;
 pub use call::Request;
 pub use client::{CallError, Client};
+pub use cluster::TestCluster;
+pub use simulation::simulate;

@@ -1,0 +1,110 @@
+//! Chooses the nodes, options and network of a [`TestCluster`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use milena_os::net::Net;
+use milena_os::{Os, SIMULATED_EPOCH_MS, clock::Clock};
+
+use super::node::{Node, Roles};
+use super::{CLIENT_IP, TestCluster};
+use crate::{logs, simulation};
+
+/// Returned by [`TestCluster::builder`]. Node IDs count from 1 in the order in which nodes are added.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct ClusterBuilder {
+    roles: Vec<Roles>,
+    options: Vec<(Option<i32>, String, String)>,
+    loopback: bool,
+    disk_latency: Option<RangeInclusive<Duration>>,
+}
+
+impl ClusterBuilder {
+    /// Adds nodes that are both broker and controller.
+    pub fn combined(self, count: usize) -> Self {
+        self.nodes(Roles::Combined, count)
+    }
+
+    /// Adds controller-only nodes.
+    pub fn controllers(self, count: usize) -> Self {
+        self.nodes(Roles::Controller, count)
+    }
+
+    /// Adds broker-only nodes.
+    pub fn brokers(self, count: usize) -> Self {
+        self.nodes(Roles::Broker, count)
+    }
+
+    fn nodes(mut self, roles: Roles, count: usize) -> Self {
+        self.roles.extend(std::iter::repeat_n(roles, count));
+        self
+    }
+
+    /// Sets options on every node, including those added later.
+    pub fn options(mut self, options: &[(&str, &str)]) -> Self {
+        self.options.extend(options.iter().map(|(name, value)| (None, (*name).to_owned(), (*value).to_owned())));
+        self
+    }
+
+    /// Sets options on one node. The last value given for an option applies.
+    pub fn node_options(mut self, id: i32, options: &[(&str, &str)]) -> Self {
+        self.options.extend(options.iter().map(|(name, value)| (Some(id), (*name).to_owned(), (*value).to_owned())));
+        self
+    }
+
+    /// Uses real sockets on 127.0.0.1, for third-party clients. Rules out partitions and [`simulate`](crate::simulate).
+    pub fn loopback(mut self) -> Self {
+        self.loopback = true;
+        self
+    }
+
+    /// Delays background disk work, including journal writes and metadata flushes. Without it that work completes inline.
+    pub fn disk_latency(mut self, latency: RangeInclusive<Duration>) -> Self {
+        self.disk_latency = Some(latency);
+        self
+    }
+
+    /// Starts all nodes and waits until every broker lists every broker. Panics if a node fails to start.
+    pub async fn start(self) -> TestCluster {
+        let mut cluster = self.format();
+        cluster.restart_all(&cluster.ids()).await;
+        cluster.wait_for_brokers(&cluster.broker_ids()).await;
+        cluster
+    }
+
+    /// Formats the nodes' disks without starting any node.
+    pub fn format(self) -> TestCluster {
+        if let Ok(filter) = std::env::var("MILENA_TEST_LOG") {
+            logs::to_stderr(&filter);
+        }
+        let os = self.client_os();
+        // Holding the reservations until all ports are chosen keeps them distinct.
+        let mut reserved = Vec::new();
+        let mut node = |(id, roles)| (id, Node::new(id, roles, &os, &mut reserved));
+        let nodes: BTreeMap<i32, Node> = (1..).zip(self.roles).map(&mut node).collect();
+        let voters = nodes.values().filter(|node| node.roles != Roles::Broker);
+        let voters: Vec<String> = voters.map(|node| format!("{}@{}", node.id, node.controller_address)).collect();
+        let brokers = nodes.values().filter(|node| node.roles != Roles::Controller).count();
+        let defaults = [
+            ("controller.quorum.voters", voters.join(",")),
+            ("offsets.topic.replication.factor", brokers.clamp(1, 3).to_string()),
+            ("offsets.topic.num.partitions", "3".to_owned()),
+        ];
+        let options = defaults.into_iter().map(|(name, value)| (None, name.to_owned(), value)).chain(self.options).collect();
+        let mut cluster = TestCluster { os, nodes, options, disk_latency: self.disk_latency, isolated: BTreeSet::new() };
+        cluster.ids().into_iter().for_each(|id| cluster.prepare(id));
+        cluster
+    }
+
+    fn client_os(&self) -> Os {
+        let Some(simulation) = simulation::current() else {
+            let net = if self.loopback { Net::Tcp } else { Net::Memory(milena_os::net::MemoryNet::new(0).host(CLIENT_IP)) };
+            return Os { net, ..Os::in_memory() };
+        };
+        assert!(!self.loopback, "real sockets cannot be used inside `simulate`");
+        let clock = Clock::simulated(SIMULATED_EPOCH_MS);
+        Os { net: Net::Memory(simulation.net.host(CLIENT_IP)), clock, ..Os::simulated(simulation.next_seed()) }
+    }
+}

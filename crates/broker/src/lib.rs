@@ -2,7 +2,7 @@
 //!
 //! The modules are layers, listed here from the lowest to the highest. A layer imports only those before it; `cargo xtask tidy` checks this.
 //!
-//! `runtime`, `observability`, `log`, `controller`, `startup`, `cluster`, `replica`, `maintenance`, `coordinator`, `api`, `network`, `server`.
+//! `runtime`, `observability`, `log`, `controller`, `startup`, `cluster`, `replica`, `maintenance`, `replication`, `coordinator`, `api`, `network`, `server`.
 
 pub mod api;
 pub mod cluster;
@@ -14,6 +14,7 @@ mod maintenance;
 mod network;
 mod observability;
 mod replica;
+mod replication;
 mod runtime;
 pub mod server;
 mod startup;

@@ -30,6 +30,18 @@ pub enum Planted {
     ReplayNothing,
     /// What recovery read back, and the journal does not hold, counts as committed without a sync.
     ReadBackUnsynced,
+    /// A leader commits without waiting for its followers (R5).
+    CommitIgnoresFollowers,
+    /// A follower does not report the epoch of its last record, so it keeps a divergent tail (R6).
+    SkipTruncation,
+    /// A deposed leader acknowledges the appends that were waiting (R3).
+    AckAfterResign,
+    /// A follower reports records that are not on stable storage yet.
+    FetchBeforeDurable,
+    /// Journal replay brings truncated batches back (J4).
+    ReplayTruncated,
+    /// The controller elects a replica that is neither in sync nor eligible.
+    ElectOutsideIsr,
 }
 
 /// Whether this build can plant bugs.

@@ -14,6 +14,7 @@ const LAYERS: &[&str] = &[
     "cluster",
     "replica",
     "maintenance",
+    "replication",
     "coordinator",
     "api",
     "network",

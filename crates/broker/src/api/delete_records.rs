@@ -7,14 +7,17 @@
 //! - Above the high watermark or below -1: OFFSET_OUT_OF_RANGE. At or below the start: nothing to do, no error.
 //! - Compact-only topics: POLICY_VIOLATION. Internal topics: INVALID_TOPIC_EXCEPTION. Unknown partitions: UNKNOWN_TOPIC_OR_PARTITION.
 //! - The answer is the log start, once it is checkpointed: a crash does not bring records back. Where it cannot be: KAFKA_STORAGE_ERROR.
+//! - It waits up to `timeout_ms` for the live followers to do the same. After REQUEST_TIMED_OUT the leader's log start has still advanced.
 //!
 //! Versions
 //! - 0: KIP-107. 1: a throttled client is answered before its pause (KIP-219). 2: flexible encoding (KIP-482).
 //!
 //! Source: KIP-107, KIP-204; semantics rules 22, 81.
 
+use std::time::Duration;
+
 use milena_engine::replica::leader::UpTo;
-use milena_engine::types::{Offset, PartitionIndex};
+use milena_engine::types::{Monotonic, Offset, PartitionIndex};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult};
@@ -23,9 +26,14 @@ use crate::api::context::Context;
 use crate::maintenance::retention::move_log_starts;
 use crate::replica::partition::StartMoves;
 use crate::replica::partition::committed::Uncommitted;
+use crate::replica::partition::table::NotHere;
 use crate::runtime::refusal::Refusal;
 
+/// Followers report their log start with their next fetch, up to `replica.fetch.wait.max.ms` later.
+const FOLLOWER_POLL: Duration = Duration::from_millis(20);
+
 pub(super) async fn handle(context: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let deadline = context.now().monotonic + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     uncommitted(context, &request).committed(context.broker).await;
     let mut moves = false;
     let mut response = DeleteRecordsResponse::default();
@@ -52,7 +60,35 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteRecordsRequest)
             }
         }
     }
+    for topic in &mut response.topics {
+        for result in topic.partitions.iter_mut().filter(|result| result.error_code == 0) {
+            let (index, start) = (PartitionIndex(result.partition_index), Offset(result.low_watermark));
+            if let Err(refusal) = await_followers(context, (&topic.name, index), start, deadline).await {
+                *result = told(result.partition_index, Err(refusal));
+            }
+        }
+    }
     response
+}
+
+/// Returns when every live follower's log starts at `start` or later.
+async fn await_followers(
+    context: &Context<'_>,
+    (topic, index): (&str, PartitionIndex),
+    start: Offset,
+    deadline: Monotonic,
+) -> Result<(), Refusal> {
+    loop {
+        let followers = context.broker.partitions.hosted().by_name(topic).ok_or(NotHere::Unknown)?.led(index)?.followers();
+        let image = context.broker.image();
+        if followers.iter().all(|follower| follower.log_start >= start || !image.is_live(follower.replica)) {
+            return Ok(());
+        }
+        if context.now().monotonic >= deadline {
+            return Err(Refusal::of(ErrorCode::RequestTimedOut));
+        }
+        context.broker.os.clock.sleep(FOLLOWER_POLL).await;
+    }
 }
 
 fn uncommitted(context: &Context<'_>, request: &DeleteRecordsRequest) -> Uncommitted {
@@ -68,7 +104,7 @@ fn delete(context: &Context<'_>, topic: &str, index: PartitionIndex, up_to: UpTo
     if topic.internal {
         return Err(Refusal::of(ErrorCode::InvalidTopicException));
     }
-    let partition = topic.find(index)?;
+    let partition = topic.led(index)?;
     let policy = topic.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(Refusal::of(ErrorCode::PolicyViolation));

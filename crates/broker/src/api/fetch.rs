@@ -11,6 +11,10 @@
 //! - A position where the segment is damaged: CORRUPT_MESSAGE, for that partition alone.
 //! - What is not in memory is read off the connection's task and waited for, whatever `max_wait_ms` says.
 //! - Where the process has few descriptors left, some partitions give their records to a later request.
+//! - A follower reads from the leader up to the log end, and its fetch offset acknowledges what it has stored. With OFFSET_OUT_OF_RANGE it
+//!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
+//! - From version 11, followers serve consumers up to their own high watermark, and with the rack-aware selector the leader directs a consumer
+//!   to one in its rack. Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
 //! - Aborted transactions: null for read_uncommitted, a list (empty if none) for read_committed.
 //!
 //! Versions
@@ -20,18 +24,21 @@
 //!
 //! Budget of a warm request: no allocation; per partition one short lock; records are sent from the page cache, never copied.
 //!
-//! Source: semantics rules 23-28, 31-33, 72, 85-87, 91; observed 12, 14.
+//! Source: semantics rules 23-28, 31-34, 72, 85-87, 91-93; observed 12, 14.
+
+mod replicas;
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use arc_swap::Guard;
+use milena_config::throttle::Throttle as Side;
 use milena_engine::log;
 use milena_engine::replica::fetch_session::{
     Answer, FetchSession, Naming, Opening, Reader, SessionAsk, SessionEpoch, SessionError, SessionId, TopicKey, Want,
 };
 use milena_engine::replica::view::{Isolation, View};
-use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId, Waiter};
+use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestView};
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData};
@@ -39,12 +46,12 @@ use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
 use super::limits;
 use super::spare::{Roomy, Spare};
-use crate::api::context::Broker;
+use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
 use crate::replica::cold_reads::Searching;
-use crate::replica::partition::Partition;
-use crate::replica::partition::read::{Ask, Read};
+use crate::replica::partition::read::{Ask, Read, WakeOn};
 use crate::replica::partition::table::{Hosted, HostedTopic};
+use crate::replica::partition::{OutOfService, Partition};
 use crate::runtime::admission::Charge;
 
 /// What a request for more partitions than this has needed is given up once it is answered.
@@ -70,6 +77,10 @@ struct Item {
     parked: bool,
     /// What must be read to find something was cold, and is being read elsewhere.
     cold: Option<Searching>,
+    /// The follower that the consumer is to read from instead.
+    preferred: Option<BrokerId>,
+    /// What it returns counts against the replication throttle.
+    throttled: bool,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +91,14 @@ enum Found {
     Refused(ErrorCode),
 }
 
+/// The broker that fetches as a follower.
+#[derive(Debug, Clone, Copy)]
+struct Follower {
+    id: BrokerId,
+    /// Consumers read from it, so a new high watermark is worth a response of its own.
+    serves_consumers: bool,
+}
+
 /// A fetch request that has begun.
 #[derive(Debug, Default)]
 pub(crate) struct PendingFetch {
@@ -88,6 +107,7 @@ pub(crate) struct PendingFetch {
     /// Answered at the top: the session could not be had.
     error: Option<ErrorCode>,
     isolation: Option<Isolation>,
+    follower: Option<Follower>,
     max_bytes: u64,
     min_bytes: u64,
     deadline: Monotonic,
@@ -158,9 +178,15 @@ pub(crate) fn begin(
     pending.max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch.max_bytes as u64).min(RECORDS_MAX);
     pending.min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(pending.max_bytes);
     pending.deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    match open_session(broker, now, &request, reply.version) {
+    let is_foreign = replica_id(&request) >= 0 && request.cluster_id.is_some_and(|id| id != broker.cluster.id);
+    let opening = if is_foreign {
+        Err(ErrorCode::InconsistentClusterId)
+    } else {
+        open_session(broker, now, &request, reply.version).map_err(session_error)
+    };
+    match opening {
         Err(error) => {
-            pending.error = Some(session_error(error));
+            pending.error = Some(error);
             pending.settled = true;
             return Ok(pending);
         }
@@ -175,6 +201,13 @@ pub(crate) fn begin(
     if pending.items.len() > KEEP_PARTITIONS {
         let bytes = pending.items.len() * (size_of::<Item>() + size_of::<PartitionData>());
         pending.charge = Some(broker.admission.enter(bytes));
+    }
+    if replica_id(&request) >= 0 {
+        let id = BrokerId(replica_id(&request));
+        pending.follower = Some(Follower { id, serves_consumers: broker.selects_replicas });
+        replicas::note_progress(broker, now, id, &request, &pending.items);
+    } else if broker.selects_replicas && !request.rack_id.is_empty() {
+        replicas::prefer_rack(broker, request.rack_id, &mut pending.items);
     }
     look_again(broker, &mut pending, by);
     Ok(pending)
@@ -327,7 +360,18 @@ impl Finder {
             None => Err(ErrorCode::UnknownTopicOrPartition),
             Some(topic) => topic.find(index).map(Arc::clone).map_err(ErrorCode::from),
         };
-        Item { named: None, index, want, place, hosted: hosted.map(Arc::clone), found: Found::NotYet, parked: false, cold: None }
+        Item {
+            named: None,
+            index,
+            want,
+            place,
+            hosted: hosted.map(Arc::clone),
+            found: Found::NotYet,
+            parked: false,
+            cold: None,
+            preferred: None,
+            throttled: false,
+        }
     }
 }
 
@@ -359,16 +403,27 @@ fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
     let mut total = 0_u64;
     let mut at_once = pending.items.is_empty();
     let mut descriptors = 0;
+    let needs_leader = pending.follower.is_some() || pending.reply.is_some_and(|reply| reply.version < 11);
+    // Bytes of throttled partitions, which are charged when the response is made.
+    let mut throttled = 0;
     pending.cold = false;
-    for item in &mut pending.items {
-        let max_bytes = u64::try_from(item.want.max_bytes).unwrap_or(0).min(left);
-        if !item.stands(max_bytes, total == 0) {
-            let ask = Ask { isolation, want: item.want, max_bytes, one_at_least: total == 0 };
+    for (nth, item) in pending.items.iter_mut().enumerate() {
+        let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| broker.allowance(Side::Leader, from, to.id));
+        let is_withheld = item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
+        let max_bytes = if is_withheld { 0 } else { u64::try_from(item.want.max_bytes).unwrap_or(0).min(left) };
+        let ask = Ask { isolation, want: item.want, max_bytes, one_at_least: total == 0 && !is_withheld };
+        item.throttled = allowance.is_some();
+        if item.throttled || !item.stands(ask) {
             item.unpark(by);
-            item.look(broker, ask);
+            item.look(broker, ask, needs_leader);
         }
         match &mut item.found {
             Found::Read(read) => {
+                let known = || pending.session.as_ref()?.known_high_watermark(nth);
+                at_once |=
+                    pending.follower.is_some_and(|it| it.serves_consumers && known().is_some_and(|known| known < read.view.high_watermark));
+                at_once |= item.preferred.is_some();
+                throttled += if item.throttled { read.bytes() } else { 0 };
                 borrow_descriptor(broker, read, &mut descriptors);
                 let bytes = read.bytes();
                 total += bytes;
@@ -412,34 +467,44 @@ fn begin_searches(broker: &Broker, items: &mut [Item], by: Waiter) {
 
 impl Item {
     /// Reads anew. What is cold is to be read elsewhere first; until that is done there is nothing.
-    fn look(&mut self, broker: &Broker, ask: Ask) {
+    fn look(&mut self, broker: &Broker, ask: Ask, needs_leader: bool) {
         let partition = match &self.place {
-            Ok(partition) => partition,
+            Ok(partition) if partition.is_leader() || partition.out_of_service() == Some(OutOfService::Failed) => partition,
+            Ok(partition) if !needs_leader && partition.following().is_some() => partition,
+            Ok(_) => {
+                self.found = Found::Refused(ErrorCode::NotLeaderOrFollower);
+                return;
+            }
             Err(error) => {
                 self.found = Found::Refused(*error);
                 return;
             }
         };
         // Who was at the end gets what was written since.
-        let at_end = matches!(&self.found, Found::Read(read) if read.slice.is_none() && read.view.high_watermark == self.want.fetch_offset);
+        let at_end =
+            matches!(&self.found, Found::Read(read) if read.slice.is_none() && read.view.end(ask.isolation) == self.want.fetch_offset);
         let was_cold = self.cold.take().is_some();
         let read = if was_cold { partition.read(broker, ask) } else { partition.read_warm(broker, ask) };
         self.found = match read {
+            // A follower that lags has not diverged from what the consumer read at the leader.
+            Ok(read) if read.diverging.is_some() && !partition.is_leader() => Found::Refused(ErrorCode::OffsetOutOfRange),
             Ok(read) => Found::Read(Read { fresh: at_end, ..read }),
             Err(refusal) => Found::Refused(refusal.error),
         };
     }
 
     /// Whether what was found is still all that there is: a wide fetch is woken by each of its partitions, and must not count them all anew.
-    fn stands(&self, max_bytes: u64, one_at_least: bool) -> bool {
+    fn stands(&self, ask: Ask) -> bool {
         if let Some(searching) = &self.cold {
             return !searching.is_over();
         }
         match (&self.place, &self.found) {
             (Ok(partition), Found::Read(read)) if self.parked => {
-                let View { log_start, high_watermark, .. } = read.view;
+                let View { epoch, log_start, high_watermark, log_end, .. } = read.view;
                 let unmoved = partition.high_watermark() == high_watermark && partition.log_start() == log_start;
-                unmoved && !partition.is_out_of_service() && (one_at_least || read.bytes() <= max_bytes)
+                let unmoved = unmoved && (ask.isolation != Isolation::Replica || partition.log_end() == log_end);
+                let is_served = !partition.is_out_of_service() && partition.leader_epoch() == epoch;
+                unmoved && is_served && (ask.one_at_least || read.bytes() <= ask.max_bytes)
             }
             _ => false,
         }
@@ -457,9 +522,15 @@ impl Item {
 /// Parks at every partition where it is not parked yet; `false` if one of them has moved since it was read. Not where the disk is waited for: that
 /// wakes by itself, and until then nothing is read anew, so a partition that moves on would be asked without end.
 fn park(pending: &mut PendingFetch, by: Waiter) -> bool {
+    let follower = pending.follower;
     pending.items.iter_mut().filter(|item| !item.parked && item.cold.is_none()).all(|item| match (&item.place, &item.found) {
         (Ok(partition), Found::Read(read)) if read.cold.is_none() => {
-            item.parked = partition.park_reader(read.view.high_watermark, by);
+            let wake_on = match follower {
+                None => WakeOn::Commit,
+                Some(follower) if follower.serves_consumers => WakeOn::AppendOrCommit,
+                Some(_) => WakeOn::Append,
+            };
+            item.parked = partition.park_fetch(read.view, wake_on, by);
             item.parked
         }
         _ => true,
@@ -481,6 +552,7 @@ pub(crate) fn abandon(broker: &Broker, mut pending: Box<PendingFetch>, by: Waite
 /// Answers what was found; of a session only the news.
 pub(crate) fn finish(
     broker: &Broker,
+    facts: &Facts,
     mut pending: Box<PendingFetch>,
     scratch: &mut Scratch,
     output: &mut Output,
@@ -496,6 +568,10 @@ pub(crate) fn finish(
     fill(&mut pending, scratch, output);
     if reply.version < 6 {
         look_elsewhere(&mut scratch.response);
+    }
+    scratch.response.node_endpoints.clear();
+    if reply.version >= 16 {
+        replicas::add_leader_hints(broker, facts, &mut scratch.response);
     }
     if let Some(session) = pending.session.take() {
         let mut sessions = broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner);
@@ -524,7 +600,12 @@ fn count(broker: &Broker, pending: &PendingFetch) {
         match &item.found {
             Found::Read(read) => {
                 let bytes = read.bytes();
-                if bytes > 0
+                if item.throttled {
+                    broker.throttles.charge(Side::Leader, bytes);
+                }
+                if bytes > 0 && pending.follower.is_some() {
+                    broker.metrics.replication_sent_bytes.add(bytes);
+                } else if bytes > 0
                     && let Ok(partition) = &item.place
                 {
                     broker.metrics.fetch_bytes.add(bytes);
@@ -544,12 +625,18 @@ fn fill(pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) 
         let item = &mut pending.items[nth];
         let found = std::mem::take(&mut item.found);
         let answer = answer(&found);
+        let answer = Answer { directs: answer.directs || item.preferred.is_some(), ..answer };
         let news = pending.session.as_mut().is_none_or(|session| session.tell(nth, answer));
         scratch.got_data.push(answer.records_bytes > 0);
         if !news {
             continue;
         }
-        let data = told(item.index, found, committed, output);
+        let mut data = told(item, found, committed, output);
+        if let (Some(_), Ok(partition)) = (pending.follower, &item.place)
+            && data.error_code == ErrorCode::OffsetOutOfRange.code()
+        {
+            (data.log_start_offset, data.high_watermark) = (partition.log_start().get(), partition.high_watermark().get());
+        }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
         let (name, id) = match (&item.hosted, in_session.or(item.named.as_ref())) {
             (Some(hosted), _) => (&*hosted.name, hosted.id),
@@ -606,9 +693,9 @@ fn push(scratch: &mut Scratch, name: &str, id: TopicId, data: PartitionData) {
     scratch.response.responses.push(topic);
 }
 
-fn told(index: PartitionIndex, found: Found, committed: bool, output: &mut Output) -> PartitionData {
+fn told(item: &Item, found: Found, committed: bool, output: &mut Output) -> PartitionData {
     let mut data = PartitionData {
-        partition_index: index.get(),
+        partition_index: item.index.get(),
         high_watermark: -1,
         records: Records::Bytes(bytes::Bytes::new()),
         ..PartitionData::default()
@@ -620,13 +707,15 @@ fn told(index: PartitionIndex, found: Found, committed: bool, output: &mut Outpu
             data.high_watermark = read.view.high_watermark.get();
             data.last_stable_offset = read.view.last_stable.get();
             data.log_start_offset = read.view.log_start.get();
+            data.preferred_read_replica = item.preferred.map_or(-1, BrokerId::get);
             if let Some((epoch, end)) = read.diverging {
                 data.diverging_epoch = EpochEndOffset { epoch: epoch.get(), end_offset: end.get(), ..EpochEndOffset::default() };
             }
             data.aborted_transactions = committed.then(|| read.aborted.iter().map(told_aborted).collect());
             if let Some(slice) = read.slice {
                 let length = slice.length;
-                data.records = Records::Splice { length, token: output.add_slice(slice, read.fresh) };
+                let truncatable = item.place.as_ref().ok().filter(|partition| partition.is_replicated()).map(Arc::clone);
+                data.records = Records::Splice { length, token: output.add_slice_of(truncatable, slice, read.fresh) };
             }
         }
     }
@@ -662,6 +751,8 @@ mod tests {
             hosted: None,
             parked: false,
             cold: Some(Searching(tokio::sync::oneshot::channel().1)),
+            preferred: None,
+            throttled: false,
         };
         let mut turns = Turns::of_client(broker);
         append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);

@@ -7,6 +7,7 @@
 //! - -1, -2, -4, -5 and -6 answer timestamp -1.
 //! - A consumer that asks for an end or a time finds what a producer with acks=1 was told of before (`partition/committed`).
 //! - A special that the version does not know: UNSUPPORTED_VERSION. A partition named twice: INVALID_REQUEST.
+//! - Only the leader answers. A new one answers OFFSET_NOT_AVAILABLE for the latest offsets until it has committed what it inherited.
 //! - The client's leader epoch is held against ours. A time whose place is damaged: CORRUPT_MESSAGE.
 //!
 //! Versions
@@ -29,6 +30,9 @@ use crate::api::context::Context;
 use crate::replica::partition::Partition;
 use crate::replica::partition::committed::Uncommitted;
 use crate::runtime::refusal::Refusal;
+
+/// The replica id of tools, which may ask any replica.
+const DEBUGGING_TOOL: i32 = -2;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -53,7 +57,7 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
             let found = if twice.contains(&(topic.name.as_str(), asked.partition_index)) {
                 Err(Refusal::of(ErrorCode::InvalidRequest))
             } else {
-                find(context, &topic.name, asked, isolation).await
+                find(context, &topic.name, asked, request.replica_id, isolation).await
             };
             answer.partitions.push(told(context.version, asked.partition_index, found));
         }
@@ -103,22 +107,36 @@ impl Found {
     const NOTHING: Self = Self { offset: Offset::NONE, timestamp: Timestamp::NONE, epoch: LeaderEpoch::NONE };
 }
 
-async fn find(context: &Context<'_>, topic: &str, asked: &ListOffsetsPartition, isolation: Isolation) -> Result<Found, Refusal> {
+async fn find(
+    context: &Context<'_>,
+    topic: &str,
+    asked: &ListOffsetsPartition,
+    replica_id: i32,
+    isolation: Isolation,
+) -> Result<Found, Refusal> {
     let hosted = context.broker.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
-    let partition = topic.find(PartitionIndex(asked.partition_index))?;
+    let index = PartitionIndex(asked.partition_index);
+    let partition = if replica_id == DEBUGGING_TOOL { topic.find(index) } else { topic.led(index) }?;
     if asked.timestamp < 0 && !is_known(asked.timestamp, context.version) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
     let view = partition.view()?;
     view.check_epoch(asked.current_leader_epoch)?;
+    // Until a new leader's high watermark has caught up, an offset could be lower than one that its predecessor returned (KIP-207).
+    let is_stale = isolation != Isolation::Replica && partition.is_high_watermark_stale();
+    let not_yet = Refusal::of(if context.version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable });
     match asked.timestamp {
+        LATEST | LARGEST_TIMESTAMP if is_stale => Err(not_yet),
         LATEST => Ok(Found { offset: view.end(isolation), timestamp: Timestamp::NONE, epoch: view.epoch }),
         EARLIEST | EARLIEST_LOCAL => end(partition, view.log_start),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found::NOTHING),
         // Mostly `uncommitted` has put the timestamp in the place of the question.
         LARGEST_TIMESTAMP => by_largest_time(context, partition, isolation).await,
-        time => by_time(context, partition, Timestamp(time), isolation).await,
+        time => match by_time(context, partition, Timestamp(time), isolation).await? {
+            found if is_stale && found.offset == Offset::NONE => Err(not_yet),
+            found => Ok(found),
+        },
     }
 }
 

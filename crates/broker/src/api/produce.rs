@@ -7,7 +7,10 @@
 //! - One whole batch of magic 2 a partition; bytes behind it that are less than a batch are dropped. What may be wrong with a
 //!   batch and how it is called: `refusal`.
 //! - A repeat of one of the last five batches of a producer is answered like the first time and not stored again.
-//! - The wait for acknowledgement ends at `timeout_ms`, but not before `WRITE_PATIENCE`, with REQUEST_TIMED_OUT; the data stays.
+//! - The wait for acknowledgement ends with REQUEST_TIMED_OUT, and the data stays. It lasts `timeout_ms` if it is for other replicas,
+//!   and at least `WRITE_PATIENCE` otherwise.
+//! - It also ends if leadership is lost (NOT_LEADER_OR_FOLLOWER, with the new leader from version 10) or the ISR falls below its minimum
+//!   (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
 //! - Clients do not write internal topics (INVALID_TOPIC_EXCEPTION), except with the client id `__admin_client`.
 //! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Transactions are not
 //!   served yet: with one, COORDINATOR_NOT_AVAILABLE, and nothing is appended.
@@ -34,16 +37,18 @@ use milena_protocol::batch::validate::{self, BatchError, Checked, Checks, FAULTS
 use milena_protocol::batch::{self, BatchHeader, Codec, Target, recompress};
 use milena_protocol::messages::produce_request::ProduceRequestView;
 use milena_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
+use super::leader_hint::LeaderHint;
 use super::limits;
 use super::refused_batches::RefusedBatches;
 use super::spare::{KEEP_BYTES, Roomy, Spare};
-use crate::api::context::Broker;
+use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
 use crate::observability::metrics::Metrics;
+use crate::replica::partition::role::{Tenure, Unacknowledged};
 use crate::replica::partition::table::HostedTopic;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, Incoming, Partition};
@@ -94,7 +99,14 @@ struct Item {
 enum Outcome {
     NotYet,
     Refused(Refusal),
-    Appended { partition: Arc<Partition>, base_offset: Offset, counts_at: Offset, stamped: Option<Timestamp>, log_start: Offset },
+    Appended {
+        partition: Arc<Partition>,
+        tenure: Tenure,
+        base_offset: Offset,
+        counts_at: Offset,
+        stamped: Option<Timestamp>,
+        log_start: Offset,
+    },
 }
 
 #[derive(Debug)]
@@ -213,7 +225,7 @@ impl PendingProduce {
     /// Everything it waits for has come, or the time is over.
     pub(crate) fn is_ready(&self, now: Monotonic) -> bool {
         let done = |item: &Item| match &item.outcome {
-            Outcome::Appended { partition, counts_at, .. } => reached(partition, self.acks, *counts_at) || partition.is_out_of_service(),
+            Outcome::Appended { partition, tenure, counts_at, .. } => reached(partition, self.acks, *tenure, *counts_at) != Ok(false),
             Outcome::NotYet | Outcome::Refused(_) => true,
         };
         // With acks=0 too: what queues at a partition whose turn another connection has stays bounded by its client's ring.
@@ -296,6 +308,11 @@ pub(crate) fn begin(
     }
     scratch.validation.rest();
     pending.misdescribed = scratch.validation.misdescribed;
+    let is_replicated = |item: &Item| matches!(&item.outcome, Outcome::Appended { partition, .. } if partition.is_replicated());
+    if pending.acks != -1 || !pending.items.iter().any(is_replicated) {
+        // `timeout_ms` is for other replicas. Kafka does not limit the time for the leader's own write.
+        pending.deadline = pending.deadline.max(now.monotonic + WRITE_PATIENCE);
+    }
     Ok(pending)
 }
 
@@ -308,8 +325,7 @@ fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) ->
     pending.acks = view.acks;
     pending.transactional = view.transactional_id.is_some();
     let timeout = Duration::from_millis(u64::try_from(view.timeout_ms).unwrap_or(0));
-    // `timeout_ms` is for other replicas, of which there are none yet; what this broker still has to write itself has no limit in Kafka.
-    pending.deadline = request.now.monotonic + timeout.max(WRITE_PATIENCE);
+    pending.deadline = request.now.monotonic + timeout;
     for topic in &view.topic_data {
         let name = pending.names.len()..pending.names.len() + topic.name.len();
         pending.names.push_str(topic.name);
@@ -361,7 +377,10 @@ fn append(
     if hosted.internal && !ask.admin {
         return Err(Refusal::of(ErrorCode::InvalidTopicException));
     }
-    let partition = hosted.find(PartitionIndex(index))?;
+    let partition = hosted.led(PartitionIndex(index))?;
+    // Read before the append, so that any later loss of leadership is noticed.
+    let tenure =
+        partition.tenure().ok_or_else(|| partition.out_of_service().map_or(Refusal::of(ErrorCode::NotLeaderOrFollower), Refusal::from))?;
     let config = hosted.config();
     let (batch, at) = bytes.ok_or(Refusal::of(ErrorCode::InvalidRecord))?;
     let checks = checks(&config, ask, scratch.left);
@@ -394,6 +413,7 @@ fn append(
     ask.metrics.produce_records.add(u64::try_from(checked.header.records_count).unwrap_or(0));
     Ok(Outcome::Appended {
         partition: Arc::clone(partition),
+        tenure,
         base_offset: appended.base_offset,
         counts_at: appended.counts_at,
         stamped: appended.log_append_time,
@@ -463,7 +483,8 @@ pub(crate) enum NoReply {
 
 /// Answers in the request's order.
 pub(crate) fn finish(
-    metrics: &Metrics,
+    broker: &Broker,
+    facts: &Facts,
     mut pending: Box<PendingProduce>,
     scratch: &mut Scratch,
     output: &mut Output,
@@ -474,22 +495,40 @@ pub(crate) fn finish(
         scratch.rest(pending);
         return if failed { Err(NoReply::OnlyClosingTells) } else { Ok(()) };
     }
-    fill(metrics, &mut pending, scratch);
+    fill(&broker.metrics, &mut pending, scratch);
+    let hinted = reply.version >= 10 && add_leader_hints(broker, facts, &mut scratch.response);
     let encoder = output.begin_frame(reply.correlation_id, wire::response_header_version(ApiKey::Produce, reply.version));
     let encoded = scratch.response.encode(encoder, reply.version);
     output.end_frame();
-    if failed {
+    if failed || hinted {
         // What was wrong with records may be long, and is not for the next one.
         scratch.response.responses.clear();
+        scratch.response.node_endpoints.clear();
     }
     scratch.rest(pending);
     encoded.map_err(NoReply::Encode)
 }
 
 /// acks=1 and 0 are content with the segment; acks=all waits until the batch counts.
-fn reached(partition: &Partition, acks: i16, counts_at: Offset) -> bool {
-    let end = if acks == -1 { partition.high_watermark() } else { partition.log_end() };
-    end >= counts_at
+fn reached(partition: &Partition, acks: i16, tenure: Tenure, counts_at: Offset) -> Result<bool, Unacknowledged> {
+    if acks == -1 { partition.is_committed(tenure, counts_at) } else { partition.is_written(tenure, counts_at) }
+}
+
+/// Returns whether it added any.
+fn add_leader_hints(broker: &Broker, facts: &Facts, response: &mut ProduceResponse) -> bool {
+    for topic in &mut response.responses {
+        for result in topic.partition_responses.iter_mut().filter(|result| LeaderHint::accompanies(result.error_code)) {
+            let image = broker.image();
+            let published = image.topic_by_id(TopicId(topic.topic_id.0)).or_else(|| image.topic(&topic.name));
+            let hint = published.and_then(|published| LeaderHint::of(&image, published, result.index, facts));
+            let Some(LeaderHint { leader, epoch, host, port, rack }) = hint else { continue };
+            result.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch, ..LeaderIdAndEpoch::default() };
+            if response.node_endpoints.iter().all(|known| known.node_id != leader) {
+                response.node_endpoints.push(NodeEndpoint { node_id: leader, host, port, rack, ..NodeEndpoint::default() });
+            }
+        }
+    }
+    !response.node_endpoints.is_empty()
 }
 
 /// Writes the answer over the last one.
@@ -534,13 +573,11 @@ fn tell(metrics: &Metrics, item: &mut Item, acks: i16, told: &mut PartitionProdu
             told.record_errors = refusal.records.into_iter().map(at_fault).collect();
             refused(refusal.error)
         }
-        Outcome::Appended { partition, base_offset, counts_at, stamped, log_start } => {
-            if let Some(why) = partition.out_of_service() {
-                failed(Refusal::from(why).error)
-            } else if !reached(&partition, acks, counts_at) {
-                failed(ErrorCode::RequestTimedOut)
-            } else {
-                (0, base_offset.get(), stamped.unwrap_or(Timestamp::NONE).get(), log_start.get())
+        Outcome::Appended { partition, tenure, base_offset, counts_at, stamped, log_start } => {
+            match reached(&partition, acks, tenure, counts_at) {
+                Ok(true) => (0, base_offset.get(), stamped.unwrap_or(Timestamp::NONE).get(), log_start.get()),
+                Ok(false) => failed(ErrorCode::RequestTimedOut),
+                Err(why) => failed(why.into()),
             }
         }
     };

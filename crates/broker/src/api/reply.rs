@@ -7,6 +7,7 @@
 //! Budget: no allocation once warm; one write for all replies of one turn that have no file bytes.
 
 use std::io;
+use std::sync::Arc;
 
 use milena_engine::types::Monotonic;
 use milena_os::net::Stream;
@@ -14,6 +15,7 @@ use milena_protocol::Encoder;
 
 use crate::api::context::Broker;
 use crate::log::FileSlice;
+use crate::replica::partition::Partition;
 
 /// A buffer that grew beyond this is given up once it is sent.
 const KEEP_CAPACITY: usize = 256 * 1024;
@@ -38,6 +40,8 @@ struct Promised {
     end: u64,
     /// It was written just now, so nobody needs to ask whether it is in memory.
     fresh: bool,
+    /// Its partition, if that could be truncated before the bytes are sent.
+    truncatable: Option<Arc<Partition>>,
 }
 
 /// The replies that are made and not yet sent.
@@ -82,8 +86,13 @@ impl Output {
     /// Notes a run of file bytes; the token goes into the reply's `Records::Splice`.
     /// `fresh`: it was written just now.
     pub fn add_slice(&mut self, slice: FileSlice, fresh: bool) -> u32 {
+        self.add_slice_of(None, slice, fresh)
+    }
+
+    /// As [`Output::add_slice`]. If `truncatable` is truncated before the slice has been sent, the connection ends with the response incomplete.
+    pub(crate) fn add_slice_of(&mut self, truncatable: Option<Arc<Partition>>, slice: FileSlice, fresh: bool) -> u32 {
         let end = slice.position + u64::from(slice.length);
-        self.slices.push(Promised { slice, end, fresh });
+        self.slices.push(Promised { slice, end, fresh, truncatable });
         u32::try_from(self.slices.len() - 1).expect("a reply has fewer partitions")
     }
 
@@ -130,13 +139,16 @@ impl Output {
             return Ok(());
         };
         stream.write_rest_more(bytes, &mut self.sent).await?;
-        let Promised { slice, end, fresh } = self.slices.get_mut(splice.token as usize).expect("tokens come from add_slice");
+        let Promised { slice, end, fresh, truncatable } = self.slices.get_mut(splice.token as usize).expect("tokens come from add_slice");
         let piece = (*end - slice.position).min(PIECE_MAX);
         if !*fresh {
             broker.cold_reads.warm(slice, piece).await.inspect_err(|error| broker.on_send_error(slice, error))?;
         }
         let until = slice.position + piece;
         stream.send_file(&slice.file, &mut slice.position, until).await.inspect_err(|error| broker.on_send_error(slice, error))?;
+        if truncatable.as_ref().is_some_and(|partition| partition.is_truncated()) {
+            return Err(io::Error::other("the partition was truncated while its records were being sent"));
+        }
         if until == *end {
             self.sent_splices += 1;
         }

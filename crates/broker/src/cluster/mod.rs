@@ -4,6 +4,7 @@
 //! [`Cluster::register`] tells the cluster where to reach this broker: from then on it leads and serves.
 
 pub mod forward;
+mod peers;
 pub mod producer_ids;
 
 use std::net::IpAddr;

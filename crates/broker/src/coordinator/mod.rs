@@ -89,14 +89,16 @@ impl Coordinator {
         }
     }
 
-    fn follow_partitions(&self, broker: &Arc<Replicas>) {
-        let hosted = broker.partitions.hosted();
+    /// Starts a shard for each partition that this broker has begun to lead, and retires the others.
+    pub(crate) fn follow_partitions(&self, broker: &Arc<Replicas>) {
         let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
+        let hosted = broker.partitions.hosted();
         let before = std::mem::take(&mut *shards);
         let partitions = hosted.by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
         for partition in partitions.filter(|partition| !partition.is_out_of_service()) {
-            let known = before.get(&partition.index).filter(|shard| Arc::ptr_eq(&shard.partition, partition));
-            let shard = known.map_or_else(|| self.start(broker, Shard::new(broker, Arc::clone(partition))), Arc::clone);
+            let Some(tenure) = partition.tenure() else { continue };
+            let known = before.get(&partition.index).filter(|shard| Arc::ptr_eq(&shard.partition, partition) && shard.tenure == tenure);
+            let shard = known.map_or_else(|| self.start(broker, Shard::new(broker, Arc::clone(partition), tenure)), Arc::clone);
             shards.insert(partition.index, shard);
         }
         for (index, shard) in before {

@@ -13,6 +13,7 @@ use milena_engine::group::records::{Encoded, Record, Written};
 use milena_engine::group::{Decision, DroppedTopic, GroupId, GroupShard, Options, Reply, Request, Watched};
 use milena_engine::log;
 use milena_engine::types::{Monotonic, Now, Offset, Waiter};
+use milena_os::clock::Clock;
 use milena_protocol::Encoder;
 use milena_protocol::batch::validate::Checked;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
@@ -20,8 +21,9 @@ use tokio::sync::oneshot;
 
 use super::{CoordinatorError, load};
 use crate::replica::Replicas;
+use crate::replica::partition::role::Tenure;
 use crate::replica::partition::turn::Turns;
-use crate::replica::partition::{Acks, AppendError, Incoming, OutOfService, Partition};
+use crate::replica::partition::{Acks, AppendError, Incoming, LeaderAppendError, OutOfService, Partition};
 use crate::runtime::caught::caught;
 use crate::runtime::waiters::{Registration, Signal};
 
@@ -33,6 +35,11 @@ const PANIC_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) partition: Arc<Partition>,
+    /// The leadership that its state belongs to. Another broker may have appended between two tenures.
+    pub(super) tenure: Tenure,
+    /// `offsets.commit.timeout.ms`.
+    commit_timeout: Duration,
+    clock: Clock,
     /// Raised when the shard's task has to look again.
     signal: Arc<Signal>,
     registration: Registration,
@@ -79,6 +86,8 @@ type Answer = Result<Reply, CoordinatorError>;
 #[derive(Debug)]
 struct Held {
     at: Offset,
+    /// When to stop waiting for the followers; `None` if there are none.
+    deadline: Option<Monotonic>,
     what: Leaving,
 }
 
@@ -99,7 +108,7 @@ enum Refused {
     #[error("the records take more than {limit} bytes (max.message.bytes of the topic)")]
     TooLarge { limit: usize },
     #[error(transparent)]
-    Append(#[from] AppendError),
+    Append(#[from] LeaderAppendError),
 }
 
 impl Refused {
@@ -107,9 +116,12 @@ impl Refused {
     fn of_the_decision_alone(&self) -> Option<CoordinatorError> {
         match self {
             Self::Encode(_) | Self::Build(_) | Self::TooLarge { .. } => Some(CoordinatorError::TooLarge),
-            Self::Append(AppendError::Refused(log::AppendError::LargerThanSegment { .. })) => Some(CoordinatorError::TooLarge),
-            Self::Append(AppendError::TooFewReplicas(_)) => Some(CoordinatorError::TooFewReplicas),
-            Self::Append(AppendError::Refused(_) | AppendError::OutOfService(_)) => None,
+            Self::Append(LeaderAppendError::NotLeader) => None,
+            Self::Append(LeaderAppendError::Append(error)) => match error {
+                AppendError::Refused(log::AppendError::LargerThanSegment { .. }) => Some(CoordinatorError::TooLarge),
+                AppendError::TooFewReplicas(_) => Some(CoordinatorError::TooFewReplicas),
+                AppendError::Refused(_) | AppendError::OutOfService(_) => None,
+            },
         }
     }
 }
@@ -123,13 +135,19 @@ enum Next {
 
 impl Shard {
     /// A partition without records needs no loading: who has just made the topic is served at once.
-    pub(crate) fn new(broker: &Replicas, partition: Arc<Partition>) -> Self {
+    pub(crate) fn new(broker: &Replicas, partition: Arc<Partition>, tenure: Tenure) -> Self {
         let signal = Arc::new(Signal::default());
         let loaded = load::of_nothing(broker, &partition);
-        let stage = loaded.map_or(Stage::LOADING, |loaded| Stage::Active(Box::new(Active::new(loaded, broker))));
+        // The previous leader may have acknowledged anything in the log, so loading waits until all of it is committed here.
+        let inherited = partition.look(|log, _| log.reserved_end()).unwrap_or_default();
+        let stage = loaded
+            .map_or(Stage::Loading { at_least: inherited, failed: false }, |loaded| Stage::Active(Box::new(Active::new(loaded, broker))));
         Self {
             registration: broker.waiters.register(Arc::clone(&signal)),
             partition,
+            tenure,
+            commit_timeout: broker.config.groups.offsets.commit_timeout,
+            clock: broker.os.clock.clone(),
             signal,
             stage: Mutex::new(stage),
             dropped: Mutex::default(),
@@ -156,7 +174,8 @@ impl Shard {
                 return Ok(seen);
             }
             let (sender, committed) = oneshot::channel();
-            active.held.push_back(Held { at: active.end, what: Leaving::Read(sender) });
+            self.hold(active, Leaving::Read(sender));
+            active.wake_task_if_too_late(&self.signal);
             (seen, committed)
         };
         self.release();
@@ -266,7 +285,7 @@ impl Shard {
             Stage::Loading { .. } => Next::Load,
             Stage::Retired => Next::End,
             Stage::Active(active) => {
-                active.asleep_until = active.machine.next_deadline();
+                active.asleep_until = active.next_deadline();
                 Next::Sleep(active.asleep_until)
             }
         }
@@ -398,17 +417,22 @@ impl Shard {
         decision.rebalances.iter().for_each(|cause| broker.metrics.group_rebalances.count(*cause));
         for (waiter, reply) in decision.replies {
             if let Some(sender) = active.waiting.remove(&waiter) {
-                active.held.push_back(Held { at: active.end, what: Leaving::Answer(sender, reply) });
+                self.hold(active, Leaving::Answer(sender, reply));
             }
         }
         Ok(())
+    }
+
+    fn hold(&self, active: &mut Active, what: Leaving) {
+        let deadline = self.partition.is_replicated().then(|| Monotonic(self.clock.monotonic()) + self.commit_timeout);
+        active.held.push_back(Held { at: active.end, deadline, what });
     }
 
     /// One batch for one decision: it is stored whole or not at all.
     fn append(&self, active: &mut Active, broker: &Replicas, now: Now, records: &[Record], turns: &mut Turns) -> Result<(), Refused> {
         let hosted = broker.partitions.hosted();
         let config = hosted.by_name(&self.partition.topic).map(|topic| topic.config());
-        let config = config.ok_or(AppendError::OutOfService(OutOfService::Deleted))?;
+        let config = config.ok_or(LeaderAppendError::Append(OutOfService::Deleted.into()))?;
         let mut batch = active.encode(now, records, usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX))?;
         let header = BatchHeader::parse(&batch).expect("a batch just built is whole");
         let checked = Checked { header, size: batch.len(), codec: active.batch.codec, dense: true, misdescribed: false };
@@ -431,6 +455,12 @@ impl Shard {
                     Leaving::Read(sender) => _ = sender.send(()),
                 }
             }
+            // The records stay in the log and in the machine, and may still be committed.
+            while let Some(held) = active.held.pop_front_if(|held| held.deadline.is_some_and(|at| at.0 <= self.clock.monotonic())) {
+                if let Leaving::Answer(sender, _) = held.what {
+                    let _ = sender.send(Err(CoordinatorError::TooFewReplicas));
+                }
+            }
             if active.held.is_empty() {
                 return;
             }
@@ -447,6 +477,10 @@ impl Shard {
 
     /// B3.
     fn lose(&self, stage: &mut Stage, refused: &Refused) {
+        if self.partition.tenure() != Some(self.tenure) {
+            *stage = Stage::Retired;
+            return self.signal.raise();
+        }
         tracing::warn!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "groups_lost");
         stage.load_anew();
         self.signal.raise();
@@ -465,9 +499,6 @@ impl Shard {
 }
 
 impl Stage {
-    /// Of a broker that has just begun to lead.
-    const LOADING: Self = Self::Loading { at_least: Offset::ZERO, failed: false };
-
     fn load_anew(&mut self) {
         let at_least = match self {
             Self::Loading { at_least, .. } => *at_least,
@@ -528,9 +559,13 @@ impl Active {
         Ok(self.builder.build())
     }
 
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.machine.next_deadline().into_iter().chain(self.held.front().and_then(|held| held.deadline)).min()
+    }
+
     /// Something falls due before the task would wake.
     fn wake_task_if_too_late(&mut self, signal: &Signal) {
-        let next = self.machine.next_deadline();
+        let next = self.next_deadline();
         if next.is_some_and(|at| self.asleep_until.is_none_or(|asleep| at < asleep)) {
             self.asleep_until = next;
             signal.raise();

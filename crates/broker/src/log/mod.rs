@@ -8,6 +8,7 @@ pub mod partition_files;
 pub mod recovery;
 pub mod relocated;
 pub(crate) mod stored_batches;
+pub(crate) mod truncate;
 
 pub use open_files::OpenFiles;
 pub use partition_files::{FileSlice, Located, PartitionFiles};

@@ -9,6 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use self::cleaner::Cleaner;
+use self::hosting::Hosting;
 use self::mover::Mover;
 use self::retention::Housekeeping;
 use crate::replica::Replicas;
@@ -20,6 +21,7 @@ pub struct Maintenance {
     pub housekeeping: Housekeeping,
     pub cleaner: Cleaner,
     pub mover: Mover,
+    pub(crate) hosting: Hosting,
 }
 
 impl Deref for Maintenance {

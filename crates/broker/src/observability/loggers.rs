@@ -44,6 +44,7 @@ const LOGGERS: &[(&str, &str)] = &[
     ("milena_broker::metrics_listener", "milena_broker::metrics_listener"),
     ("milena_broker::options", "milena_broker::options"),
     ("milena_broker::partition", "milena_broker::partition"),
+    ("milena_broker::replication", "milena_broker::replication"),
     ("milena_broker::retention", "milena_broker::retention"),
     ("milena_broker::server", "milena_broker::server"),
     ("openraft", "openraft"),

@@ -110,6 +110,24 @@ metrics! {
     partitions_led: Gauge = "milena_partitions_led", kafka "kafka.server:type=ReplicaManager,name=LeaderCount";
     /// Partitions here that are out of service until the broker is started anew.
     partitions_failed: Gauge = "milena_partitions_failed", kafka "kafka.server:type=ReplicaManager,name=OfflineReplicaCount";
+    /// Partitions led here whose ISR lacks a replica, not counting replicas that a reassignment is adding.
+    partitions_under_replicated: Gauge = "milena_partitions_under_replicated", kafka "kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions";
+    /// Partitions led here whose ISR is smaller than `min.insync.replicas`. They refuse acks=all and commit nothing.
+    partitions_under_min_isr: Gauge = "milena_partitions_under_min_isr", kafka "kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount";
+    /// Partitions led here that are being reassigned.
+    partitions_reassigning: Gauge = "milena_partitions_reassigning", kafka "kafka.server:type=ReplicaManager,name=ReassigningPartitions";
+    /// The largest number of offsets by which a follower is behind a partition led here.
+    replication_max_lag: Gauge = "milena_replication_max_lag_records", kafka "kafka.server:type=ReplicaFetcherManager,name=MaxLag";
+    /// Bytes of record batches that this broker fetched as a follower.
+    replication_fetched_bytes: Counter = "milena_replication_fetched_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec";
+    /// Bytes of record batches that this broker sent to followers.
+    replication_sent_bytes: Counter = "milena_replication_sent_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec";
+    /// Times that a follower on this broker truncated its log to match the leader's.
+    replica_truncations: Counter = "milena_replication_truncations_total";
+    /// Times that this broker, as leader, removed lagging followers from an ISR.
+    isr_shrinks: Counter = "milena_isr_shrinks_total", kafka "kafka.server:type=ReplicaManager,name=IsrShrinksPerSec";
+    /// Times that this broker, as leader, added a follower to an ISR.
+    isr_expands: Counter = "milena_isr_expands_total", kafka "kafka.server:type=ReplicaManager,name=IsrExpandsPerSec";
     /// Partitions of a topic that are here.
     topic_partitions: Series<Numbers, ByTopic> = "milena_topic_partitions";
     /// Segments of a topic's partitions.

@@ -2,8 +2,9 @@
 
 use milena_protocol::ErrorCode;
 
+use super::partition::role::Unacknowledged;
 use super::partition::table::NotHere;
-use super::partition::{AppendError, OutOfService};
+use super::partition::{AppendError, LeaderAppendError, OutOfService};
 use crate::runtime::refusal::Refusal;
 
 impl From<OutOfService> for Refusal {
@@ -36,6 +37,25 @@ impl From<AppendError> for Refusal {
             AppendError::OutOfService(out) => out.into(),
             AppendError::TooFewReplicas(few) => Self::because(ErrorCode::NotEnoughReplicas, &few),
             AppendError::Refused(refused) => refused.into(),
+        }
+    }
+}
+
+impl From<LeaderAppendError> for Refusal {
+    fn from(error: LeaderAppendError) -> Self {
+        match error {
+            LeaderAppendError::NotLeader => Self::of(ErrorCode::NotLeaderOrFollower),
+            LeaderAppendError::Append(error) => error.into(),
+        }
+    }
+}
+
+impl From<Unacknowledged> for ErrorCode {
+    fn from(error: Unacknowledged) -> Self {
+        match error {
+            Unacknowledged::NotLeader => Self::NotLeaderOrFollower,
+            Unacknowledged::TooFewReplicas => Self::NotEnoughReplicasAfterAppend,
+            Unacknowledged::OutOfService(why) => Refusal::from(why).error,
         }
     }
 }

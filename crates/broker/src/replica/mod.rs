@@ -7,13 +7,16 @@ mod checkpoints;
 pub mod cold_reads;
 pub(crate) mod directory_failure;
 mod errors;
+pub(crate) mod events;
 pub mod journal;
 pub(crate) mod log_dirs;
 pub(crate) mod partition;
+pub(crate) mod throttles;
 
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
+use milena_engine::journal::Key;
 use milena_engine::metadata::Image;
 use milena_engine::types::{Monotonic, Now, Timestamp};
 use milena_os::Os;
@@ -21,8 +24,10 @@ use milena_os::Os;
 use self::append_watchdog::Appends;
 use self::cold_reads::ColdReads;
 use self::directory_failure::FailureListeners;
+use self::events::Events;
 use self::log_dirs::LogDirectories;
 use self::partition::table::Table;
+use self::throttles::Throttles;
 use crate::cluster::Cluster;
 use crate::observability::metrics::Metrics;
 use crate::runtime::admission::Admission;
@@ -55,6 +60,10 @@ pub struct Replicas {
     /// Set after each append; retention and compaction each wait on one.
     pub(crate) written: [Arc<DirtyFlag>; 2],
     pub(crate) failure_listeners: FailureListeners,
+    pub(crate) replication: Events,
+    pub(crate) throttles: Throttles,
+    /// Whether leaders direct consumers to followers in their rack.
+    pub(crate) selects_replicas: bool,
 }
 
 impl Replicas {
@@ -72,6 +81,11 @@ impl Replicas {
     /// The metadata as it is committed; take one image a request.
     pub fn image(&self) -> Arc<Image> {
         self.cluster.image()
+    }
+
+    /// Voids what any journal holds of `keys`. A partition may have entries in every log directory that it has moved through.
+    pub(crate) fn fence_journals(&self, keys: &[Key]) -> std::io::Result<()> {
+        self.in_each_directory(|| self.log_directories.fence_journals(keys))
     }
 
     /// Queues `job` on the background thread. Returns `false` if the queue is full.

@@ -68,6 +68,16 @@ impl Peer {
 
     /// Sends `request` and waits for its response. `timeout` includes connecting. Cancel-safe: a dropped call closes the connection.
     pub(crate) async fn call<R: Request>(&mut self, request: &R, version: i16, timeout: Duration) -> Result<R::Response, PeerError> {
+        Ok(self.call_with_frame(request, version, timeout).await?.0)
+    }
+
+    /// As [`Peer::call`], and also returns the frame that the response's byte fields point into.
+    pub(crate) async fn call_with_frame<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<(R::Response, Bytes), PeerError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = Header { version, correlation_id: self.correlation_id, client_id: self.client_id.clone() };
         wire::encode_request(&mut self.encoder, &header, request)?;
@@ -79,7 +89,7 @@ impl Peer {
         };
         let response = wire::decode_response::<R>(&frame, &header)?;
         self.stream = Some(stream);
-        Ok(response)
+        Ok((response, frame))
     }
 
     async fn exchange(&mut self) -> Result<(Stream, Bytes), PeerError> {

@@ -30,7 +30,7 @@ use crate::controller;
 use crate::coordinator::Coordinator;
 use crate::maintenance::Maintenance;
 use crate::maintenance::cleaner::{self, Cleaner};
-use crate::maintenance::hosting;
+use crate::maintenance::hosting::{self, Hosting};
 use crate::maintenance::mover::{self, Mover};
 use crate::maintenance::retention::{self, Housekeeping};
 use crate::network::listener::{Census, listen};
@@ -41,8 +41,11 @@ use crate::replica::Replicas;
 use crate::replica::append_watchdog::Appends;
 use crate::replica::cold_reads::ColdReads;
 use crate::replica::directory_failure::{self, FailureListeners};
+use crate::replica::events::Events;
 use crate::replica::log_dirs::LogDirectories;
 use crate::replica::partition::table::Table;
+use crate::replica::throttles::Throttles;
+use crate::replication;
 use crate::runtime::admission::Admission;
 use crate::runtime::options::Options;
 use crate::runtime::shutdown::{Stop, Stopping};
@@ -140,6 +143,8 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
         tracing::info!(listener = %listener.name, %address, "listening");
         listeners.spawn(listen(Arc::clone(&broker), Arc::from(listener.name), socket, Arc::clone(&census)));
     }
+    let coordinating = Arc::clone(&broker);
+    replication::start(&broker.maintenance, &mut listeners, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
     listeners.spawn(retention::run(Arc::clone(&broker.maintenance)));
     listeners.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     listeners.spawn(
@@ -306,6 +311,9 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         background: Arc::clone(&housekeeping.background),
         written: [Arc::clone(&housekeeping.written), Arc::clone(&cleaner.written)],
         failure_listeners: FailureListeners::default(),
+        replication: Events::default(),
+        throttles: Throttles::default(),
+        selects_replicas: config.replication().rack_aware_selector,
         waiters: Arc::new(Waiters::default()),
         admission: Arc::new(Admission::new(memory)),
         metrics: Arc::new(Metrics::default()),
@@ -316,7 +324,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         os,
     });
     Ok(Broker {
-        maintenance: Arc::new(Maintenance { replicas, housekeeping, cleaner, mover: Mover::default() }),
+        maintenance: Arc::new(Maintenance { replicas, housekeeping, cleaner, mover: Mover::default(), hosting: Hosting::default() }),
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),

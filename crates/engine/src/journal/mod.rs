@@ -12,11 +12,13 @@
 //! - J1: frames are numbered; one is written only after the one before it is on stable storage.
 //! - J2: the batches of one partition stand in the journal in offset order, without gap from the end of what was synced.
 //! - J3: a file is written again only when everything in it is in synced segments, or belongs to no partition any more.
+//! - J4: entries that were written before a partition was truncated or removed are never replayed.
 //!
 //! Not here: writing and reading files (`broker/journal`); the metadata log, which syncs itself.
 //!
-//! Source: DESIGN §4. Reading order: `frame`, `space`.
+//! Source: DESIGN §4. Reading order: `frame`, `space`, `fences`.
 
+pub mod fences;
 pub mod frame;
 pub mod space;
 

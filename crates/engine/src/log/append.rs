@@ -5,7 +5,8 @@
 //!
 //! Source: semantics rules 10, 13, 17, 18, 20; observed 9. Invariants: L1, L3, L5, L8.
 
-use milena_protocol::batch::header::{BatchHeader, TimestampType, set_base_offset, set_leader_epoch};
+use milena_protocol::batch::RawBatch;
+use milena_protocol::batch::header::{BatchHeader, LENGTH_END, TimestampType, set_base_offset, set_leader_epoch};
 
 use super::index::{IndexEntry, IndexWrite};
 use super::producers::{Marker, ProducerError};
@@ -140,6 +141,22 @@ impl Log {
         self.place(now, header)
     }
 
+    /// Places a verified batch from a leader or the journal, like [`Log::append_as_follower`], in any format.
+    ///
+    /// A transaction marker ends its transaction; the `.txnindex` entry of an aborted one is added to `effects`.
+    pub fn append_copy(&mut self, now: Now, batch: RawBatch<'_>, effects: &mut Effects) -> Result<Appended, AppendError> {
+        let header = batch.header().unwrap_or_else(|_| legacy_header(batch));
+        let mut appended = self.append_as_follower(now, &header)?;
+        appended.epoch_began |= self.epochs.observe(LeaderEpoch(header.partition_leader_epoch), appended.base_offset, appended.last_offset);
+        if header.is_control()
+            && let Some(aborted) = self.producers.replay(&header, batch)
+        {
+            effects.aborted.push((appended.segment, aborted));
+            self.aborted.push(aborted);
+        }
+        Ok(appended)
+    }
+
     /// Everything below `up_to` is in its segment: readers see it now.
     ///
     /// Index entries are kept back until there are [`ENTRIES_AT_ONCE`] of them or their segment is closed (`effects.index`): the active
@@ -186,7 +203,9 @@ impl Log {
         let (base_offset, last_offset) = (Offset(header.base_offset), Offset(header.last_offset()));
         // An emptied batch (only a leader's compaction makes them) has no record that a search by time could give.
         let timestamp = if header.records_count == 0 { Timestamp::NONE } else { Timestamp(header.max_timestamp) };
-        let rolled = self.must_roll(now, size, timestamp, last_offset).then(|| self.roll_at(now, base_offset));
+        // Recovery takes a gap between segments for lost data, so a gap that compaction left goes inside the new segment.
+        let opened = if last_offset - self.next > i64::from(i32::MAX) { base_offset } else { self.next };
+        let rolled = self.must_roll(now, size, timestamp, last_offset).then(|| self.roll_at(now, opened));
         let epoch_began = self.epochs.assign(LeaderEpoch(header.partition_leader_epoch), base_offset);
         self.producers.note(header);
         let (segment, position) = (self.active().base, self.active().size);
@@ -253,5 +272,25 @@ impl Log {
         active.size = active.size.saturating_add(batch.size);
         active.unindexed = active.unindexed.saturating_add(batch.size);
         writes
+    }
+}
+
+/// Describes a message of magic 0 or 1 as recovery sees it: one record at its last offset, without epoch or producer.
+fn legacy_header(message: RawBatch<'_>) -> BatchHeader {
+    let timestamp = time_index::timestamp_of(message).get();
+    BatchHeader {
+        base_offset: message.last_offset(),
+        batch_length: i32::try_from(message.bytes().len() - LENGTH_END).expect("the length was read from an int32"),
+        partition_leader_epoch: -1,
+        magic: message.magic(),
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: timestamp,
+        max_timestamp: timestamp,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        records_count: 1,
     }
 }

@@ -65,6 +65,19 @@ impl Epochs {
         true
     }
 
+    /// Records that the log's last batch, `first..=last`, has `epoch`. Returns whether anything changed.
+    ///
+    /// Unlike [`Epochs::assign`], the batch overrides entries that contradict it. They describe an epoch that this replica led without
+    /// writing, or records that it has lost since.
+    pub(super) fn observe(&mut self, epoch: LeaderEpoch, first: Offset, last: Offset) -> bool {
+        if epoch < LeaderEpoch(0) || (self.epoch_of(first) == Some(epoch) && self.epoch_of(last) == Some(epoch)) {
+            return false;
+        }
+        self.entries.retain(|entry| entry.start < first && entry.epoch <= epoch);
+        self.assign(epoch, first);
+        true
+    }
+
     /// Where the records of `asked` end: the largest known epoch that is not above it, and the start of the next one (for the latest
     /// epoch, `log_end`). `None`: an epoch later than any known, or nothing known. Below every known epoch, the answer is `asked`
     /// itself and where the first known one begins. Source: rule 89.

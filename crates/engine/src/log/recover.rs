@@ -765,7 +765,9 @@ impl Recovery {
             return Err(Unsound);
         }
         if let Ok(header) = batch.header() {
-            let learned = self.epochs.assign(LeaderEpoch(header.partition_leader_epoch), first);
+            let epoch = LeaderEpoch(header.partition_leader_epoch);
+            // The checkpoint is exact for fsynced segments and may be stale for later ones.
+            let learned = if synced { self.epochs.assign(epoch, first) } else { self.epochs.observe(epoch, first, last) };
             self.repairs.note_if(learned, Repair::EpochsLearned);
             self.epochs_changed |= learned;
             if first >= self.replay_from {

@@ -239,6 +239,11 @@ impl FetchSession {
         self.partitions.get(place as usize)
     }
 
+    /// The high watermark that the reader was last given for the `nth` partition.
+    pub fn known_high_watermark(&self, nth: usize) -> Option<Offset> {
+        Some(self.nth(nth)?.told?.high_watermark)
+    }
+
     /// Whether `answer` is news of the `nth` partition; if so it counts as told.
     ///
     /// Source: rule 91: records, a moved high watermark or log start, an error, the end of an error, a direction elsewhere.

@@ -1,7 +1,6 @@
-//! A partition's leader: the high watermark, the in-sync replicas, and who waits for an acknowledgement or for records.
+//! The high watermark, and the requests that wait for an acknowledgement or for records.
 //!
-//! Deliberately not here: validation and places of batches (`engine/log`), followers' fetches and changes of the in-sync set
-//! (they come with the cluster; a lone replica is its whole in-sync set).
+//! Not here: validation and placement of batches (`engine/log`); how far the high watermark may advance (`state`, `isr`).
 //!
 //! On the produce path: no allocation once the lists have grown.
 //!
@@ -108,6 +107,20 @@ impl Leader {
     pub fn renew(&mut self, epoch: LeaderEpoch) {
         assert!(epoch >= self.epoch, "leader epochs only grow");
         self.epoch = epoch;
+    }
+
+    pub(super) fn set_in_sync(&mut self, replicas: usize, in_sync: usize) {
+        (self.replicas, self.in_sync) = (replicas, in_sync);
+    }
+
+    /// Wakes the parked readers, so that they check the leader epoch again.
+    pub(super) fn wake_readers(&mut self, effects: &mut Effects) {
+        effects.wake.append(&mut self.readers);
+    }
+
+    /// Wakes the parked acks=all requests. They stay parked, because the ISR may recover before they look at it.
+    pub(super) fn wake_acks(&self, effects: &mut Effects) {
+        effects.wake.extend(self.acks.iter().map(|ack| ack.waiter));
     }
 
     /// Whether a batch with acks=all may be appended (rule 16). The minimum is capped by the number of replicas (rule 98).

@@ -1,16 +1,22 @@
-//! One partition at its leader: what is acknowledged, what a reader may see, and the sessions in which readers ask.
+//! One replica of a partition: its role, the high watermark, the ISR, what a reader may see, and fetch sessions.
 //!
-//! Deliberately not here: where bytes lie (`engine/log`), followers (they come with the cluster), who waits on which
-//! connection (`broker/connection`).
+//! Not here: where bytes are stored (`engine/log`), elections (`engine/metadata`), and connections (`broker/network`).
 //!
 //! Invariants, cited by assertions and tests:
 //! - R1: log start ≤ high watermark ≤ log end.
-//! - R2: the high watermark never moves back while a leader leads.
-//! - R3: a waiter is released once, and only after what it waits for is below the high watermark (or leadership is lost).
-//! - R4: a session answers a partition when there is news of it, and only then.
+//! - R2: the high watermark never decreases. A truncated log gets a new state machine.
+//! - R3: a waiter is released once the offset it waits for is committed, or can no longer be committed under this leader.
+//! - R4: a fetch session returns a partition only if something changed.
+//! - R5: a leader advances the high watermark only to an offset that every member of the maximal ISR has stored, and only while the ISR
+//!   has its minimum size. The maximal ISR includes replicas whose addition the controller may have accepted.
+//! - R6: a follower truncates by leader epoch, never to its high watermark.
 //!
-//! Reading order: `leader`, `view`, `fetch_session`.
+//! Reading order: `state`, `leader`, `isr`, `follower`, `view`, `fetch_session`, `throttle`.
 
 pub mod fetch_session;
+pub mod follower;
+pub mod isr;
 pub mod leader;
+pub mod state;
+pub mod throttle;
 pub mod view;

@@ -373,9 +373,11 @@ impl Connection {
                 tell_answered(&self.facts, key, head.version, head.correlation_id, took);
             }
             let finished = match self.ring.pop_front() {
-                Some(Pending::Produce(pending)) => produce::finish(&self.broker.metrics, pending, &mut scratch.produce, &mut self.output),
+                Some(Pending::Produce(pending)) => {
+                    produce::finish(&self.broker, &self.facts, pending, &mut scratch.produce, &mut self.output)
+                }
                 Some(Pending::Fetch(pending)) => {
-                    fetch::finish(&self.broker, pending, &mut scratch.fetch, &mut self.output, self.registration.waiter())
+                    fetch::finish(&self.broker, &self.facts, pending, &mut scratch.fetch, &mut self.output, self.registration.waiter())
                         .map_err(NoReply::Encode)
                 }
                 None => break,

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::Path;
 
+use milena_engine::journal::fences::Fences;
 use milena_engine::journal::frame::{self, Announced, Frame, FrameError, HEAD};
 use milena_engine::journal::{Key, Space, aligned};
 use milena_engine::log::{Effects, Log};
@@ -17,7 +18,7 @@ use milena_engine::planted::Planted;
 use milena_engine::repairs::{Repair, Repairs};
 use milena_engine::types::{Now, Offset};
 use milena_os::disk::{Disk, File, OpenOptions};
-use milena_protocol::batch::{BatchHeader, batches};
+use milena_protocol::batch::{RawBatch, batches};
 
 use super::path_of;
 use crate::log::PartitionFiles;
@@ -66,10 +67,10 @@ impl Found {
         self.pieces.len() < before
     }
 
-    /// How many partitions were left.
-    pub(super) fn take_all(&mut self) -> usize {
-        let left = std::mem::take(&mut self.pieces).len();
-        self.repairs.note_if(left > 0, Repair::JournalOfNobody);
+    /// The partitions that were left.
+    pub(super) fn take_all(&mut self) -> Vec<Key> {
+        let left: Vec<Key> = std::mem::take(&mut self.pieces).into_keys().collect();
+        self.repairs.note_if(!left.is_empty(), Repair::JournalOfNobody);
         left
     }
 }
@@ -89,7 +90,7 @@ struct Rotten {
 }
 
 /// Looks through the journal in `directory`. Returns what it holds, and the number of the next frame; `space` learns of its files.
-pub(super) fn read(disk: &Disk, directory: &Path, id: [u8; 16], space: &mut Space) -> io::Result<(Found, u64)> {
+pub(super) fn read(disk: &Disk, directory: &Path, id: [u8; 16], fences: &Fences, space: &mut Space) -> io::Result<(Found, u64)> {
     let mut found = Found::default();
     let (mut next_sequence, mut headless, mut walked) = (1, Vec::new(), Vec::new());
     let numbers: BTreeSet<u64> = disk.read_dir(directory)?.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect();
@@ -99,7 +100,7 @@ pub(super) fn read(disk: &Disk, directory: &Path, id: [u8; 16], space: &mut Spac
         let file = disk.open(&path, OpenOptions::READ_WRITE)?;
         let mut walk = Walk { number, size, id, position: 0, last: None, last_at: 0, next: None, ends: BTreeMap::new(), bytes: Vec::new() };
         let placed = |error: io::Error, position| invalid(format!("{}, byte {position}: {error}", path.display()));
-        while walk.step(&file, &mut found).map_err(|error| placed(error, walk.position))? {}
+        while walk.step(&file, fences, &mut found).map_err(|error| placed(error, walk.position))? {}
         let later = walk.look_behind(&file)?;
         if let Some(last) = walk.last {
             if later.is_some_and(|later| later > last + 1) {
@@ -128,7 +129,7 @@ pub(super) fn read(disk: &Disk, directory: &Path, id: [u8; 16], space: &mut Spac
     for pieces in found.pieces.values_mut() {
         pieces.sort_by_key(|piece| (piece.sequence, piece.position));
     }
-    Ok((found, next_sequence))
+    Ok((found, next_sequence.max(fences.next_frame())))
 }
 
 /// Writes what was found into a file of its own, and takes the others away, so that no later start finds anything else. `space`: the files as [`read`] has
@@ -199,7 +200,7 @@ struct Walk {
 
 impl Walk {
     /// Takes the next frame; whether there was one.
-    fn step(&mut self, file: &File, found: &mut Found) -> io::Result<bool> {
+    fn step(&mut self, file: &File, fences: &Fences, found: &mut Found) -> io::Result<bool> {
         if self.size.saturating_sub(self.position) < HEAD as u64 {
             return Ok(false);
         }
@@ -233,7 +234,7 @@ impl Walk {
                 length: u32::try_from(entry.batches.len()).map_err(invalid)?,
             };
             let last = batches(entry.batches).last().transpose().map_err(invalid)?;
-            if let Some(last) = last {
+            if let Some(last) = last.filter(|_| fences.admits(entry.key, sequence)) {
                 let end = Offset(last.last_offset() + 1);
                 let known = self.ends.entry(entry.key).or_insert(end);
                 *known = (*known).max(end);
@@ -314,12 +315,12 @@ pub(super) fn replay(
         file.read_exact_at(piece.position, &mut bytes)?;
         for batch in batches(&bytes) {
             let batch = batch.map_err(invalid)?;
-            let header = batch.header().map_err(invalid)?;
+            batch.header().map_err(invalid)?;
             found.safe = found.safe.max(Offset(batch.last_offset() + 1));
             let is_new = batch.last_offset() >= log.end().get();
             found.repairs.note(if is_new { Repair::JournalReplayed } else { Repair::JournalBehind });
             if is_new && !Planted::ReplayNothing.is_on() {
-                append(log, files, &header, batch.bytes(), now, &mut effects)?;
+                append(log, files, batch, now, &mut effects)?;
                 replayed += 1;
             }
         }
@@ -331,9 +332,9 @@ pub(super) fn replay(
     Ok(found)
 }
 
-fn append(log: &mut Log, files: &PartitionFiles, header: &BatchHeader, batch: &[u8], now: Now, effects: &mut Effects) -> io::Result<()> {
+fn append(log: &mut Log, files: &PartitionFiles, batch: RawBatch<'_>, now: Now, effects: &mut Effects) -> io::Result<()> {
     let end = log.end();
-    let base = Offset(header.base_offset);
+    let base = Offset(batch.first_field());
     if base != end && !(base > end && log.options().compact) {
         return Err(invalid(format!(
             "{}: the journal goes on at offset {base}, the log ends at {end}; records between were acknowledged and are missing: restore the \
@@ -341,11 +342,11 @@ fn append(log: &mut Log, files: &PartitionFiles, header: &BatchHeader, batch: &[
             files.folder().display()
         )));
     }
-    let appended = log.append_as_follower(now, header).map_err(io::Error::other)?;
+    let appended = log.append_copy(now, batch, effects).map_err(io::Error::other)?;
     if let Some(roll) = &appended.rolled {
         files.roll(roll)?;
     }
-    files.write(appended.segment, u64::from(appended.position), &mut [IoSlice::new(batch)])?;
+    files.write(appended.segment, u64::from(appended.position), &mut [IoSlice::new(batch.bytes())])?;
     log.on_written(appended.last_offset.plus(1), effects);
     effects.epochs_changed |= appended.epoch_began;
     Ok(())

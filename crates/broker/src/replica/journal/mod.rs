@@ -22,8 +22,9 @@
 //! Budget: a copy of the batches and one lock an append; per group one write and one wake-up of the runtime. Who writes takes no partition's lock,
 //! but in a checkpoint.
 //!
-//! Invariants: J1, J2, J3 of `engine/journal`.
+//! Invariants: J1 to J4 of `engine/journal`.
 
+mod fence;
 mod found;
 #[cfg(test)]
 mod tests;
@@ -35,8 +36,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+use milena_engine::journal::fences::Fences;
 use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
 use milena_engine::log::Log;
+use milena_engine::metadata::Image;
 use milena_engine::repairs::Repairs;
 use milena_engine::types::{Now, Offset, Waiter};
 use milena_os::Os;
@@ -133,6 +136,8 @@ struct Staging {
     /// Somebody writes, and looks again before he ends.
     writing: bool,
     failed: bool,
+    /// The number of the frame that `next` returns next.
+    next_frame: u64,
 }
 
 impl Staging {
@@ -146,6 +151,7 @@ impl Staging {
     /// Takes what is to be written next; `spare` stands in for it.
     fn next(&mut self, spare: &mut Option<Staged>) -> Option<Staged> {
         let full = self.full.pop_front();
+        self.next_frame += u64::from(full.is_some() || self.staged.entries > 0);
         if full.is_some() || self.staged.entries == 0 {
             return full;
         }
@@ -202,6 +208,8 @@ pub struct Journal {
     space: Mutex<Space>,
     /// What an earlier life has left and nobody has asked for yet.
     found: Mutex<Found>,
+    /// Held while the file is written.
+    fences: Mutex<Fences>,
     /// One at a time makes files.
     making: Mutex<()>,
     /// Somebody waits for the file that is made.
@@ -230,7 +238,8 @@ impl Journal {
     /// Errors: the disk's; `InvalidData`: the journal is of a newer format, or of another directory.
     pub(crate) fn open(os: &Os, directory: PathBuf, id: [u8; 16], limit: u64, calls: Arc<Calls>) -> io::Result<Self> {
         let mut space = Space::new(limit);
-        let (found, sequence) = found::read(&os.disk, &directory, id, &mut space)?;
+        let fences = fence::read(&os.disk, &directory)?;
+        let (found, sequence) = found::read(&os.disk, &directory, id, &fences, &mut space)?;
         if !found.is_empty() {
             tracing::info!(directory = %directory.display(), partitions = found.len(), "journal_found");
         }
@@ -242,7 +251,13 @@ impl Journal {
             calls,
             worker: os.worker("journal", 4)?,
             write_staged: OnceLock::new(),
-            staging: Mutex::new(Staging { staged: Staged::new(), full: VecDeque::new(), writing: false, failed: false }),
+            staging: Mutex::new(Staging {
+                staged: Staged::new(),
+                full: VecDeque::new(),
+                writing: false,
+                failed: false,
+                next_frame: sequence,
+            }),
             writer: Mutex::new(Writer::new(sequence)),
             durable: Mutex::default(),
             direct: AtomicBool::new(false),
@@ -251,6 +266,7 @@ impl Journal {
             written: OnceLock::new(),
             space: Mutex::new(space),
             found: Mutex::new(found),
+            fences: Mutex::new(fences),
             making: Mutex::new(()),
             wanted: AtomicBool::new(false),
             helped: AtomicBool::new(false),
@@ -307,7 +323,8 @@ impl Journal {
         }
         found::write_anew(&self.disk, &self.directory, self.id, &found, &space, writer.next_sequence())?;
         let mut anew = space.emptied();
-        let (left, sequence) = found::read(&self.disk, &self.directory, self.id, &mut anew)?;
+        let (left, sequence) = found::read(&self.disk, &self.directory, self.id, &lock(&self.fences), &mut anew)?;
+        lock(&self.staging).next_frame = sequence;
         (*writer, *space, *found) = (Writer::new(sequence), anew, left);
         Ok(())
     }
@@ -328,9 +345,21 @@ impl Journal {
     /// Every partition that there is has been opened: what the journal holds of others belongs to nobody.
     pub(crate) fn forget_rest(&self) {
         let gone = lock(&self.found).take_all();
-        if gone > 0 {
-            tracing::info!(directory = %self.directory.display(), partitions = gone, "journal_of_deleted_partitions");
+        if gone.is_empty() {
+            return;
         }
+        tracing::info!(directory = %self.directory.display(), partitions = gone.len(), "journal_of_deleted_partitions");
+        // A reassignment may bring one of them back, as an empty log.
+        let image = self.broker().map(|broker| broker.image());
+        let is_elsewhere = |key: &Key| image.as_ref().is_some_and(|image| self.is_assigned_elsewhere(image, *key));
+        if let Err(error) = self.fence(&gone.into_iter().filter(is_elsewhere).collect::<Vec<_>>()) {
+            self.fail(&error, &[]);
+        }
+    }
+
+    fn is_assigned_elsewhere(&self, image: &Image, key: Key) -> bool {
+        let published = image.topic_by_id(key.topic).and_then(|topic| topic.partitions.get(&key.partition));
+        published.zip(self.broker()).is_some_and(|(published, broker)| !published.replicas.contains(&broker.cluster.node))
     }
 
     /// Stages batches of `partition` that are in its segment, each with its end. In offset order: the caller holds the append turn (J2). Who has
@@ -525,12 +554,13 @@ impl Journal {
         let _one_at_a_time = lock(&self.making);
         let files = lock(&self.space).files();
         if files.is_empty() {
-            return Ok(());
+            return self.remove_fences();
         }
         for number in files {
             self.disk.remove_file(&path_of(&self.directory, number))?;
         }
-        self.disk.sync_dir(&self.directory)
+        self.disk.sync_dir(&self.directory)?;
+        self.remove_fences()
     }
 
     /// Nothing more is written, and nobody is told any more that something is safe.

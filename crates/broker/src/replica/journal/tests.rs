@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use milena_engine::log::Effects;
 
+use milena_engine::journal::fences::Fences;
+
 use super::*;
 use crate::replica::partition::committed::Uncommitted;
 use crate::replica::partition::tests::{append, with_orders};
@@ -127,7 +129,7 @@ fn a_damaged_frame_is_told_from_a_torn_one_whatever_its_length() {
     let next_sequence = |journal: &[u8]| {
         let file = Disk::Real.open(&path_of(folder.path(), 0), OpenOptions::REPLACE).expect("a file");
         file.write_all_at(0, journal).expect("written");
-        found::read(&Disk::Real, folder.path(), ID, &mut Space::new(1 << 20)).map(|(_, next)| next)
+        found::read(&Disk::Real, folder.path(), ID, &Fences::default(), &mut Space::new(1 << 20)).map(|(_, next)| next)
     };
     assert_eq!(next_sequence(&journal).expect("whole"), 4);
     journal[200 << 10] ^= 1;
@@ -148,7 +150,7 @@ fn records_that_look_like_another_format_are_no_frame() {
         for (at, block) in blocks.iter().enumerate() {
             file.write_all_at((at * ALIGN) as u64, &[*block, &[0; ALIGN][block.len()..]].concat()).expect("written");
         }
-        found::read(&Disk::Real, folder.path(), ID, &mut Space::new(1 << 20)).map(|(_, next)| next)
+        found::read(&Disk::Real, folder.path(), ID, &Fences::default(), &mut Space::new(1 << 20)).map(|(_, next)| next)
     };
     let frame = |directory| {
         let mut bytes = vec![0; 100];

@@ -10,6 +10,7 @@
 //! DIRECTORY/replication-offset-checkpoint       high watermarks
 //! DIRECTORY/cleaner-offset-checkpoint           up to where each compacted partition was compacted
 //! DIRECTORY/milena-resume-points                where recovery may begin inside a segment (engine/log/resume)
+//! DIRECTORY/milena-journal-fences               journal entries that must not be replayed (engine/journal/fences)
 //! DIRECTORY/milena-closed-logs                  what a clean stop knows of its partitions (engine/log/closed)
 //! ```
 //!
@@ -94,6 +95,8 @@ pub(super) struct Directory {
     pub(super) recovery_points: Offsets,
     cleaned: Offsets,
     log_starts: Offsets,
+    /// Of the partitions that have not been opened yet.
+    high_watermarks: Mutex<Offsets>,
     resume_points: ResumePoints,
     /// Of those, how many were not so.
     contradicted: AtomicU32,
@@ -137,7 +140,8 @@ impl Directory {
         };
         let closed = Mutex::new(read_own(disk, &path.join(CLOSED_LOGS), closed::parse)?);
         let file_system = disk.file_system(&path)?;
-        Ok(Self { clean, recovery_points, cleaned, log_starts, resume_points, closed, file_system, ..Self::unread(path) })
+        let high_watermarks = Mutex::new(read_offsets(disk, &path.join(HIGH_WATERMARKS))?.unwrap_or_default());
+        Ok(Self { clean, recovery_points, cleaned, log_starts, high_watermarks, resume_points, closed, file_system, ..Self::unread(path) })
     }
 
     /// The topic that a partition's folder is of, as far as it tells; `None`: there is no such folder. `id`: the topic that is asked for. A folder that
@@ -180,6 +184,7 @@ impl Directory {
             recovery_points: Offsets::new(),
             cleaned: Offsets::new(),
             log_starts: Offsets::new(),
+            high_watermarks: Mutex::default(),
             resume_points: ResumePoints::new(),
             contradicted: AtomicU32::new(0),
             closed: Mutex::default(),
@@ -381,7 +386,7 @@ impl LogDirectories {
         let folder = directory.path.join(&name);
         let mut marks = Marks { clean: true, ..Marks::default() };
         if known.is_some() && !belongs {
-            let stray = numbered(&directory.path, &name, id, "stray");
+            let stray = self.stray_name(&directory.path, &name, id)?;
             tracing::warn!(folder = %folder.display(), renamed = %stray.display(), "folder_of_another_topic");
             self.disk.rename(&folder, &stray)?;
             self.disk.sync_dir(&directory.path)?;
@@ -439,6 +444,33 @@ impl LogDirectories {
         let journal = directory.journal.clone().filter(|_| options.durability == Durability::PowerSafe);
         let (scanned_bytes, resume) = (recovered.scanned_bytes, recovered.resumed);
         Ok(Opened { log, files, cleaned_to, checkpointed: recovery_point, scanned_bytes, resume, journal })
+    }
+
+    /// Recovers a partition whose files were fsynced and then truncated. The journal holds nothing of it.
+    pub(crate) fn reopen(&self, folder: PathBuf, marks: Marks, options: LogOptions, now: Now) -> io::Result<Opened> {
+        let Marks { recovery_point, cleaned_to, .. } = marks;
+        let recovered = recover(&self.disk, &folder, marks, options, now)?;
+        let mut log = recovered.log;
+        let active = log.segments().back().map_or(Offset::ZERO, |active| active.base);
+        let files = self.files_in(folder, active).believed_to(recovery_point).with_outdated(recovered.outdated_snapshots);
+        files.note_epochs();
+        make_durable(&mut log, &files, Offset::ZERO)?;
+        let journal = self.journal(files.directory()).cloned().filter(|_| options.durability == Durability::PowerSafe);
+        let (scanned_bytes, resume) = (recovered.scanned_bytes, recovered.resumed);
+        Ok(Opened { log, files, cleaned_to, checkpointed: recovery_point, scanned_bytes, resume, journal })
+    }
+
+    /// The high watermark that was checkpointed before startup, for the first partition of that name to be opened.
+    pub(crate) fn take_high_watermark(&self, files: &PartitionFiles, topic: &str, index: PartitionIndex) -> Offset {
+        let directory = self.directories.iter().find(|directory| directory.path == files.directory());
+        let take = |directory: &Directory| directory.high_watermarks.lock().ok()?.remove(&(topic.to_owned(), index));
+        directory.and_then(take).unwrap_or_default()
+    }
+
+    /// Calls [`Journal::fence`] in each online directory.
+    pub(crate) fn fence_journals(&self, keys: &[Key]) -> Result<(), DirectoryFailed> {
+        let fence = |directory: &Directory| directory.journal.iter().try_for_each(|journal| journal.fence(keys));
+        self.online().try_for_each(|directory| fence(directory).map_err(|error| directory.failed(error)))
     }
 
     /// Files of a partition's folder, of which those that are kept open count with all others.
@@ -520,6 +552,18 @@ impl LogDirectories {
         self.forget_lost(assigned, &moves)
     }
 
+    /// An unused name for a stray. A partition can become one repeatedly, if it is reassigned while this broker is down.
+    fn stray_name(&self, directory: &Path, name: &str, id: TopicId) -> io::Result<PathBuf> {
+        let mut number = u128::from_be_bytes(id.0);
+        loop {
+            let stray = numbered(directory, name, TopicId(number.to_be_bytes()), "stray");
+            if !self.disk.exists(&stray)? {
+                return Ok(stray);
+            }
+            number = number.wrapping_add(1);
+        }
+    }
+
     /// Returns the names that were there.
     fn tidy_one(&self, directory: &Directory, assigned: &BTreeMap<Name, Assigned>) -> io::Result<Vec<String>> {
         let names = self.disk.read_dir(&directory.path)?;
@@ -536,7 +580,7 @@ impl LogDirectories {
                 if id == TopicId::METADATA {
                     continue;
                 }
-                let stray = numbered(&directory.path, name, id, "stray");
+                let stray = self.stray_name(&directory.path, name, id)?;
                 tracing::warn!(folder = %folder.display(), renamed = %stray.display(), "folder_of_no_topic");
                 self.disk.rename(&folder, &stray)?;
                 has_strays = true;

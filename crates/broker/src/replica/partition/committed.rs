@@ -17,6 +17,8 @@ use crate::runtime::waiters::Signal;
 
 /// A disk that takes longer is not waited for: what is committed by then is the answer.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The limit for replicated partitions, whose high watermark stands still for as long as a follower does.
+const REPLICATED_PATIENCE: Duration = Duration::from_millis(100);
 
 /// Partitions that have more than is committed, each with its end.
 #[derive(Default)]
@@ -32,7 +34,7 @@ impl Uncommitted {
 
     /// One more, to be waited for up to `end`, which has been given to a batch and may not be written yet.
     pub(crate) fn add(&mut self, partition: &Arc<Partition>, end: Offset) {
-        if partition.high_watermark() < end {
+        if partition.high_watermark() < end && partition.is_leader() {
             self.0.push((end, Arc::clone(partition)));
         }
     }
@@ -45,8 +47,9 @@ impl Uncommitted {
         let signal = Arc::new(Signal::default());
         let registration = broker.waiters.register(Arc::clone(&signal));
         let waiter = registration.waiter();
-        let give_up = (broker.now().monotonic + PATIENCE).0;
+        let began = broker.now().monotonic;
         for (end, partition) in self.0 {
+            let give_up = (began + if partition.is_replicated() { REPLICATED_PATIENCE } else { PATIENCE }).0;
             loop {
                 let seen = partition.high_watermark();
                 // Out of service nothing moves any more.
@@ -60,7 +63,7 @@ impl Uncommitted {
                         () = signal.raised() => {}
                         () = broker.os.clock.sleep_until(give_up) => {
                             partition.unpark_reader(waiter);
-                            return;
+                            break;
                         }
                     }
                 }

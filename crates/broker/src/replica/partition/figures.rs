@@ -52,7 +52,7 @@ impl Partition {
         let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
         // A poisoned lock holds a log in doubt; its sizes are sound numbers.
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (log, high_watermark) = (&state.log, state.leader.high_watermark());
+        let (log, high_watermark) = (&state.log, state.replica.high_watermark());
         let compaction = log.compaction(now, high_watermark, cleaned_to);
         Figures {
             folder,

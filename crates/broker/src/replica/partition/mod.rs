@@ -1,4 +1,4 @@
-//! A partition that this broker leads: the engine's log and leader behind one short lock, its files beside it.
+//! A partition replica on this broker: the engine's log and replication state behind one short lock, its files beside it.
 //!
 //! Deliberately not here: any rule (they are in `engine/log` and `engine/replica`), files' layout (`disk`).
 //!
@@ -13,37 +13,45 @@
 //! Where it lies may change while it is served (`moving`): who appends has the turn, who changes files otherwise holds [`Partition::stay`],
 //! readers plan anew where files were taken.
 //!
-//! Reading order: this file, `turn`, `read`, `committed`, `syncing`, `moving`, `table`, `figures`.
+//! Reading order: this file, `turn`, `read`, `role`, `leading`, `following`, `truncating`, `committed`, `syncing`, `moving`, `table`, `figures`.
 
 pub(crate) mod committed;
 pub mod figures;
+pub(crate) mod following;
+mod leading;
 pub mod moving;
 pub mod read;
+pub(crate) mod role;
 pub(crate) mod syncing;
 pub mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod time;
+pub(crate) mod truncating;
 pub mod turn;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 use milena_config::TopicConfig;
 use milena_config::topic_config;
 use milena_engine::log::{self, ClosedLog, Durability, Log, LogOptions, ProducerError, ResumePoint};
-use milena_engine::replica::leader::{self, Ends, Leader, TooFewReplicas, UpTo};
+use milena_engine::replica::follower::Truncation;
+use milena_engine::replica::leader::{self, Leader, TooFewReplicas, UpTo};
+use milena_engine::replica::state::Replica;
 use milena_engine::replica::view::View;
 use milena_engine::types::{LeaderEpoch, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
+use milena_protocol::ErrorCode;
 use milena_protocol::batch::TimestampType;
 use milena_protocol::batch::validate::Checked;
 
 use self::moving::{Moving, Stays};
+use self::role::Status;
 use self::turn::{Place, Turn, Turns};
 use crate::log::PartitionFiles;
 use crate::log::closing::Left;
@@ -54,7 +62,7 @@ use crate::replica::log_dirs::{Opened, Standing};
 use crate::runtime::io_tracker::UnderWay;
 use crate::runtime::refusal::Refusal;
 
-/// A partition hosted and led here.
+/// A partition replica on this broker.
 #[derive(Debug)]
 pub struct Partition {
     pub topic: Arc<str>,
@@ -89,6 +97,13 @@ pub struct Partition {
     syncing: Mutex<()>,
     /// Taken for the syncs themselves, also by who has the append turn.
     flushing: Mutex<()>,
+    status: Status,
+    /// Batches up to this end bypass the journal and are fsynced in their segment instead.
+    unjournaled_end: AtomicI64,
+    /// Held while its files are being truncated.
+    truncating: Mutex<()>,
+    /// It is out of service because a truncated copy replaces it.
+    truncated: AtomicBool,
 }
 
 /// Where a partition lies.
@@ -104,7 +119,11 @@ struct State {
     log: Log,
     /// The log start once it is on disk; at or below the present one, nothing is to come.
     start_to_come: Offset,
-    leader: Leader,
+    replica: Replica,
+    /// A truncation that is queued or in progress. The partition neither fetches nor changes its role any more.
+    truncation: Option<Truncation>,
+    /// The fetcher that waits for the last append to become durable.
+    awaits_flush: Option<Waiter>,
     turn: Turn,
     appended: figures::Appended,
     /// Used again for every event.
@@ -161,6 +180,15 @@ pub enum AppendError {
     Refused(#[from] log::AppendError),
 }
 
+/// Why a leader's append is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LeaderAppendError {
+    #[error("this broker does not lead the partition")]
+    NotLeader,
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
 /// Who must have a batch before it counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
@@ -197,8 +225,18 @@ pub struct Incoming<'a> {
 impl Partition {
     /// Begins to lead what was recovered: a lone replica's high watermark is its log end.
     pub fn new(topic: Arc<str>, topic_id: TopicId, index: PartitionIndex, opened: Opened, epoch: LeaderEpoch) -> Self {
+        let end = opened.log.end();
+        let partition = Self::unassigned(topic, topic_id, index, opened, end);
+        partition.lead(epoch).expect("a new partition is in service");
+        partition
+    }
+
+    /// A replica that neither leads nor follows until [`Partition::assign`]. `high_watermark` is the last one it knew.
+    pub(crate) fn unassigned(topic: Arc<str>, topic_id: TopicId, index: PartitionIndex, opened: Opened, high_watermark: Offset) -> Self {
         let Opened { log, files, cleaned_to, checkpointed, scanned_bytes: _, resume, journal } = opened;
         let (start, end) = (log.start(), log.end());
+        let replica = Replica::new(&log, high_watermark);
+        let high_watermark = replica.high_watermark();
         assert_eq!(log.acknowledgeable(), end, "R1: the high watermark counts, so it is as safe as the topic asks for");
         Self {
             topic,
@@ -211,13 +249,15 @@ impl Partition {
             state: Mutex::new(State {
                 log,
                 start_to_come: Offset::ZERO,
-                leader: Leader::new(epoch, end, 1),
+                replica,
+                truncation: None,
+                awaits_flush: None,
                 turn: Turn::default(),
                 appended: figures::Appended::default(),
                 released: leader::Effects::default(),
             }),
             append_count: AppendCount::default(),
-            high_watermark: AtomicI64::new(end.get()),
+            high_watermark: AtomicI64::new(high_watermark.get()),
             log_end: AtomicI64::new(end.get()),
             log_start: AtomicI64::new(start.get()),
             out_of_service: AtomicU8::new(0),
@@ -228,6 +268,10 @@ impl Partition {
             damaged_segments: Mutex::default(),
             syncing: Mutex::new(()),
             flushing: Mutex::new(()),
+            status: Status::default(),
+            unjournaled_end: AtomicI64::new(0),
+            truncating: Mutex::new(()),
+            truncated: AtomicBool::new(false),
         }
     }
 
@@ -267,11 +311,15 @@ impl Partition {
     ///
     /// `incoming.bytes` is patched in place. After this the caller performs `turns` before it awaits anything.
     /// Errors: nothing has changed.
-    pub(crate) fn append(self: &Arc<Self>, now: Now, incoming: Incoming<'_>, turns: &mut Turns) -> Result<Appended, AppendError> {
-        let mut state = self.lock()?;
-        let State { log, leader, turn, appended: counted, .. } = &mut *state;
+    pub(crate) fn append(self: &Arc<Self>, now: Now, incoming: Incoming<'_>, turns: &mut Turns) -> Result<Appended, LeaderAppendError> {
+        let mut state = self.lock().map_err(AppendError::from)?;
+        let State { log, replica, turn, appended: counted, .. } = &mut *state;
+        if !replica.is_leader() {
+            return Err(LeaderAppendError::NotLeader);
+        }
+        let leader = replica.commits();
         if let Acks::All { min_insync_replicas } = incoming.acks {
-            leader.accepts_acks_all(min_insync_replicas)?;
+            leader.accepts_acks_all(min_insync_replicas).map_err(AppendError::from)?;
         }
         let appended = match log.append(now, leader.epoch(), incoming.bytes, &incoming.checked.header) {
             Ok(appended) => appended,
@@ -282,7 +330,7 @@ impl Partition {
                 let stamps = incoming.checked.header.timestamp_type() == TimestampType::LogAppendTime;
                 return Ok(Appended { base_offset, counts_at, log_append_time: stamps.then_some(timestamp), log_start: log.start() });
             }
-            Err(refused) => return Err(refused.into()),
+            Err(refused) => return Err(AppendError::from(refused).into()),
         };
         counted.note(&incoming.checked.header, incoming.bytes.len());
         let counts_at = appended.last_offset.plus(1);
@@ -306,8 +354,8 @@ impl Partition {
                 true
             }
         };
-        // What its own connection writes is written when that looks again; only the journal lets it wait.
-        if all && (queued || self.journaled) {
+        // What its own connection writes is written when that looks again; only the journal or a follower lets it wait.
+        if all && (queued || self.journaled || self.is_replicated()) {
             leader.park_ack(counts_at, incoming.by);
         } else if queued {
             leader.park_written(counts_at, incoming.by);
@@ -352,8 +400,8 @@ impl Partition {
     /// Runs `change` on the log under the state lock: memory only, short, and nothing that moves the high watermark.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Log, &Leader) -> T) -> Result<T, OutOfService> {
         let mut state = self.lock()?;
-        let State { log, leader, .. } = &mut *state;
-        let changed = change(log, leader);
+        let State { log, replica, .. } = &mut *state;
+        let changed = change(log, replica.commits());
         self.log_start.store(log.start().get(), Ordering::Release);
         Ok(changed)
     }
@@ -383,18 +431,20 @@ impl Partition {
 
     /// The log's ends moved: the high watermark follows, and who waited for either goes into `woken`.
     fn on_ends(&self, state: &mut State, woken: &mut Vec<Waiter>) {
-        let State { log, leader, released, .. } = state;
+        let State { log, replica, released, awaits_flush, .. } = state;
         released.clear();
-        leader.on_log_end(Ends { log_start: log.start(), acknowledgeable: log.acknowledgeable(), log_end: log.end() }, released);
+        replica.on_log(log, released);
         woken.append(&mut released.wake);
-        self.high_watermark.store(leader.high_watermark().get(), Ordering::Release);
+        woken.extend(awaits_flush.take_if(|_| log.acknowledgeable() == log.reserved_end()));
+        self.high_watermark.store(replica.high_watermark().get(), Ordering::Release);
         self.log_end.store(log.end().get(), Ordering::Release);
     }
 
     /// Whether everything below `end` is in synced segments, or is not this partition's any more.
     pub(crate) fn is_safe_without_journal(&self, end: Offset) -> bool {
-        match self.look(|log, _| log.synced()) {
-            Ok(synced) => synced >= end || milena_engine::planted::Planted::RecycleEarly.is_on(),
+        // After a truncation the journal may know of a higher end than the log has.
+        match self.look(|log, _| log.synced() >= end.min(log.reserved_end())) {
+            Ok(is_synced) => is_synced || milena_engine::planted::Planted::RecycleEarly.is_on(),
             Err(OutOfService::Deleted) => true,
             Err(OutOfService::Failed) => false,
         }
@@ -415,26 +465,24 @@ impl Partition {
 
     /// Parks a reader until the high watermark passes `seen`; `false` if it has, or if there is nothing to wait for.
     pub(crate) fn park_reader(&self, seen: Offset, waiter: Waiter) -> bool {
-        self.lock().is_ok_and(|mut state| state.leader.park_reader(seen, waiter))
+        self.lock().is_ok_and(|mut state| state.replica.commits().park_reader(seen, waiter))
     }
 
     pub(crate) fn unpark_reader(&self, waiter: Waiter) {
         if let Ok(mut state) = self.lock() {
-            state.leader.unpark_reader(waiter);
+            state.replica.unpark(waiter);
         }
     }
 
-    /// Leads in `epoch` from now on, if it is newer: it is known although it has no records yet.
+    /// Leads as the only replica in `epoch` from now on, if it is newer: it is known although it has no records yet.
     pub fn lead(&self, epoch: LeaderEpoch) -> io::Result<()> {
         let mut effects = log::Effects::default();
         let _stays = self.stay().map_err(io::Error::other)?;
         {
             let mut state = self.lock().map_err(io::Error::other)?;
-            if epoch < state.leader.epoch() {
-                return Ok(());
-            }
-            state.leader.renew(epoch);
-            state.log.on_leader_epoch(epoch, &mut effects);
+            let State { log, replica, .. } = &mut *state;
+            replica.lead_alone(epoch, log, &mut effects);
+            self.status.publish(replica);
         }
         if effects.epochs_changed {
             self.site().files.note_epochs();
@@ -483,7 +531,8 @@ impl Partition {
         let moving = self.moving();
         let site = self.site();
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.out_of_service() == Some(OutOfService::Deleted) {
+        let is_truncated = self.is_truncated();
+        if self.out_of_service() == Some(OutOfService::Deleted) && !is_truncated {
             return Vec::new();
         }
         let log = &state.log;
@@ -492,7 +541,7 @@ impl Partition {
             topic: self.topic.to_string(),
             index: self.index,
             recovery_point: log.recovery_point(),
-            high_watermark: state.leader.high_watermark(),
+            high_watermark: state.replica.high_watermark(),
             // A journal is replayed by whole batches: a start in the middle of one holds once everything below is synced.
             log_start: match log.options().durability {
                 Durability::PageCache => state.start_on_disk(),
@@ -501,6 +550,9 @@ impl Partition {
             cleaned_to: self.cleaned_to(),
             resume: self.resume().as_ref().map(|point| (self.topic_id, Arc::clone(point))),
         };
+        if is_truncated {
+            return vec![state.truncated(present)];
+        }
         let copy = moving.filter(|moving| !moving.leads_to(&present.folder)).map(|moving| Standing {
             folder: moving.folder().to_owned(),
             recovery_point: moving.synced().min(log.recovery_point()),
@@ -528,7 +580,10 @@ impl Partition {
     /// Notes where the log is to begin by DeleteRecords. It does once the directory's log starts are checkpointed.
     pub(crate) fn delete_records(&self, up_to: UpTo) -> Result<StartMoves, Refusal> {
         let mut state = self.lock()?;
-        let first_kept = state.leader.first_kept(up_to)?;
+        if !state.replica.is_leader() {
+            return Err(Refusal::of(ErrorCode::NotLeaderOrFollower));
+        }
+        let first_kept = state.replica.commits().first_kept(up_to)?;
         let moves = first_kept > state.log.start();
         state.start_to_come = state.start_to_come.max(first_kept);
         Ok(StartMoves { start: first_kept.max(state.log.start()), moves })
@@ -538,9 +593,9 @@ impl Partition {
     pub(crate) fn note_retention(&self, now: Now) -> Option<Offset> {
         // Out of service, nothing of it is touched.
         let mut state = self.lock().ok()?;
-        let State { log, start_to_come, leader, .. } = &mut *state;
+        let State { log, start_to_come, replica, .. } = &mut *state;
         log.expire_producers(now);
-        let from = log.retained_from(now, leader.high_watermark())?;
+        let from = log.retained_from(now, replica.high_watermark())?;
         *start_to_come = from.max(*start_to_come);
         Some(from)
     }
@@ -565,11 +620,12 @@ impl Partition {
         self.note_out_of_service(why);
         // A poisoned lock holds state in doubt; its waiters are still sound numbers.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let State { leader, released, turn, .. } = &mut *state;
+        let State { replica, released, turn, awaits_flush, .. } = &mut *state;
         turn.abandon();
         released.clear();
-        leader.on_resign(released);
+        replica.on_resign(released);
         woken.append(&mut released.wake);
+        woken.extend(awaits_flush.take());
         woken.extend(turn.asks());
     }
 
@@ -621,9 +677,9 @@ impl State {
     }
 
     fn view(&self) -> View {
-        let high_watermark = self.leader.high_watermark();
+        let high_watermark = self.replica.high_watermark();
         View {
-            epoch: self.leader.epoch(),
+            epoch: self.replica.epoch(),
             log_start: self.log.start(),
             high_watermark,
             last_stable: self.log.last_stable(high_watermark),

@@ -1,7 +1,7 @@
 //! Reading a partition: under the state lock a plan is made, outside it the files are looked into and the bytes' place is found.
 //!
 //! A plan stays good without the lock: bytes below the planned end are written and never change, and a segment that is deleted
-//! meanwhile stays readable as long as its file is held.
+//! meanwhile stays readable as long as its file is held. The exception is truncation, which a response checks for as it is sent.
 
 use std::io;
 use std::sync::PoisonError;
@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 use milena_engine::log::{self, AbortedTransaction, Damaged, Log, Search};
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::view::{Isolation, View};
-use milena_engine::types::{LeaderEpoch, Offset};
+use milena_engine::types::{LeaderEpoch, Offset, Waiter};
 use milena_protocol::ErrorCode;
 
 use super::Partition;
@@ -56,6 +56,14 @@ impl Read {
     }
 }
 
+/// The events that wake a parked fetch, besides a change of the leader epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WakeOn {
+    Commit,
+    Append,
+    AppendOrCommit,
+}
+
 /// What was found under the lock.
 enum Planned {
     Nothing,
@@ -80,6 +88,19 @@ impl Partition {
     /// As [`Partition::read`], but waits for no disk: see [`Read::cold`].
     pub fn read_warm(&self, broker: &Replicas, ask: Ask) -> Result<Read, Refusal> {
         self.read_by(broker, ask, |search| self.site().files.find_warm(search))
+    }
+
+    /// Parks a fetch that saw `seen`. Returns `false` if the partition has changed since, and the fetch must read again.
+    pub(crate) fn park_fetch(&self, seen: View, wake_on: WakeOn, waiter: Waiter) -> bool {
+        let Ok(mut state) = self.lock() else { return false };
+        let replica = &mut state.replica;
+        let parked = replica.epoch() == seen.epoch
+            && (wake_on == WakeOn::Commit || replica.park_fetcher(seen.log_end, waiter))
+            && (wake_on == WakeOn::Append || replica.commits().park_reader(seen.high_watermark, waiter));
+        if !parked {
+            replica.unpark(waiter);
+        }
+        parked
     }
 
     fn read_by(&self, broker: &Replicas, ask: Ask, find: impl Fn(Search) -> io::Result<Located>) -> Result<Read, Refusal> {
@@ -116,6 +137,9 @@ impl Partition {
     /// What a reader is told whose search has failed. Damaged records are no failed disk: only who reads there is refused, now and after every
     /// restart, and everything else is served. A segment's damage is logged once, not with each reader that comes by.
     pub(super) fn refuse_unreadable(&self, broker: &Replicas, error: &io::Error) -> Refusal {
+        if self.is_truncated() {
+            return Refusal::of(ErrorCode::NotLeaderOrFollower);
+        }
         let Some(damaged) = error.get_ref().and_then(|inner| inner.downcast_ref::<Damaged>()) else {
             // Nothing is in doubt after a file that could not be opened, and readers try again.
             if !milena_os::disk::is_out_of_descriptors(error) {

@@ -10,7 +10,7 @@ use milena_config::TopicConfig;
 use milena_engine::types::{PartitionIndex, TopicId};
 use rpds::RedBlackTreeMapSync;
 
-use super::Partition;
+use super::{OutOfService, Partition};
 
 /// A topic of which this broker hosts partitions.
 #[derive(Debug)]
@@ -46,6 +46,23 @@ impl HostedTopic {
     pub fn find(&self, index: PartitionIndex) -> Result<&Arc<Partition>, NotHere> {
         let place = usize::try_from(index.get()).map_err(|_| NotHere::Unknown)?;
         self.partitions.get(place).ok_or(NotHere::Unknown)?.as_ref().ok_or(NotHere::Elsewhere)
+    }
+
+    /// As [`HostedTopic::find`], for requests that only the leader serves.
+    pub(crate) fn led(&self, index: PartitionIndex) -> Result<&Arc<Partition>, NotHere> {
+        // A failed partition reports its own error.
+        let serves = |partition: &Partition| partition.is_leader() || partition.out_of_service() == Some(OutOfService::Failed);
+        self.find(index).and_then(|partition| if serves(partition) { Ok(partition) } else { Err(NotHere::Elsewhere) })
+    }
+
+    /// A copy in which `replacements` take the places of the partitions with their indexes.
+    pub(crate) fn with(&self, replacements: impl IntoIterator<Item = Arc<Partition>>) -> Self {
+        let mut partitions = self.partitions.clone();
+        for replacement in replacements {
+            let place = usize::try_from(replacement.index.get()).expect("a hosted partition has a valid index");
+            partitions[place] = Some(replacement);
+        }
+        Self::new(Arc::clone(&self.name), self.id, self.internal, self.config.load_full(), partitions)
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {

@@ -14,6 +14,7 @@
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use milena_engine::log::{Effects, Roll};
@@ -410,6 +411,8 @@ fn write<'a>(
     let written = write_runs(&site, batches.clone())?;
     drop(appending);
     if let Some(journal) = &site.journal {
+        let unjournaled_end = Offset(partition.unjournaled_end.load(Ordering::Acquire));
+        let batches = batches.filter(move |(place, _)| place.counts_at > unjournaled_end);
         journal.submit(partition, batches.map(|(place, bytes)| (place.counts_at, bytes)));
     }
     Ok(written)

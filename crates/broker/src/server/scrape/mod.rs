@@ -12,6 +12,7 @@
 
 mod groups;
 mod lags;
+mod replication;
 mod topics;
 
 use std::collections::BTreeMap;

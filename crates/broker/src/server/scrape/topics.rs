@@ -74,7 +74,7 @@ pub(super) fn look(broker: &Broker, limits: &Limits, directories: &mut Directori
     let Look { cleaner, totals, lists, .. } = look;
     let metrics = &broker.metrics;
     metrics.partitions.set_count(totals.partitions);
-    metrics.partitions_led.set_count(totals.partitions - totals.failed);
+    super::replication::look(broker);
     metrics.partitions_failed.set_count(totals.failed);
     metrics.partitions_moving.set_count(totals.moving);
     metrics.cleaner_waiting.set_count(totals.waiting);

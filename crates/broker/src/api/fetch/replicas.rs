@@ -1,0 +1,59 @@
+//! The parts of a fetch that concern other brokers: follower progress, preferred read replicas and leader hints.
+
+use milena_engine::replica::isr::FollowerFetch;
+use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId};
+use milena_protocol::messages::fetch_request::FetchRequestView;
+use milena_protocol::messages::fetch_response::{FetchResponse, LeaderIdAndEpoch, NodeEndpoint};
+
+use super::Item;
+use crate::api::context::{Broker, Facts};
+use crate::api::leader_hint::LeaderHint;
+
+/// Takes the offsets of a follower's fetch as acknowledgements. `items` include the session's partitions that the request leaves out.
+pub(super) fn note_progress(broker: &Broker, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, items: &[Item]) {
+    let (image, broker_epoch) = (broker.image(), request.replica_state.replica_epoch);
+    let eligible = image.is_live(replica) && image.broker(replica).is_some_and(|known| known.epoch == broker_epoch);
+    let mut woken = Vec::new();
+    for (item, partition) in items.iter().filter_map(|item| Some((item, item.place.as_ref().ok()?))) {
+        let fetch = FollowerFetch { replica, broker_epoch, offset: item.want.fetch_offset, eligible };
+        partition.on_follower_fetch(broker, now, (fetch, item.want), &mut woken);
+    }
+    broker.waiters.wake(&woken);
+    let hosted = broker.partitions.hosted();
+    for topic in &request.topics {
+        let Some(hosted) = hosted.by_id(TopicId(topic.topic_id.0)) else { continue };
+        for asked in &topic.partitions {
+            if let Some(partition) = hosted.partition(PartitionIndex(asked.partition)) {
+                partition.on_follower_log_start(replica, Offset(asked.log_start_offset));
+            }
+        }
+    }
+}
+
+/// Directs a consumer to the most advanced in-sync follower in its rack that has its offset (KIP-392).
+pub(super) fn prefer_rack(broker: &Broker, rack: &str, items: &mut [Item]) {
+    if broker.config.rack.as_deref() == Some(rack) {
+        return;
+    }
+    let image = broker.image();
+    let is_near = |replica| image.is_live(replica) && image.broker(replica).is_some_and(|known| known.rack.as_deref() == Some(rack));
+    for item in items {
+        let followers = item.place.iter().flat_map(|partition| partition.followers());
+        let usable = followers.filter(|it| it.in_sync && is_near(it.replica) && (it.log_start..=it.end).contains(&item.want.fetch_offset));
+        item.preferred = usable.max_by_key(|follower| follower.end).map(|follower| follower.replica);
+    }
+}
+
+pub(super) fn add_leader_hints(broker: &Broker, facts: &Facts, response: &mut FetchResponse) {
+    for topic in &mut response.responses {
+        for data in topic.partitions.iter_mut().filter(|data| LeaderHint::accompanies(data.error_code)) {
+            let image = broker.image();
+            let hint = image.topic_by_id(TopicId(topic.topic_id.0)).and_then(|it| LeaderHint::of(&image, it, data.partition_index, facts));
+            let Some(LeaderHint { leader, epoch, host, port, rack }) = hint else { continue };
+            data.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch, ..LeaderIdAndEpoch::default() };
+            if response.node_endpoints.iter().all(|known| known.node_id != leader) {
+                response.node_endpoints.push(NodeEndpoint { node_id: leader, host, port, rack, ..NodeEndpoint::default() });
+            }
+        }
+    }
+}

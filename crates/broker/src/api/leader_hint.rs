@@ -1,0 +1,32 @@
+//! Tells a client that asked the wrong broker where the leader is, which saves it a Metadata request (KIP-951).
+
+use milena_engine::metadata::{Image, Topic};
+use milena_engine::types::PartitionIndex;
+use milena_protocol::ErrorCode;
+
+use super::context::Facts;
+use crate::cluster::endpoint_for;
+
+/// A partition's leader, at its address on the client's listener.
+#[derive(Debug)]
+pub(super) struct LeaderHint {
+    pub(super) leader: i32,
+    pub(super) epoch: i32,
+    pub(super) host: String,
+    pub(super) port: i32,
+    pub(super) rack: Option<String>,
+}
+
+impl LeaderHint {
+    /// Whether a partition with this error gets a hint.
+    pub(super) fn accompanies(error_code: i16) -> bool {
+        error_code == ErrorCode::NotLeaderOrFollower.code() || error_code == ErrorCode::FencedLeaderEpoch.code()
+    }
+
+    pub(super) fn of(image: &Image, topic: &Topic, index: i32, facts: &Facts) -> Option<Self> {
+        let partition = topic.partitions.get(&PartitionIndex(index))?;
+        let leader = image.broker(partition.leader?).filter(|leader| !leader.fenced)?;
+        let (host, port) = endpoint_for(&leader.endpoints, &facts.listener, facts.local.ip())?;
+        Some(Self { leader: leader.id.get(), epoch: partition.leader_epoch.get(), host, port: port.into(), rack: leader.rack.clone() })
+    }
+}

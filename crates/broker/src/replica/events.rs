@@ -1,0 +1,48 @@
+//! Work that partitions hand to the replication tasks.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::Notify;
+
+use super::partition::Partition;
+
+/// See the module documentation.
+#[derive(Debug, Default)]
+pub(crate) struct Events {
+    /// Followers with a new leader, leader epoch or log.
+    pub(crate) to_follow: Queue,
+    /// Leaders with an ISR change to send.
+    pub(crate) to_propose: Queue,
+    pub(crate) to_truncate: Queue,
+    /// A follower noted its leader's log start offset.
+    pub(crate) log_start_moved: Notify,
+    /// `num.replica.fetchers` may have changed.
+    pub(crate) options_changed: Notify,
+    /// This broker leads a partition with followers, whose lag must be checked.
+    pub(crate) has_followers: Notify,
+}
+
+/// Partitions for one consumer task. Each role change, proposal or truncation adds one entry.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    partitions: Mutex<Vec<Arc<Partition>>>,
+    pushed: Notify,
+}
+
+impl Queue {
+    pub(crate) fn push(&self, partition: Arc<Partition>) {
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).push(partition);
+        self.pushed.notify_one();
+    }
+
+    pub(crate) fn take(&self) -> Vec<Arc<Partition>> {
+        std::mem::take(&mut self.partitions.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns when the queue is not empty.
+    pub(crate) async fn filled(&self) {
+        while self.partitions.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+            self.pushed.notified().await;
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! A follower's side of replication: its fetch position, and what it does with the leader's response.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
+
+use milena_engine::log::{self, Log};
+use milena_engine::planted::Planted;
+use milena_engine::replica::follower::{self, Fetched, Truncation};
+use milena_engine::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
+
+use super::turn::{Place, Taken, Turns};
+use super::{Partition, State};
+use crate::replica::Replicas;
+
+/// Where a follower's log stood when it sent a fetch. A response applies only if it still stands there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) end: Offset,
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) log_start: Offset,
+}
+
+/// Whether a follower can fetch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Ready(Position),
+    /// The last append is not durable yet. Fetching would acknowledge it.
+    Flushing,
+    /// Its replacement will be queued for fetching.
+    Truncating,
+    /// It has another leader or none, or is out of service.
+    Gone,
+}
+
+/// One partition's part of a successful fetch response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Response<'a> {
+    pub(crate) records: Option<Fetched<'a>>,
+    /// The buffer that holds `records`, and that `Turns::perform` will be given.
+    pub(crate) frame: &'a [u8],
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start: Offset,
+}
+
+impl Partition {
+    /// Whether it can fetch from `leader`. If it is flushing, `by` is woken when that ends.
+    pub(crate) fn readiness(&self, leader: BrokerId, by: Waiter) -> Readiness {
+        let Ok(mut state) = self.lock() else { return if self.is_truncated() { Readiness::Truncating } else { Readiness::Gone } };
+        if state.truncation.is_some() {
+            return Readiness::Truncating;
+        }
+        if state.replica.following() != Some(leader) {
+            return Readiness::Gone;
+        }
+        let log = &state.log;
+        let stored = if Planted::FetchBeforeDurable.is_on() { log.end() } else { log.acknowledgeable() };
+        if stored < log.reserved_end() {
+            state.awaits_flush = Some(by);
+            return Readiness::Flushing;
+        }
+        let last_epoch = if Planted::SkipTruncation.is_on() { LeaderEpoch::NONE } else { follower::last_epoch(log) };
+        Readiness::Ready(Position { leader_epoch: state.replica.epoch(), end: stored, last_epoch, log_start: log.start() })
+    }
+
+    /// Appends the leader's records and adopts its high watermark and log start. The caller performs `turns` before it awaits anything.
+    ///
+    /// Errors: the transaction index could not be written.
+    pub(crate) fn copy(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        (now, by): (Now, Waiter),
+        (sent, response): (Position, Response<'_>),
+        turns: &mut Turns,
+    ) -> io::Result<()> {
+        let Some(mut state) = self.lock_at(sent) else { return Ok(()) };
+        let mut effects = log::Effects::default();
+        if let Some(records) = response.records {
+            if records.first < sent.end {
+                // An empty log starts at the leader's log start offset, which may be inside a batch.
+                let truncation = follower::truncate_to(&state.log, records.first);
+                self.queue_truncation(broker, state, truncation);
+                return Ok(());
+            }
+            self.stage_copies(&mut state, (now, by), (records, response.frame), turns, &mut effects);
+        }
+        state.replica.on_leader_high_watermark(response.high_watermark);
+        let mut woken = Vec::new();
+        self.on_ends(&mut state, &mut woken);
+        let start = response.log_start.min(state.replica.high_watermark());
+        if start > state.start_on_disk() {
+            state.start_to_come = start;
+            broker.replication.log_start_moved.notify_one();
+        }
+        drop(state);
+        broker.waiters.wake(&woken);
+        if effects.aborted.is_empty() { Ok(()) } else { self.perform(&effects).map(drop) }
+    }
+
+    fn stage_copies(
+        self: &Arc<Self>,
+        state: &mut State,
+        (now, by): (Now, Waiter),
+        (records, frame): (Fetched<'_>, &[u8]),
+        turns: &mut Turns,
+        effects: &mut log::Effects,
+    ) {
+        let bypasses_journal = self.journaled && !records.is_journalable(state.log.reserved_end());
+        if bypasses_journal {
+            self.unjournaled_end.store(records.end.get(), Ordering::Release);
+        }
+        for batch in records.batches() {
+            let appended = state.log.append_copy(now, batch, effects).expect("verified batches continue the log, which is in service");
+            let sync = bypasses_journal || (state.log.flush_is_due() && !self.journaled);
+            let (segment, position, counts_at) = (appended.segment, appended.position, appended.last_offset.plus(1));
+            let place = Place { segment, position, roll: appended.rolled, epoch_began: appended.epoch_began, sync, counts_at };
+            let bytes = batch.bytes();
+            let start = bytes.as_ptr().addr() - frame.as_ptr().addr();
+            match state.turn.take(by) {
+                Taken::Mine => turns.stage(self, place, bytes, Some(start..start + bytes.len())),
+                Taken::Anothers => state.turn.queue(place, bytes, None),
+            }
+        }
+    }
+
+    /// Queues the truncation that `decide` derives from the log, unless the response to `sent` is outdated.
+    ///
+    /// Returns `false` if the truncation would change nothing, which means that the leader's response is inconsistent.
+    pub(crate) fn truncate(self: &Arc<Self>, broker: &Replicas, sent: Position, decide: impl FnOnce(&Log) -> Truncation) -> bool {
+        let Some(state) = self.lock_at(sent) else { return true };
+        let truncation = decide(&state.log);
+        let has_effect = match truncation {
+            Truncation::From(offset) => offset < sent.end,
+            Truncation::Restart(offset) => offset >= Offset::ZERO && offset != sent.end,
+        };
+        if has_effect {
+            self.queue_truncation(broker, state, truncation);
+        }
+        has_effect
+    }
+
+    fn queue_truncation(self: &Arc<Self>, broker: &Replicas, mut state: MutexGuard<'_, State>, truncation: Truncation) {
+        state.truncation = Some(truncation);
+        drop(state);
+        broker.replication.to_truncate.push(Arc::clone(self));
+    }
+
+    /// The state, if the partition still follows the same leader from the same offset.
+    fn lock_at(&self, sent: Position) -> Option<MutexGuard<'_, State>> {
+        self.lock().ok().filter(|state| {
+            let follows = state.truncation.is_none() && state.replica.following().is_some();
+            follows && (state.replica.epoch(), state.log.reserved_end()) == (sent.leader_epoch, sent.end)
+        })
+    }
+}

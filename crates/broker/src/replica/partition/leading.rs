@@ -1,0 +1,66 @@
+//! A leader's side of replication: follower fetches, lag checks and ISR proposals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_engine::replica::fetch_session::Want;
+use milena_engine::replica::isr::{FollowerFetch, Progress, Proposal, Verdict};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, Waiter};
+
+use super::{Partition, State};
+use crate::replica::Replicas;
+
+impl Partition {
+    /// Records a follower's position, unless the fetch was meant for another leader epoch. Waiters to wake are added to `woken`.
+    pub(crate) fn on_follower_fetch(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        now: Monotonic,
+        (fetch, want): (FollowerFetch, Want),
+        woken: &mut Vec<Waiter>,
+    ) {
+        self.lead_with(broker, woken, |State { replica, log, .. }| {
+            want.current_leader_epoch == replica.epoch().get()
+                && replica.on_follower_fetch(now, log, fetch, LeaderEpoch(want.last_fetched_epoch))
+        });
+    }
+
+    pub(crate) fn on_follower_log_start(&self, follower: BrokerId, log_start: Offset) {
+        if let Ok(mut state) = self.lock() {
+            state.replica.on_follower_log_start(follower, log_start);
+        }
+    }
+
+    /// Proposes to remove followers that lag by more than `max_lag`.
+    pub(crate) fn check_followers(self: &Arc<Self>, broker: &Replicas, now: Monotonic, max_lag: Duration, woken: &mut Vec<Waiter>) {
+        self.lead_with(broker, woken, |state| state.replica.on_tick(now, max_lag));
+    }
+
+    /// Runs an event that may move the high watermark and returns whether it made a proposal.
+    fn lead_with(self: &Arc<Self>, broker: &Replicas, woken: &mut Vec<Waiter>, event: impl FnOnce(&mut State) -> bool) {
+        let Ok(mut state) = self.lock() else { return };
+        let proposes = event(&mut state);
+        self.on_ends(&mut state, woken);
+        drop(state);
+        if proposes {
+            broker.replication.to_propose.push(Arc::clone(self));
+        }
+    }
+
+    /// The ISR change that the controller has yet to accept, and the current size of the ISR.
+    pub(crate) fn proposal(&self) -> Option<(Proposal, usize)> {
+        let state = self.lock().ok()?;
+        Some((state.replica.proposal()?, 1 + state.replica.followers().filter(|follower| follower.in_sync).count()))
+    }
+
+    pub(crate) fn on_verdict(&self, sent: &Proposal, verdict: Verdict) {
+        if let Ok(mut state) = self.lock() {
+            state.replica.on_verdict(sent, verdict);
+        }
+    }
+
+    /// Empty unless this broker leads.
+    pub(crate) fn followers(&self) -> Vec<Progress> {
+        self.lock().map(|state| state.replica.followers().collect()).unwrap_or_default()
+    }
+}

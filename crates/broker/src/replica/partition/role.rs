@@ -1,0 +1,174 @@
+//! Applies the published role to a partition, and tells request handlers what it is without the state lock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+
+use milena_config::throttle::Throttle as Side;
+use milena_engine::log;
+use milena_engine::planted::Planted;
+use milena_engine::replica::follower;
+use milena_engine::replica::state::{Assignment, Replica};
+use milena_engine::types::{BrokerId, LeaderEpoch, Offset, Waiter};
+
+use super::{OutOfService, Partition};
+use crate::replica::Replicas;
+
+/// One uninterrupted period of leadership. It may span several leader epochs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tenure(u64);
+
+/// Copies of the replication state, written under the state lock, and of the topic's throttle lists.
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    /// Incremented when leadership is gained or lost, so it is odd while this broker leads.
+    tenure: AtomicU64,
+    epoch: AtomicI32,
+    replicated: AtomicBool,
+    under_min_isr: AtomicBool,
+    leader_throttled: AtomicBool,
+    follower_throttled: AtomicBool,
+}
+
+impl Status {
+    fn throttled(&self, side: Side) -> &AtomicBool {
+        match side {
+            Side::Leader => &self.leader_throttled,
+            Side::Follower => &self.follower_throttled,
+        }
+    }
+
+    pub(super) fn publish(&self, replica: &Replica) {
+        self.epoch.store(replica.epoch().get(), Ordering::Release);
+        self.replicated.store(!replica.is_leader() || replica.followers().next().is_some(), Ordering::Release);
+        self.under_min_isr.store(replica.is_under_min_isr(), Ordering::Release);
+        if replica.is_leader() != (self.tenure.load(Ordering::Relaxed) % 2 == 1) {
+            self.tenure.fetch_add(1, Ordering::Release);
+        }
+    }
+}
+
+/// Why an append that has its offsets is not acknowledged. It may still be committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unacknowledged {
+    NotLeader,
+    TooFewReplicas,
+    OutOfService(OutOfService),
+}
+
+impl Partition {
+    /// Takes the role that the metadata assigns, and queues the work that follows from it. Waiters to wake are added to `woken`.
+    pub(crate) fn assign(self: &Arc<Self>, broker: &Replicas, assignment: Assignment<'_>, woken: &mut Vec<Waiter>) {
+        let mut effects = log::Effects::default();
+        // A partition that is out of service has no role.
+        let Ok(_stays) = self.stay() else { return };
+        let Ok(mut guard) = self.lock() else { return };
+        let state = &mut *guard;
+        if state.truncation.is_some() {
+            // Its replacement takes the role that is published by then.
+            return;
+        }
+        let followed = (state.replica.following(), state.replica.epoch());
+        state.released.clear();
+        state.replica.on_assignment(broker.monotonic(), assignment, &mut state.log, &mut effects, &mut state.released);
+        woken.append(&mut state.released.wake);
+        self.status.publish(&state.replica);
+        self.on_ends(state, woken);
+        if effects.epochs_changed {
+            self.site().files.note_epochs();
+        }
+        let follows = state.replica.following().is_some() && followed != (state.replica.following(), state.replica.epoch());
+        let (has_followers, proposes) = (state.replica.followers().next().is_some(), state.replica.proposal().is_some());
+        drop(guard);
+        if follows {
+            broker.replication.to_follow.push(Arc::clone(self));
+        }
+        if proposes {
+            broker.replication.to_propose.push(Arc::clone(self));
+        }
+        if has_followers {
+            broker.replication.has_followers.notify_one();
+        }
+    }
+
+    /// `None` unless this broker leads the partition.
+    pub(crate) fn tenure(&self) -> Option<Tenure> {
+        let count = self.status.tenure.load(Ordering::Acquire);
+        (count % 2 == 1).then_some(Tenure(count))
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.tenure().is_some()
+    }
+
+    /// The broker that this replica fetches from.
+    pub(crate) fn following(&self) -> Option<BrokerId> {
+        self.lock().ok()?.replica.following()
+    }
+
+    /// Whether the topic lists this replica for the throttle of `side`.
+    pub(crate) fn is_throttled(&self, side: Side) -> bool {
+        self.status.throttled(side).load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_throttled(&self, side: Side, is_listed: bool) {
+        self.status.throttled(side).store(is_listed, Ordering::Relaxed);
+    }
+
+    /// Gives up its role before the replica is removed, so that waiting clients look for the leader.
+    pub(crate) fn resign(&self, woken: &mut Vec<Waiter>) {
+        let Ok(mut guard) = self.lock() else { return };
+        let state = &mut *guard;
+        state.released.clear();
+        state.replica.on_resign(&mut state.released);
+        woken.append(&mut state.released.wake);
+        self.status.publish(&state.replica);
+    }
+
+    /// The published leader epoch, whichever broker leads.
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.status.epoch.load(Ordering::Acquire))
+    }
+
+    /// Whether commits depend on another broker.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.status.replicated.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_under_min_isr(&self) -> bool {
+        self.status.under_min_isr.load(Ordering::Acquire)
+    }
+
+    /// Whether a new leader cannot report its latest offset yet (KIP-207).
+    pub(crate) fn is_high_watermark_stale(&self) -> bool {
+        self.lock().is_ok_and(|state| state.replica.is_high_watermark_stale())
+    }
+
+    /// The epoch of the last record and the log end, by which the controller compares replicas. `None` if it is out of service.
+    #[allow(dead_code, reason = "heartbeats will report it")]
+    pub(crate) fn log_position(&self) -> Option<(LeaderEpoch, Offset)> {
+        self.look(|log, _| (follower::last_epoch(log), log.end())).ok()
+    }
+
+    /// Whether an append of `tenure` that ends at `end` is committed.
+    ///
+    /// Truncation replaces the whole `Partition`, so this one's high watermark can only pass the records that were appended to it.
+    pub(crate) fn is_committed(&self, tenure: Tenure, end: Offset) -> Result<bool, Unacknowledged> {
+        let is_committed = self.is_stored(tenure, self.high_watermark() >= end)?;
+        if !is_committed && self.is_under_min_isr() { Err(Unacknowledged::TooFewReplicas) } else { Ok(is_committed) }
+    }
+
+    /// Whether an append of `tenure` that ends at `end` is in the leader's segment, which satisfies acks=1.
+    pub(crate) fn is_written(&self, tenure: Tenure, end: Offset) -> Result<bool, Unacknowledged> {
+        self.is_stored(tenure, self.log_end() >= end)
+    }
+
+    fn is_stored(&self, tenure: Tenure, reached: bool) -> Result<bool, Unacknowledged> {
+        let leads = self.tenure() == Some(tenure);
+        match self.out_of_service() {
+            Some(why) if leads => Err(Unacknowledged::OutOfService(why)),
+            None if reached || leads => Ok(reached),
+            _ if Planted::AckAfterResign.is_on() => Ok(true),
+            Some(_) | None => Err(Unacknowledged::NotLeader),
+        }
+    }
+}

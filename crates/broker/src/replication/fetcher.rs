@@ -1,0 +1,298 @@
+//! Copies partitions from one leader over one connection.
+//!
+//! Each round fetches, appends and waits until the appends are durable; the next fetch offset is the acknowledgement. The leader serves
+//! records as soon as they are in its segment, so its fsync overlaps the followers'.
+//!
+//! Budget per round: one buffer for the response, one CRC per batch, one write per partition and one journal frame.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_config::broker_config::ReplicationConfig;
+use milena_config::throttle::Throttle as Side;
+use milena_engine::journal::Key;
+use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, ReplicaState};
+use milena_protocol::messages::fetch_response::{FetchResponse, PartitionData};
+use milena_protocol::{ErrorCode, Records};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use super::session::Session;
+use crate::maintenance::Maintenance;
+use crate::replica::partition::Partition;
+use crate::replica::partition::following::{Position, Readiness, Response};
+use crate::replica::partition::turn::Turns;
+use crate::runtime::peer::{Peer, PeerError};
+use crate::runtime::waiters::{Registration, Signal};
+
+/// Topic IDs, the broker epoch and leader hints.
+const FETCH_VERSION: i16 = 17;
+/// The first pause after an error. Usually one side has yet to see the latest metadata, which takes milliseconds.
+const FIRST_BACKOFF: Duration = Duration::from_millis(5);
+/// How long a round waits for the disk before it continues without the partitions that are still flushing.
+const FLUSH_WAIT: Duration = Duration::from_millis(200);
+/// How soon a partition that is throttled or flushing is considered again.
+const RECHECK: Duration = Duration::from_millis(50);
+
+/// See the module documentation.
+pub(super) struct Fetcher {
+    broker: Arc<Maintenance>,
+    leader: BrokerId,
+    config: ReplicationConfig,
+    peer: Option<Peer>,
+    session: Session,
+    request: FetchRequest,
+    slots: BTreeMap<Key, Slot>,
+    /// The partitions that the last response appended to.
+    flushing: Vec<Arc<Partition>>,
+    backoff: Backoff,
+    turns: Turns,
+    signal: Arc<Signal>,
+    registration: Registration,
+}
+
+struct Slot {
+    partition: Arc<Partition>,
+    /// Its position in the request in flight.
+    sent: Option<Position>,
+    is_throttled: bool,
+    /// The leader's log start in this epoch. An empty log fetches from there even if it starts earlier, at the base of that batch.
+    leader_start: Option<(LeaderEpoch, Offset)>,
+    backoff: Backoff,
+}
+
+#[derive(Debug, Default)]
+struct Backoff {
+    pause: Duration,
+    until: Monotonic,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("the leader has no address on the inter-broker listener")]
+    NoAddress,
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("the leader responded with {}", ErrorCode::from_i16(*.0).map_or("an unknown error", |error| error.name()))]
+    Refused(i16),
+    #[error(transparent)]
+    Records(#[from] InvalidRecords),
+    #[error("the leader refused the fetch offset without naming an earlier one")]
+    Inconsistent,
+}
+
+impl Fetcher {
+    pub(super) fn new(broker: Arc<Maintenance>, leader: BrokerId) -> Self {
+        let signal = Arc::new(Signal::default());
+        Self {
+            leader,
+            config: broker.config.replication(),
+            peer: None,
+            session: Session::new(),
+            request: FetchRequest::default(),
+            slots: BTreeMap::new(),
+            flushing: Vec::new(),
+            backoff: Backoff::default(),
+            turns: Turns::of(&broker),
+            registration: broker.waiters.register(Arc::clone(&signal)),
+            signal,
+            broker,
+        }
+    }
+
+    /// Runs until `added` is closed.
+    pub(super) async fn run(mut self, mut added: UnboundedReceiver<Arc<Partition>>) {
+        loop {
+            while let Ok(partition) = added.try_recv() {
+                self.add(partition);
+            }
+            // A new partition cancels the fetch in flight, which could otherwise delay a failover by `replica.fetch.wait.max.ms`.
+            tokio::select! {
+                biased;
+                partition = added.recv() => {
+                    let Some(partition) = partition else { return };
+                    self.add(partition);
+                    self.session.reset();
+                }
+                () = self.round() => tokio::task::coop::consume_budget().await,
+            }
+        }
+    }
+
+    fn add(&mut self, partition: Arc<Partition>) {
+        let key = Key { topic: partition.topic_id, partition: partition.index };
+        // A partition that was queued before its truncation may arrive after its replacement.
+        if !partition.is_out_of_service() {
+            let leader_start = self.slots.get(&key).and_then(|slot| slot.leader_start);
+            self.slots.insert(key, Slot { partition, sent: None, is_throttled: false, leader_start, backoff: Backoff::default() });
+        }
+        self.backoff = Backoff::default();
+    }
+
+    /// Cancel-safe, provided that the session is reset afterwards.
+    async fn round(&mut self) {
+        let clock = self.broker.os.clock.clone();
+        if self.backoff.until > self.broker.monotonic() {
+            clock.sleep_until(self.backoff.until.0).await;
+        }
+        self.await_flush().await;
+        let recheck = self.prepare();
+        if self.session.is_empty() {
+            self.session.reset();
+            self.peer = self.peer.take().filter(|_| !self.slots.is_empty());
+            tokio::select! {
+                biased;
+                () = self.signal.raised() => {}
+                () = clock.sleep_until(recheck.map_or(Duration::MAX, |at| at.0)) => {}
+            }
+            return;
+        }
+        match self.fetch(recheck).await {
+            Ok((response, frame)) => {
+                self.backoff = Backoff::default();
+                self.session.on_response(response.session_id);
+                self.apply(&response, &frame);
+            }
+            Err(error) => {
+                self.session.reset();
+                if self.backoff.fail(self.broker.monotonic(), self.config.fetch_backoff) {
+                    tracing::warn!(leader = self.leader.get(), %error, "replica_fetch_failed");
+                }
+            }
+        }
+    }
+
+    async fn await_flush(&mut self) {
+        let deadline = self.broker.monotonic() + FLUSH_WAIT;
+        while let Some(partition) = self.flushing.last() {
+            if partition.readiness(self.leader, self.registration.waiter()) != Readiness::Flushing {
+                self.flushing.pop();
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = self.signal.raised() => {}
+                () = self.broker.os.clock.sleep_until(deadline.0) => self.flushing.clear(),
+            }
+        }
+    }
+
+    /// Builds the next request and drops the partitions that are gone. Returns when a partition that it leaves out is due.
+    fn prepare(&mut self) -> Option<Monotonic> {
+        let Self { broker, leader, config, session, request, slots, registration, .. } = self;
+        let (now, mut recheck) = (broker.monotonic(), None);
+        session.begin(request);
+        slots.retain(|key, slot| {
+            let readiness = slot.partition.readiness(*leader, registration.waiter());
+            let allowance = broker.allowance(Side::Follower, &slot.partition, broker.cluster.node);
+            let (sent, due) = match readiness {
+                Readiness::Ready(_) if slot.backoff.until > now => (None, Some(slot.backoff.until)),
+                Readiness::Ready(position) if allowance != Some(0) => (Some(position), None),
+                Readiness::Ready(_) | Readiness::Flushing => (None, Some(now + RECHECK)),
+                Readiness::Truncating | Readiness::Gone => (None, None),
+            };
+            recheck = recheck.into_iter().chain(due).min();
+            (slot.sent, slot.is_throttled) = (sent, allowance.is_some());
+            session.update(request, *key, sent.map(|position| slot.wanted(position, config.fetch_max_bytes)));
+            readiness != Readiness::Gone
+        });
+        recheck
+    }
+
+    async fn fetch(&mut self, recheck: Option<Monotonic>) -> Result<(FetchResponse, Bytes), FetchError> {
+        let Self { broker, config, request, .. } = self;
+        let address = broker.cluster.peer_address(&broker.image(), self.leader).ok_or(FetchError::NoAddress)?;
+        let connected = self.peer.take().filter(|peer| *peer.address() == address);
+        let peer = self.peer.insert(connected.unwrap_or_else(|| Peer::new(broker.os.clone(), address, "replica-fetcher")));
+        let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - broker.monotonic()));
+        let (replica_id, replica_epoch) = (broker.cluster.node.get(), broker.cluster.broker_epoch().unwrap_or(-1));
+        request.replica_state = ReplicaState { replica_id, replica_epoch, ..ReplicaState::default() };
+        request.cluster_id.get_or_insert_with(|| broker.cluster.id.clone());
+        request.max_wait_ms = i32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
+        (request.min_bytes, request.max_bytes) = (config.fetch_min_bytes, config.fetch_response_max_bytes);
+        let (response, frame) = peer.call_with_frame(request, FETCH_VERSION, wait + config.socket_timeout).await?;
+        if response.error_code == 0 { Ok((response, frame)) } else { Err(FetchError::Refused(response.error_code)) }
+    }
+
+    fn apply(&mut self, response: &FetchResponse, frame: &[u8]) {
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let key = Key { topic: TopicId(topic.topic_id.0), partition: PartitionIndex(data.partition_index) };
+                let applied = self.apply_to(key, data, frame);
+                let Some(slot) = self.slots.get_mut(&key) else { continue };
+                match applied {
+                    Ok(()) => slot.backoff = Backoff::default(),
+                    Err(error) if slot.backoff.fail(self.broker.monotonic(), self.config.fetch_backoff) => {
+                        let (topic, partition) = (&*slot.partition.topic, data.partition_index);
+                        tracing::warn!(leader = self.leader.get(), topic, partition, %error, "replica_fetch_failed");
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        self.turns.perform(frame, &self.broker);
+    }
+
+    fn apply_to(&mut self, key: Key, data: &PartitionData, frame: &[u8]) -> Result<(), FetchError> {
+        let Self { broker, slots, turns, .. } = self;
+        let Some((sent, slot)) = slots.get_mut(&key).and_then(|slot| Some((slot.sent.take()?, slot))) else { return Ok(()) };
+        let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));
+        let truncated = |has_effect: bool| if has_effect { Ok(()) } else { Err(FetchError::Inconsistent) };
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            slot.leader_start = Some((sent.leader_epoch, log_start));
+            return truncated(slot.partition.truncate(broker, sent, |log| follower::after_out_of_range(log, log_start, high_watermark)));
+        }
+        if data.error_code != 0 {
+            return Err(FetchError::Refused(data.error_code));
+        }
+        if data.diverging_epoch.end_offset >= 0 {
+            let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
+            return truncated(slot.partition.truncate(broker, sent, |log| follower::after_divergence(log, epoch, end)));
+        }
+        let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
+        let records = Fetched::verify(bytes, sent.leader_epoch)?;
+        slot.leader_start = Some((sent.leader_epoch, log_start));
+        if records.is_some() {
+            broker.metrics.replication_fetched_bytes.add(bytes.len() as u64);
+            self.flushing.push(Arc::clone(&slot.partition));
+        }
+        if slot.is_throttled {
+            broker.throttles.charge(Side::Follower, bytes.len() as u64);
+        }
+        let response = Response { records, frame, high_watermark, log_start };
+        if let Err(error) = slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns) {
+            broker.on_disk_error(&slot.partition, &error);
+        }
+        Ok(())
+    }
+}
+
+impl Slot {
+    fn wanted(&self, position: Position, max_bytes: i32) -> FetchPartition {
+        let is_empty = position.log_start == position.end;
+        let leader_start =
+            self.leader_start.filter(|(epoch, _)| is_empty && *epoch == position.leader_epoch && position.last_epoch.get() < 0);
+        FetchPartition {
+            partition: self.partition.index.get(),
+            current_leader_epoch: position.leader_epoch.get(),
+            fetch_offset: leader_start.map_or(position.end, |(_, start)| start.max(position.end)).get(),
+            last_fetched_epoch: position.last_epoch.get(),
+            log_start_offset: position.log_start.get(),
+            partition_max_bytes: max_bytes,
+            ..FetchPartition::default()
+        }
+    }
+}
+
+impl Backoff {
+    /// Doubles the pause. Returns `true` once, when it reaches `limit`: by then the failure is worth logging.
+    fn fail(&mut self, now: Monotonic, limit: Duration) -> bool {
+        let (before, limit) = (self.pause, limit.max(FIRST_BACKOFF));
+        self.pause = (before * 2).clamp(FIRST_BACKOFF, limit);
+        self.until = now + self.pause;
+        before < limit && self.pause == limit
+    }
+}

@@ -1,0 +1,67 @@
+//! Runs queued truncations on the housekeeping thread, which keeps retention away from their files.
+//!
+//! A failover can truncate many partitions, so each batch shares its journal fences and checkpoints. `replica/partition/truncating`
+//! explains the order of the steps.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use milena_engine::journal::Key;
+
+use crate::maintenance::{Maintenance, hosting};
+use crate::replica::partition::Partition;
+use crate::replica::partition::truncating::Truncating;
+
+/// Partitions per batch. None of them serves or fetches until its batch is complete.
+const BATCH_MAX: usize = 64;
+
+pub(super) async fn run(broker: Arc<Maintenance>, on_replaced: impl Fn()) {
+    loop {
+        broker.replication.to_truncate.filled().await;
+        for batch in broker.replication.to_truncate.take().chunks(BATCH_MAX) {
+            let (working, partitions) = (Arc::clone(&broker), batch.to_vec());
+            if broker.background.run(move || truncate(&working, &partitions)).await.is_none() {
+                // The thread panicked or hangs on a disk. Partitions on other disks must not stay assigned without replicating.
+                let stuck = || batch.iter().filter(|partition| !broker.is_offline(partition));
+                if let Some(partition) = stuck().next() {
+                    broker.stopping.fail(format!("the truncation of {}-{} did not complete", partition.topic, partition.index));
+                }
+            }
+            on_replaced();
+        }
+    }
+}
+
+fn truncate(broker: &Maintenance, partitions: &[Arc<Partition>]) {
+    let begun: Vec<Truncating<'_>> =
+        partitions.iter().filter_map(|partition| unless_failed(broker, partition, partition.sync_for_truncation(broker))?).collect();
+    let keys: Vec<Key> = begun.iter().map(|it| Key { topic: it.partition.topic_id, partition: it.partition.index }).collect();
+    // An error here and below means that the broker cannot continue without the directory, and is stopping.
+    if broker.fence_journals(&keys).is_err() {
+        return;
+    }
+    let online = || begun.iter().filter(|it| !broker.is_offline(it.partition));
+    online().for_each(|truncating| truncating.close(broker));
+    broker.mover.on_called_off();
+    let directories: BTreeSet<_> = online().map(|it| it.partition.site().files.directory().to_owned()).collect();
+    for directory in directories {
+        if broker.write_checkpoints_in(&directory).and_then(|()| broker.write_cleaned_in(&directory)).is_err() {
+            return;
+        }
+    }
+    let reopen = |it: &Truncating<'_>| Some((Arc::clone(it.partition), Arc::new(unless_failed(broker, it.partition, it.reopen(broker))?)));
+    let replacements: Vec<_> = online().filter_map(reopen).collect();
+    // Removing a partition waits for its truncation while it holds the table.
+    drop(begun);
+    broker.metrics.replica_truncations.add(replacements.len() as u64);
+    hosting::replace(broker, replacements);
+}
+
+fn unless_failed<T>(broker: &Maintenance, partition: &Partition, result: io::Result<T>) -> Option<T> {
+    let report = |error: &io::Error| {
+        let why = format_args!("truncating {}-{}: {error}", partition.topic, partition.index);
+        broker.on_directory_error(partition.site().files.directory(), &why);
+    };
+    result.inspect_err(report).ok()
+}

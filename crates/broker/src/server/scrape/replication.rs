@@ -1,0 +1,24 @@
+//! The replication gauges of the partitions that this broker leads.
+
+use crate::api::context::Broker;
+
+pub(super) fn look(broker: &Broker) {
+    let (hosted, image) = (broker.partitions.hosted(), broker.image());
+    let (mut led, mut under_replicated, mut under_min_isr, mut reassigning, mut max_lag) = (0, 0, 0, 0, 0);
+    for partition in hosted.topics().flat_map(|topic| topic.partitions()).filter(|it| it.is_leader() && !it.is_out_of_service()) {
+        led += 1;
+        let Some(published) = image.partition(&partition.topic, partition.index).filter(|_| partition.is_replicated()) else { continue };
+        under_replicated += usize::from(published.isr.len() + published.adding.len() < published.replicas.len());
+        under_min_isr += usize::from(partition.is_under_min_isr());
+        reassigning += usize::from(!published.adding.is_empty() || !published.removing.is_empty());
+        // A follower that has not fetched in this leader epoch has no known position.
+        let ends = partition.followers().into_iter().map(|follower| follower.end).filter(|end| end.get() >= 0);
+        max_lag = ends.map(|end| partition.log_end() - end).fold(max_lag, i64::max);
+    }
+    let metrics = &broker.metrics;
+    metrics.partitions_led.set_count(led);
+    metrics.partitions_under_replicated.set_count(under_replicated);
+    metrics.partitions_under_min_isr.set_count(under_min_isr);
+    metrics.partitions_reassigning.set_count(reassigning);
+    metrics.replication_max_lag.set(max_lag);
+}

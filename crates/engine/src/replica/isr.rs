@@ -1,0 +1,225 @@
+//! A leader's view of its followers: their progress, the offset that they allow it to commit, and the ISR changes it proposes.
+//!
+//! The ISR itself changes only through published metadata. A proposal stays pending until the partition epoch moves, because a request that
+//! seemed to fail may still reach the controller.
+//!
+//! Source: KIP-497, KIP-841, KIP-903, KIP-966; semantics rules 36, 37, 93. Invariant: R5.
+
+use std::time::Duration;
+
+use crate::metadata::{Partition, RecoveryState};
+use crate::planted::Planted;
+use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch};
+
+/// How long a replica outside the ISR may hold back the high watermark without catching up again.
+const JOIN_HOLD: Duration = Duration::from_secs(1);
+/// The broker epoch that the controller does not check.
+const ANY_BROKER_EPOCH: i64 = -1;
+
+/// What a follower's fetch says about one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowerFetch {
+    pub replica: BrokerId,
+    pub broker_epoch: i64,
+    /// The follower has stored everything below this offset, as durably as the topic requires.
+    pub offset: Offset,
+    /// Whether the metadata shows this broker epoch as unfenced and not shutting down.
+    pub eligible: bool,
+}
+
+/// The contents of an AlterPartition request for one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proposal {
+    pub leader_epoch: LeaderEpoch,
+    pub partition_epoch: PartitionEpoch,
+    /// Each member with its broker epoch, or -1 if it is in the ISR already.
+    pub isr: Vec<(BrokerId, i64)>,
+}
+
+/// The controller's response to a proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Accepted,
+    /// The added replica may not join.
+    Ineligible,
+}
+
+/// A follower's position, for metrics and replica selection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Progress {
+    pub replica: BrokerId,
+    pub log_start: Offset,
+    /// `Offset::NONE` until its first fetch in this leader epoch.
+    pub end: Offset,
+    pub in_sync: bool,
+}
+
+#[derive(Debug)]
+struct Follower {
+    progress: Progress,
+    broker_epoch: i64,
+    /// The latest time at which the leader's log ended at or below this follower's current end.
+    caught_up_at: Monotonic,
+    /// When it last fetched, and the leader's log end at that time.
+    last_fetch: Option<(Monotonic, Offset)>,
+    /// It is about to join the ISR. Under continuous load it could not reach a high watermark that keeps moving.
+    joining: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    isr: Vec<(BrokerId, i64)>,
+    /// Counts as in sync even after a refusal, since an earlier attempt may be in flight.
+    added: Option<BrokerId>,
+    accepted: bool,
+}
+
+/// The followers of one leader in one leader epoch.
+#[derive(Debug)]
+pub(super) struct Isr {
+    leader: BrokerId,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: PartitionEpoch,
+    /// The log end when the epoch began. Earlier leaders may have committed anything below it.
+    epoch_start: Offset,
+    followers: Vec<Follower>,
+    pending: Option<Pending>,
+}
+
+impl Isr {
+    pub(super) fn new(leader: BrokerId, leader_epoch: LeaderEpoch, epoch_start: Offset) -> Self {
+        Self { leader, leader_epoch, partition_epoch: PartitionEpoch(-1), epoch_start, followers: Vec::new(), pending: None }
+    }
+
+    /// Adopts the published replicas and ISR, unless they are known already.
+    pub(super) fn on_metadata(&mut self, now: Monotonic, published: &Partition) {
+        if published.epoch <= self.partition_epoch {
+            return;
+        }
+        self.partition_epoch = published.epoch;
+        let mut known = std::mem::take(&mut self.followers);
+        for replica in published.replicas.iter().copied().filter(|replica| *replica != self.leader) {
+            let in_sync = published.isr.contains(&replica);
+            let place = known.iter().position(|follower| follower.progress.replica == replica);
+            // A replica that left the ISR may come back with less data.
+            let kept = place.map(|place| known.swap_remove(place)).filter(|follower| in_sync || !follower.progress.in_sync);
+            let mut follower = kept.unwrap_or_else(|| Follower::new(replica, now));
+            follower.progress.in_sync = in_sync;
+            follower.joining &= !in_sync;
+            self.followers.push(follower);
+        }
+        self.pending = None;
+        // Recovery after an unclean election has nothing to do beyond opening the log (KIP-704).
+        if published.recovery == RecoveryState::Recovering {
+            self.propose(self.members(|_| true), None);
+        }
+    }
+
+    pub(super) fn replicas(&self) -> usize {
+        1 + self.followers.len()
+    }
+
+    pub(super) fn in_sync(&self) -> usize {
+        1 + self.followers.iter().filter(|follower| follower.progress.in_sync).count()
+    }
+
+    pub(super) fn progress(&self) -> impl Iterator<Item = Progress> {
+        self.followers.iter().map(|follower| follower.progress)
+    }
+
+    /// The end of what the leader, with `stored` as its own end, and the maximal ISR have in common (R5).
+    pub(super) fn replicated(&self, stored: Offset) -> Offset {
+        let added = self.pending.as_ref().and_then(|pending| pending.added);
+        let counts = |follower: &&Follower| follower.progress.in_sync || follower.joining || Some(follower.progress.replica) == added;
+        let followers = self.followers.iter().filter(counts).filter(|_| !Planted::CommitIgnoresFollowers.is_on());
+        followers.map(|follower| follower.progress.end).fold(stored, Offset::min)
+    }
+
+    /// Records a fetch whose offset is within the leader's log and history. Returns whether it led to a proposal.
+    pub(super) fn on_fetch(&mut self, now: Monotonic, fetch: FollowerFetch, log_end: Offset, high_watermark: Offset) -> bool {
+        assert!(fetch.offset <= log_end, "the caller validates the fetch offset");
+        let Some(follower) = self.follower(fetch.replica) else { return false };
+        // A request from before the follower's restart says nothing about its log now.
+        if fetch.broker_epoch < follower.broker_epoch {
+            return false;
+        }
+        follower.broker_epoch = fetch.broker_epoch;
+        follower.progress.end = fetch.offset;
+        let reached = [(now, log_end)].into_iter().chain(follower.last_fetch).find(|(_, end)| fetch.offset >= *end).map(|(at, _)| at);
+        follower.caught_up_at = follower.caught_up_at.max(reached.unwrap_or_default());
+        follower.last_fetch = Some((now, log_end));
+        let is_candidate = fetch.eligible && !follower.progress.in_sync;
+        follower.joining = is_candidate && reached.is_some_and(|at| now - at <= JOIN_HOLD);
+        if !is_candidate || self.pending.is_some() || fetch.offset < high_watermark.max(self.epoch_start) {
+            return false;
+        }
+        let mut isr = self.members(|_| true);
+        isr.push((fetch.replica, fetch.broker_epoch));
+        self.propose(isr, Some(fetch.replica));
+        true
+    }
+
+    pub(super) fn on_log_start(&mut self, replica: BrokerId, log_start: Offset) {
+        if let Some(follower) = self.follower(replica) {
+            follower.progress.log_start = log_start;
+        }
+    }
+
+    /// Proposes to remove followers that have not caught up for `max_lag`. Returns whether it did.
+    pub(super) fn on_tick(&mut self, now: Monotonic, log_end: Offset, max_lag: Duration) -> bool {
+        for follower in &mut self.followers {
+            follower.joining &= now - follower.caught_up_at <= JOIN_HOLD;
+            if follower.progress.in_sync && follower.progress.end >= log_end {
+                follower.caught_up_at = now;
+            }
+        }
+        let keeps_up = |follower: &Follower| now - follower.caught_up_at <= max_lag;
+        if self.pending.is_some() || self.followers.iter().all(|follower| !follower.progress.in_sync || keeps_up(follower)) {
+            return false;
+        }
+        self.propose(self.members(keeps_up), None);
+        true
+    }
+
+    /// The proposal that the controller has yet to accept.
+    pub(super) fn proposal(&self) -> Option<Proposal> {
+        let pending = self.pending.as_ref().filter(|pending| !pending.accepted)?;
+        Some(Proposal { leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch, isr: pending.isr.clone() })
+    }
+
+    pub(super) fn on_verdict(&mut self, sent: &Proposal, verdict: Verdict) {
+        if self.proposal().as_ref() != Some(sent) {
+            return;
+        }
+        let unchanged = self.members(|_| true);
+        let pending = self.pending.as_mut().expect("a proposal is pending");
+        match verdict {
+            Verdict::Accepted => pending.accepted = true,
+            // Committing the unchanged ISR moves the partition epoch, which invalidates every earlier attempt.
+            Verdict::Ineligible => pending.isr = unchanged,
+        }
+    }
+
+    fn propose(&mut self, isr: Vec<(BrokerId, i64)>, added: Option<BrokerId>) {
+        assert!(self.pending.is_none(), "one proposal at a time");
+        self.pending = Some(Pending { isr, added, accepted: false });
+    }
+
+    /// The leader and the in-sync followers that `keep` selects.
+    fn members(&self, keep: impl Fn(&Follower) -> bool) -> Vec<(BrokerId, i64)> {
+        let followers = self.followers.iter().filter(|follower| follower.progress.in_sync && keep(follower));
+        let members = [self.leader].into_iter().chain(followers.map(|follower| follower.progress.replica));
+        members.map(|replica| (replica, ANY_BROKER_EPOCH)).collect()
+    }
+
+    fn follower(&mut self, replica: BrokerId) -> Option<&mut Follower> {
+        self.followers.iter_mut().find(|follower| follower.progress.replica == replica)
+    }
+}
+
+impl Follower {
+    fn new(replica: BrokerId, now: Monotonic) -> Self {
+        let progress = Progress { replica, log_start: Offset::NONE, end: Offset::NONE, in_sync: false };
+        Self { progress, broker_epoch: ANY_BROKER_EPOCH, caught_up_at: now, last_fetch: None, joining: false }
+    }
+}

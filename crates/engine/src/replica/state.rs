@@ -1,0 +1,247 @@
+//! The role of a replica, and the high watermark that follows from it.
+//!
+//! The role comes from published metadata alone. Budget on the produce path: no allocation, one pass over the followers.
+//!
+//! Source: KIP-101, KIP-207, KIP-966; semantics rules 36, 98, 100. Invariants: R1, R2, R3, R5.
+
+use std::time::Duration;
+
+use super::isr::{FollowerFetch, Isr, Progress, Proposal, Verdict};
+use super::leader::{Effects, Ends, Leader};
+use crate::log::{self, Log};
+use crate::metadata::Partition;
+use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch, Waiter};
+
+/// What the metadata says about a partition, as one replica needs it.
+#[derive(Debug, Clone, Copy)]
+pub struct Assignment<'a> {
+    pub me: BrokerId,
+    pub published: &'a Partition,
+    /// `min.insync.replicas`, capped by the number of replicas.
+    pub min_isr: usize,
+}
+
+#[derive(Debug)]
+enum Role {
+    Leader {
+        isr: Isr,
+        min_isr: usize,
+        /// The log end when this replica took over. The previous leader may have committed anything below it.
+        inherited: Offset,
+    },
+    Follower {
+        /// `None` while the partition has no leader, or this replica is no longer assigned.
+        leader: Option<BrokerId>,
+        /// The highest high watermark that a leader has reported for this log's history.
+        committed: Offset,
+    },
+}
+
+/// One replica's replication state.
+#[derive(Debug)]
+pub struct Replica {
+    /// The leader epoch, the high watermark and the requests that wait for it, in either role.
+    commits: Leader,
+    role: Role,
+    partition_epoch: PartitionEpoch,
+    /// Follower fetches that wait for the log end to move.
+    fetchers: Vec<Waiter>,
+    log_end: Offset,
+}
+
+impl Replica {
+    /// A replica without a role. `checkpointed` is the high watermark of its last checkpoint.
+    pub fn new(log: &Log, checkpointed: Offset) -> Self {
+        let high_watermark = checkpointed.min(log.acknowledgeable()).max(log.start());
+        Self {
+            commits: Leader::new(LeaderEpoch::NONE, high_watermark, 1),
+            role: Role::Follower { leader: None, committed: high_watermark },
+            partition_epoch: PartitionEpoch(-1),
+            fetchers: Vec::new(),
+            log_end: log.end(),
+        }
+    }
+
+    /// Makes this the only replica and the leader in `epoch`, unless it knows a later epoch.
+    pub fn lead_alone(&mut self, epoch: LeaderEpoch, log: &mut Log, log_effects: &mut log::Effects) {
+        if epoch >= self.epoch() {
+            self.commits.renew(epoch);
+            self.commits.set_in_sync(1, 1);
+            self.role = Role::Leader { isr: Isr::new(BrokerId(-1), epoch, log.end()), min_isr: 1, inherited: log.start() };
+            log.on_leader_epoch(epoch, log_effects);
+        }
+    }
+
+    /// Takes the role that the metadata gives it. Call [`Replica::on_log`] afterwards. An older assignment is ignored.
+    pub fn on_assignment(
+        &mut self,
+        now: Monotonic,
+        assignment: Assignment<'_>,
+        log: &mut Log,
+        log_effects: &mut log::Effects,
+        effects: &mut Effects,
+    ) {
+        let Assignment { me, published, min_isr } = assignment;
+        if published.epoch < self.partition_epoch || published.leader_epoch < self.epoch() {
+            return;
+        }
+        self.partition_epoch = published.epoch;
+        let is_new_epoch = published.leader_epoch > self.epoch();
+        self.commits.renew(published.leader_epoch);
+        if published.leader != Some(me) {
+            if is_new_epoch || self.is_leader() {
+                self.on_resign(effects);
+            }
+            self.role = Role::Follower { leader: published.leader, committed: self.high_watermark() };
+            return;
+        }
+        if is_new_epoch || !self.is_leader() {
+            let inherited = match self.role {
+                Role::Leader { inherited, .. } => inherited,
+                Role::Follower { .. } => log.reserved_end(),
+            };
+            self.role = Role::Leader { isr: Isr::new(me, published.leader_epoch, log.reserved_end()), min_isr, inherited };
+            log.on_leader_epoch(published.leader_epoch, log_effects);
+            self.commits.wake_readers(effects);
+            effects.wake.append(&mut self.fetchers);
+        }
+        let Role::Leader { isr, min_isr: known, .. } = &mut self.role else { unreachable!("it became the leader above") };
+        *known = min_isr;
+        isr.on_metadata(now, published);
+        self.commits.set_in_sync(isr.replicas(), isr.in_sync());
+        if self.is_under_min_isr() {
+            self.commits.wake_acks(effects);
+        }
+    }
+
+    /// Stops leading and following, and wakes every waiter.
+    pub fn on_resign(&mut self, effects: &mut Effects) {
+        self.role = Role::Follower { leader: None, committed: self.high_watermark() };
+        self.commits.on_resign(effects);
+        effects.wake.append(&mut self.fetchers);
+    }
+
+    /// Advances the high watermark as far as the log and the other replicas allow, and releases the waiters.
+    pub fn on_log(&mut self, log: &Log, effects: &mut Effects) {
+        let stored = log.acknowledgeable();
+        let committed = match &self.role {
+            Role::Leader { .. } if self.is_under_min_isr() => Offset::NONE,
+            Role::Leader { isr, .. } => isr.replicated(stored),
+            Role::Follower { committed, .. } => stored.min(*committed),
+        };
+        let ends = Ends { log_start: log.start(), acknowledgeable: committed.max(self.high_watermark()), log_end: log.end() };
+        self.commits.on_log_end(ends, effects);
+        if std::mem::replace(&mut self.log_end, log.end()) < log.end() {
+            effects.wake.append(&mut self.fetchers);
+        }
+        assert!(self.high_watermark() <= log.end(), "R1");
+    }
+
+    /// Records a follower's progress, if its position is part of this leader's history. Returns whether an ISR change is to be sent.
+    ///
+    /// `last_epoch` is the epoch of the follower's last record, or `NONE` if it has no record with one.
+    pub fn on_follower_fetch(&mut self, now: Monotonic, log: &Log, fetch: FollowerFetch, last_epoch: LeaderEpoch) -> bool {
+        let high_watermark = self.high_watermark();
+        let Role::Leader { isr, .. } = &mut self.role else { return false };
+        let shares_history = last_epoch < LeaderEpoch(0)
+            || log.end_offset_for(last_epoch).is_some_and(|(epoch, end)| epoch == last_epoch && fetch.offset <= end);
+        let in_range = (log.start()..=log.end()).contains(&fetch.offset);
+        shares_history && in_range && isr.on_fetch(now, fetch, log.end(), high_watermark)
+    }
+
+    /// Records a follower's log start offset, which DeleteRecords waits for.
+    pub fn on_follower_log_start(&mut self, replica: BrokerId, log_start: Offset) {
+        if let Role::Leader { isr, .. } = &mut self.role {
+            isr.on_log_start(replica, log_start);
+        }
+    }
+
+    /// Checks for lagging followers. Returns whether an ISR change is to be sent. Call [`Replica::on_log`] afterwards.
+    pub fn on_tick(&mut self, now: Monotonic, max_lag: Duration) -> bool {
+        let Role::Leader { isr, .. } = &mut self.role else { return false };
+        isr.on_tick(now, self.log_end, max_lag)
+    }
+
+    /// The ISR change to send, until the controller accepts it or the metadata supersedes it.
+    pub fn proposal(&self) -> Option<Proposal> {
+        self.isr()?.proposal()
+    }
+
+    pub fn on_verdict(&mut self, sent: &Proposal, verdict: Verdict) {
+        if let Role::Leader { isr, .. } = &mut self.role {
+            isr.on_verdict(sent, verdict);
+        }
+    }
+
+    /// The leader reported its high watermark in a response that continued this log. Call [`Replica::on_log`] afterwards.
+    pub fn on_leader_high_watermark(&mut self, reported: Offset) {
+        if let Role::Follower { committed, .. } = &mut self.role {
+            *committed = reported.max(*committed);
+        }
+    }
+
+    /// Parks a follower's fetch until the log end passes `seen`. Returns `false` if it already has, or this replica does not lead.
+    pub fn park_fetcher(&mut self, seen: Offset, waiter: Waiter) -> bool {
+        let parks = seen >= self.log_end && self.is_leader();
+        if parks && self.fetchers.last() != Some(&waiter) {
+            self.fetchers.push(waiter);
+        }
+        parks
+    }
+
+    /// Removes a parked fetch of either kind.
+    pub fn unpark(&mut self, waiter: Waiter) {
+        self.commits.unpark_reader(waiter);
+        self.fetchers.retain(|parked| *parked != waiter);
+    }
+
+    /// For parking requests that wait for the high watermark.
+    pub fn commits(&mut self) -> &mut Leader {
+        &mut self.commits
+    }
+
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.commits.epoch()
+    }
+
+    pub fn high_watermark(&self) -> Offset {
+        self.commits.high_watermark()
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.isr().is_some()
+    }
+
+    /// The broker to fetch from.
+    pub fn following(&self) -> Option<BrokerId> {
+        match self.role {
+            Role::Leader { .. } => None,
+            Role::Follower { leader, .. } => leader,
+        }
+    }
+
+    /// The followers of a leader; none for a follower.
+    pub fn followers(&self) -> impl Iterator<Item = Progress> {
+        self.isr().into_iter().flat_map(Isr::progress)
+    }
+
+    /// Whether it leads with too few in-sync replicas to commit anything.
+    pub fn is_under_min_isr(&self) -> bool {
+        matches!(&self.role, Role::Leader { isr, min_isr, .. } if isr.in_sync() < *min_isr)
+    }
+
+    /// Whether a new leader's high watermark may still be below one that its predecessor showed to clients (KIP-207).
+    pub fn is_high_watermark_stale(&self) -> bool {
+        matches!(self.role, Role::Leader { inherited, .. } if self.high_watermark() < inherited)
+    }
+
+    fn isr(&self) -> Option<&Isr> {
+        match &self.role {
+            Role::Leader { isr, .. } => Some(isr),
+            Role::Follower { .. } => None,
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

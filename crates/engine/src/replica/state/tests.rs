@@ -1,0 +1,220 @@
+use milena_protocol::batch::header::{set_base_offset, set_leader_epoch};
+use milena_protocol::batch::{BatchBuilder, BatchOptions, batches};
+
+use super::*;
+use crate::log::{Durability, LogOptions};
+use crate::metadata::RecoveryState;
+use crate::types::Now;
+
+const MAX_LAG: Duration = Duration::from_secs(30);
+const PRODUCER: Waiter = Waiter(1);
+
+/// One record at `offset`, written in `epoch`.
+pub(in crate::replica) fn batch(offset: i64, epoch: i32) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(1, None, Some(b"value"), &[]).expect("fits");
+    let mut bytes = builder.build();
+    set_base_offset(&mut bytes, offset);
+    set_leader_epoch(&mut bytes, epoch);
+    bytes
+}
+
+fn extend(log: &mut Log, epoch: i32, records: i64) {
+    for _ in 0..records {
+        let bytes = batch(log.end().get(), epoch);
+        let batch = batches(&bytes).next().expect("one").expect("whole");
+        log.append_copy(Now::default(), batch, &mut log::Effects::default()).expect("next");
+        log.on_written(log.reserved_end(), &mut log::Effects::default());
+    }
+}
+
+/// A page-cache log with so many records in each epoch.
+pub(in crate::replica) fn log_of(epochs: &[(i32, i64)]) -> Log {
+    let mut log = Log::empty(LogOptions { durability: Durability::PageCache, ..LogOptions::DEFAULT }, Offset::ZERO, Now::default());
+    epochs.iter().for_each(|(epoch, records)| extend(&mut log, *epoch, *records));
+    log
+}
+
+/// Broker 1 of replicas 1, 2 and 3, with `min.insync.replicas=2`.
+struct Node {
+    replica: Replica,
+    log: Log,
+    effects: Effects,
+    now: Monotonic,
+    partition_epoch: i32,
+}
+
+impl Node {
+    /// Ten records of epoch 0, of which it knows five to be committed. It leads epoch 1.
+    fn leading(isr: &[i32]) -> Self {
+        let log = log_of(&[(0, 10)]);
+        let replica = Replica::new(&log, Offset(5));
+        let mut node = Self { replica, log, effects: Effects::default(), now: Monotonic::default(), partition_epoch: 0 };
+        node.publish(1, 1, isr);
+        node
+    }
+
+    fn publish(&mut self, leader: i32, epoch: i32, isr: &[i32]) {
+        self.partition_epoch += 1;
+        let published = Partition {
+            replicas: [1, 2, 3].map(BrokerId).into(),
+            directories: vec![],
+            isr: isr.iter().copied().map(BrokerId).collect(),
+            removing: vec![],
+            adding: vec![],
+            leader: Some(BrokerId(leader)),
+            recovery: RecoveryState::Recovered,
+            leader_epoch: LeaderEpoch(epoch),
+            epoch: PartitionEpoch(self.partition_epoch),
+            elr: vec![],
+            last_known_elr: vec![],
+        };
+        let assignment = Assignment { me: BrokerId(1), published: &published, min_isr: 2 };
+        self.replica.on_assignment(self.now, assignment, &mut self.log, &mut log::Effects::default(), &mut self.effects);
+        self.settle();
+    }
+
+    /// Returns the high watermark.
+    fn settle(&mut self) -> i64 {
+        self.replica.on_log(&self.log, &mut self.effects);
+        self.replica.high_watermark().get()
+    }
+
+    fn append(&mut self, records: i64) -> i64 {
+        extend(&mut self.log, self.replica.epoch().get(), records);
+        self.settle()
+    }
+
+    fn fetch(&mut self, replica: i32, offset: i64) -> i64 {
+        let epoch = self.log.epochs().epoch_of(Offset(offset - 1)).unwrap_or(LeaderEpoch::NONE);
+        self.fetch_with(FollowerFetch { replica: BrokerId(replica), broker_epoch: 7, offset: Offset(offset), eligible: true }, epoch)
+    }
+
+    fn fetch_with(&mut self, fetch: FollowerFetch, last_epoch: LeaderEpoch) -> i64 {
+        self.replica.on_follower_fetch(self.now, &self.log, fetch, last_epoch);
+        self.settle()
+    }
+
+    fn wait(&mut self, seconds: u64) -> i64 {
+        self.now = self.now + Duration::from_secs(seconds);
+        self.replica.on_tick(self.now, MAX_LAG);
+        self.settle()
+    }
+
+    fn proposed(&self) -> Option<Vec<(i32, i64)>> {
+        Some(self.replica.proposal()?.isr.iter().map(|(replica, epoch)| (replica.get(), *epoch)).collect())
+    }
+}
+
+#[test]
+fn the_slowest_in_sync_replica_sets_the_high_watermark() {
+    let mut node = Node::leading(&[1, 2, 3]);
+    assert!(node.replica.is_high_watermark_stale());
+    assert_eq!([node.fetch(2, 10), node.fetch(3, 8), node.fetch(3, 10)], [5, 8, 10]);
+    assert!(!node.replica.is_high_watermark_stale());
+}
+
+#[test]
+fn impossible_positions_are_not_progress() {
+    let mut node = Node::leading(&[1, 2]);
+    node.append(5);
+    let at = |offset| FollowerFetch { replica: BrokerId(2), broker_epoch: 7, offset: Offset(offset), eligible: true };
+    assert_eq!(node.fetch_with(at(12), LeaderEpoch(0)), 5, "epoch 0 ended at 10");
+    assert_eq!(node.fetch_with(at(16), LeaderEpoch(1)), 5, "beyond the log end");
+    assert_eq!(node.fetch_with(at(12), LeaderEpoch(2)), 5, "an epoch from the future");
+    assert_eq!(node.fetch_with(FollowerFetch { replica: BrokerId(9), ..at(12) }, LeaderEpoch(1)), 5, "not a replica");
+    assert_eq!(node.fetch(2, 6), 6);
+    assert_eq!(node.fetch_with(FollowerFetch { broker_epoch: 6, ..at(12) }, LeaderEpoch(1)), 6, "from before its restart");
+}
+
+#[test]
+fn a_new_epoch_forgets_follower_progress() {
+    let mut node = Node::leading(&[1, 2, 3]);
+    node.fetch(2, 10);
+    node.publish(1, 3, &[1, 2, 3]);
+    assert_eq!([node.fetch(3, 10), node.fetch(2, 10)], [5, 10]);
+}
+
+#[test]
+fn a_lagging_follower_counts_until_its_removal_is_published() {
+    let mut node = Node::leading(&[1, 2, 3]);
+    node.fetch(2, 10);
+    node.fetch(3, 10);
+    node.wait(100);
+    assert_eq!(node.proposed(), None, "idle followers have everything");
+    node.append(1);
+    node.fetch(2, 11);
+    assert_eq!((node.wait(30), node.proposed()), (10, None));
+    assert_eq!((node.wait(1), node.proposed()), (10, Some(vec![(1, -1), (2, -1)])));
+    let sent = node.replica.proposal().expect("pending");
+    node.replica.on_verdict(&sent, Verdict::Accepted);
+    assert_eq!((node.wait(1), node.proposed()), (10, None));
+    node.publish(1, 1, &[1, 2]);
+    assert_eq!(node.settle(), 11);
+}
+
+#[test]
+fn nothing_is_committed_below_the_minimum_isr() {
+    let mut node = Node::leading(&[1, 2]);
+    node.replica.commits().park_ack(Offset(10), PRODUCER);
+    node.publish(1, 1, &[1]);
+    assert_eq!((node.append(1), node.effects.wake.as_slice()), (5, &[PRODUCER][..]));
+    assert_eq!((node.fetch(2, 9), node.proposed()), (5, None), "the previous leader may have committed offset 9");
+    assert_eq!((node.fetch(2, 11), node.proposed()), (5, Some(vec![(1, -1), (2, 7)])));
+    node.publish(1, 1, &[1, 2]);
+    assert_eq!(node.settle(), 11);
+}
+
+#[test]
+fn a_refused_replica_counts_until_the_partition_epoch_moves() {
+    let mut node = Node::leading(&[1, 2]);
+    node.fetch(3, 10);
+    let sent = node.replica.proposal().expect("an expansion");
+    node.replica.on_verdict(&sent, Verdict::Ineligible);
+    node.append(2);
+    node.wait(5);
+    assert_eq!((node.fetch(2, 12), node.proposed()), (10, Some(vec![(1, -1), (2, -1)])));
+    node.publish(1, 1, &[1, 2]);
+    assert_eq!((node.settle(), node.proposed()), (12, None));
+}
+
+#[test]
+fn a_follower_can_join_under_load_but_not_stall_the_partition() {
+    let mut node = Node::leading(&[1, 2]);
+    node.fetch(3, 0);
+    node.append(2);
+    node.fetch(2, 12);
+    node.fetch(3, 10);
+    node.append(2);
+    assert_eq!((node.fetch(2, 14), node.proposed()), (12, None), "it reached the previous log end, so the high watermark waits");
+    assert_eq!(node.wait(2), 14, "but not for long");
+    node.fetch(3, 14);
+    assert_eq!(node.proposed(), Some(vec![(1, -1), (2, -1), (3, 7)]));
+}
+
+#[test]
+fn a_fenced_follower_neither_joins_nor_holds_the_high_watermark() {
+    let mut node = Node::leading(&[1, 2]);
+    node.fetch_with(FollowerFetch { replica: BrokerId(3), broker_epoch: 7, offset: Offset(10), eligible: false }, LeaderEpoch(0));
+    node.append(2);
+    assert_eq!((node.fetch(2, 12), node.proposed()), (12, None));
+}
+
+#[test]
+fn a_deposed_leader_wakes_its_waiters_and_follows() {
+    let mut node = Node::leading(&[1, 2, 3]);
+    node.replica.commits().park_ack(Offset(10), PRODUCER);
+    assert!(node.replica.park_fetcher(Offset(10), Waiter(2)));
+    node.publish(2, 2, &[1, 2, 3]);
+    assert_eq!((node.effects.wake.as_slice(), node.replica.following()), (&[PRODUCER, Waiter(2)][..], Some(BrokerId(2))));
+    node.replica.on_leader_high_watermark(Offset(20));
+    assert_eq!(node.settle(), 10, "capped by its own log");
+}
+
+#[test]
+fn an_append_wakes_fetchers_before_it_is_committed() {
+    let mut node = Node::leading(&[1, 2]);
+    assert!(!node.replica.park_fetcher(Offset(9), Waiter(2)));
+    assert!(node.replica.park_fetcher(Offset(10), Waiter(2)));
+    assert_eq!((node.append(1), node.effects.wake.as_slice()), (5, &[Waiter(2)][..]));
+}

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use milena_broker::storage::{Format, Formatted, Info, Levels, Report, format, info};
-use milena_config::BrokerConfig;
-use milena_config::broker::{CONTROLLER_QUORUM_BOOTSTRAP_SERVERS, CONTROLLER_QUORUM_VOTERS};
+use milena_broker::storage::{Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, format_with_quorum, info};
+use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
+use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::{METADATA_VERSION, releases};
 use milena_os::Os;
 use milena_protocol::Uuid;
 
 /// Format the directories of a node, or look at them.
 ///
-/// `milena server` formats empty directories itself: this is needed only to choose the cluster's id or its feature levels.
+/// Every node of a cluster must be formatted with the cluster's id. A standalone node formats empty directories itself.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -51,12 +51,15 @@ struct FormatArguments {
     /// Begin with this level of a feature. May be repeated.
     #[arg(short, long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// The node is the only controller; so it is in any case.
-    #[arg(short, long, conflicts_with = "no_initial_controllers")]
+    /// Found a dynamic quorum with this node as its only voter.
+    #[arg(short, long, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
     standalone: bool,
-    /// Taken as it is meant for a node that joins others; this release has no such nodes.
-    #[arg(short = 'N', long)]
+    /// Join an existing dynamic quorum.
+    #[arg(short = 'N', long, conflicts_with = "initial_controllers")]
     no_initial_controllers: bool,
+    /// Found a dynamic quorum of these voters. Give every one of them the same list.
+    #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY_ID,...")]
+    initial_controllers: Option<String>,
     /// Credentials of a user, which come in a later release.
     #[arg(short = 'S', long, value_name = "MECHANISM=[...]")]
     add_scram: Vec<String>,
@@ -121,16 +124,13 @@ fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()
     if !arguments.add_scram.is_empty() {
         bail!("--add-scram: SASL comes in a later release; a credential that nobody checks would be a false promise");
     }
-    if arguments.no_initial_controllers {
-        bail!("--no-initial-controllers: clusters of several nodes come in a later release");
-    }
     let config = load(&arguments.config)?;
-    check_quorum(&config, arguments.standalone)?;
+    let quorum = initial_quorum(&config, arguments)?;
     let version = arguments.release_version.as_deref().map(releases::level_of).transpose()?.unwrap_or(METADATA_VERSION);
     let chosen = arguments.feature.iter().map(|pair| parse_feature(pair)).collect::<anyhow::Result<Vec<_>>>()?;
     let levels = Levels::new(version, &chosen)?;
     let ask = Format { cluster_id: arguments.cluster_id.clone(), ignore_formatted: arguments.ignore_formatted, levels };
-    let Report { formatted, ignored } = format(os, &config, &ask)?;
+    let Report { formatted, ignored } = format_with_quorum(os, &config, &ask, &quorum)?;
     for path in ignored {
         println!("Skipping unreadable log directory {}.", path.display());
     }
@@ -141,7 +141,7 @@ fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()
     println!("{}", bootstrap(&ask.levels));
     let version = releases::name_of(ask.levels.metadata_version())?;
     for Formatted { path, holds_metadata } in formatted {
-        let kind = match (holds_metadata, arguments.standalone) {
+        let kind = match (holds_metadata, matches!(quorum, InitialQuorum::Standalone | InitialQuorum::Voters(_))) {
             (false, _) => "data",
             (true, false) => "metadata",
             (true, true) => "dynamic metadata voter",
@@ -151,20 +151,57 @@ fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()
     Ok(())
 }
 
-/// Who names voters has a quorum that stays as it is, who names bootstrap servers one that can change; the words of one do not fit the other.
-/// A node with neither is alone.
-fn check_quorum(config: &BrokerConfig, standalone: bool) -> anyhow::Result<()> {
-    let has_voters = !config.settings.get(CONTROLLER_QUORUM_VOTERS).is_empty();
+/// Checks the flags against the options: a static quorum is defined by `controller.quorum.voters` alone, a dynamic one needs a flag.
+fn initial_quorum(config: &BrokerConfig, arguments: &FormatArguments) -> anyhow::Result<InitialQuorum> {
+    let is_static = !config.raft().voters.is_empty();
     let has_servers = !config.settings.get(CONTROLLER_QUORUM_BOOTSTRAP_SERVERS).is_empty();
-    if has_voters && standalone {
+    let (flag, quorum) = match &arguments.initial_controllers {
+        Some(list) => ("--initial-controllers", InitialQuorum::Voters(parse_voters(list)?)),
+        None if arguments.standalone => ("--standalone", InitialQuorum::Standalone),
+        None if arguments.no_initial_controllers && !is_static && !has_servers => {
+            bail!("--no-initial-controllers: the node has no quorum to join; set controller.quorum.bootstrap.servers")
+        }
+        None if arguments.no_initial_controllers => return Ok(InitialQuorum::Join),
+        None if !is_static && has_servers && config.roles().controller => bail!(
+            "the quorum has no initial voter: set controller.quorum.voters, or pass --standalone, --initial-controllers or --no-initial-controllers"
+        ),
+        None => return Ok(InitialQuorum::FromOptions),
+    };
+    if is_static {
         bail!(
-            "controller.quorum.voters defines a static quorum, but --standalone creates a dynamic one: drop the flag, or replace the option with controller.quorum.bootstrap.servers"
+            "controller.quorum.voters defines a static quorum, but {flag} creates a dynamic one: drop the flag, or replace the option with controller.quorum.bootstrap.servers"
         );
     }
-    if !has_voters && has_servers && !standalone {
-        bail!("the quorum has no initial voter: set controller.quorum.voters, or pass --standalone");
+    if !config.roles().controller {
+        bail!("{flag} is for controllers, but process.roles does not include controller");
     }
-    Ok(())
+    if let InitialQuorum::Voters(voters) = &quorum {
+        if !voters.iter().any(|voter| i32::try_from(voter.id) == Ok(config.node_id)) {
+            bail!("{flag} does not name node.id={}; pass --no-initial-controllers for a node that joins later", config.node_id);
+        }
+        if !has_servers || config.controller_listener().is_none() {
+            bail!("{flag} needs controller.quorum.bootstrap.servers and a controller listener");
+        }
+    }
+    Ok(quorum)
+}
+
+fn parse_voters(list: &str) -> anyhow::Result<Vec<InitialVoter>> {
+    let parse = |text: &str| {
+        let (id, rest) = text.trim().split_once('@')?;
+        let (address, directory) = rest.rsplit_once(':')?;
+        let id = id.parse::<i32>().ok()?.try_into().ok()?;
+        Some(InitialVoter { id, address: HostPort::parse(address).ok()?, directory_id: directory.parse::<Uuid>().ok()?.0 })
+    };
+    let mut voters: Vec<InitialVoter> = vec![];
+    for text in list.split(',') {
+        let voter = parse(text).with_context(|| format!("--initial-controllers: `{text}` is not ID@HOST:PORT:DIRECTORY_ID"))?;
+        if voters.iter().any(|other| other.id == voter.id || other.address == voter.address || other.directory_id == voter.directory_id) {
+            bail!("--initial-controllers: `{text}` repeats the id, address or directory id of another voter");
+        }
+        voters.push(voter);
+    }
+    Ok(voters)
 }
 
 /// The first facts, drawn as Kafka draws them.

@@ -1,7 +1,7 @@
 //! ApiVersions (18): what this broker can be asked, and which features are in force. Legal before anything else on a connection.
 //!
 //! Behaviour
-//! - Lists every key that has a row in `api/mod.rs`, with the range that its facts advertise, and nothing else.
+//! - Lists every key that has a row in `api/mod.rs` for this kind of listener, with the range that its facts advertise, and nothing else.
 //! - A version that does not exist is answered in version 0: UNSUPPORTED_VERSION and one entry, the range of this key (rule 1).
 //! - A client software name or version that is empty or malformed: INVALID_REQUEST and no keys; the connection goes on (KIP-511).
 //! - A supported feature is listed with the levels that this build serves; 0 to 0 says: known, and not served yet.
@@ -20,7 +20,7 @@ use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsRe
 use milena_protocol::{Encoder, ErrorCode};
 
 use super::{HandleError, limits};
-use crate::api::context::Context;
+use crate::api::context::{Context, ListenerKind};
 
 /// Answers in the version asked for, or in version 0 where that does not exist.
 pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) -> Result<(), HandleError> {
@@ -37,7 +37,7 @@ pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) 
             // The first word stands; a client that asks again is the same.
             let _ = context.facts.software.set((request.client_software_name, request.client_software_version));
         }
-        everything(&context.broker.image(), context.version)
+        everything(&context.broker.image(), context.version, context.listener_kind())
     };
     response.encode(encoder, context.version)?;
     Ok(())
@@ -51,7 +51,7 @@ fn unknown_version() -> ApiVersionsResponse {
     }
 }
 
-fn everything(image: &Image, version: i16) -> ApiVersionsResponse {
+fn everything(image: &Image, version: i16, kind: ListenerKind) -> ApiVersionsResponse {
     let readable = |lowest: i16| lowest > 0 || version >= 4;
     let supported = SUPPORTED_FEATURES.iter().filter(|feature| readable(feature.lowest)).map(|feature| SupportedFeatureKey {
         name: feature.name.to_owned(),
@@ -66,7 +66,7 @@ fn everything(image: &Image, version: i16) -> ApiVersionsResponse {
         ..FinalizedFeatureKey::default()
     });
     ApiVersionsResponse {
-        api_keys: super::served().map(entry).collect(),
+        api_keys: super::served_on(kind).map(entry).collect(),
         supported_features: supported.collect(),
         finalized_features_epoch: image.offset().get(),
         finalized_features: finalized.collect(),
@@ -114,10 +114,10 @@ mod tests {
         let mut image = Image::default();
         image.apply(&Record::FeatureLevel { name: "metadata.version".to_owned(), level: 30 });
         image.end_entry(Offset(5), LeaderEpoch(1));
-        let three = everything(&image, 3);
+        let three = everything(&image, 3, ListenerKind::Broker);
         assert_eq!(three.supported_features.iter().map(|feature| feature.name.as_str()).collect::<Vec<_>>(), ["metadata.version"]);
         assert_eq!((three.finalized_features.len(), three.finalized_features_epoch), (1, 5));
-        let four = everything(&image, 4);
+        let four = everything(&image, 4, ListenerKind::Broker);
         assert_eq!(four.supported_features.len(), SUPPORTED_FEATURES.len());
     }
 

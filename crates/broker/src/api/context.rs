@@ -1,5 +1,7 @@
 //! What every request can reach: the broker's shared rooms, and who asks.
 
+use std::borrow::Cow;
+use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -67,9 +69,38 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// Every listener is PLAINTEXT, whose connections are anonymous.
+    pub(crate) fn principal(&self) -> &Principal {
+        &Principal::ANONYMOUS
+    }
+
     /// Whether the client is librdkafka, or built on it: the clients of other languages name it in their version.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| name.contains("librdkafka") || version.contains("librdkafka"))
+    }
+}
+
+/// Which APIs a listener serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListenerKind {
+    Broker,
+    Controller,
+}
+
+/// The identity on whose behalf a request runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Principal {
+    pub(crate) kind: Cow<'static, str>,
+    pub(crate) name: Cow<'static, str>,
+}
+
+impl Principal {
+    pub(crate) const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.kind, self.name)
     }
 }
 
@@ -85,6 +116,16 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    pub(crate) fn principal(&self) -> &Principal {
+        self.facts.principal()
+    }
+
+    pub(crate) fn listener_kind(&self) -> ListenerKind {
+        let is_controller =
+            self.broker.config.listeners.iter().any(|listener| listener.controller && *listener.name == *self.facts.listener);
+        if is_controller { ListenerKind::Controller } else { ListenerKind::Broker }
+    }
+
     pub fn now(&self) -> Now {
         self.broker.now()
     }
@@ -96,7 +137,7 @@ impl Context<'_> {
     }
 
     /// As text for logs and member ids; what is not UTF-8 is replaced.
-    pub fn client_id(&self) -> std::borrow::Cow<'_, str> {
+    pub fn client_id(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.client_id)
     }
 }

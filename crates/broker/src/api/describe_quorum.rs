@@ -1,22 +1,26 @@
-//! DescribeQuorum (55): who keeps the metadata log, and how far each has it.
+//! DescribeQuorum (55): the voters and observers of the metadata log, and how far each has replicated it.
 //!
 //! Behaviour
 //! - Only `__cluster_metadata`, partition 0, alone in the request, exists: anything else is answered UNKNOWN_TOPIC_OR_PARTITION for each
 //!   partition asked for.
-//! - This node is the only voter, and leads. Offsets and epoch are those of the image: what is decided and not committed is not told.
-//! - Directory ids are zero, because the voters are not changed by requests (kraft.version 0).
-//! - A controller's listeners are told as configured; a node without one has none.
+//! - A broker listener forwards the request to the leader. Another controller answers NOT_LEADER_OR_FOLLOWER for the partition.
+//! - Voters have directory ids only in a dynamic quorum. A voter's last caught-up time is -1 while it lags.
+//! - A node without a controller listener has no listeners.
 //!
 //! Versions
 //! - 0: KIP-595. 1: when each voter last fetched and last had everything (KIP-836). 2: messages, directory ids, nodes (KIP-853).
 //!
 //! Source: KIP-595, KIP-836, KIP-853.
 
-use milena_protocol::ErrorCode;
+use std::time::Duration;
+
 use milena_protocol::messages::describe_quorum_request::{self as asked, DescribeQuorumRequest};
 use milena_protocol::messages::describe_quorum_response::{DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData};
+use milena_protocol::{ErrorCode, Uuid};
 
+use super::quorum_leader::forward;
 use crate::api::context::Context;
+use crate::controller::Replica;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -27,61 +31,74 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeQuorumRequest
         [topic] if topic.topic_name == METADATA_TOPIC => matches!(topic.partitions.as_slice(), [only] if only.partition_index == 0),
         _ => false,
     };
-    if alone {
-        let topics =
-            vec![TopicData { topic_name: METADATA_TOPIC.to_owned(), partitions: vec![metadata_log(context)], ..TopicData::default() }];
-        let nodes = if context.version >= 2 { vec![node(context)] } else { vec![] };
-        return DescribeQuorumResponse { topics, nodes, ..response };
+    if !alone {
+        return DescribeQuorumResponse { topics: request.topics.into_iter().map(unknown_topic).collect(), ..response };
     }
-    let unknown = |topic: asked::TopicData| TopicData {
-        topic_name: topic.topic_name,
-        partitions: topic.partitions.iter().map(|partition| not_here(partition.partition_index)).collect(),
-        ..TopicData::default()
+    match forward(context, &request, context.broker.config.connections.request_timeout, is_not_leader).await {
+        Ok(Some(response)) => response,
+        Ok(None) => {
+            let (partition, nodes) = metadata_log(context);
+            let topics = vec![TopicData { topic_name: METADATA_TOPIC.to_owned(), partitions: vec![partition], ..TopicData::default() }];
+            DescribeQuorumResponse { topics, nodes: if context.version >= 2 { nodes } else { vec![] }, ..response }
+        }
+        Err((code, message)) => DescribeQuorumResponse { error_code: code.code(), error_message: Some(message), ..response },
+    }
+}
+
+fn is_not_leader(response: &DescribeQuorumResponse) -> bool {
+    response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|partition| partition.error_code == ErrorCode::NotLeaderOrFollower.code())
+}
+
+fn unknown_topic(topic: asked::TopicData) -> TopicData {
+    let unknown = |index| refused(index, ErrorCode::UnknownTopicOrPartition, "only partition 0 of __cluster_metadata has a quorum");
+    let partitions = topic.partitions.iter().map(|partition| unknown(partition.partition_index)).collect();
+    TopicData { topic_name: topic.topic_name, partitions, ..TopicData::default() }
+}
+
+fn refused(partition_index: i32, error: ErrorCode, message: &str) -> PartitionData {
+    PartitionData { partition_index, error_code: error.code(), error_message: Some(message.to_owned()), ..PartitionData::default() }
+}
+
+fn metadata_log(context: &Context<'_>) -> (PartitionData, Vec<Node>) {
+    let cluster = &context.broker.cluster;
+    let Some(quorum) = cluster.controller.describe() else {
+        return (refused(0, ErrorCode::NotLeaderOrFollower, "this node is not the leader of the metadata quorum"), vec![]);
     };
-    DescribeQuorumResponse { topics: request.topics.into_iter().map(unknown).collect(), ..response }
-}
-
-fn not_here(partition_index: i32) -> PartitionData {
-    PartitionData {
-        partition_index,
-        error_code: ErrorCode::UnknownTopicOrPartition.code(),
-        error_message: Some("only partition 0 of __cluster_metadata has a quorum".to_owned()),
-        ..PartitionData::default()
-    }
-}
-
-fn metadata_log(context: &Context<'_>) -> PartitionData {
-    let image = context.broker.image();
-    let (node, end) = (context.broker.cluster.node.get(), image.offset().plus(1).get());
     let now = context.now().wall.get();
-    let leader = ReplicaState {
-        replica_id: node,
-        log_end_offset: end,
-        last_fetch_timestamp: now,
-        last_caught_up_timestamp: now,
+    let timestamp = |age: Option<Duration>| age.and_then(|age| i64::try_from(age.as_millis()).ok()).map_or(-1, |age| now - age);
+    let state = |replica: &Replica| ReplicaState {
+        replica_id: replica.id.get(),
+        replica_directory_id: if context.version >= 2 { Uuid(replica.directory) } else { Uuid::default() },
+        log_end_offset: replica.log_end.unwrap_or(-1),
+        last_fetch_timestamp: timestamp(replica.since_contact),
+        last_caught_up_timestamp: timestamp(replica.since_caught_up),
         ..ReplicaState::default()
     };
-    PartitionData {
-        partition_index: 0,
-        error_code: ErrorCode::None.code(),
-        error_message: Some(String::new()),
-        leader_id: node,
-        leader_epoch: image.leader_epoch().get(),
-        high_watermark: end,
-        current_voters: vec![leader],
-        ..PartitionData::default()
-    }
+    let partition = PartitionData {
+        leader_id: cluster.node.get(),
+        leader_epoch: quorum.epoch,
+        high_watermark: quorum.high_watermark,
+        current_voters: quorum.voters.iter().map(state).collect(),
+        observers: quorum.observers.iter().map(state).collect(),
+        ..refused(0, ErrorCode::None, "")
+    };
+    (partition, quorum.voters.iter().map(|voter| node(context, voter)).collect())
 }
 
-fn node(context: &Context<'_>) -> Node {
-    let here = context.facts.local.ip().to_canonical().to_string();
-    let of_controllers = context.broker.config.listeners.iter().filter(|listener| listener.controller);
-    let listeners = of_controllers.map(|listener| {
-        let (host, port) = match &listener.advertised {
-            Some(advertised) => (advertised.host.clone(), advertised.port),
-            None => (listener.host.clone().unwrap_or_else(|| here.clone()), listener.port),
-        };
-        Listener { name: listener.name.clone(), host, port, ..Listener::default() }
-    });
-    Node { node_id: context.broker.cluster.node.get(), listeners: listeners.collect(), ..Node::default() }
+fn node(context: &Context<'_>, voter: &Replica) -> Node {
+    let listener = |name: &str, host: String, port| Listener { name: name.to_owned(), host, port, ..Listener::default() };
+    let known = voter.endpoint.as_ref().map(|endpoint| listener(&endpoint.listener, endpoint.address.host.clone(), endpoint.address.port));
+    // Only a sole voter that listens on every interface has no endpoint. It is where the client reached it.
+    let here = || {
+        Some(listener(
+            &context.broker.config.controller_listener()?.name,
+            context.facts.local.ip().to_canonical().to_string(),
+            context.broker.config.controller_listener()?.port,
+        ))
+    };
+    Node { node_id: voter.id.get(), listeners: known.or_else(here).into_iter().collect(), ..Node::default() }
 }

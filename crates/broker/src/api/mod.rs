@@ -1,10 +1,11 @@
 //! The one table of what this broker serves: key, handler. Versions come from the fact files, so what is advertised, decoded and
-//! dispatched cannot differ; a key without a row is not offered.
+//! dispatched cannot differ; a key without a row is not offered. The schemas also say which kinds of listener serve a key.
 //!
 //! One file per API key; each only translates between the wire and the rooms that decide.
 //!
 //! To add an API: its file, its row here. Nothing else.
 
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -53,7 +54,9 @@ pub mod offset_for_leader_epoch;
 mod operations;
 pub mod produce;
 mod push_telemetry;
+mod quorum_leader;
 pub(crate) mod refused_batches;
+mod remove_raft_voter;
 mod repeats;
 pub mod reply;
 mod spare;
@@ -65,6 +68,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use milena_protocol::api::ApiKey;
+use milena_protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use milena_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use milena_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use milena_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
@@ -102,12 +106,13 @@ use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
+use milena_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
-use crate::api::context::Context;
+use crate::api::context::{Context, ListenerKind};
 
 /// Why a request has no reply; its connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -201,15 +206,33 @@ static TABLE: &[Row] = &[
     single!(PushTelemetry, push_telemetry, PushTelemetryRequest),
     single!(ListConfigResources, list_config_resources, ListConfigResourcesRequest),
     single!(DescribeTopicPartitions, describe_topic_partitions, DescribeTopicPartitionsRequest),
+    single!(AddRaftVoter, add_raft_voter, AddRaftVoterRequest),
+    single!(RemoveRaftVoter, remove_raft_voter, RemoveRaftVoterRequest),
 ];
 
-/// What this broker serves, by rising key.
+/// What broker listeners serve, by rising key.
 pub fn served() -> impl Iterator<Item = ApiKey> {
-    TABLE.iter().map(|row| row.key)
+    served_on(ListenerKind::Broker)
 }
 
-pub(crate) fn handler(key: ApiKey) -> Option<Handler> {
-    TABLE.binary_search_by_key(&key.code(), |row| row.key.code()).ok().and_then(|place| TABLE.get(place)).map(|row| row.handler)
+fn served_on(kind: ListenerKind) -> impl Iterator<Item = ApiKey> {
+    TABLE.iter().filter(move |row| row.is_served_on(kind)).map(|row| row.key)
+}
+
+pub(crate) fn handler(key: ApiKey, kind: ListenerKind) -> Option<Handler> {
+    let row = TABLE.binary_search_by_key(&key.code(), |row| row.key.code()).ok().and_then(|place| TABLE.get(place));
+    row.filter(|row| row.is_served_on(kind)).map(|row| row.handler)
+}
+
+impl Row {
+    fn is_served_on(&self, kind: ListenerKind) -> bool {
+        let info = milena_protocol::api::info(self.key);
+        match kind {
+            ListenerKind::Broker => info.broker,
+            // Kafka's controllers replicate with Fetch; Milena's have their own requests.
+            ListenerKind::Controller => info.controller && matches!(self.handler, Handler::Single(_)),
+        }
+    }
 }
 
 #[cfg(test)]

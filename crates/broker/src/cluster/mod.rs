@@ -20,7 +20,7 @@ use milena_os::Os;
 
 use crate::cluster::forward::Forward;
 use crate::cluster::producer_ids::ProducerIds;
-use crate::controller::{Controller, ControllerError, Running, StartError};
+use crate::controller::{Controller, ControllerError, Node, Running, StartError};
 use crate::runtime::image::Published;
 use crate::startup::lifecycle::Home;
 
@@ -34,7 +34,7 @@ pub struct Cluster {
     pub node: BrokerId,
     pub published: Arc<Published>,
     pub forward: Forward,
-    controller: Controller,
+    pub(crate) controller: Controller,
     config: Arc<BrokerConfig>,
     incarnation: [u8; 16],
     clean_stop_of: Option<i64>,
@@ -57,7 +57,7 @@ pub enum RegisterError {
 }
 
 impl Cluster {
-    /// Starts this node's controller; returns once everything committed is in `published`.
+    /// Starts this node's part of the quorum. Only for a sole voter is everything committed in `published` when it returns.
     pub async fn start(os: &Os, config: &Arc<BrokerConfig>, home: &Home) -> Result<(Self, Running), StartError> {
         let published = Arc::new(Published::default());
         let options = Options {
@@ -66,7 +66,8 @@ impl Cluster {
             delete_topic_enable: config.topics.delete_enable,
             settings: Arc::clone(&config.settings),
         };
-        let (controller, running) = Controller::start(os, &home.metadata_directory, home.node, options, &published).await?;
+        let node = Node { config: Arc::clone(config), cluster_id: home.cluster_id.clone(), directory: home.metadata_directory.clone() };
+        let (controller, running) = Controller::start_node(os, node, options, &published).await?;
         let cluster = Self {
             id: home.cluster_id.clone(),
             node: home.node,

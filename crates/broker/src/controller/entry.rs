@@ -3,25 +3,32 @@
 //! ```text
 //! batch   magic 2, uncompressed; base offset = index, partition leader epoch = term
 //! value   of a decision        the list of its facts (`engine/metadata/record/codec`), no key
-//!         of a membership      control record KRaftVoters (6): id and directory of each voter
+//!         of a membership      control record KRaftVoters (6): id, directory and endpoint of each node
 //!         of a term's start    control record LeaderChange (2): who leads
 //! ```
 //!
-//! A membership in transition (two sets of voters) or with learners has no form here yet: it comes with the second voter.
+//! A node of a membership has two tagged fields of Milena's. Tag 10000 is its token (16 bytes), if that differs from its directory id.
+//! Tag 10001 is one byte whose bit `n` says that it belongs to voter set `n`, if that is not 1: 0 for a learner, 2 or 3 in a joint
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use milena_engine::metadata::{EntryError, Record, decode_entry, encode_entry};
 use milena_protocol::batch::control::control_batch;
-use milena_protocol::batch::{BatchBuilder, BatchOptions, BuildError, ControlType, RawBatch, RecordsError};
+use milena_protocol::batch::{BatchBuilder, BatchOptions, BuildError, ControlType, RawBatch, RecordsError, batches};
 use milena_protocol::records::control::leader_change_message::LeaderChangeMessage;
-use milena_protocol::records::control::voters_record::{Voter as WireVoter, VotersRecord};
-use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
+use milena_protocol::records::control::voters_record::{Endpoint, Voter as WireVoter, VotersRecord};
+use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, RawTaggedField, Uuid};
 use openraft::EntryPayload;
 
-use super::machine::place;
-use super::quorum::{Facts, LogId, Membership, RaftEntry, Voter};
+use super::types::{Facts, Identity, LogId, Membership, RaftEntry, Voter, VoterEndpoint, place};
+use crate::runtime::peer::Address;
+
+const TOKEN_TAG: u32 = 10_000;
+const SETS_TAG: u32 = 10_001;
+/// A joint configuration has two voter sets.
+const MAX_SETS: usize = 2;
 
 /// Why a stored batch is no entry, or an entry has no batch.
 #[derive(Debug, thiserror::Error)]
@@ -40,8 +47,12 @@ pub(super) enum EntryFormatError {
     Encode(#[from] EncodeError),
     #[error(transparent)]
     Build(#[from] BuildError),
-    #[error("a membership of several voter sets or with learners; this release runs one voter")]
+    #[error("the membership is invalid")]
     Membership,
+    #[error("a batch is incomplete or has a wrong checksum")]
+    Corrupt,
+    #[error("the entry has {size} bytes; a quorum replicates at most {limit}")]
+    TooLarge { size: usize, limit: usize },
     #[error(transparent)]
     Place(#[from] io::Error),
 }
@@ -79,25 +90,52 @@ fn decision(options: BatchOptions, timestamp: i64, facts: &[Record]) -> Result<B
     Ok(builder)
 }
 
-/// Whether a decision has a form: texts that are not too long, and no more of all than a segment holds.
-pub(super) fn check(facts: &[Record]) -> Result<(), EntryFormatError> {
-    decision(BatchOptions::default(), 0, facts).map(drop)
+/// Checks that a decision can be encoded, in at most `limit` bytes.
+pub(super) fn check(facts: &[Record], limit: usize) -> Result<(), EntryFormatError> {
+    let size = decision(BatchOptions::default(), 0, facts)?.uncompressed_size();
+    if size > limit { Err(EntryFormatError::TooLarge { size, limit }) } else { Ok(()) }
 }
 
 fn voters(membership: &Membership) -> Result<VotersRecord, EntryFormatError> {
-    let [set] = membership.get_joint_config().as_slice() else { return Err(EntryFormatError::Membership) };
+    let sets = Some(membership.get_joint_config()).filter(|sets| sets.len() <= MAX_SETS).ok_or(EntryFormatError::Membership)?;
     let mut voters = vec![];
-    for (id, voter) in membership.nodes() {
-        if !set.contains(id) {
-            return Err(EntryFormatError::Membership);
-        }
+    for (id, Voter { identity, endpoint }) in membership.nodes() {
+        let in_sets: u8 = sets.iter().enumerate().map(|(at, set)| u8::from(set.contains(id)) << at).sum();
+        let token = (identity.token != identity.directory).then(|| RawTaggedField { tag: TOKEN_TAG, data: identity.token.to_vec().into() });
+        let in_sets = (in_sets != 1).then(|| RawTaggedField { tag: SETS_TAG, data: vec![in_sets].into() });
+        let endpoint = endpoint.clone().map(|VoterEndpoint { listener, address }| Endpoint {
+            name: listener,
+            host: address.host,
+            port: address.port,
+            ..Endpoint::default()
+        });
         voters.push(WireVoter {
             voter_id: i32::try_from(*id).map_err(io::Error::other)?,
-            voter_directory_id: Uuid(voter.directory),
+            voter_directory_id: Uuid(identity.directory),
+            endpoints: endpoint.into_iter().collect(),
+            unknown_tagged_fields: token.into_iter().chain(in_sets).collect(),
             ..WireVoter::default()
         });
     }
     Ok(VotersRecord { voters, ..VotersRecord::default() })
+}
+
+/// The entries of consecutive batches, each with its size. Verifies their checksums.
+pub(super) fn decode_all(bytes: &[u8]) -> impl Iterator<Item = Result<(RaftEntry, usize), EntryFormatError>> {
+    let (mut batches, mut rest) = (batches(bytes), bytes.len());
+    std::iter::from_fn(move || {
+        let batch = (rest > 0).then(|| batches.next().and_then(Result::ok).filter(|batch| batch.checksum_matches()))?;
+        rest = batch.map_or(0, |batch| rest - batch.bytes().len());
+        Some(batch.ok_or(EntryFormatError::Corrupt).and_then(|batch| Ok((decode(batch)?, batch.bytes().len()))))
+    })
+}
+
+/// The term and index of a batch's entry.
+pub(super) fn log_id(batch: RawBatch<'_>) -> Result<LogId, EntryFormatError> {
+    let index = batch.first_field();
+    let header = batch.header().map_err(|error| EntryFormatError::Records { index, source: error.into() })?;
+    let number = |value: i64| u64::try_from(value).map_err(|_| EntryFormatError::NotOneRecord { index });
+    Ok(LogId::new(number(header.partition_leader_epoch.into())?.into(), number(index)?))
 }
 
 /// The entry of a batch whose checksum holds.
@@ -117,9 +155,7 @@ pub(super) fn decode(batch: RawBatch<'_>) -> Result<RaftEntry, EntryFormatError>
         let facts = decode_entry(value).map_err(|source| EntryFormatError::Facts { index, source })?;
         EntryPayload::Normal(Facts(facts.into()))
     };
-    let number = |value: i64| u64::try_from(value).map_err(|_| EntryFormatError::NotOneRecord { index });
-    let term = number(header.partition_leader_epoch.into())?;
-    Ok(RaftEntry { log_id: LogId::new(term.into(), number(index)?), payload })
+    Ok(RaftEntry { log_id: log_id(batch)?, payload })
 }
 
 fn control(index: i64, key: &[u8], value: &[u8]) -> Result<EntryPayload<Facts, u64, Voter>, EntryFormatError> {
@@ -135,20 +171,29 @@ fn control(index: i64, key: &[u8], value: &[u8]) -> Result<EntryPayload<Facts, u
 }
 
 fn membership(index: i64, record: &VotersRecord) -> Result<EntryPayload<Facts, u64, Voter>, EntryFormatError> {
-    let mut nodes = BTreeMap::new();
+    let (mut nodes, mut sets) = (BTreeMap::new(), vec![BTreeSet::new(); MAX_SETS]);
     for voter in &record.voters {
         let id = u64::try_from(voter.voter_id).map_err(|_| EntryFormatError::Control { index })?;
-        nodes.insert(id, Voter { directory: voter.voter_directory_id.0 });
+        let tagged = |tag| voter.unknown_tagged_fields.iter().find(|field| field.tag == tag).map(|field| field.data.as_ref());
+        let directory = voter.voter_directory_id.0;
+        let token = tagged(TOKEN_TAG).map_or(Ok(directory), <[u8; 16]>::try_from).map_err(|_| EntryFormatError::Membership)?;
+        let [in_sets] = tagged(SETS_TAG).map_or(Ok([1]), <[u8; 1]>::try_from).map_err(|_| EntryFormatError::Membership)?;
+        for (_, set) in sets.iter_mut().enumerate().filter(|(at, _)| in_sets >> at & 1 == 1) {
+            set.insert(id);
+        }
+        let endpoint = voter.endpoints.first().map(|endpoint| VoterEndpoint {
+            listener: endpoint.name.clone(),
+            address: Address { host: endpoint.host.clone(), port: endpoint.port },
+        });
+        nodes.insert(id, Voter { identity: Identity { directory, token }, endpoint });
     }
-    let set: BTreeSet<u64> = nodes.keys().copied().collect();
-    let membership = Membership::new(vec![set], nodes).map_err(|_| EntryFormatError::Membership)?;
+    sets.retain(|set| !set.is_empty());
+    let membership = Membership::new(sets, nodes).map_err(|_| EntryFormatError::Membership)?;
     Ok(EntryPayload::Membership(membership))
 }
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::batch::batches;
-
     use super::*;
 
     fn entry(index: u64, payload: EntryPayload<Facts, u64, Voter>) -> RaftEntry {
@@ -156,7 +201,18 @@ mod tests {
     }
 
     fn lone(id: u64) -> Membership {
-        Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, Voter { directory: [5; 16] })])).expect("one voter")
+        Membership::new(
+            vec![BTreeSet::from([id])],
+            BTreeMap::from([(id, Voter { identity: Identity::of_directory([5; 16]), endpoint: None })]),
+        )
+        .expect("one voter")
+    }
+
+    fn joint_with_learner() -> Membership {
+        let endpoint = VoterEndpoint { listener: "CONTROLLER".to_owned(), address: Address { host: "h".to_owned(), port: 9093 } };
+        let voter = Voter { identity: Identity { directory: [5; 16], token: [6; 16] }, endpoint: Some(endpoint) };
+        let nodes: BTreeMap<u64, Voter> = (1..=4).map(|id| (id, voter.clone())).collect();
+        Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes).expect("legal")
     }
 
     #[test]
@@ -164,6 +220,7 @@ mod tests {
         for payload in [
             EntryPayload::Blank,
             EntryPayload::Membership(lone(3)),
+            EntryPayload::Membership(joint_with_learner()),
             EntryPayload::Normal(Facts(vec![Record::NoOp, Record::FeatureLevel { name: "f".to_owned(), level: 1 }].into())),
             EntryPayload::Normal(Facts(vec![].into())),
         ] {
@@ -178,10 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn two_voter_sets_are_refused() {
-        let voters = || Voter::default();
-        let nodes = BTreeMap::from([(1, voters()), (2, voters())]);
-        let joint = Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([2])], nodes).expect("legal");
-        assert!(matches!(encode(&entry(1, EntryPayload::Membership(joint)), 1, 0), Err(EntryFormatError::Membership)));
+    fn a_decision_above_the_limit_is_refused() {
+        assert!(matches!(check(&vec![Record::NoOp; 100], 100), Err(EntryFormatError::TooLarge { .. })));
     }
 }

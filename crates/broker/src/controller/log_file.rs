@@ -1,52 +1,81 @@
-//! The metadata log as a log like any other: the engine's log over a partition's folder, whose batches the quorum has numbered.
+//! The segment files of the metadata log: Kafka's `.log` files, each batch one entry, without gaps.
 //!
-//! Not here: what the batches hold (`entry`), who flushes when (`store`). Not here yet: cutting off the end (it comes with the second
-//! voter) and the beginning (with snapshots).
+//! The log is read at every start and bounded by snapshots, so entry positions are kept in memory instead of index files.
+//! Not here: what the batches hold (`entry`), and when they are flushed, truncated or purged (`store`).
 //!
-//! What a crash leaves behind the last sync is cut off: nobody was told of it. What is damaged before it is not: opening fails and
-//! changes nothing. The two are told apart by `recovery-point-offset-checkpoint` in the folder, which says how far the log was once
-//! synced; it is written now and then, without a sync of its own, and never ahead of the log.
+//! An unsynced tail that a crash left incomplete is cut off. Corruption before it fails the open and changes nothing. The two are
+//! told apart by `recovery-point-offset-checkpoint`, which records how far the log was synced. It is never ahead of the log: it is
+//! raised lazily after a sync, and lowered durably before a truncation.
 
-use std::collections::BTreeSet;
-use std::io::{self, IoSlice};
-use std::path::Path;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_engine::log::FileKind;
 use milena_engine::log::checkpoint::{Offsets, RECOVERY_POINTS, offsets_text, parse_offsets};
-use milena_engine::log::{Ask, Effects, FileKind, Log, LogOptions};
-use milena_engine::types::{Now, Offset, PartitionIndex};
-use milena_os::disk::{Disk, OpenOptions};
-use milena_protocol::batch::{BatchHeader, RawBatch, batches};
+use milena_engine::types::{Offset, PartitionIndex};
+use milena_os::disk::{Disk, File, OpenOptions};
+use milena_protocol::batch::RawBatch;
 
-use crate::log::recovery::{Marks, recover};
-use crate::log::{Located, PartitionFiles, stored_batches};
+use super::types::offset_of;
+use crate::log::stored_batches;
 
-/// Bytes that are read at once.
-const READ_BYTES: u32 = 1 << 20;
 /// Entries after which the recovery point is written again.
-const MARK_EVERY: i64 = 1000;
+const MARK_EVERY: u64 = 1000;
 
-/// An open log; its batches have the offsets `0 .. end`.
+/// The writing side of an open log.
 #[derive(Debug)]
 pub(super) struct LogFile {
-    disk: Disk,
-    log: Log,
-    files: PartitionFiles,
-    effects: Effects,
-    /// Segments with bytes that are not known to be on stable storage.
-    unsynced: BTreeSet<Offset>,
-    /// A segment was made whose name is not known to be on stable storage.
+    reader: LogReader,
+    segment_bytes: u64,
+    /// The last segment, opened on the first append.
+    active: Option<File>,
+    unsynced: bool,
+    /// A segment was created and the directory not yet synced.
     rolled: bool,
-    /// The recovery point as it was last written.
-    mark: Offset,
-    /// A write or a sync has failed, or is under way: nobody knows what the disk has, the next sync may say that all is well, and what was
-    /// written behind a gap would be taken for damage.
-    in_doubt: bool,
+    /// The recovery point as last written.
+    mark: u64,
+    /// A change has failed, so the disk's state is unknown and a later sync could falsely report success.
+    failed: bool,
 }
 
-/// What opening found.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
-    /// Bytes behind the last whole batch that were cut off: what a crash left of a write that nobody was told of.
+/// Reads written entries without waiting for the writer's syncs. Clones share the positions.
+#[derive(Debug, Clone)]
+pub(super) struct LogReader {
+    disk: Disk,
+    folder: PathBuf,
+    segments: Arc<Mutex<Vec<Segment>>>,
+}
+
+#[derive(Debug)]
+struct Segment {
+    base: u64,
+    /// The file position after each entry.
+    ends: Vec<u64>,
+}
+
+impl Segment {
+    fn end(&self) -> u64 {
+        self.base + self.ends.len() as u64
+    }
+
+    fn size(&self) -> u64 {
+        self.position(self.end())
+    }
+
+    /// Where the entry `index` starts; `index` is at most `end()`.
+    fn position(&self, index: u64) -> u64 {
+        let before = index.saturating_sub(self.base).checked_sub(1);
+        before.and_then(|at| self.ends.get(usize::try_from(at).ok()?)).copied().unwrap_or(0)
+    }
+}
+
+/// The intact part of a log.
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    segments: Vec<Segment>,
+    /// Bytes after the last intact entry.
     pub(super) torn: u64,
 }
 
@@ -54,161 +83,242 @@ fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
+fn segment_path(folder: &Path, base: u64) -> PathBuf {
+    folder.join(FileKind::Log.name(Offset(offset_of(base))))
+}
+
+/// Passes the intact entries from `start` on to `visit`. Changes nothing.
+pub(super) fn scan(disk: &Disk, folder: &Path, start: u64, mut visit: impl FnMut(RawBatch<'_>) -> io::Result<()>) -> io::Result<Scan> {
+    let base_of = |name: &String| match FileKind::of_name(name)? {
+        (FileKind::Log, base) => u64::try_from(base.get()).ok(),
+        _ => None,
+    };
+    let bases: Vec<u64> = disk.read_dir(folder)?.iter().filter_map(base_of).collect();
+    // A crash during a purge leaves earlier segments behind.
+    let first = bases.iter().rposition(|base| *base <= start).unwrap_or(0);
+    let (mut scan, mut next) = (Scan::default(), bases.get(first).map_or(start, |base| start.min(*base)));
+    for &base in bases.iter().skip(first) {
+        let path = segment_path(folder, base);
+        if scan.torn > 0 || base != next {
+            scan.torn += disk.metadata(&path)?.len;
+            continue;
+        }
+        let mut segment = Segment { base, ends: vec![] };
+        let stopped = stored_batches::read(disk, &path, 0, |batch| {
+            let intact = batch.checksum_matches() && batch.first_field() == offset_of(next) && batch.last_offset() == offset_of(next);
+            if intact {
+                if next >= start {
+                    visit(batch)?;
+                }
+                segment.ends.push(segment.size() + batch.bytes().len() as u64);
+                next += 1;
+            }
+            Ok(intact)
+        })?;
+        scan.torn = stopped.size - stopped.position;
+        scan.segments.push(segment);
+    }
+    scan.segments.retain(|segment| segment.end() > start.max(segment.base));
+    Ok(scan)
+}
+
 impl LogFile {
-    /// Opens the log in `folder`, which must be there, makes it if it is missing, and cuts off what is not whole. `visit` sees every batch.
+    /// A log in the empty directory `folder`.
+    pub(super) fn empty(disk: &Disk, folder: &Path, segment_bytes: u64) -> Self {
+        let reader = LogReader { disk: disk.clone(), folder: folder.to_owned(), segments: Arc::default() };
+        Self { reader, segment_bytes, active: None, unsynced: false, rolled: false, mark: 0, failed: false }
+    }
+
+    /// Opens the log that `scan` describes, cuts off its torn tail and makes the rest durable.
     ///
-    /// `synced`: entries that are known to have been on stable storage.
-    /// Errors: among the disk's, `InvalidData`: one of those entries is damaged, or entries do not follow each other; nothing was changed.
-    pub(super) fn open(
-        disk: &Disk,
-        folder: &Path,
-        options: LogOptions,
-        now: Now,
-        synced: Offset,
-        mut visit: impl FnMut(RawBatch<'_>) -> io::Result<()>,
-    ) -> io::Result<(Self, Found)> {
+    /// `required`: the log's start, up to the end of the entries known to have been on stable storage.
+    /// Errors: `InvalidData` if one of those entries is corrupt or missing; nothing was changed.
+    pub(super) fn open(disk: &Disk, folder: &Path, segment_bytes: u64, scan: Scan, required: Range<u64>) -> io::Result<Self> {
         let mark = read_mark(disk, folder)?;
-        let sound = look(disk, folder, &mut visit)?;
-        if sound < synced.max(mark) {
+        let end = scan.segments.last().map_or(required.start, Segment::end);
+        let synced = required.end.max(mark);
+        if end < synced {
             return Err(invalid(format!(
-                "entry {sound} is damaged or missing, although {} entries were on stable storage; nothing was changed: restore the folder \
-                 from a copy",
-                synced.max(mark)
+                "entry {end} is damaged or missing, although {synced} entries were on stable storage; nothing was changed: restore the \
+                 folder from a copy, or format the node again if the quorum has other voters"
             )));
         }
-        // Everything is read to be applied again; so it may as well be checked, whatever the last stop was like.
-        let recovered = recover(disk, folder, Marks::default(), options, now)?;
-        let active = recovered.log.segments().back().map_or(Offset::ZERO, |segment| segment.base);
-        let mut log = Self {
-            disk: disk.clone(),
-            unsynced: recovered.log.unsynced_segments().into_iter().collect(),
-            log: recovered.log,
-            files: PartitionFiles::new(disk.clone(), folder.to_owned(), active).with_outdated(recovered.outdated_snapshots),
-            effects: Effects::default(),
-            rolled: true,
-            mark,
-            in_doubt: false,
-        };
-        log.files.remove_outdated()?;
-        if recovered.epochs_changed {
-            log.files.write_epochs(|| Ok(log.log.epochs().to_text()))?;
-        }
-        if log.log.end() != sound {
-            return Err(invalid(format!("the metadata log ends at {}, and something else than entry {sound} is there", log.log.end())));
-        }
-        // What was read back counts as committed from now on, so it must be durable: the last life may not have synced it.
-        if log.log.end() > log.mark {
-            log.sync()?;
-            log.write_mark()?;
-        } else {
-            log.unsynced.clear();
-            log.rolled = false;
-        }
-        Ok((log, Found { torn: recovered.cut_bytes }))
-    }
-
-    /// Writes batches behind the last one. Not durable before [`LogFile::sync`].
-    ///
-    /// Errors: also after every earlier one, of a sync too.
-    pub(super) fn append(&mut self, now: Now, batches: &[Vec<u8>]) -> io::Result<()> {
-        self.doubt()?;
-        let mut end = self.log.end();
-        let mut epoch_began = false;
-        // Where a run of batches begins that lie behind one another.
-        let mut run: Option<(Offset, u64, Vec<IoSlice<'_>>)> = None;
-        for batch in batches {
-            let header = BatchHeader::parse(batch).map_err(invalid)?;
-            let placed = self.log.append_as_follower(now, &header).map_err(io::Error::other)?;
-            if let Some(roll) = &placed.rolled {
-                self.write(run.take())?;
-                self.files.roll(roll)?;
-                self.rolled = true;
+        let mut log = Self { mark, ..Self::empty(disk, folder, segment_bytes) };
+        let last = scan.segments.last().map(|segment| (segment.base, segment.position(mark.min(segment.end())), segment.size()));
+        *log.reader.segments() = scan.segments;
+        let removed = log.remove_unlisted_files()?;
+        if let Some((base, synced, size)) = last.filter(|_| scan.torn > 0 || end > mark) {
+            let file = disk.open(&segment_path(folder, base), OpenOptions::READ_WRITE)?;
+            if file.len()? > size {
+                file.set_len(size)?;
             }
-            epoch_began |= placed.epoch_began;
-            end = placed.last_offset.plus(1);
-            run.get_or_insert_with(|| (placed.segment, placed.position.into(), vec![])).2.push(IoSlice::new(batch));
+            // After a failed write-back in the previous process, the page cache holds clean pages that are not on the disk.
+            file.write_again(synced, size - synced)?;
+            file.sync_all()?;
         }
-        self.write(run)?;
-        self.effects.clear();
-        self.log.on_written(end, &mut self.effects);
-        self.files.perform(&self.effects)?;
-        if epoch_began {
-            self.files.write_epochs(|| Ok(self.log.epochs().to_text()))?;
+        if removed || end > mark {
+            disk.sync_dir(folder)?;
+            log.write_mark()?;
         }
-        self.in_doubt = false;
-        Ok(())
+        Ok(log)
     }
 
-    /// In doubt from here on, until what begins has gone well.
-    fn doubt(&mut self) -> io::Result<()> {
-        if std::mem::replace(&mut self.in_doubt, true) {
-            return Err(io::Error::other("an earlier write or sync of the metadata log has failed"));
-        }
-        Ok(())
+    pub(super) fn reader(&self) -> LogReader {
+        self.reader.clone()
     }
 
-    fn write(&mut self, run: Option<(Offset, u64, Vec<IoSlice<'_>>)>) -> io::Result<()> {
-        let Some((segment, position, mut slices)) = run else { return Ok(()) };
-        self.unsynced.insert(segment);
-        self.files.write(segment, position, &mut slices)
+    /// Writes consecutive entries, the first with the index `first`. They are durable after [`LogFile::sync`].
+    pub(super) fn append(&mut self, first: u64, batches: &[Vec<u8>]) -> io::Result<()> {
+        self.change(|log| {
+            let last = log.reader.segments().last().map(|segment| (segment.base, segment.end(), segment.size()));
+            let (base, position) = match last {
+                Some((_, end, _)) if end != first => return Err(invalid(format!("entry {first} does not follow the log's end {end}"))),
+                Some((base, _, size)) if size < log.segment_bytes => (base, size),
+                Some(_) | None => {
+                    // A power loss must not leave a gap before the new segment.
+                    log.sync_active()?;
+                    (log.active, log.rolled) = (None, true);
+                    log.reader.segments().push(Segment { base: first, ends: vec![] });
+                    (first, 0)
+                }
+            };
+            let file = match &log.active {
+                Some(file) => file,
+                None => log.active.insert(log.reader.disk.open(&segment_path(&log.reader.folder, base), OpenOptions::CREATE)?),
+            };
+            log.unsynced = true;
+            file.write_all_at(position, &batches.concat())?;
+            let mut segments = log.reader.segments();
+            let segment = segments.last_mut().expect("a segment was found or created above");
+            batches.iter().for_each(|batch| segment.ends.push(segment.size() + batch.len() as u64));
+            Ok(())
+        })
     }
 
     /// Returns when everything that was appended is on stable storage.
-    ///
-    /// Errors: also after every earlier one, of an append too.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        self.doubt()?;
-        for segment in std::mem::take(&mut self.unsynced) {
-            self.files.file(segment, FileKind::Log)?.sync_data()?;
-        }
-        if std::mem::take(&mut self.rolled) {
-            self.disk.sync_dir(self.files.folder())?;
-        }
-        self.in_doubt = false;
-        self.log.on_durable(self.log.end());
-        if self.log.end() - self.mark >= MARK_EVERY {
-            self.write_mark()?;
-        }
-        Ok(())
+        self.change(Self::sync_active)?;
+        if self.end().saturating_sub(self.mark) >= MARK_EVERY { self.write_mark() } else { Ok(()) }
     }
 
-    /// Notes how far the log is on stable storage; after [`LogFile::sync`].
+    /// Durably removes the entries from `end` on.
+    pub(super) fn truncate(&mut self, end: u64) -> io::Result<()> {
+        self.change(|log| {
+            log.sync_active()?;
+            let (disk, folder) = (log.reader.disk.clone(), log.reader.folder.clone());
+            if log.mark > end {
+                disk.write_atomically(&folder.join(RECOVERY_POINTS), mark_text(end).as_bytes())?;
+                log.mark = end;
+            }
+            log.active = None;
+            let last = {
+                let mut segments = log.reader.segments();
+                segments.retain(|segment| segment.base < end);
+                segments.last_mut().map(|segment| {
+                    segment.ends.truncate(usize::try_from(end - segment.base).unwrap_or(usize::MAX));
+                    (segment.base, segment.size())
+                })
+            };
+            if log.remove_unlisted_files()? {
+                disk.sync_dir(&folder)?;
+            }
+            let Some((base, size)) = last else { return Ok(()) };
+            let file = disk.open(&segment_path(&folder, base), OpenOptions::READ_WRITE)?;
+            file.set_len(size)?;
+            file.sync_all()
+        })
+    }
+
+    /// Deletes the segments that hold no entry from `start` on. The caller has made the new start durable.
+    pub(super) fn purge(&mut self, start: u64) -> io::Result<()> {
+        self.change(|log| {
+            log.sync_active()?;
+            log.active = None;
+            log.reader.segments().retain(|segment| segment.end() > start);
+            if log.remove_unlisted_files()? { log.reader.disk.sync_dir(&log.reader.folder) } else { Ok(()) }
+        })
+    }
+
+    /// Records that the whole log is on stable storage; call it after [`LogFile::sync`].
     pub(super) fn write_mark(&mut self) -> io::Result<()> {
-        self.mark = self.log.durable_end();
-        let text = offsets_text(&Offsets::from([(mark_key(), self.mark)]));
-        let path = self.files.folder().join(RECOVERY_POINTS);
+        self.mark = self.end();
+        let path = self.reader.folder.join(RECOVERY_POINTS);
         let beside = path.with_extension("tmp");
-        // Not synced: a power loss leaves the old note, or none, and then less is known.
-        self.disk.open(&beside, OpenOptions::REPLACE)?.write_all_at(0, text.as_bytes())?;
-        self.disk.rename(&beside, &path)
+        // Not synced: a power loss leaves the old mark or none, which is only less strict.
+        self.reader.disk.open(&beside, OpenOptions::REPLACE)?.write_all_at(0, mark_text(self.mark).as_bytes())?;
+        self.reader.disk.rename(&beside, &path)
     }
 
-    /// Shows `visit` the batches `first .. end`, until it says false; `end` is at most the log's.
-    pub(super) fn visit(&self, first: Offset, end: Offset, visit: &mut dyn FnMut(RawBatch<'_>) -> io::Result<bool>) -> io::Result<()> {
-        let mut from = first;
-        let mut bytes = vec![];
-        while from < end {
-            let search = self.log.read(Ask { from, up_to: end, max_bytes: READ_BYTES, at_least_one: true }).map_err(invalid)?;
-            match self.files.find(search)? {
-                Located::Slice(slice) => self.files.read(&slice, &mut bytes)?,
-                Located::NextSegment(next) => {
-                    from = next;
-                    continue;
-                }
-                Located::Nothing => return Err(invalid(format!("entry {from} of the metadata log is not where it should be"))),
-            }
-            for batch in batches(&bytes) {
-                let batch = batch.map_err(invalid)?;
-                if !batch.checksum_matches() {
-                    return Err(invalid(format!("entry {} of the metadata log has a wrong checksum", batch.first_field())));
-                }
-                from = Offset(batch.last_offset()).plus(1);
-                if !visit(batch)? {
-                    return Ok(());
-                }
+    fn end(&self) -> u64 {
+        self.reader.segments().last().map_or(0, Segment::end)
+    }
+
+    /// Runs `change`, unless an earlier one has failed.
+    fn change(&mut self, change: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
+        if std::mem::replace(&mut self.failed, true) {
+            return Err(io::Error::other("an earlier write or sync of the metadata log has failed"));
+        }
+        change(self)?;
+        self.failed = false;
+        Ok(())
+    }
+
+    fn sync_active(&mut self) -> io::Result<()> {
+        if let (true, Some(file)) = (std::mem::take(&mut self.unsynced), &self.active) {
+            file.sync_data()?;
+        }
+        if std::mem::take(&mut self.rolled) { self.reader.disk.sync_dir(&self.reader.folder) } else { Ok(()) }
+    }
+
+    /// Removes the files of segments that are no longer part of the log, including indexes that earlier releases wrote.
+    fn remove_unlisted_files(&self) -> io::Result<bool> {
+        let LogReader { disk, folder, .. } = &self.reader;
+        let listed: Vec<i64> = self.reader.segments().iter().map(|segment| offset_of(segment.base)).collect();
+        let mut removed = false;
+        for name in disk.read_dir(folder)?.iter().rev() {
+            if FileKind::of_name(name).is_some_and(|(_, base)| !listed.contains(&base.get())) {
+                disk.remove_file(&folder.join(name))?;
+                removed = true;
             }
         }
-        Ok(())
+        Ok(removed)
+    }
+}
+
+impl LogReader {
+    /// The batches of a prefix of `range`: at least one, and more as far as they fit into `max_bytes`.
+    ///
+    /// A concurrent truncation or purge can fail the read or change its result; the caller detects that.
+    pub(super) fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<u8>> {
+        let (base, from, to) = {
+            let segments = self.segments();
+            let holds = |segment: &&Segment| (segment.base..segment.end()).contains(&range.start);
+            let segment =
+                segments.iter().find(holds).ok_or_else(|| invalid(format!("entry {} is not in the metadata log", range.start)))?;
+            let from = segment.position(range.start);
+            let ends = (range.start + 2..=range.end.min(segment.end())).map(|index| segment.position(index));
+            let to = ends.take_while(|to| to - from <= max_bytes as u64).last();
+            (segment.base, from, to.unwrap_or_else(|| segment.position(range.start + 1)))
+        };
+        let mut bytes = vec![0; usize::try_from(to - from).map_err(io::Error::other)?];
+        self.disk.open(&segment_path(&self.folder, base), OpenOptions::READ)?.read_exact_at(from, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// The size of the written entries from `index` on.
+    pub(super) fn bytes_from(&self, index: u64) -> u64 {
+        self.segments().iter().map(|segment| segment.size() - segment.position(index.min(segment.end()))).sum()
+    }
+
+    /// The base of the newest segment, other than the first, that leaves at least `keep_bytes` of entries before `index`.
+    pub(super) fn trim_point(&self, index: u64, keep_bytes: u64) -> Option<u64> {
+        let bases: Vec<u64> = self.segments().iter().skip(1).map(|segment| segment.base).filter(|base| *base <= index).collect();
+        let after = self.bytes_from(index);
+        bases.into_iter().rev().find(|base| self.bytes_from(*base).saturating_sub(after) >= keep_bytes)
+    }
+
+    fn segments(&self) -> MutexGuard<'_, Vec<Segment>> {
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -216,156 +326,144 @@ fn mark_key() -> (String, PartitionIndex) {
     ("__cluster_metadata".to_owned(), PartitionIndex(0))
 }
 
-/// How far the log was synced when that was last noted; 0 if it never was, or the note is damaged.
-fn read_mark(disk: &Disk, folder: &Path) -> io::Result<Offset> {
-    match disk.read(&folder.join(RECOVERY_POINTS)) {
-        Ok(bytes) => Ok(parse_offsets(&bytes).ok().and_then(|offsets| offsets.get(&mark_key()).copied()).unwrap_or(Offset::ZERO)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Offset::ZERO),
-        Err(error) => Err(error),
-    }
+fn mark_text(mark: u64) -> String {
+    offsets_text(&Offsets::from([(mark_key(), Offset(offset_of(mark)))]))
 }
 
-/// Shows `visit` the sound entries, from the first; where they end. Changes nothing, and holds no more than a piece of the log at a time.
-pub(super) fn look(disk: &Disk, folder: &Path, mut visit: impl FnMut(RawBatch<'_>) -> io::Result<()>) -> io::Result<Offset> {
-    let mut next = 0;
-    // Names are sorted, and those of segments by their bases.
-    for name in disk.read_dir(folder)?.iter().filter(|name| matches!(FileKind::of_name(name), Some((FileKind::Log, _)))) {
-        let stopped = stored_batches::read(disk, &folder.join(name), 0, |batch| {
-            let sound = batch.checksum_matches() && batch.first_field() == next && batch.last_offset() == next;
-            if sound {
-                visit(batch)?;
-                next += 1;
-            }
-            Ok(sound)
-        })?;
-        if !stopped.at_end() {
-            break;
-        }
+/// The recovery point; 0 if the file is missing or corrupt.
+fn read_mark(disk: &Disk, folder: &Path) -> io::Result<u64> {
+    match disk.read(&folder.join(RECOVERY_POINTS)) {
+        Ok(bytes) => Ok(parse_offsets(&bytes).ok().and_then(|offsets| u64::try_from(offsets.get(&mark_key())?.get()).ok()).unwrap_or(0)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        Err(error) => Err(error),
     }
-    Ok(Offset(next))
 }
 
 #[cfg(test)]
 mod tests {
     use milena_os::Os;
-    use milena_protocol::batch::{BatchBuilder, BatchOptions};
+    use milena_os::disk::sim::{Crash, Operation};
+    use milena_protocol::batch::{BatchBuilder, BatchOptions, batches};
 
     use super::*;
 
-    fn batch(offset: i64) -> Vec<u8> {
-        let mut builder = BatchBuilder::new(BatchOptions { base_offset: offset, partition_leader_epoch: 1, ..BatchOptions::default() });
-        builder.append(0, None, Some(b"fact"), &[]).expect("small");
+    fn batch_of(offset: u64, value: &[u8]) -> Vec<u8> {
+        let mut builder =
+            BatchBuilder::new(BatchOptions { base_offset: offset_of(offset), partition_leader_epoch: 1, ..BatchOptions::default() });
+        builder.append(0, None, Some(value), &[]).expect("small");
         builder.build()
     }
 
-    /// Segments of two batches each.
-    fn open(os: &Os) -> io::Result<(LogFile, Found, Vec<i64>)> {
-        let mut seen = vec![];
-        let folder = Path::new("/data");
-        os.disk.create_dir_all(folder).expect("memory");
-        let options = LogOptions { segment_bytes: 2 * u32::try_from(batch(0).len()).expect("small"), ..LogOptions::DEFAULT };
-        let (log, found) = LogFile::open(&os.disk, folder, options, Now::default(), Offset::ZERO, |batch| {
+    fn batch(offset: u64) -> Vec<u8> {
+        batch_of(offset, b"fact")
+    }
+
+    /// A log with two entries per segment, its torn bytes and its entries from `start` on.
+    fn open(os: &Os, start: u64) -> io::Result<(LogFile, u64, Vec<i64>)> {
+        let (folder, mut seen) = (Path::new("/data"), vec![]);
+        os.disk.create_dir_all(folder)?;
+        os.disk.sync_dir(Path::new("/"))?;
+        let scan = scan(&os.disk, folder, start, |batch| {
             seen.push(batch.first_field());
             Ok(())
         })?;
-        Ok((log, found, seen))
+        let torn = scan.torn;
+        Ok((LogFile::open(&os.disk, folder, 2 * batch(0).len() as u64, scan, start..start)?, torn, seen))
     }
 
-    fn append(log: &mut LogFile, offsets: &[i64]) {
-        let batches: Vec<_> = offsets.iter().copied().map(batch).collect();
-        log.append(Now::default(), &batches).expect("written");
-    }
-
-    #[test]
-    fn what_was_synced_is_found_again_over_segments() {
-        let os = Os::in_memory();
-        let (mut log, ..) = open(&os).expect("memory");
-        append(&mut log, &[0, 1, 2, 3, 4]);
-        append(&mut log, &[5]);
-        log.sync().expect("synced");
-        let mut seen = vec![];
-        log.visit(Offset(1), Offset(6), &mut |batch| {
-            seen.push(batch.first_field());
-            Ok(seen.len() < 4)
-        })
-        .expect("there");
-        assert_eq!(seen, [1, 2, 3, 4]);
-        os.sim_disk().expect("simulated").crash(milena_os::disk::sim::Crash::Power);
-        let (log, found, seen) = open(&os).expect("memory");
-        assert_eq!((log.log.end(), log.log.segments().len(), found, seen), (Offset(6), 3, Found { torn: 0 }, vec![0, 1, 2, 3, 4, 5]));
+    fn filled(os: &Os, entries: u64) -> LogFile {
+        let (mut log, ..) = open(os, 0).expect("memory");
+        (0..entries).for_each(|index| log.append(index, &[batch(index)]).expect("written"));
+        log.sync().and_then(|()| log.write_mark()).expect("synced");
+        log
     }
 
     #[test]
-    fn a_sync_behind_a_failed_one_is_not_believed() {
-        let os = Os::in_memory();
-        let (mut log, ..) = open(&os).expect("memory");
-        append(&mut log, &[0]);
-        os.sim_disk().expect("simulated").fail_next(milena_os::disk::sim::Operation::Sync);
-        assert!(log.sync().is_err() && log.sync().is_err());
-        assert_eq!(log.log.durable_end(), Offset::ZERO);
+    fn synced_entries_survive_a_power_loss() {
+        let os = Os::simulated(1);
+        let reader = filled(&os, 6).reader();
+        let read = |range, max_bytes| batches(&reader.read(range, max_bytes).expect("there")).count();
+        assert_eq!([read(2..6, usize::MAX), read(2..3, usize::MAX), read(2..6, 0), read(3..6, usize::MAX)], [2, 1, 1, 1]);
+        os.sim_disk().expect("simulated").crash(Crash::Power);
+        let (log, torn, seen) = open(&os, 0).expect("memory");
+        assert_eq!((log.reader.segments().len(), torn, seen), (3, 0, vec![0, 1, 2, 3, 4, 5]));
     }
 
     #[test]
-    fn nothing_is_written_behind_a_failed_write() {
-        let os = Os::in_memory();
-        let (mut log, ..) = open(&os).expect("memory");
-        append(&mut log, &[0]);
-        os.sim_disk().expect("simulated").fail_next(milena_os::disk::sim::Operation::Write);
-        assert!(log.append(Now::default(), &[batch(1)]).is_err());
-        assert!(log.append(Now::default(), &[batch(2)]).is_err() && log.sync().is_err());
-        assert_eq!(open(&os).expect("memory").2, [0]);
+    fn a_failed_write_or_sync_fails_every_later_change() {
+        for operation in [Operation::Write, Operation::Sync] {
+            let os = Os::in_memory();
+            let mut log = filled(&os, 1);
+            os.sim_disk().expect("simulated").fail_next(operation);
+            assert!(log.append(1, &[batch(1)]).and_then(|()| log.sync()).is_err());
+            assert!(log.append(2, &[batch(2)]).is_err() && log.sync().is_err() && log.truncate(1).is_err());
+        }
     }
 
     #[test]
     fn a_torn_tail_is_cut_and_written_over() {
         let os = Os::in_memory();
-        let (mut log, ..) = open(&os).expect("memory");
-        append(&mut log, &[0]);
-        let torn = &batch(1)[..30];
+        filled(&os, 1);
         let file = os.disk.open(Path::new("/data/00000000000000000000.log"), OpenOptions::READ_WRITE).expect("there");
-        file.write_all_at(batch(0).len() as u64, torn).expect("written");
-        let (mut log, found, seen) = open(&os).expect("memory");
-        assert_eq!((found, seen), (Found { torn: 30 }, vec![0]));
-        append(&mut log, &[1]);
-        assert_eq!(open(&os).expect("memory").2, [0, 1]);
+        file.write_all_at(batch(0).len() as u64, &batch(1)[..30]).expect("written");
+        let (mut log, torn, seen) = open(&os, 0).expect("memory");
+        assert_eq!((torn, seen), (30, vec![0]));
+        log.append(1, &[batch(1)]).expect("written");
+        assert_eq!(open(&os, 0).expect("memory").2, [0, 1]);
     }
 
     #[test]
     fn damage_before_the_last_sync_is_refused_and_left_alone() {
         let os = Os::in_memory();
-        let (mut log, ..) = open(&os).expect("memory");
-        append(&mut log, &[0, 1, 2, 3]);
-        log.sync().expect("synced");
-        log.write_mark().expect("written");
+        filled(&os, 6);
         let path = Path::new("/data/00000000000000000002.log");
-        let file = os.disk.open(path, OpenOptions::READ_WRITE).expect("there");
-        file.write_all_at(70, b"?").expect("written");
+        os.disk.open(path, OpenOptions::READ_WRITE).expect("there").write_all_at(70, b"?").expect("written");
         let damaged = os.disk.read(path).expect("there");
-        let refused = open(&os).expect_err("damaged");
+        let refused = open(&os, 0).expect_err("damaged");
         assert!(refused.to_string().contains("entry 2 is damaged"), "{refused}");
         assert_eq!(os.disk.read(path).expect("there"), damaged);
+        os.disk.remove_file(path).expect("there");
+        assert!(open(&os, 0).expect_err("a gap").to_string().contains("entry 2 is damaged or missing"));
     }
 
     #[test]
-    fn an_entry_larger_than_a_piece_is_read_whole() {
+    fn an_entry_larger_than_a_read_buffer_is_read_whole() {
         let os = Os::in_memory();
-        let (folder, path) = (Path::new("/data"), Path::new("/data/00000000000000000000.log"));
-        let mut builder = BatchBuilder::new(BatchOptions { base_offset: 1, partition_leader_epoch: 1, ..BatchOptions::default() });
-        builder.append(0, None, Some(&vec![7; 3 * READ_BYTES as usize]), &[]).expect("small");
-        os.disk.create_dir_all(folder).expect("memory");
-        os.disk.write_atomically(path, &[batch(0), builder.build(), batch(2), batch(3)[..20].to_vec()].concat()).expect("memory");
-        let mut seen = vec![];
-        let end = look(&os.disk, folder, |batch| {
-            seen.push(batch.first_field());
-            Ok(())
-        });
-        assert_eq!((end.expect("readable"), seen), (Offset(3), vec![0, 1, 2]));
+        filled(&os, 1).append(1, &[batch_of(1, &vec![7; 3 << 20]), batch(2)]).expect("written");
+        assert_eq!(open(&os, 0).expect("readable").2, [0, 1, 2]);
     }
 
     #[test]
     fn a_gap_is_refused() {
+        assert_eq!(filled(&Os::in_memory(), 1).append(2, &[batch(2)]).expect_err("a gap").kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[test]
+    fn a_power_loss_during_truncation_leaves_a_prefix() {
+        for seed in 0..60 {
+            let os = Os::simulated(seed);
+            let mut log = filled(&os, 7);
+            let disk = os.sim_disk().expect("simulated");
+            disk.power_off_after(1 + seed % 20);
+            let truncated = log.truncate(3).is_ok();
+            disk.crash(Crash::Power);
+            let seen = open(&os, 0).unwrap_or_else(|error| panic!("seed {seed}: {error}")).2;
+            assert!(seen.starts_with(&[0, 1, 2]) && (seen.len() == 3 || !truncated), "seed {seed}: {seen:?}");
+        }
+    }
+
+    #[test]
+    fn a_purge_deletes_whole_segments_and_an_interrupted_one_is_finished() {
         let os = Os::in_memory();
-        append(&mut open(&os).expect("memory").0, &[0, 2]);
-        assert_eq!(open(&os).expect_err("a gap").kind(), io::ErrorKind::InvalidData);
+        let mut log = filled(&os, 7);
+        let size = batch(0).len() as u64;
+        assert_eq!([0, 2 * size, 5 * size].map(|keep| log.reader.trim_point(5, keep)), [Some(4), Some(2), None]);
+        log.purge(3).expect("purged");
+        assert_eq!(log.reader.bytes_from(0), 5 * size);
+        assert_eq!(open(&os, 3).expect("memory").2, [3, 4, 5, 6]);
+        let (mut log, _, seen) = open(&os, 20).expect("memory");
+        assert_eq!((seen, log.reader.bytes_from(0)), (vec![], 0));
+        log.append(20, &[batch(20)]).expect("written");
+        assert_eq!(open(&os, 20).expect("memory").2, [20]);
     }
 }

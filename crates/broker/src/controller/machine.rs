@@ -1,7 +1,7 @@
-//! What openraft calls the state machine: committed entries become the image that the broker reads.
+//! openraft's state machine: applies committed entries to the metadata image.
 //!
-//! Nothing is decided here. Entries that are committed together are published once, and only then answered, so that whoever is
-//! told of a topic finds it. A restarted node starts from its newest snapshot (none yet: from the first entry) and applies its log again.
+//! It decides nothing and runs no subscriber; `publisher` does that, so a slow data disk cannot stall consensus. A restarted node
+//! starts from its snapshot and applies the rest of its log again once it knows what is committed.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,107 +9,104 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_core::Stream;
-use milena_engine::metadata::{Delta, Image};
-use milena_engine::types::{LeaderEpoch, Offset};
+use milena_engine::metadata::Delta;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
+use tokio::sync::watch;
 
-use super::quorum::{LogId, StoredMembership, Types};
-use crate::runtime::image::Published;
+use super::publisher::Mailbox;
+use super::snapshot::{Applied, Snapshot};
+use super::store::Store;
+use super::types::{LogId, RaftEntry, StoredMembership, Types, place};
 
-/// A snapshot in bytes. None is made yet: the log is kept whole.
-pub(super) type SnapshotBytes = Arc<[u8]>;
-
-/// Applies committed entries and publishes.
 #[derive(Debug)]
 pub(super) struct Machine {
-    image: Image,
-    applied: Option<LogId>,
-    membership: StoredMembership,
-    published: Arc<Published>,
+    store: Store,
+    applied: watch::Sender<Applied>,
+    mailbox: Arc<Mailbox>,
 }
 
 impl Machine {
-    pub(super) fn new(published: Arc<Published>) -> Self {
-        Self { image: Image::clone(&published.image()), applied: None, membership: StoredMembership::default(), published }
+    /// Starts from the store's snapshot. The receiver sees each new state.
+    pub(super) fn new(store: Store, mailbox: Arc<Mailbox>) -> (Self, watch::Receiver<Applied>) {
+        let state = store.snapshot().map(|snapshot| snapshot.state).unwrap_or_default();
+        if state.log_id.is_some() {
+            mailbox.put(state.image.clone(), None);
+        }
+        let (applied, receiver) = watch::channel(state);
+        (Self { store, applied, mailbox }, receiver)
     }
 
-    fn apply_entry(
-        &mut self,
-        delta: &mut Delta,
-        log_id: LogId,
-        payload: EntryPayload<super::quorum::Facts, u64, super::quorum::Voter>,
-    ) -> io::Result<()> {
-        match payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Normal(facts) => facts.0.iter().for_each(|fact| delta.apply(&mut self.image, fact)),
-            EntryPayload::Membership(membership) => self.membership = StoredMembership::new(Some(log_id), membership),
-        }
-        let (offset, leader_epoch) = place(&log_id)?;
-        self.image.end_entry(offset, leader_epoch);
-        self.applied = Some(log_id);
-        Ok(())
+    fn set(&self, state: Applied, delta: Option<Delta>) {
+        self.mailbox.put(state.image.clone(), delta);
+        self.applied.send_replace(state);
     }
 }
 
-/// An entry's index and term as the log has them.
-pub(super) fn place(log_id: &LogId) -> io::Result<(Offset, LeaderEpoch)> {
-    let beyond = |_| io::Error::other(format!("entry {log_id} is beyond what a log can number"));
-    let offset = i64::try_from(log_id.index).map_err(beyond)?;
-    let leader_epoch = i32::try_from(**log_id.committed_leader_id()).map_err(beyond)?;
-    Ok((Offset(offset), LeaderEpoch(leader_epoch)))
+fn apply_entry(state: &mut Applied, delta: &mut Delta, entry: RaftEntry) -> io::Result<()> {
+    match entry.payload {
+        EntryPayload::Blank => {}
+        EntryPayload::Normal(facts) => facts.0.iter().for_each(|fact| delta.apply(&mut state.image, fact)),
+        EntryPayload::Membership(membership) => state.membership = StoredMembership::new(Some(entry.log_id), membership),
+    }
+    let (offset, leader_epoch) = place(&entry.log_id)?;
+    state.image.end_entry(offset, leader_epoch);
+    state.log_id = Some(entry.log_id);
+    Ok(())
 }
 
 impl RaftStateMachine<Types> for Machine {
-    type SnapshotData = SnapshotBytes;
-    type SnapshotBuilder = NoSnapshots;
+    type SnapshotData = Snapshot;
+    type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.applied, self.membership.clone()))
+        let state = self.applied.borrow();
+        Ok((state.log_id, state.membership.clone()))
     }
 
     async fn apply<Entries>(&mut self, mut entries: Entries) -> io::Result<()>
     where
         Entries: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let mut delta = Delta::default();
-        let mut responders = vec![];
+        let mut state = self.applied.borrow().clone();
+        let (mut delta, mut responders) = (Delta::default(), vec![]);
         while let Some(next) = poll_fn(|context| Pin::new(&mut entries).poll_next(context)).await {
             let (entry, responder) = next?;
-            self.apply_entry(&mut delta, entry.log_id, entry.payload)?;
+            apply_entry(&mut state, &mut delta, entry)?;
             responders.extend(responder);
         }
-        self.published.publish(self.image.clone(), &delta);
+        self.set(state, Some(delta));
         responders.into_iter().for_each(|responder| responder.send(()));
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> NoSnapshots {
-        NoSnapshots
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder { store: self.store.clone(), state: self.applied.borrow().clone() }
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, _: SnapshotBytes) -> io::Result<()> {
-        Err(none())
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, snapshot: Snapshot) -> io::Result<()> {
+        self.store.save_snapshot(snapshot.clone()).await?;
+        tracing::info!(offset = snapshot.state.image.offset().get(), bytes = snapshot.bytes.len(), "metadata_snapshot_installed");
+        self.set(snapshot.state, None);
+        Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotBytes>>> {
-        Ok(None)
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Snapshot>>> {
+        Ok(self.store.snapshot().map(Snapshot::into_raft))
     }
 }
 
-/// Snapshots come with the second voter, or when the log grows large; nothing asks for one before.
 #[derive(Debug)]
-pub(super) struct NoSnapshots;
-
-impl RaftSnapshotBuilder<Types> for NoSnapshots {
-    type SnapshotData = SnapshotBytes;
-
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotBytes>> {
-        Err(none())
-    }
+pub(super) struct Builder {
+    store: Store,
+    state: Applied,
 }
 
-fn none() -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, "this release makes no snapshots of the metadata log")
+impl RaftSnapshotBuilder<Types> for Builder {
+    type SnapshotData = Snapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
+        Ok(self.store.create_snapshot(self.state.clone()).await?.into_raft())
+    }
 }

@@ -1,47 +1,78 @@
-//! The active controller: one loop owns the deciding machine of the cluster's metadata.
+//! The metadata quorum and the controller that runs on its leader.
 //!
-//! decide → propose → committed → reply. The loop never waits for a commit before its next decision: what it has proposed is
-//! replayed into its machine at once, and each answer waits for the entry that it rests on. What every other room reads is the
-//! image (`crate::runtime::image`), which holds committed facts only.
+//! Every node runs one Raft instance (openraft), as a voter or as an observer, and publishes the committed metadata as its image
+//! (`crate::runtime::image`). On the leader, one loop owns the deciding state machine: decide, propose, commit, reply. It does not wait
+//! for a commit before its next decision. It replays its proposals at once, and each reply waits for the entries that it rests on.
 //!
-//! Deliberately not here: any rule about topics or brokers (`engine/metadata`), how a request gets here (`crate::cluster::forward`).
-//! Not here yet: more voters, the network between them, snapshots of the log (it is kept whole).
+//! Deliberately not here: rules about topics or brokers (`engine/metadata`), and how a request gets here (`crate::cluster::forward`).
 //!
 //! Invariants
-//! - K1: an answer is sent after everything that it rests on is committed and published.
-//! - K2: decisions are proposed in the order in which they are made, in one term.
+//! - K1: a reply is sent after everything that it rests on is committed. A reply without records also waits until a majority confirms
+//!   the leadership.
+//! - K2: decisions are appended in the order in which they are made, without gaps, in one term.
+//! - K3: a node votes and counts towards a majority only with the disk that the membership names.
+//! - K4: no task of the quorum waits for a data disk.
 //!
-//! Reading order: this file, `quorum` (openraft and our types), `store` with `entry` and `log_file`, `machine`, `network`.
+//! Reading order: this file, `active`, `quorum` with `types`; `election`, `observer`, `founding`, `voters`, `trimming`; `rpc` with
+//! `network` and `service`; `machine` with `publisher`; `store` with its formats `entry`, `log_file`, `state_files` and `snapshot`.
 
+mod active;
+mod describe;
+mod election;
 mod entry;
+mod founding;
 mod log_file;
 mod machine;
 mod network;
+mod observer;
+mod publisher;
 mod quorum;
+mod rpc;
+mod service;
+mod snapshot;
+mod state_files;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;
+mod trimming;
+mod types;
+mod voters;
+mod warnings;
 
-use std::collections::VecDeque;
-use std::path::Path;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_engine::metadata::{Decision, Image, Metadata, Options, Record, Reply, Request};
-use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Now, Timestamp, Waiter};
+use milena_config::BrokerConfig;
+use milena_engine::metadata::{Options, Reply, Request};
+use milena_engine::types::{BrokerId, Offset};
 use milena_os::Os;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
+use milena_os::thread::run_apart;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{JoinHandle, JoinSet};
 
-use self::machine::Machine;
-use self::quorum::{Facts, Proposed, Quorum, QuorumStopped};
-use self::store::{Store, StoreError};
-use crate::runtime::caught::caught;
+pub(crate) use self::describe::Replica;
+use self::publisher::Mailbox;
+use self::quorum::{MAX_FETCH_BYTES, Quorum, QuorumStopped, stopped};
+pub(crate) use self::rpc::is_quorum_request;
+use self::store::{Limits, Store, StoreError};
+pub(crate) use self::types::VoterEndpoint;
+use self::voters::Change;
+pub(crate) use self::voters::VoterError;
 use crate::runtime::image::Published;
+use crate::runtime::peer::Address;
 
-/// Requests that may wait for the loop; beyond it askers wait to be let in.
+/// Requests that may wait for the loop; beyond it callers wait to be let in.
 const MAX_QUEUED: usize = 1024;
-/// Proposals that may wait for their commit; beyond it the loop takes no new request.
-const MAX_IN_FLIGHT: usize = 1024;
+/// The largest decision that a quorum of several voters accepts.
+const MAX_ENTRY_BYTES: usize = 64 << 20;
+/// The largest request between members of the quorum.
+pub(crate) const MAX_QUORUM_REQUEST_BYTES: usize = MAX_ENTRY_BYTES + (1 << 20);
+/// How long a reply in a cluster waits for this node's image (K4).
+const PUBLICATION_TIMEOUT: Duration = Duration::from_millis(500);
+const MIN_SEGMENT_BYTES: u64 = 1024;
 
 /// Why a node's controller cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -52,13 +83,16 @@ pub enum StartError {
     Quorum(#[from] QuorumStopped),
     #[error("node.id={id}: a controller's id is 0 or above")]
     NodeId { id: BrokerId },
-    #[error("another node leads the metadata quorum, although this one is its only voter; the directory may be a copy of another node's")]
+    #[error(
+        "the metadata log has a single voter that is not this node; the directory is a copy of another node's, or process.roles lacks controller"
+    )]
     NotLeading,
 }
 
 /// Why a request has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
+    /// Nothing took effect.
     #[error("this node is not the active controller")]
     NotController,
     #[error("the controller failed while it worked on the request; whether it took effect is unknown")]
@@ -70,26 +104,50 @@ pub enum ControllerError {
     TimedOut,
 }
 
-/// The way to this node's controller. Cheap to clone.
+/// The leader of the quorum.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ActiveController {
+    pub(crate) node: BrokerId,
+    pub(crate) epoch: i32,
+    /// `None` only for this node itself, if it has no controller listener.
+    pub(crate) address: Option<Address>,
+}
+
+/// The node whose controller is started.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster_id: String,
+    /// The formatted directory with the metadata log.
+    pub(crate) directory: PathBuf,
+}
+
+/// The handle of this node's controller. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Controller {
     requests: mpsc::Sender<Ask>,
+    quorum: Arc<Quorum>,
+    published: Arc<Published>,
+    runtime: Handle,
 }
 
 #[derive(Debug)]
 enum Ask {
     Decide(Request, oneshot::Sender<Answer>),
-    /// Nothing more will be asked.
+    ChangeVoters(Change, oneshot::Sender<Result<(), VoterError>>),
+    /// No more requests will come.
     End,
 }
 
-type Answer = Result<Reply, ControllerError>;
+/// The reply, and the offset of the last entry that it rests on.
+type Answer = Result<(Reply, Offset), ControllerError>;
 
-/// The loop's task: ends without an error after [`Controller::end`] or when the last [`Controller`] is dropped, with one when the metadata log failed.
+/// The controller's task. It ends without an error after [`Controller::end`] or when the last [`Controller`] is dropped, and with one
+/// when the metadata log fails or the node turns out to belong to another cluster.
 pub type Running = JoinHandle<Result<(), QuorumStopped>>;
 
 impl Controller {
-    /// Starts the controller on a formatted directory; returns once it leads and everything committed is published.
+    /// Starts the controller of a standalone node with default options; returns once it leads and everything committed is published.
     pub async fn start(
         os: &Os,
         directory: &Path,
@@ -97,190 +155,149 @@ impl Controller {
         options: Options,
         published: &Arc<Published>,
     ) -> Result<(Self, Running), StartError> {
-        let (desk, controller) = Desk::open(os, directory, node, options, published).await?;
-        Ok((controller, tokio::spawn(desk.serve())))
+        let config = Arc::new(BrokerConfig { node_id: node.get(), ..BrokerConfig::default() });
+        Self::start_node(os, Node { config, cluster_id: String::new(), directory: directory.to_owned() }, options, published).await
     }
 
-    /// Asks and waits until the answer is committed and published (K1).
+    /// Starts this node's part of the quorum. A sole voter returns once it leads and has published everything committed. Any other
+    /// node returns at once and has published only its snapshot.
+    pub(crate) async fn start_node(
+        os: &Os,
+        node: Node,
+        options: Options,
+        published: &Arc<Published>,
+    ) -> Result<(Self, Running), StartError> {
+        let Node { config, cluster_id, directory } = node;
+        let id = u64::try_from(config.node_id).map_err(|_| StartError::NodeId { id: BrokerId(config.node_id) })?;
+        let store = Store::open(os, &directory, store_limits(&config))?;
+        let must_be_sole = !store.log_state().shared;
+        let (runtime, thread) = quorum_runtime(os, &config).await?;
+        let mailbox = Arc::new(Mailbox::default());
+        let (requests, asked) = mpsc::channel(MAX_QUEUED);
+        let (send_quorum, started) = oneshot::channel();
+        let mut task = JoinSet::new();
+        let (task_os, task_mailbox) = (os.clone(), Arc::clone(&mailbox));
+        let serve = async move {
+            let quorum = Arc::new(Quorum::start(&task_os, config, cluster_id, id, store, task_mailbox).await?);
+            drop(send_quorum.send(Arc::clone(&quorum)));
+            Box::pin(run(&quorum, &options, asked)).await
+        };
+        task.spawn_on(serve, &runtime);
+        let mut running = tokio::spawn(supervise(task, thread, mailbox, Arc::clone(published)));
+        let Ok(quorum) = started.await else { return Err(failure(running.await).into()) };
+        if must_be_sole && !quorum.is_sole_member() {
+            running.abort();
+            return Err(StartError::NotLeading);
+        }
+        let ready = async {
+            if quorum.is_sole_member() {
+                drop(quorum.active.subscribe().wait_for(Option::is_some).await);
+            }
+            let offset = quorum.applied.borrow().image.offset();
+            published.reached(offset).await;
+        };
+        tokio::select! {
+            biased;
+            ended = &mut running => return Err(failure(ended).into()),
+            () = ready => {}
+        }
+        Ok((Self { requests, quorum, published: Arc::clone(published), runtime }, running))
+    }
+
+    /// Asks and waits until the reply is committed (K1) and published. In a cluster the wait for the publication is bounded.
     pub async fn ask(&self, request: Request) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
         self.requests.send(Ask::Decide(request, answer)).await.map_err(|_| ControllerError::NotController)?;
-        answered.await.unwrap_or(Err(ControllerError::Unknown))
+        let (reply, offset) = answered.await.unwrap_or(Err(ControllerError::Unknown))?;
+        tokio::select! {
+            biased;
+            () = self.published.reached(offset) => {}
+            () = self.requests.closed() => {}
+            () = self.quorum.sleep(PUBLICATION_TIMEOUT), if !self.quorum.config.is_standalone() => {}
+        }
+        Ok(reply)
     }
 
-    /// Lets the loop end when it has taken what was asked before; whose answer still waits for a commit then hears
-    /// [`ControllerError::Unknown`], and whoever asks afterwards [`ControllerError::NotController`].
+    /// Ends the controller after the requests that it has taken, and hands over its leadership. Later requests get
+    /// [`ControllerError::NotController`].
     pub async fn end(&self) {
-        // Nobody hears it: the loop has ended.
+        // This fails if the loop has ended already.
         let _ = self.requests.send(Ask::End).await;
     }
+
+    /// The active controller; `None` while there is none or it is unknown. It names this node only once [`Controller::ask`] is
+    /// served, but may name another node shortly before that one serves.
+    pub(crate) fn active(&self) -> watch::Receiver<Option<ActiveController>> {
+        self.quorum.active.subscribe()
+    }
+
+    /// Whether the quorum consists of this node alone.
+    pub(crate) fn is_sole_member(&self) -> bool {
+        self.quorum.is_sole_member()
+    }
+
+    /// The runtime for controller listeners (K4). It may stop once [`Running`] has ended.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// Reports the port of the controller listener, for options that leave it to the operating system.
+    pub(crate) fn on_listening(&self, port: u16) {
+        let _ = self.quorum.port.set(port);
+    }
 }
 
-/// Where decisions are made.
-struct Desk {
-    os: Os,
-    store: Store,
-    quorum: Quorum,
-    /// The term in which this node leads; every proposal is fenced by it.
-    term: u64,
-    outcomes: mpsc::UnboundedReceiver<Proposed>,
-    asked: mpsc::Receiver<Ask>,
-    metadata: Metadata,
-    options: Options,
+fn store_limits(config: &BrokerConfig) -> Limits {
+    // Only whole segments are deleted, so they are no larger than the distance between snapshots.
+    let segment_bytes = config.quorum.metadata_segment_bytes.min(config.quorum.snapshot_after_bytes).max(MIN_SEGMENT_BYTES);
+    Limits { segment_bytes, read_bytes: config.raft().fetch_max_bytes.min(MAX_FETCH_BYTES) }
+}
+
+/// The runtime for the quorum's tasks. A node that other nodes can depend on gets a thread for it, which ends when the sender is dropped.
+async fn quorum_runtime(os: &Os, config: &BrokerConfig) -> Result<(Handle, Option<oneshot::Sender<Infallible>>), QuorumStopped> {
+    if os.sim_disk().is_some() || config.is_standalone() && config.controller_listener().is_none() {
+        return Ok((Handle::current(), None));
+    }
+    let ((send_handle, handle), (keep, dropped)) = (oneshot::channel(), oneshot::channel());
+    let idle = async move {
+        drop(send_handle.send(Handle::current()));
+        let _ = dropped.await;
+    };
+    drop(run_apart("quorum", &os.clock, idle).map_err(stopped)?);
+    Ok((handle.await.map_err(stopped)?, Some(keep)))
+}
+
+/// Runs the quorum's tasks until the controller loop ends or one of them fails.
+async fn run(quorum: &Quorum, options: &Options, asked: mpsc::Receiver<Ask>) -> Result<(), QuorumStopped> {
+    let result = tokio::select! {
+        biased;
+        Err(error) = election::run(quorum) => Err(error),
+        Err(error) = observer::run(quorum) => Err(error),
+        Err(error) = voters::keep_joined(quorum) => Err(error),
+        Err(error) = trimming::run(quorum) => Err(error),
+        result = active::run(quorum, options, asked) => result,
+    };
+    quorum.shutdown().await;
+    if result.is_ok() {
+        quorum.store.close().await;
+    }
+    result
+}
+
+/// Publishes images on the broker's runtime until the quorum's task ends. Dropping it aborts that task.
+async fn supervise(
+    mut task: JoinSet<Result<(), QuorumStopped>>,
+    _thread: Option<oneshot::Sender<Infallible>>,
+    mailbox: Arc<Mailbox>,
     published: Arc<Published>,
-    next_number: u64,
-    /// Proposed and not committed, oldest first.
-    waiting: VecDeque<Waiting>,
-}
-
-/// Who is told what when proposal `number` is committed.
-struct Waiting {
-    number: u64,
-    answers: Vec<(oneshot::Sender<Answer>, Reply)>,
-}
-
-impl Desk {
-    async fn open(
-        os: &Os,
-        directory: &Path,
-        node: BrokerId,
-        options: Options,
-        published: &Arc<Published>,
-    ) -> Result<(Self, Controller), StartError> {
-        let id = u64::try_from(node.get()).map_err(|_| StartError::NodeId { id: node })?;
-        let store = Store::open(os, directory)?;
-        let (quorum, outcomes) = Quorum::start(id, store.clone(), Machine::new(Arc::clone(published))).await?;
-        let term = quorum.leading_term().ok_or(StartError::NotLeading)?;
-        let (requests, asked) = mpsc::channel(MAX_QUEUED);
-        let desk = Self {
-            os: os.clone(),
-            store,
-            quorum,
-            term,
-            outcomes,
-            asked,
-            metadata: Metadata::new(Image::clone(&published.image()), options.clone()),
-            options,
-            published: Arc::clone(published),
-            next_number: 0,
-            waiting: VecDeque::new(),
-        };
-        Ok((desk, Controller { requests }))
-    }
-
-    /// Runs until nobody can ask any more, or will. A panic loses what waited and loads the machine anew from what is committed.
-    async fn serve(mut self) -> Result<(), QuorumStopped> {
-        loop {
-            if let Some(end) = caught(self.run()).await {
-                self.quorum.shutdown().await;
-                if end.is_ok() {
-                    self.store.close().await;
-                }
-                return end;
-            }
-            tracing::error!("controller_panicked");
-            self.reload().await?;
-        }
-    }
-
-    async fn run(&mut self) -> Result<(), QuorumStopped> {
-        loop {
-            let may_take = self.waiting.len() < MAX_IN_FLIGHT;
-            tokio::select! {
-                biased;
-                Some(outcome) = self.outcomes.recv() => self.on_outcome(outcome)?,
-                ask = self.asked.recv(), if may_take => match ask {
-                    Some(Ask::Decide(request, answer)) => self.on_ask(request, answer).await?,
-                    Some(Ask::End) => self.asked.close(),
-                    None => return Ok(()),
-                },
-            }
-        }
-    }
-
-    async fn on_ask(&mut self, request: Request, answer: oneshot::Sender<Answer>) -> Result<(), QuorumStopped> {
-        let (wall, monotonic) = self.os.clock.now();
-        let now = Now { wall: Timestamp(wall), monotonic: Monotonic(monotonic) };
-        // One request, one answer: the waiter is the one who asked.
-        let Decision { records, replies } = self.metadata.decide(now, Waiter(self.next_number), request);
-        let reply = replies.into_iter().map(|(_, reply)| reply).next().expect("every request has one reply");
-        let answer = (answer, reply);
-        if records.is_empty() {
-            self.answer_after_all(answer);
-            return Ok(());
-        }
-        // Once proposed it must be written: a log that cannot write what is committed ends the node.
-        if let Err(error) = entry::check(&records) {
-            tracing::error!(%error, "decision_without_a_form");
-            let _ = answer.0.send(Err(ControllerError::Unwritable));
-            return Ok(());
-        }
-        let facts: Arc<[_]> = records.into();
-        let number = self.propose(Arc::clone(&facts)).await?;
-        for fact in facts.iter() {
-            self.metadata.replay(fact);
-        }
-        let leader_epoch = LeaderEpoch(i32::try_from(self.term).unwrap_or(i32::MAX));
-        self.metadata.end_entry(self.metadata.image().offset().plus(1), leader_epoch);
-        self.waiting.push_back(Waiting { number, answers: vec![answer] });
-        Ok(())
-    }
-
-    /// Queues facts for the log; their number.
-    async fn propose(&mut self, facts: Arc<[Record]>) -> Result<u64, QuorumStopped> {
-        let number = self.next_number;
-        self.next_number += 1;
-        self.quorum.propose(self.term, number, Facts(facts)).await?;
-        Ok(number)
-    }
-
-    /// Loads the machine anew from what is committed. What was proposed before may still be on its way into the log, so the image is
-    /// whole only when something that was proposed after it has been committed and published.
-    async fn reload(&mut self) -> Result<(), QuorumStopped> {
-        self.waiting.clear();
-        let number = self.propose([Record::NoOp].into()).await?;
-        while let Some(outcome) = self.outcomes.recv().await {
-            if outcome.number == number {
-                committed(outcome)?;
-                self.metadata = Metadata::new(Image::clone(&self.published.image()), self.options.clone());
-                return Ok(());
-            }
-        }
-        Err(QuorumStopped { reason: "nobody tells what became of proposals".to_owned() })
-    }
-
-    /// A decision that made no facts rests on those before it, which may not be committed yet.
-    fn answer_after_all(&mut self, answer: (oneshot::Sender<Answer>, Reply)) {
-        match self.waiting.back_mut() {
-            Some(last) => last.answers.push(answer),
-            None => tell([answer]),
-        }
-    }
-
-    fn on_outcome(&mut self, outcome: Proposed) -> Result<(), QuorumStopped> {
-        // What was proposed before a panic is nobody's any more.
-        if self.waiting.front().is_none_or(|front| front.number != outcome.number) {
-            return Ok(());
-        }
-        committed(outcome)?;
-        let committed = self.waiting.pop_front();
-        tell(committed.into_iter().flat_map(|waiting| waiting.answers));
-        Ok(())
+) -> Result<(), QuorumStopped> {
+    tokio::select! {
+        biased;
+        never = mailbox.run(&published) => match never {},
+        ended = task.join_next() => ended.expect("the set has one task").map_err(stopped)?,
     }
 }
 
-fn committed(outcome: Proposed) -> Result<(), QuorumStopped> {
-    match outcome.result {
-        Some(Ok(_)) => Ok(()),
-        // A lone voter loses its leadership with its disk only; the node must not go on.
-        Some(Err(error)) => Err(QuorumStopped { reason: error.to_string() }),
-        None => Err(QuorumStopped { reason: "a decision was not written".to_owned() }),
-    }
-}
-
-/// Who no longer waits needs no answer.
-fn tell(answers: impl IntoIterator<Item = (oneshot::Sender<Answer>, Reply)>) {
-    for (answer, reply) in answers {
-        let _ = answer.send(Ok(reply));
-    }
+fn failure(ended: Result<Result<(), QuorumStopped>, tokio::task::JoinError>) -> QuorumStopped {
+    ended.map_or_else(stopped, |result| result.err().unwrap_or_else(|| stopped("it ended while starting")))
 }

@@ -1,11 +1,15 @@
-//! The way to the other voters: there are none yet.
+//! Outbound requests of the quorum, and openraft's network on top of them.
 //!
-//! Every call fails as unreachable, also the two that openraft would answer itself: it grants a pre-vote that nobody implements,
-//! and so would let a cut-off node depose a leader. The real network comes with the second voter.
+//! A connection has one request in flight. Entries that are appended meanwhile go into the next request together, and a new commit
+//! index is sent at once, without waiting for a heartbeat.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
+use milena_os::Os;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
@@ -14,59 +18,189 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 
-use super::machine::SnapshotBytes;
-use super::quorum::{Ballot, Types, Voter};
+use super::rpc::{self, Header, Request, Response, Status};
+use super::snapshot::Snapshot;
+use super::types::{Ballot, Identity, Types, Voter};
+use super::warnings::Warnings;
+use crate::runtime::peer::{Address, Peer, PeerError};
 
-/// Reaches nobody.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Nobody;
+/// How much longer than other requests a snapshot chunk may take: the last one includes decoding and syncing the whole snapshot.
+const SNAPSHOT_TIMEOUT_FACTOR: u32 = 30;
 
-fn unreachable() -> RPCError<Types> {
-    RPCError::Unreachable(Unreachable::new(&io::Error::from(io::ErrorKind::NotConnected)))
+/// What this node puts into every request, and what it needs to send one.
+#[derive(Debug)]
+pub(super) struct Origin {
+    pub(super) os: Os,
+    pub(super) cluster_id: String,
+    pub(super) node: u64,
+    pub(super) identity: Identity,
+    /// `controller.quorum.voters`. These addresses take precedence over those in the membership.
+    pub(super) static_voters: BTreeMap<u64, Address>,
+    pub(super) request_timeout: Duration,
+    pub(super) snapshot_chunk_bytes: usize,
+    pub(super) warnings: Warnings,
 }
 
-impl RaftNetworkFactory<Types> for Nobody {
-    type Network = Self;
-
-    async fn new_client(&mut self, _target: u64, _node: &Voter) -> Self {
-        *self
+impl Origin {
+    pub(super) fn address_of(&self, node: u64, voter: Option<&Voter>) -> Option<Address> {
+        self.static_voters.get(&node).or_else(|| Some(&voter?.endpoint.as_ref()?.address)).cloned()
     }
 }
 
-impl RaftNetworkV2<Types> for Nobody {
-    type SnapshotData = SnapshotBytes;
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("invalid message: {0}")]
+    Invalid(#[from] io::Error),
+    #[error("{0}")]
+    Refused(String),
+    #[error("the node belongs to cluster {theirs}, and this node to cluster {ours}")]
+    OtherCluster { theirs: String, ours: String },
+    #[error("unexpected response")]
+    Unexpected,
+    #[error("the voter has no known address")]
+    NoAddress,
+}
+
+/// A connection to another node's controller listener.
+#[derive(Debug)]
+pub(super) struct Link {
+    origin: Arc<Origin>,
+    header: Header,
+    peer: Peer,
+}
+
+impl Link {
+    /// With `receiver`, only the node with that identity accepts the requests.
+    pub(super) fn new(origin: &Arc<Origin>, address: Address, receiver: Option<Identity>) -> Self {
+        let receiver = receiver.map(|identity| identity.token);
+        let header = Header { cluster_id: origin.cluster_id.clone(), sender: origin.node, identity: origin.identity, receiver };
+        Self { origin: Arc::clone(origin), header, peer: Peer::new(origin.os.clone(), address, "") }
+    }
+
+    pub(super) fn address(&self) -> &Address {
+        self.peer.address()
+    }
+
+    /// `extra`: how long the receiver may take beyond the request timeout.
+    pub(super) async fn call(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
+        let (header, timeout) = (&self.header, self.origin.request_timeout + extra);
+        let body = self.peer.call_encoded(|out, correlation_id| rpc::encode_request(out, correlation_id, header, request), timeout).await?;
+        let error = match rpc::decode_response(&body)? {
+            Response::Refused(reason) => CallError::Refused(reason),
+            Response::OtherCluster(theirs) => CallError::OtherCluster { theirs, ours: self.origin.cluster_id.clone() },
+            response => return Ok(response),
+        };
+        if self.origin.warnings.is_due(&self.origin.os, &self.address().to_string()) {
+            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
+        }
+        Err(error)
+    }
+
+    pub(super) async fn status(&mut self) -> Result<Status, CallError> {
+        match self.call(&Request::Status, Duration::ZERO).await? {
+            Response::Status(status) => Ok(status),
+            _ => Err(CallError::Unexpected),
+        }
+    }
+
+    /// Returns when the idle connection has closed.
+    pub(super) async fn closed(&mut self) {
+        self.peer.closed().await;
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Network(pub(super) Arc<Origin>);
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = VoterLink;
+
+    async fn new_client(&mut self, target: u64, voter: &Voter) -> VoterLink {
+        VoterLink(self.0.address_of(target, Some(voter)).map(|address| Link::new(&self.0, address, Some(voter.identity))))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct VoterLink(Option<Link>);
+
+impl VoterLink {
+    async fn call(&mut self, request: Request, extra: Duration) -> Result<Response, Unreachable<Types>> {
+        let link = self.0.as_mut().ok_or_else(|| Unreachable::new(&CallError::NoAddress))?;
+        link.call(&request, extra).await.map_err(|error| Unreachable::new(&error))
+    }
+
+    async fn call_vote(&mut self, request: Request) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.call(request, Duration::ZERO).await? {
+            Response::Vote(response) => Ok(response),
+            _ => Err(unexpected().into()),
+        }
+    }
+
+    async fn send_snapshot(&mut self, vote: Ballot, snapshot: &Snapshot) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
+        let origin = &self.0.as_ref().ok_or_else(|| Unreachable::new(&CallError::NoAddress))?.origin;
+        let (chunk_bytes, timeout) = (origin.snapshot_chunk_bytes, origin.request_timeout);
+        for position in (0..snapshot.bytes.len()).step_by(chunk_bytes) {
+            let is_last = snapshot.bytes.len() - position <= chunk_bytes;
+            let extra = if is_last { timeout * SNAPSHOT_TIMEOUT_FACTOR } else { Duration::ZERO };
+            match self.call(Request::InstallSnapshot(vote, snapshot.chunk(position, chunk_bytes)), extra).await? {
+                Response::Done => {}
+                Response::Installed(vote) => return Ok(SnapshotResponse::new(vote)),
+                _ => break,
+            }
+        }
+        Err(unexpected())
+    }
+}
+
+fn unexpected() -> Unreachable<Types> {
+    Unreachable::new(&CallError::Unexpected)
+}
+
+impl RaftNetworkV2<Types> for VoterLink {
+    type SnapshotData = Snapshot;
 
     async fn append_entries(
         &mut self,
-        _: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Err(unreachable())
+        let can_conflict = request.prev_log_id.is_some();
+        match self.call(Request::Append(request), Duration::ZERO).await? {
+            Response::Append(response) if can_conflict || !response.is_conflict() => Ok(response),
+            _ => Err(unexpected().into()),
+        }
     }
 
-    async fn vote(&mut self, _: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Err(unreachable())
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.call_vote(Request::Vote(request)).await
     }
 
-    async fn pre_vote(&mut self, _: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Err(unreachable())
+    async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.call_vote(Request::PreVote(request)).await
     }
 
     async fn full_snapshot(
         &mut self,
-        _: Ballot,
-        _: SnapshotOf<Types, SnapshotBytes>,
-        _: impl Future<Output = ReplicationClosed> + Send + 'static,
+        vote: Ballot,
+        snapshot: SnapshotOf<Types, Snapshot>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        Err(StreamingError::Unreachable(Unreachable::new(&io::Error::from(io::ErrorKind::NotConnected))))
+        tokio::select! {
+            biased;
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = self.send_snapshot(vote, &snapshot.snapshot) => sent.map_err(StreamingError::Unreachable),
+        }
     }
 
     async fn transfer_leader(
         &mut self,
-        _: TransferLeaderRequest<Types>,
+        request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Err(unreachable())
+        self.call(Request::TransferLeader(request), Duration::ZERO).await?;
+        Ok(Ok(()))
     }
 }

@@ -1,128 +1,42 @@
-//! The quorum: openraft with our types, and the few calls that the rest of the room makes.
+//! This node's Raft instance and the state that the quorum's tasks share.
 //!
-//! openraft is an exactly pinned alpha; it is named in this file, `store`, `machine` and `network` only.
-//!
-//! One entry of its log is one decision (a list of facts). Terms are leader epochs, indexes are offsets.
-//!
-//! How it is run, and why:
-//! - Ticks are off: a lone voter needs no election and no heartbeat, and an idle node makes no wake-ups. They come on with the second voter.
-//! - A node that is the whole membership takes its leadership up again at once (leader restore). With more voters that would lose
-//!   data: a leader replicates before its own flush, so one that crashed must win an election against what the others hold.
-//! - Pre-vote is on, so that a node that was cut off does not disturb a leader when it comes back.
+//! How openraft is run, and why:
+//! - Its ticks are off. `election` sends heartbeats and starts elections, because it also reacts to a closed connection, and because a
+//!   sole voter must not wake up.
+//! - Only a log that was never shared restores its leadership at startup. Otherwise that loses data: a leader replicates before its
+//!   own flush, so after a crash it could reuse a term and index for a different entry.
+//! - Observers run the same instance without being members, and feed it the entries that they fetch.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use milena_engine::metadata::Record;
-use openraft::impls::{BoxedErrorSource, Entry, InlineBatch, Vote, leader_id_std};
-use openraft::raft::responder::Responder;
-use openraft::raft::{ClientWriteResult, Raft};
-use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
-use openraft::{Config, EntryPayload, RaftTypeConfig, ServerState, SnapshotPolicy};
-use openraft_rt_tokio::TokioRuntime;
-use tokio::sync::mpsc;
+use milena_config::BrokerConfig;
+use milena_config::broker_config::RaftConfig;
+use milena_config::listener::HostPort;
+use milena_os::Os;
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::raft::Raft;
+use openraft::{Config, ServerState, SnapshotPolicy};
+use tokio::sync::watch;
 
+use super::ActiveController;
 use super::machine::Machine;
-use super::network::Nobody;
+use super::network::{Network, Origin};
+use super::publisher::Mailbox;
+use super::snapshot::{Applied, Download};
 use super::store::Store;
+use super::types::{Ballot, Identity, LogId, Runtime, StoredMembership, Types, broker_id, epoch_of};
+use super::warnings::Warnings;
+use crate::runtime::peer::Address;
 
-/// A restarted lone voter leads again within a millisecond; this only bounds a broken disk.
-const START_LIMIT: Duration = Duration::from_secs(30);
-
-/// Our choice of openraft's types.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Types;
-
-pub(super) type LeaderId = leader_id_std::LeaderId<u64, u64>;
-pub(super) type LogId = LogIdOf<Types>;
-pub(super) type Payload = EntryPayload<Facts, u64, Voter>;
-pub(super) type RaftEntry = Entry<<LeaderId as openraft::vote::RaftLeaderId>::Committed, Payload>;
-pub(super) type Ballot = Vote<LeaderId>;
-pub(super) type Membership = openraft::Membership<u64, Voter>;
-pub(super) type StoredMembership = StoredMembershipOf<Types>;
-
-impl RaftTypeConfig for Types {
-    type D = Facts;
-    type R = ();
-    type NodeId = u64;
-    type Node = Voter;
-    type Term = u64;
-    type LeaderId = LeaderId;
-    type Vote = Ballot;
-    type Payload = Payload;
-    type Entry = RaftEntry;
-    type AsyncRuntime = TokioRuntime;
-    type Responder<T>
-        = Done<T>
-    where
-        T: Send + 'static;
-    type Batch<T>
-        = InlineBatch<T>
-    where
-        T: Send + 'static;
-    type ErrorSource = BoxedErrorSource;
-}
-
-/// The facts of one decision.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Facts(pub(super) Arc<[Record]>);
-
-impl fmt::Display for Facts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} facts", self.0.len())
-    }
-}
-
-/// What the membership says of a voter besides its id.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Voter {
-    /// `directory.id` of its metadata directory: a voter that comes back with an empty disk is another (KIP-853).
-    pub(super) directory: [u8; 16],
-}
-
-/// Says what became of the proposal with this number. Dropped unused (openraft shuts down), it says that nobody knows.
-pub(super) struct Done<T: Send + 'static> {
-    number: u64,
-    outcomes: Option<mpsc::UnboundedSender<Outcome<T>>>,
-}
-
-/// What became of a proposal.
-pub(super) struct Outcome<T> {
-    pub(super) number: u64,
-    /// `None`: unknown; it may be committed yet.
-    pub(super) result: Option<T>,
-}
-
-pub(super) type Proposed = Outcome<ClientWriteResult<Types>>;
-
-impl<T: Send + 'static> Responder<Types, T> for Done<T> {
-    fn on_complete(mut self, result: T) {
-        self.tell(Some(result));
-    }
-}
-
-impl<T: Send + 'static> Done<T> {
-    fn tell(&mut self, result: Option<T>) {
-        if let Some(outcomes) = self.outcomes.take() {
-            // Nobody listens once the controller has stopped.
-            let _ = outcomes.send(Outcome { number: self.number, result });
-        }
-    }
-}
-
-impl<T: Send + 'static> Drop for Done<T> {
-    fn drop(&mut self) {
-        self.tell(None);
-    }
-}
-
-/// This node's part of the quorum.
-#[derive(Clone)]
-pub(super) struct Quorum {
-    raft: Raft<Types, Machine>,
-    outcomes: mpsc::UnboundedSender<Proposed>,
-}
+/// Lower bound of the timeouts, which the options allow to be 0.
+const MIN_TIMEOUT: Duration = Duration::from_millis(40);
+/// Upper bound of `controller.quorum.fetch.max.bytes` and `controller.quorum.fetch.snapshot.max.bytes`.
+pub(super) const MAX_FETCH_BYTES: usize = 16 << 20;
 
 /// The quorum cannot be started, or has stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -131,48 +45,274 @@ pub struct QuorumStopped {
     pub reason: String,
 }
 
-fn stopped(error: impl fmt::Display) -> QuorumStopped {
+pub(super) fn stopped(error: impl fmt::Display) -> QuorumStopped {
     QuorumStopped { reason: error.to_string() }
 }
 
+pub(super) struct Quorum {
+    pub(super) origin: Arc<Origin>,
+    pub(super) config: Arc<BrokerConfig>,
+    pub(super) options: RaftConfig,
+    pub(super) is_controller: bool,
+    pub(super) raft: Raft<Types, Machine>,
+    pub(super) store: Store,
+    pub(super) applied: watch::Receiver<Applied>,
+    pub(super) active: watch::Sender<Option<ActiveController>>,
+    /// The port of the controller listener, once it is bound.
+    pub(super) port: OnceLock<u16>,
+    /// Since the last scrape.
+    pub(super) leader_changes: AtomicU64,
+    state: Mutex<State>,
+}
+
+/// Times are monotonic.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// When a leader last replicated to this node, or answered its fetch.
+    pub(super) last_contact: Duration,
+    /// When a leader last replicated to this node as to a voter.
+    pub(super) last_push: Duration,
+    /// The newest epoch in which a leader was known.
+    pub(super) known_epoch: Option<i32>,
+    pub(super) download: Download,
+    /// The nodes that have fetched from this one.
+    pub(super) observers: BTreeMap<u64, Observer>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Observer {
+    pub(super) identity: Identity,
+    pub(super) log_end: u64,
+    pub(super) fetched_at: Duration,
+    pub(super) caught_up_at: Option<Duration>,
+}
+
 impl Quorum {
-    /// Starts the node and returns once it leads and has applied its whole log. Outcomes of proposals come through the channel.
+    /// Starts the Raft instance on the current runtime.
     pub(super) async fn start(
+        os: &Os,
+        config: Arc<BrokerConfig>,
+        cluster_id: String,
         node: u64,
         store: Store,
-        machine: Machine,
-    ) -> Result<(Self, mpsc::UnboundedReceiver<Proposed>), QuorumStopped> {
-        let config = Config {
-            cluster_name: "metadata".to_owned(),
-            enable_tick: false,
-            snapshot_policy: SnapshotPolicy::Never,
-            enable_pre_vote: Some(true),
-            enable_leader_restore: Some(store.is_whole_membership(node)),
-            ..Config::default()
+        mailbox: Arc<Mailbox>,
+    ) -> Result<Self, QuorumStopped> {
+        let (options, log) = (config.raft(), store.log_state());
+        let origin = Arc::new(Origin {
+            os: os.clone(),
+            cluster_id,
+            node,
+            identity: log.identity,
+            static_voters: options.voters.iter().map(|voter| (voter.id.unsigned_abs().into(), address(&voter.address))).collect(),
+            request_timeout: options.request_timeout.max(MIN_TIMEOUT),
+            snapshot_chunk_bytes: options.fetch_snapshot_max_bytes.min(MAX_FETCH_BYTES),
+            warnings: Warnings::default(),
+        });
+        let (machine, applied) = Machine::new(store.clone(), mailbox);
+        let raft_config = Arc::new(raft_config(&config, &options, !log.shared).validate().map_err(stopped)?);
+        let starting = Box::pin(Raft::new(node, raft_config, Network(Arc::clone(&origin)), store.clone(), machine));
+        // With ticks off, openraft's random numbers decide nothing; they only have to repeat.
+        let raft = Runtime::scope(node, starting).await.map_err(stopped)?;
+        // The metrics are valid once the instance has handled a request.
+        raft.with_raft_state(|_| ()).await.map_err(stopped)?;
+        let state = Mutex::new(State { last_push: os.clock.monotonic(), ..State::default() });
+        let (active, is_controller) = (watch::Sender::new(None), config.roles().controller);
+        let (port, leader_changes) = (OnceLock::new(), AtomicU64::new(0));
+        Ok(Self { origin, config, options, is_controller, raft, store, applied, active, port, leader_changes, state })
+    }
+
+    pub(super) fn node(&self) -> u64 {
+        self.origin.node
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.origin.os.clock.monotonic()
+    }
+
+    pub(super) async fn sleep(&self, duration: Duration) {
+        self.origin.os.clock.sleep(duration).await;
+    }
+
+    pub(super) async fn sleep_until(&self, deadline: Duration) {
+        self.origin.os.clock.sleep_until(deadline).await;
+    }
+
+    /// The result of `future`, or `None` after `timeout`.
+    pub(super) async fn within<T>(&self, timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            result = future => Some(result),
+            () = self.sleep(timeout) => None,
+        }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn fetch_timeout(&self) -> Duration {
+        fetch_timeout(&self.config)
+    }
+
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        self.fetch_timeout() / 8
+    }
+
+    /// The pause before a failed request is repeated for the `attempt`th time.
+    pub(super) fn retry_backoff(&self, attempt: u32) -> Duration {
+        let first = self.options.retry_backoff.max(Duration::from_millis(1));
+        (first * 2_u32.pow(attempt.min(10))).min(self.heartbeat_interval().max(first))
+    }
+
+    /// The newest membership in the log, committed or not.
+    pub(super) fn membership(&self) -> Arc<StoredMembership> {
+        Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
+    }
+
+    /// Whether this node, with this disk, is a voter of `membership`.
+    pub(super) fn is_voter_of(&self, membership: &StoredMembership) -> bool {
+        let membership = membership.membership();
+        let is_own = membership.get_node(&self.node()).is_some_and(|voter| voter.identity.token == self.origin.identity.token);
+        self.is_controller && is_own && membership.voter_ids().any(|id| id == self.node())
+    }
+
+    pub(super) fn is_voter(&self) -> bool {
+        self.is_voter_of(&self.membership())
+    }
+
+    pub(super) fn is_sole_member(&self) -> bool {
+        let membership = self.membership();
+        self.is_voter_of(&membership) && membership.membership().nodes().count() == 1
+    }
+
+    pub(super) fn address_of(&self, node: u64) -> Option<Address> {
+        self.origin.address_of(node, self.membership().membership().get_node(&node))
+    }
+
+    pub(super) fn applied_log_id(&self) -> Option<LogId> {
+        self.applied.borrow().log_id
+    }
+
+    /// The vote and the last log entry after all requests that were sent to Raft before.
+    pub(super) async fn position(&self) -> Result<(Ballot, Option<LogId>), QuorumStopped> {
+        self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await.map_err(stopped)
+    }
+
+    /// Waits until `check` returns a value for the server state, the vote and the membership.
+    pub(super) async fn wait_for<T>(&self, mut check: impl FnMut(&RaftServerMetrics<Types>) -> Option<T>) -> Result<T, QuorumStopped> {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            if let Some(found) = check(&metrics.borrow_and_update().clone()) {
+                return Ok(found);
+            }
+            metrics.changed().await.map_err(|_| self.failure())?;
+        }
+    }
+
+    /// As [`Quorum::wait_for`], but checks after every event.
+    pub(super) async fn wait_for_progress(&self, mut check: impl FnMut(&RaftMetrics<Types>) -> bool) -> Result<(), QuorumStopped> {
+        let mut metrics = self.raft.metrics();
+        while !check(&metrics.borrow_and_update()) {
+            metrics.changed().await.map_err(|_| self.failure())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_raft_leader(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    /// Why the Raft instance has stopped.
+    pub(super) fn failure(&self) -> QuorumStopped {
+        self.raft.metrics().borrow_watched().running_state.clone().err().map_or_else(|| stopped("the Raft task has ended"), stopped)
+    }
+
+    /// The term in which this node is the active controller.
+    pub(super) fn active_term(&self) -> Option<u64> {
+        let active = self.active.borrow();
+        active.as_ref().filter(|active| active.node == broker_id(self.node())).map(|active| active.epoch.unsigned_abs().into())
+    }
+
+    /// Records that the leader of `vote` has just replicated to this node.
+    pub(super) fn on_leader_contact(&self, vote: &Ballot, address: Option<Address>) {
+        self.state().last_contact = self.now();
+        if address.is_some() {
+            self.set_active(vote.leader_id.voted_for, vote.leader_id.term, address);
+        }
+    }
+
+    pub(super) fn set_active(&self, node: u64, term: u64, address: Option<Address>) {
+        let new = ActiveController { node: broker_id(node), epoch: epoch_of(term), address };
+        let known = {
+            let mut state = self.state();
+            let known = state.known_epoch;
+            state.known_epoch = known.max(Some(new.epoch));
+            known
         };
-        let config = Arc::new(config.validate().map_err(stopped)?);
-        let raft = Raft::new(node, config, Nobody, store, machine).await.map_err(stopped)?;
-        raft.wait(Some(START_LIMIT)).state(ServerState::Leader, "the lone voter leads").await.map_err(stopped)?;
-        // As long as the log is: a limit would refuse this start and every later one. A disk that fails ends it.
-        raft.wait_for_recovery(None).await.map_err(stopped)?;
-        let (outcomes, results) = mpsc::unbounded_channel();
-        Ok((Self { raft, outcomes }, results))
+        if known > Some(new.epoch) {
+            return;
+        }
+        if known < Some(new.epoch) && !self.is_sole_member() {
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+            tracing::info!(leader = new.node.get(), epoch = new.epoch, "quorum_leader_changed");
+        }
+        // The address of a known leader stays, or two names for it would alternate.
+        let is_known = |active: &ActiveController| (active.node, active.epoch) == (new.node, new.epoch);
+        self.active.send_if_modified(|active| {
+            let changed = !active.as_ref().is_some_and(is_known);
+            if changed {
+                *active = Some(new.clone());
+            }
+            changed
+        });
     }
 
-    /// The term in which this node leads; `None`: another does, or nobody.
-    pub(super) fn leading_term(&self) -> Option<u64> {
-        self.raft.as_leader().ok().map(|leader| leader.term())
-    }
-
-    /// Queues a proposal for the leader of `term`; returns when it is queued, not when it is committed.
-    pub(super) async fn propose(&self, term: u64, number: u64, facts: Facts) -> Result<(), QuorumStopped> {
-        let done = Done { number, outcomes: Some(self.outcomes.clone()) };
-        self.raft.write(facts).with_leader(term).responder(done).await.map_err(stopped)
+    /// Forgets the active controller if it is still the one of `epoch`.
+    pub(super) fn clear_active(&self, epoch: i32) {
+        self.active.send_if_modified(|active| active.take_if(|active| active.epoch == epoch).is_some());
     }
 
     pub(super) async fn shutdown(&self) {
+        self.active.send_replace(None);
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "metadata_quorum_ended_badly");
         }
+    }
+}
+
+impl fmt::Debug for Quorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Quorum").field("node", &self.node()).finish_non_exhaustive()
+    }
+}
+
+pub(super) fn address(place: &HostPort) -> Address {
+    Address { host: place.host.clone(), port: place.port }
+}
+
+fn fetch_timeout(config: &BrokerConfig) -> Duration {
+    config.quorum.fetch_timeout.max(MIN_TIMEOUT)
+}
+
+fn raft_config(config: &BrokerConfig, options: &RaftConfig, restore_leader: bool) -> Config {
+    let timeout_ms = u64::try_from(fetch_timeout(config).as_millis()).unwrap_or(u64::MAX);
+    let backoff_ms = options.retry_backoff.as_millis().max(1);
+    Config {
+        cluster_name: "metadata".to_owned(),
+        enable_tick: false,
+        // Without ticks these three are only the leader lease and the timeouts of votes and of heartbeats.
+        election_timeout_max: timeout_ms,
+        election_timeout_min: timeout_ms - 1,
+        heartbeat_interval: timeout_ms / 2,
+        backoff: format!("{backoff_ms}ms ...{}ms", backoff_ms.max((timeout_ms / 2).into())),
+        // `trimming` takes snapshots and purges by size.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        max_payload_entries: 4096,
+        enable_pre_vote: Some(true),
+        enable_leader_restore: Some(restore_leader),
+        // A voter that was restored from a backup catches up again, instead of stalling its replication.
+        allow_log_reversion: Some(true),
+        ..Config::default()
     }
 }

@@ -1,17 +1,17 @@
-//! The log and the vote of the quorum, on disk, as openraft asks for them.
+//! The log, the vote and the snapshot of the quorum, stored in `__cluster_metadata-0` as openraft requires.
 //!
-//! Entries are readable when `append` returns, from memory; a worker writes and syncs them, all that wait with one sync, and calls
-//! back. Votes, truncations and entries go through that one worker, so that what reaches the disk is in openraft's order.
-//! The newest entries stay in memory, because they are applied from there, as far as they are not too large together; older ones are read from
-//! the file.
+//! Entries are readable from memory when `append` returns. One worker writes all waiting entries with a single sync, and also
+//! performs votes, truncations and purges, so the disk sees them in openraft's order. A second worker reads entries that have left
+//! the cache and writes snapshots, so neither delays a flush.
 //!
-//! Files, in `__cluster_metadata-0`: the log (`log_file`, `entry`), and `quorum-state`, Kafka's JSON:
-//! `{"leaderId":1,"leaderEpoch":1,"votedId":1,"votedDirectoryId":"…","data_version":1}`, where leaderEpoch is the term, votedId the
-//! node that got the vote, and leaderId the same once it is known to lead, else -1.
+//! File formats: `log_file` with `entry`, `state_files`, `snapshot`.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod setup;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::fmt;
-use std::future::poll_fn;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::{Path, PathBuf};
@@ -20,39 +20,44 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
-use milena_engine::log::LogOptions;
-use milena_engine::metadata::{DirectoryId, Image, Record};
-use milena_engine::types::{BrokerId, Monotonic, Now, Offset, Timestamp};
 use milena_os::Os;
-use milena_os::disk::Disk;
 use milena_os::thread::Worker;
-use milena_protocol::Uuid;
 use milena_protocol::batch::RawBatch;
 use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{EntryPayload, LogState, RaftLogReader};
+use openraft::{EntryPayload, RaftLogReader};
 
+pub(crate) use self::setup::{directories_in_use, format, format_empty, has_decisions, write_new};
 use super::entry;
-use super::log_file::{self, LogFile};
-use super::quorum::{Ballot, Facts, LogId, Membership, RaftEntry, Types, Voter};
+use super::log_file::{self, LogFile, LogReader};
+use super::snapshot::{self, Applied, Snapshot};
+pub(crate) use super::state_files::Bootstrap;
+use super::state_files::{self, LogState};
+use super::types::{Ballot, LogId, Membership, RaftEntry, Types, end_of, term_of};
 
 /// The folder of the metadata log's one partition.
 pub(crate) const METADATA_FOLDER: &str = "__cluster_metadata-0";
-const QUORUM_STATE: &str = "quorum-state";
-/// Entries kept in memory; more than can be on their way to the disk, so that what is in no file is here.
-const KEPT: u64 = 4096;
-/// Facts of written entries kept in memory, and read from the file at a time: some entries have one, others ten thousand.
-const KEPT_FACTS: usize = 50_000;
-/// Entries that are read at a time.
-const PIECE: u64 = 1024;
-/// Jobs that may wait for the worker: one flush, one vote, one truncation, and room.
+/// Encoded size of the written entries that stay in memory. Decoded, they take several times as much.
+const CACHE_BYTES: usize = 1 << 20;
+/// Jobs that may wait for a worker. openraft has at most a flush and one other write outstanding.
 const QUEUE: usize = 8;
-const FIRST_TERM: u64 = 1;
-/// Entries that a formatted directory has at least.
-const FORMATTED: Offset = Offset(1);
 
-const _: () = assert!(KEPT as usize > super::MAX_IN_FLIGHT, "an unwritten entry is in memory");
+/// Why the metadata log of a directory cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+    #[error("{} is not a state of the quorum: {reason}; restore it from a copy, or format the node again if the quorum has other voters", path.display())]
+    QuorumState { path: PathBuf, reason: String },
+}
 
-/// The log and the vote. Clones are the same store.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) segment_bytes: u64,
+    /// Size of the entries that one read returns, unless the first is larger.
+    pub(super) read_bytes: usize,
+}
+
+/// Clones are the same store.
 #[derive(Clone)]
 pub(super) struct Store {
     shared: Arc<Shared>,
@@ -60,146 +65,119 @@ pub(super) struct Store {
 
 struct Shared {
     os: Os,
-    directory: PathBuf,
-    worker: Worker,
-    /// Held by whoever writes or reads the file; on the worker, for as long as a sync takes.
+    folder: PathBuf,
+    limits: Limits,
+    writer: Worker,
+    background: Worker,
+    /// Locked only by jobs of `writer`.
     file: Mutex<LogFile>,
-    /// Held for memory only.
+    reader: LogReader,
+    /// Never held during I/O.
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     vote: Option<Ballot>,
+    log: LogState,
     last: Option<LogId>,
+    /// The term of the entries from each index on.
+    terms: BTreeMap<u64, u64>,
+    /// The last membership that was appended; it only supplies `votedDirectoryId`.
     membership: Membership,
-    /// The newest entries by index, at most [`KEPT`], among them all that are unwritten.
-    recent: BTreeMap<u64, RaftEntry>,
-    /// How many facts `recent` has.
-    recent_facts: usize,
-    /// Not yet written, in order.
+    /// The newest entries with their encoded sizes, including all that are unwritten.
+    cache: BTreeMap<u64, (RaftEntry, usize)>,
+    cache_bytes: usize,
     unwritten: Vec<Unwritten>,
+    /// Counts truncations and purges, which invalidate concurrent reads of the files.
+    generation: u64,
+    snapshot: Option<Snapshot>,
 }
 
 struct Unwritten {
+    first: u64,
     batches: Vec<Vec<u8>>,
     flushed: IOFlushed<Types>,
 }
 
-/// Why the metadata log of a directory cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum StoreError {
-    #[error("{}: {source}", path.display())]
-    Io { path: PathBuf, source: io::Error },
-    #[error("{} is not a state of the quorum: {reason}; restore it from a copy, or the directory from another controller", path.display())]
-    QuorumState { path: PathBuf, reason: String },
-}
-
-/// Writes what a lone voter starts from: its own membership as entry 0, and its own vote in the first term. No `initialize`, no election.
-/// `facts`: decided by who formats; entry 1, if there are any.
-///
-/// Durable but for the folder's own entry in `directory`, which the caller syncs with what else it makes there.
-pub(crate) fn format(os: &Os, directory: &Path, node: u64, directory_id: [u8; 16], facts: Vec<Record>) -> Result<(), StoreError> {
-    // What a format that was cut short has left: `has_decisions` has made sure that it is nothing else.
-    write_new(os, &directory.join(METADATA_FOLDER), node, directory_id, &[facts])
-}
-
-/// As [`format`], into any folder, which is emptied first; `decisions`: one entry each, those without facts left out.
-pub(crate) fn write_new(
-    os: &Os,
-    folder: &Path,
-    node: u64,
-    directory_id: [u8; 16],
-    decisions: &[impl AsRef<[Record]>],
-) -> Result<(), StoreError> {
-    let failed = |source| StoreError::Io { path: folder.to_owned(), source };
-    if os.disk.exists(folder).map_err(failed)? {
-        os.disk.remove_dir_all(folder).map_err(failed)?;
-    }
-    os.disk.create_dir_all(folder).map_err(failed)?;
-    let nodes = BTreeMap::from([(node, Voter { directory: directory_id })]);
-    let membership = Membership::new(vec![[node].into()], nodes).map_err(|error| failed(io::Error::other(error.to_string())))?;
-    let facts = decisions.iter().map(AsRef::as_ref).filter(|facts| !facts.is_empty());
-    let payloads =
-        std::iter::once(EntryPayload::Membership(membership)).chain(facts.map(|facts| EntryPayload::Normal(Facts(facts.into()))));
-    let now = os_now(os);
-    let encode = |(index, payload)| {
-        let entry = RaftEntry { log_id: LogId::new(FIRST_TERM.into(), index), payload };
-        entry::encode(&entry, node, now.wall.get()).map_err(|error| failed(error.into()))
-    };
-    let batches = (0..).zip(payloads).map(encode).collect::<Result<Vec<_>, _>>()?;
-    let (mut log, _) = LogFile::open(&os.disk, folder, options(), now, Offset::ZERO, |_| Ok(())).map_err(failed)?;
-    log.append(now, &batches).and_then(|()| log.sync()).and_then(|()| log.write_mark()).map_err(failed)?;
-    // Syncs the folder too.
-    write_vote(&os.disk, folder, &Ballot::new_committed(FIRST_TERM, node), directory_id).map_err(failed)
-}
-
-/// Whether the directory holds a metadata log with more than what [`format`] writes: then it must not be formatted.
-pub(crate) fn has_decisions(os: &Os, directory: &Path) -> Result<bool, StoreError> {
-    let folder = directory.join(METADATA_FOLDER);
-    let failed = |source| StoreError::Io { path: folder.clone(), source };
-    if !os.disk.exists(&folder).map_err(failed)? {
-        return Ok(false);
-    }
-    let mut decided = false;
-    let visit = |batch: RawBatch<'_>| {
-        decided |= match entry::decode(batch)?.payload {
-            // Feature levels alone are what a format has written: who starts registers before all else.
-            EntryPayload::Normal(facts) => facts.0.iter().any(|fact| !matches!(fact, Record::FeatureLevel { .. })),
-            EntryPayload::Blank | EntryPayload::Membership(_) => false,
-        };
-        Ok(())
-    };
-    log_file::look(&os.disk, &folder, visit).map_err(failed)?;
-    Ok(decided)
-}
-
-/// Directories in which partitions of `node` lie, as the metadata log in `directory` tells.
-pub(crate) fn directories_in_use(os: &Os, directory: &Path, node: BrokerId) -> Result<BTreeSet<DirectoryId>, StoreError> {
-    let folder = directory.join(METADATA_FOLDER);
-    let mut image = Image::default();
-    let visit = |batch: RawBatch<'_>| {
-        if let EntryPayload::Normal(facts) = entry::decode(batch)?.payload {
-            facts.0.iter().for_each(|fact| image.apply(fact));
-        }
-        Ok(())
-    };
-    log_file::look(&os.disk, &folder, visit).map_err(|source| StoreError::Io { path: folder.clone(), source })?;
-    let partitions = image.topics().flat_map(|topic| topic.partitions.values());
-    Ok(partitions.filter_map(|partition| partition.directory(node)).filter(|id| *id != DirectoryId::UNASSIGNED).collect())
-}
-
 impl Store {
-    /// Opens the metadata log in `directory` (a log directory that has been formatted).
-    pub(super) fn open(os: &Os, directory: &Path) -> Result<Self, StoreError> {
+    /// Opens the metadata log in the formatted directory `directory`.
+    pub(super) fn open(os: &Os, directory: &Path, limits: Limits) -> Result<Self, StoreError> {
         let folder = directory.join(METADATA_FOLDER);
         let failed = |source| StoreError::Io { path: folder.clone(), source };
-        let vote = read_vote(&os.disk, &folder)?;
-        let (recent, unwritten) = (BTreeMap::new(), vec![]);
-        let mut state = State { vote: Some(vote), last: None, membership: Membership::default(), recent, recent_facts: 0, unwritten };
-        let visit = |batch: RawBatch<'_>| {
-            state.remember(entry::decode(batch)?);
-            state.let_go(state.end());
-            Ok(())
-        };
-        let (file, found) = LogFile::open(&os.disk, &folder, options(), os_now(os), FORMATTED, visit).map_err(failed)?;
-        if found.torn > 0 {
-            tracing::warn!(bytes = found.torn, "metadata_log_tail_cut");
+        let (vote, log) = state_files::read(&os.disk, &folder)?;
+        let snapshot = Snapshot::read(&os.disk, &folder).map_err(|source| StoreError::Io { path: folder.join(snapshot::FILE), source })?;
+        let (start, snapshot_end) = (end_of(log.purged), end_of(snapshot.as_ref().and_then(|snapshot| snapshot.state.log_id)));
+        let membership = snapshot.as_ref().map(|snapshot| snapshot.state.membership.membership().clone()).unwrap_or_default();
+        let mut state = State { vote: Some(vote), last: log.purged, log, snapshot, membership, ..State::default() };
+        let scan = log_file::scan(&os.disk, &folder, start, |batch| state.recover(batch, snapshot_end)).map_err(failed)?;
+        let inconsistent = |reason: &str| StoreError::QuorumState { path: folder.clone(), reason: reason.to_owned() };
+        if snapshot_end < start {
+            return Err(inconsistent("the snapshot that replaces the start of the log is missing"));
         }
-        let worker = os.worker("metadata-log", QUEUE).map_err(failed)?;
-        let shared = Shared { os: os.clone(), directory: folder, worker, file: Mutex::new(file), state: Mutex::new(state) };
-        Ok(Self { shared: Arc::new(shared) })
+        if !state.log.shared && state.membership.nodes().count() > 1 {
+            return Err(inconsistent("the log has several voters, but `milena-log-state` is missing"));
+        }
+        let torn = scan.torn;
+        // A sole voter's log is formatted with its first entry.
+        let required = start..start.max(u64::from(!state.log.shared));
+        let file = LogFile::open(&os.disk, &folder, limits.segment_bytes, scan, required).map_err(failed)?;
+        if torn > 0 {
+            tracing::warn!(bytes = torn, "metadata_log_tail_cut");
+        }
+        Self::start(os, folder.clone(), limits, file, state).map_err(failed)
     }
 
-    /// Whether the last membership in the log is `node` alone: only then may it lead again without asking anybody.
-    pub(super) fn is_whole_membership(&self, node: u64) -> bool {
+    fn start(os: &Os, folder: PathBuf, limits: Limits, file: LogFile, state: State) -> io::Result<Self> {
+        let (writer, background) = (os.worker("metadata-log", QUEUE)?, os.worker("metadata-read", QUEUE)?);
+        let (reader, file, state) = (file.reader(), Mutex::new(file), Mutex::new(state));
+        Ok(Self { shared: Arc::new(Shared { os: os.clone(), folder, limits, writer, background, file, reader, state }) })
+    }
+
+    pub(super) fn log_state(&self) -> LogState {
+        self.shared.state().log.clone()
+    }
+
+    pub(super) fn last_log_id(&self) -> Option<LogId> {
+        self.shared.state().last
+    }
+
+    pub(super) fn purged(&self) -> Option<LogId> {
+        self.shared.state().log.purged
+    }
+
+    /// Whether `log_id` is an entry of the log, or the last one purged.
+    pub(super) fn contains(&self, log_id: LogId) -> bool {
         let state = self.shared.state();
-        let mut nodes = state.membership.nodes().map(|(id, _)| *id);
-        nodes.next() == Some(node) && nodes.next().is_none()
+        let term = state.terms.range(..=log_id.index).next_back().map(|(_, term)| *term);
+        state.log.purged == Some(log_id) || state.range().contains(&log_id.index) && term == Some(term_of(&log_id))
     }
 
-    /// The last thing of an orderly stop: notes how far the log is on stable storage.
+    pub(super) fn files(&self) -> &LogReader {
+        &self.shared.reader
+    }
+
+    pub(super) fn snapshot(&self) -> Option<Snapshot> {
+        self.shared.state().snapshot.clone()
+    }
+
+    /// Encodes and stores a snapshot of `state`.
+    pub(super) async fn create_snapshot(&self, state: Applied) -> io::Result<Snapshot> {
+        self.on(&self.shared.background, move |shared| shared.write_snapshot(Snapshot::encode(state)?)).await
+    }
+
+    pub(super) async fn save_snapshot(&self, snapshot: Snapshot) -> io::Result<()> {
+        self.on(&self.shared.background, move |shared| shared.write_snapshot(snapshot)).await.map(drop)
+    }
+
+    /// Decodes a received snapshot, away from the thread that sends heartbeats.
+    pub(super) async fn decode_snapshot(&self, bytes: bytes::Bytes) -> io::Result<Snapshot> {
+        self.on(&self.shared.background, move |_| Snapshot::decode(bytes)).await
+    }
+
+    /// The last step of an orderly shutdown: records how far the log is on stable storage.
     pub(super) async fn close(&self) {
-        let noted = self.on_worker(|shared| {
+        let noted = self.on(&self.shared.writer, |shared| {
             let mut file = shared.file();
             file.sync()?;
             file.write_mark()
@@ -209,78 +187,103 @@ impl Store {
         }
     }
 
-    /// The first of the entries `asked`, which is not empty and ends with the log at the latest: from memory, or as many as may be read at once.
-    async fn piece(&self, asked: Range<u64>) -> io::Result<Vec<RaftEntry>> {
-        let Range { start, end } = asked;
-        let end = end.min(start + PIECE);
-        let kept_from = {
-            let state = self.shared.state();
-            if start >= state.first() {
-                return Ok(state.recent.range(start..end).map(|(_, entry)| entry.clone()).collect());
+    /// A prefix of the entries of `asked` that the log has, bounded by [`Limits::read_bytes`]; empty only if it has none.
+    pub(super) async fn read(&self, asked: Range<u64>) -> io::Result<Vec<RaftEntry>> {
+        loop {
+            let (range, generation) = {
+                let state = self.shared.state();
+                let range = asked.start.max(state.range().start)..asked.end.min(state.range().end);
+                let cached_from = state.cache.first_key_value().map_or(u64::MAX, |(index, _)| *index);
+                if range.is_empty() {
+                    return Ok(vec![]);
+                } else if range.start >= cached_from {
+                    return Ok(state.read_cache(range, self.shared.limits.read_bytes));
+                }
+                (range.start..range.end.min(cached_from), state.generation)
+            };
+            let read = self.on(&self.shared.background, move |shared| shared.read_files(range)).await;
+            if self.shared.state().generation == generation {
+                return read;
             }
-            state.first()
-        };
-        self.on_worker(move |shared| shared.read_file(start, end.min(kept_from))).await
+        }
     }
 
-    /// Runs `job` on the worker, after all that was handed over before.
-    async fn on_worker<T: Send + 'static>(&self, job: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    /// Runs `job` on `worker`, after the jobs that it already has.
+    async fn on<T: Send + 'static>(&self, worker: &Worker, job: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let shared = Arc::clone(&self.shared);
-        self.shared.worker.run(move || job(&shared)).await.map_err(io::Error::other)?
+        worker.run(move || job(&shared)).await.map_err(io::Error::other)?
     }
-}
 
-/// The log is kept whole; a decision must fit into one segment, so segments are as large as logs can have them.
-fn options() -> LogOptions {
-    LogOptions { segment_bytes: i32::MAX as u32, delete: false, retention_ms: None, ..LogOptions::DEFAULT }
-}
-
-fn os_now(os: &Os) -> Now {
-    let (wall, monotonic) = os.clock.now();
-    Now { wall: Timestamp(wall), monotonic: Monotonic(monotonic) }
+    /// Durably records that other nodes take part, before they can see an entry that this node has not flushed.
+    async fn mark_shared(&self) -> io::Result<()> {
+        self.on(&self.shared.writer, |shared| {
+            let log = LogState { shared: true, ..shared.state().log.clone() };
+            state_files::write_log_state(&shared.os.disk, &shared.folder, &log)?;
+            shared.state().log.shared = true;
+            Ok(())
+        })
+        .await
+    }
 }
 
 impl State {
-    fn remember(&mut self, entry: RaftEntry) {
-        self.last = Some(entry.log_id);
+    /// The indexes of the log's entries.
+    fn range(&self) -> Range<u64> {
+        let first = self.terms.first_key_value().map_or(u64::MAX, |(index, _)| *index);
+        first.max(end_of(self.log.purged))..end_of(self.last)
+    }
+
+    /// Takes note of a stored entry. Entries that the snapshot includes are not decoded, since they will not be applied.
+    fn recover(&mut self, batch: RawBatch<'_>, snapshot_end: u64) -> io::Result<()> {
+        let log_id = entry::log_id(batch)?;
+        if log_id.index < snapshot_end {
+            self.extend(log_id);
+        } else {
+            self.remember(entry::decode(batch)?, batch.bytes().len());
+            self.evict(log_id.index);
+        }
+        Ok(())
+    }
+
+    fn extend(&mut self, log_id: LogId) {
+        if self.terms.last_key_value().is_none_or(|(_, term)| *term != term_of(&log_id)) {
+            self.terms.insert(log_id.index, term_of(&log_id));
+        }
+        self.last = Some(log_id);
+    }
+
+    fn remember(&mut self, entry: RaftEntry, size: usize) {
+        self.extend(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = membership.clone();
         }
-        self.recent_facts += count_facts(&entry);
-        self.recent.insert(entry.log_id.index, entry);
-        if self.recent.len() as u64 > KEPT {
-            self.forget_first();
+        self.cache_bytes += size;
+        self.cache.insert(entry.log_id.index, (entry, size));
+    }
+
+    /// Shrinks the cache to its limit by dropping entries before `written`. The newest entry stays.
+    fn evict(&mut self, written: u64) {
+        while self.cache_bytes > CACHE_BYTES && self.cache.len() > 1 {
+            let Some(oldest) = self.cache.first_entry().filter(|oldest| *oldest.key() < written) else { return };
+            self.cache_bytes -= oldest.remove().1;
         }
     }
 
-    /// Forgets the oldest of the entries before `written`, which are in the file, while there are more than [`KEPT_FACTS`]. The newest entry stays.
-    fn let_go(&mut self, written: u64) {
-        while self.recent_facts > KEPT_FACTS && self.recent.len() > 1 && self.first() < written {
-            self.forget_first();
-        }
+    fn read_cache(&self, range: Range<u64>, max_bytes: usize) -> Vec<RaftEntry> {
+        let mut bytes = 0;
+        let fitting = self.cache.range(range).enumerate().take_while(|(at, (_, (_, size)))| {
+            bytes += size;
+            *at == 0 || bytes <= max_bytes
+        });
+        fitting.map(|(_, (_, (entry, _)))| entry.clone()).collect()
     }
 
-    fn forget_first(&mut self) {
-        if let Some((_, entry)) = self.recent.pop_first() {
-            self.recent_facts -= count_facts(&entry);
-        }
-    }
-
-    /// The oldest entry in memory.
-    fn first(&self) -> u64 {
-        self.recent.first_key_value().map_or(0, |(index, _)| *index)
-    }
-
-    /// The index of the next entry.
-    fn end(&self) -> u64 {
-        self.last.map_or(0, |last| last.index + 1)
-    }
-}
-
-fn count_facts(entry: &RaftEntry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(facts) => facts.0.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    /// Forgets the entries outside `kept`.
+    fn keep(&mut self, kept: Range<u64>) {
+        self.generation += 1;
+        self.cache.retain(|index, _| kept.contains(index));
+        self.cache_bytes = self.cache.values().map(|(_, size)| size).sum();
+        self.terms.retain(|index, _| *index < kept.end);
     }
 }
 
@@ -293,47 +296,44 @@ impl Shared {
         self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes and syncs all that waits, then tells openraft.
+    /// Writes and syncs all waiting entries, then notifies openraft.
     fn flush(&self) {
-        let (waiting, end) = {
-            let mut state = self.state();
-            (std::mem::take(&mut state.unwritten), state.end())
-        };
+        let waiting = std::mem::take(&mut self.state().unwritten);
         let result = {
             let mut file = self.file();
-            let now = os_now(&self.os);
-            waiting.iter().try_for_each(|unwritten| file.append(now, &unwritten.batches)).and_then(|()| file.sync())
+            waiting.iter().try_for_each(|unwritten| file.append(unwritten.first, &unwritten.batches)).and_then(|()| file.sync())
         };
-        if result.is_ok() {
-            self.state().let_go(end);
+        if let (Ok(()), Some(last)) = (&result, waiting.last()) {
+            self.state().evict(last.first + last.batches.len() as u64);
         }
         for unwritten in waiting {
-            let told = result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()));
-            unwritten.flushed.io_completed(told);
+            unwritten.flushed.io_completed(result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string())));
         }
     }
 
-    /// Entries `first .. end` that are no longer in memory, none behind the one with which they have [`KEPT_FACTS`].
-    fn read_file(&self, first: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
-        let offset = |index| i64::try_from(index).map(Offset).map_err(io::Error::other);
-        let (mut entries, mut facts) = (vec![], 0);
-        self.file().visit(offset(first)?, offset(end)?, &mut |batch| {
-            let entry = entry::decode(batch)?;
-            facts += count_facts(&entry);
-            entries.push(entry);
-            Ok(facts < KEPT_FACTS)
-        })?;
-        Ok(entries)
+    fn read_files(&self, range: Range<u64>) -> io::Result<Vec<RaftEntry>> {
+        let bytes = self.reader.read(range, self.limits.read_bytes)?;
+        entry::decode_all(&bytes).map(|decoded| Ok(decoded?.0)).collect()
+    }
+
+    /// Stores `snapshot`, unless a newer one was installed while it was being built.
+    fn write_snapshot(&self, snapshot: Snapshot) -> io::Result<Snapshot> {
+        let stored = self.state().snapshot.as_ref().and_then(|stored| stored.state.log_id);
+        if snapshot.state.log_id > stored {
+            self.os.disk.write_atomically(&self.folder.join(snapshot::FILE), &snapshot.bytes)?;
+            self.state().snapshot = Some(snapshot.clone());
+        }
+        Ok(snapshot)
     }
 }
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Store").field("directory", &self.shared.directory).finish_non_exhaustive()
+        f.debug_struct("Store").field("folder", &self.shared.folder).finish_non_exhaustive()
     }
 }
 
-/// Entries in order, a piece of them in memory at a time: a start applies the whole log, which is many times larger there than on disk.
+/// Streams entries with one bounded read in memory at a time, because a start applies everything after the snapshot.
 struct Pieces {
     store: Store,
     rest: Range<u64>,
@@ -343,19 +343,6 @@ struct Pieces {
 
 type Reading = Pin<Box<dyn Future<Output = io::Result<Vec<RaftEntry>>> + Send>>;
 
-impl Pieces {
-    fn new(store: &Store, asked: &impl RangeBounds<u64>) -> Self {
-        let Range { start, end } = indexes(asked);
-        let log_end = store.shared.state().end();
-        Self { store: store.clone(), rest: start..end.min(log_end), read: vec![].into_iter(), reading: None }
-    }
-
-    fn begin_next(&mut self) {
-        let (store, rest) = (self.store.clone(), self.rest.clone());
-        self.reading = Some(Box::pin(async move { store.piece(rest).await }));
-    }
-}
-
 impl Stream for Pieces {
     type Item = io::Result<RaftEntry>;
 
@@ -364,13 +351,11 @@ impl Stream for Pieces {
             if let Some(entry) = self.read.next() {
                 return Poll::Ready(Some(Ok(entry)));
             }
-            let Some(reading) = &mut self.reading else {
-                if self.rest.is_empty() {
-                    return Poll::Ready(None);
-                }
-                self.begin_next();
-                continue;
-            };
+            if self.rest.is_empty() {
+                return Poll::Ready(None);
+            }
+            let (store, rest) = (self.store.clone(), self.rest.clone());
+            let reading = self.reading.get_or_insert_with(|| Box::pin(async move { store.read(rest).await }));
             let read = ready!(reading.as_mut().poll(context));
             self.reading = None;
             match read {
@@ -406,16 +391,23 @@ impl RaftLogReader<Types> for Store {
         &mut self,
         range: R,
     ) -> impl Stream<Item = io::Result<RaftEntry>> + Send {
-        Pieces::new(self, &range)
+        Pieces { store: self.clone(), rest: indexes(&range), read: vec![].into_iter(), reading: None }
     }
 
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + fmt::Debug + Send>(&mut self, range: R) -> io::Result<Vec<RaftEntry>> {
-        let mut pieces = Pieces::new(self, &range);
-        let mut entries = vec![];
-        while let Some(entry) = poll_fn(|context| Pin::new(&mut pieces).poll_next(context)).await {
-            entries.push(entry?);
+        let (mut rest, mut entries) = (indexes(&range), vec![]);
+        loop {
+            let read = self.read(rest.clone()).await?;
+            let Some(last) = read.last() else { return Ok(entries) };
+            rest.start = last.log_id.index + 1;
+            entries.extend(read);
         }
-        Ok(entries)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
+        let entries = self.read(start..end).await?;
+        // A deposed leader's replication task may still ask for entries that were purged meanwhile.
+        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { vec![] })
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Ballot>> {
@@ -426,8 +418,9 @@ impl RaftLogReader<Types> for Store {
 impl RaftLogStorage<Types> for Store {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        Ok(LogState { last_purged_log_id: None, last_log_id: self.shared.state().last })
+    async fn get_log_state(&mut self) -> io::Result<openraft::LogState<Types>> {
+        let state = self.shared.state();
+        Ok(openraft::LogState { last_purged_log_id: state.log.purged, last_log_id: state.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -436,9 +429,9 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_vote(&mut self, vote: &Ballot) -> io::Result<()> {
         let vote = *vote;
-        self.on_worker(move |shared| {
-            let directory_id = shared.state().membership.get_node(&vote.leader_id.voted_for).map_or([0; 16], |voter| voter.directory);
-            write_vote(&shared.os.disk, &shared.directory, &vote, directory_id)?;
+        self.on(&self.shared.writer, move |shared| {
+            let directory = shared.state().membership.get_node(&vote.leader_id.voted_for).map(|voter| voter.identity.directory);
+            state_files::write_vote(&shared.os.disk, &shared.folder, &vote, directory.unwrap_or_default())?;
             shared.state().vote = Some(vote);
             Ok(())
         })
@@ -450,121 +443,65 @@ impl RaftLogStorage<Types> for Store {
         I: IntoIterator<Item = RaftEntry> + Send,
         I::IntoIter: Send,
     {
+        let entries: Vec<RaftEntry> = entries.into_iter().collect();
+        let Some(first) = entries.first().map(|entry| entry.log_id.index) else {
+            flushed.io_completed(Ok(()));
+            return Ok(());
+        };
+        let has_others = |entry: &RaftEntry| matches!(&entry.payload, EntryPayload::Membership(new) if new.nodes().count() > 1);
+        let (leader, is_shared) = {
+            let state = self.shared.state();
+            (state.vote.map_or(0, |vote| vote.leader_id.voted_for), state.log.shared)
+        };
+        if !is_shared && entries.iter().any(has_others) {
+            self.mark_shared().await?;
+        }
         let timestamp = self.shared.os.clock.now().0;
+        let batches = entries.iter().map(|entry| entry::encode(entry, leader, timestamp)).collect::<Result<Vec<_>, _>>()?;
         let idle = {
             let mut state = self.shared.state();
-            let leader = state.vote.map_or(0, |vote| vote.leader_id.voted_for);
-            let mut batches = vec![];
-            for entry in entries {
-                batches.push(entry::encode(&entry, leader, timestamp)?);
-                state.remember(entry);
-            }
-            let idle = state.unwritten.is_empty();
-            state.unwritten.push(Unwritten { batches, flushed });
-            idle
+            entries.into_iter().zip(&batches).for_each(|(entry, batch)| state.remember(entry, batch.len()));
+            state.unwritten.push(Unwritten { first, batches, flushed });
+            state.unwritten.len() == 1
         };
-        // If others waited already, the flush that is queued for them takes this too.
+        // Otherwise a flush is queued already, and takes these entries too.
         if idle {
             let shared = Arc::clone(&self.shared);
-            self.shared.worker.try_hand_over(move || shared.flush()).map_err(io::Error::other)?;
+            self.shared.writer.try_hand_over(move || shared.flush()).map_err(io::Error::other)?;
         }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        // Only a follower whose log parted from its leader's is asked to.
-        Err(io::Error::new(io::ErrorKind::Unsupported, format!("the metadata log of a lone voter is never cut off behind {last:?}")))
+        self.on(&self.shared.writer, move |shared| {
+            {
+                let mut state = shared.state();
+                if end_of(last) >= end_of(state.last) {
+                    return Ok(());
+                }
+                state.keep(0..end_of(last));
+                state.last = last.max(state.log.purged);
+            }
+            shared.file().truncate(end_of(last))
+        })
+        .await
     }
 
-    async fn purge(&mut self, _: LogId) -> io::Result<()> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "the metadata log is kept whole in this release"))
-    }
-}
-
-fn write_vote(disk: &Disk, folder: &Path, vote: &Ballot, directory_id: [u8; 16]) -> io::Result<()> {
-    let voted = i64::try_from(vote.leader_id.voted_for).map_err(io::Error::other)?;
-    let state = serde_json::json!({
-        "leaderId": if vote.committed { voted } else { -1 },
-        "leaderEpoch": vote.leader_id.term,
-        "votedId": voted,
-        "votedDirectoryId": Uuid(directory_id).to_string(),
-        "data_version": 1,
-    });
-    disk.write_atomically(&folder.join(QUORUM_STATE), state.to_string().as_bytes())
-}
-
-fn read_vote(disk: &Disk, folder: &Path) -> Result<Ballot, StoreError> {
-    let path = folder.join(QUORUM_STATE);
-    let bytes = disk.read(&path).map_err(|source| StoreError::Io { path: path.clone(), source })?;
-    let wrong = |reason: String| StoreError::QuorumState { path: path.clone(), reason };
-    let state: serde_json::Value = serde_json::from_slice(&bytes).map_err(|error| wrong(error.to_string()))?;
-    let number = |name: &str| state.get(name).and_then(serde_json::Value::as_i64).ok_or_else(|| wrong(format!("`{name}` is no number")));
-    let natural = |name: &str| number(name).and_then(|value| u64::try_from(value).map_err(|_| wrong(format!("`{name}` is negative"))));
-    if number("data_version")? != 1 {
-        return Err(wrong("only `data_version` 1 is known".to_owned()));
-    }
-    let (term, voted) = (natural("leaderEpoch")?, natural("votedId")?);
-    let led = number("leaderId")? >= 0;
-    Ok(if led { Ballot::new_committed(term, voted) } else { Ballot::new(term, voted) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DIRECTORY: &str = "/data";
-
-    fn facts(count: usize) -> Vec<Record> {
-        vec![Record::FeatureLevel { name: "metadata.version".to_owned(), level: 30 }; count]
-    }
-
-    fn formatted(decisions: &[Vec<Record>]) -> Os {
-        let os = Os::in_memory();
-        os.disk.create_dir_all(Path::new(DIRECTORY)).expect("memory");
-        write_new(&os, &Path::new(DIRECTORY).join(METADATA_FOLDER), 1, [5; 16], decisions).expect("memory");
-        os
-    }
-
-    fn open(os: &Os) -> Store {
-        Store::open(os, Path::new(DIRECTORY)).expect("formatted")
-    }
-
-    /// The indexes of the entries `asked`, and the most that were in memory at once.
-    async fn read(store: &Store, asked: &Range<u64>) -> (Vec<u64>, usize) {
-        let (mut indexes, mut most) = (vec![], 0);
-        let mut pieces = Pieces::new(store, asked);
-        while let Some(entry) = poll_fn(|context| Pin::new(&mut pieces).poll_next(context)).await {
-            indexes.push(entry.expect("readable").log_id.index);
-            most = most.max(pieces.read.len() + 1);
-        }
-        (indexes, most)
-    }
-
-    #[tokio::test]
-    async fn a_long_log_is_read_a_piece_at_a_time() {
-        let entries = KEPT + 2 * PIECE + 3;
-        let store = open(&formatted(&vec![facts(1); usize::try_from(entries - 1).expect("small")]));
-        for (asked, expected) in [(0..entries, 0..entries), (7..entries + 9, 7..entries), (5..5, 5..5)] {
-            let (indexes, most) = read(&store, &asked).await;
-            assert_eq!(indexes, expected.collect::<Vec<_>>());
-            assert!(most as u64 <= PIECE, "{most} at once");
-        }
-    }
-
-    #[tokio::test]
-    async fn large_entries_leave_the_memory_once_they_are_written() {
-        let os = formatted(&[]);
-        let mut store = open(&os);
-        let large = Facts(facts(KEPT_FACTS / 5).into());
-        for index in 1..13 {
-            let entry = RaftEntry { log_id: LogId::new(FIRST_TERM.into(), index), payload: EntryPayload::Normal(large.clone()) };
-            store.append([entry], IOFlushed::noop()).await.expect("taken");
-        }
-        store.close().await;
-        for store in [store, open(&os)] {
-            assert_eq!(store.shared.state().recent.len(), 5);
-            let (indexes, most) = read(&store, &(1..13)).await;
-            assert_eq!((indexes, most), ((1..13).collect(), 5));
-        }
+    async fn purge(&mut self, last: LogId) -> io::Result<()> {
+        self.on(&self.shared.writer, move |shared| {
+            let log = {
+                let mut state = shared.state();
+                state.keep(last.index + 1..u64::MAX);
+                state.log.purged = Some(last);
+                if end_of(state.last) <= last.index + 1 {
+                    state.last = Some(last);
+                    state.terms.clear();
+                }
+                state.log.clone()
+            };
+            state_files::write_log_state(&shared.os.disk, &shared.folder, &log)?;
+            shared.file().purge(last.index + 1)
+        })
+        .await
     }
 }

@@ -1,12 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use milena_config::BrokerConfig;
 use milena_engine::metadata::{
     CreateTopic, CreateTopicError, CreateTopics, CreateTopicsResult, DirectoryId, Endpoint, RegisterBroker, Registered, SecurityProtocol,
     TopicRef,
 };
-use milena_engine::types::{Offset, TopicId};
+use milena_engine::types::TopicId;
 use milena_os::disk::Disk;
 use milena_os::disk::sim::{Crash, Faults, SimDisk};
 use milena_os::entropy::{Entropy, Random};
@@ -160,21 +158,17 @@ async fn a_failing_disk_stops_the_controller_and_says_so() {
     assert_eq!(controller.ask(create("orders")).await.map(drop), Err(ControllerError::NotController));
 }
 
-/// A proposal that openraft has not taken out of its queue yet is in no log; all the same it is committed.
+/// A proposal that openraft has not taken out of its queue yet is in no log, but will be committed.
 #[tokio::test]
-async fn a_machine_that_is_loaded_anew_knows_what_was_still_on_its_way() {
+async fn a_reloaded_controller_knows_proposals_that_were_still_queued() {
     let os = formatted();
-    let published = Arc::new(Published::default());
-    let opened = Desk::open(&os, Path::new(DIRECTORY), BrokerId(1), Options::default(), &published).await;
-    let (mut desk, _controller) = opened.expect("starts");
-    for request in [registration(1), create("orders")] {
-        let (answer, _) = oneshot::channel();
-        desk.on_ask(request, answer).await.expect("proposed");
-    }
-    assert!(published.image().topic("orders").is_none(), "on its way");
-    desk.reload().await.expect("loaded anew");
-    assert!(desk.metadata.image().topic("orders").is_some());
-    assert_eq!(*desk.metadata.image(), *published.image());
+    let (controller, _running, _published) = start(&os).await;
+    let quorum = &controller.quorum;
+    let topic = milena_engine::metadata::Record::Topic { name: "orders".to_owned(), topic_id: TopicId([1; 16]) };
+    quorum.raft.write(types::Facts([topic].into())).await.expect("queued");
+    assert!(quorum.applied.borrow().image.topic("orders").is_none(), "not committed yet");
+    assert_eq!(active::until_elected(quorum).await, Ok(1));
+    assert!(quorum.applied.borrow().image.topic("orders").is_some());
 }
 
 #[tokio::test]

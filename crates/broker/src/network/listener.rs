@@ -280,6 +280,10 @@ async fn admit(
 async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {
     let peer = facts.peer;
     let end = Connection::new(Arc::clone(&broker), stream, facts).run().await;
+    report_end(&broker, peer, &end);
+}
+
+pub(super) fn report_end(broker: &Broker, peer: SocketAddr, end: &End) {
     if let End::Encode { .. } = end {
         // A reply that its version cannot carry is our own fault.
         tracing::error!(%peer, reason = %end, "reply_not_encoded");
@@ -291,7 +295,7 @@ async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {
     }
 }
 
-fn report_panic(ended: Result<(), tokio::task::JoinError>) {
+pub(super) fn report_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {

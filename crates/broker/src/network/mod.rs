@@ -2,4 +2,5 @@
 
 pub mod buffer_pool;
 pub mod connection;
+pub(crate) mod controller_listener;
 pub mod listener;

@@ -229,6 +229,26 @@ metrics! {
     metadata_topics: Gauge = "milena_metadata_topics", kafka "kafka.controller:type=KafkaController,name=GlobalTopicCount";
     /// Last entry of the metadata log that this node has applied.
     metadata_applied_offset: Gauge = "milena_metadata_applied_offset", kafka "kafka.server:type=broker-metadata-metrics,name=last-applied-record-offset";
+    /// 1 on the active controller, else 0.
+    quorum_active: Gauge = "milena_quorum_active_controller", kafka "kafka.controller:type=KafkaController,name=ActiveControllerCount";
+    /// Node id of the leader of the metadata quorum; -1 while this node knows none.
+    quorum_leader: Gauge = "milena_quorum_leader_id", kafka "kafka.server:type=raft-metrics,name=current-leader";
+    /// The newest epoch of the metadata quorum that this node knows.
+    quorum_epoch: Gauge = "milena_quorum_epoch", kafka "kafka.server:type=raft-metrics,name=current-epoch";
+    /// Leaders of the metadata quorum that this node has seen since it started, not counting a sole voter.
+    quorum_leader_changes: Counter = "milena_quorum_leader_changes_total", kafka "kafka.controller:type=KafkaController,name=NewActiveControllersCount";
+    /// Voters of the metadata quorum.
+    quorum_voters: Gauge = "milena_quorum_voters", kafka "kafka.server:type=raft-metrics,name=number-of-voters";
+    /// On the active controller, voters that have not answered within `controller.quorum.fetch.timeout.ms`.
+    quorum_voters_unreachable: Gauge = "milena_quorum_voters_unreachable";
+    /// Offset after the last entry in this node's metadata log.
+    quorum_log_end: Gauge = "milena_quorum_log_end_offset", kafka "kafka.server:type=raft-metrics,name=log-end-offset";
+    /// Offset after the last metadata entry that this node knows to be committed.
+    quorum_high_watermark: Gauge = "milena_quorum_high_watermark", kafka "kafka.server:type=raft-metrics,name=high-watermark";
+    /// Size of this node's metadata log, without its snapshot.
+    quorum_log_bytes: Gauge = "milena_quorum_log_bytes";
+    /// Offset of the last entry in this node's metadata snapshot; -1 without one.
+    quorum_snapshot_offset: Gauge = "milena_quorum_snapshot_offset";
 
     /// What clients pushed last that were asked for their metrics (KIP-714); `metric` is the client's name for it, and the client and the
     /// attributes of the number are further labels.

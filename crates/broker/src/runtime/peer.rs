@@ -114,6 +114,42 @@ impl Peer {
     }
 }
 
+/// For requests that are not part of Kafka's protocol.
+impl Peer {
+    /// As [`Peer::call`]. `encode` gets the correlation id and writes the frame after its size. Returns what follows the correlation id.
+    pub(crate) async fn call_encoded(
+        &mut self,
+        encode: impl FnOnce(&mut Encoder, i32) -> io::Result<()>,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        self.encoder = Encoder::new();
+        self.encoder.i32(0);
+        encode(&mut self.encoder, self.correlation_id)?;
+        let size = i32::try_from(self.encoder.buf.len() - 4).unwrap_or(i32::MAX);
+        self.encoder.buf[..4].copy_from_slice(&size.to_be_bytes());
+        let clock = self.os.clock.clone();
+        let (stream, frame) = tokio::select! {
+            biased;
+            exchanged = self.exchange() => exchanged?,
+            () = clock.sleep(timeout) => return Err(PeerError::TimedOut(timeout)),
+        };
+        let (expected, found) = (self.correlation_id, frame.first_chunk().map(|id| i32::from_be_bytes(*id)));
+        if found != Some(expected) {
+            return Err(ResponseError::Correlation { expected, found: found.unwrap_or(-1) }.into());
+        }
+        self.stream = Some(stream);
+        Ok(frame.slice(4..))
+    }
+
+    /// Returns when the idle connection has closed, or at once if there is none.
+    pub(crate) async fn closed(&mut self) {
+        if let Some(stream) = self.stream.take() {
+            drop(stream.read(&mut [0]).await);
+        }
+    }
+}
+
 async fn read_frame(stream: &Stream) -> Result<Bytes, PeerError> {
     let mut size = [0; 4];
     stream.read_exact(&mut size).await?;

@@ -6,6 +6,7 @@
 //!
 //! Stop: no new connection and no new request, what was begun is answered, partitions are closed, the clean stop is noted last.
 
+mod controller_listeners;
 mod disk_watchdog;
 mod request_memory;
 pub mod scrape;
@@ -50,6 +51,7 @@ use crate::runtime::admission::Admission;
 use crate::runtime::options::Options;
 use crate::runtime::shutdown::{Stop, Stopping};
 use crate::runtime::waiters::Waiters;
+use crate::server::controller_listeners::ControllerListeners;
 use crate::server::scrape::Scraper;
 use crate::startup::lifecycle::{Claimed, Home, HomeError};
 
@@ -88,6 +90,7 @@ pub struct Server {
     exposed: Arc<Exposed>,
     metrics: JoinSet<()>,
     controller: JoinHandle<()>,
+    controller_listeners: ControllerListeners,
 }
 
 /// How much a stop has closed. Who stops a broker for good tells if it was not all; a test that starts it again need not ask.
@@ -113,6 +116,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let broker = Arc::new(assemble(config, os, &home, cluster)?);
     broker.housekeeping.belongs_to(&broker.maintenance);
     let controller = watch_controller(&broker, running);
+    let controller_listeners = controller_listeners::start(&broker).await?;
     directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
     hosting::tidy(&broker, &broker.image()).map_err(|error| StartError::Failed(error.to_string()))?;
     let begun = broker.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
@@ -153,7 +157,17 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     mover::start(&broker.maintenance, &mut listeners).map_err(no_moves)?;
     cleaner::start(&broker.maintenance, &mut listeners).map_err(|error| StartError::Failed(format!("a cleaner thread: {error}")))?;
     exposed.set_health(Health::Serving);
-    Ok(Server { broker, home, addresses, metrics_address, listeners: Mutex::new(listeners), exposed, metrics, controller })
+    Ok(Server {
+        broker,
+        home,
+        addresses,
+        metrics_address,
+        listeners: Mutex::new(listeners),
+        exposed,
+        metrics,
+        controller,
+        controller_listeners,
+    })
 }
 
 /// Begins to write where the next recovery may go on in each partition: a clean stop leaves nothing of that, and what follows may be a kill, after
@@ -191,6 +205,11 @@ impl Server {
     /// In the order of `listeners`.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// Those of the controller listeners, which [`Server::addresses`] does not include.
+    pub fn controller_addresses(&self) -> &[SocketAddr] {
+        &self.controller_listeners.addresses
     }
 
     /// Where metrics and health are served.
@@ -269,25 +288,31 @@ impl Server {
 
 type Bound = (ListenerConfig, Listener, SocketAddr);
 
+/// Binds the broker listeners, and checks that the controller listeners can be bound.
 async fn bind_all(os: &Os, config: &BrokerConfig) -> Result<Vec<Bound>, StartError> {
     let mut bound = Vec::new();
     for listener in config.listeners.iter().filter(|listener| !listener.controller) {
-        if listener.protocol != milena_config::listener::SecurityProtocol::Plaintext {
-            return Err(StartError::Protocol { listener: listener.to_string(), protocol: listener.protocol.name() });
-        }
-        let no_address = |source| StartError::NoAddress { listener: listener.to_string(), source };
-        let address = os.net.place(listener.host.as_deref(), listener.port).await.map_err(no_address)?;
-        let options = ListenOptions {
-            backlog: config.connections.listen_backlog,
-            send_buffer: config.connections.send_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
-            receive_buffer: config.connections.receive_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
-        };
-        let refused = |source| StartError::Bind { listener: listener.to_string(), source };
-        let socket = os.net.bind(address, options).map_err(refused)?;
-        let address = socket.local_addr().map_err(no_address)?;
-        bound.push((listener.clone(), socket, address));
+        bound.push(bind(os, config, listener).await?);
     }
+    controller_listeners::check_ports(os, config).await?;
     Ok(bound)
+}
+
+async fn bind(os: &Os, config: &BrokerConfig, listener: &ListenerConfig) -> Result<Bound, StartError> {
+    if listener.protocol != milena_config::listener::SecurityProtocol::Plaintext {
+        return Err(StartError::Protocol { listener: listener.to_string(), protocol: listener.protocol.name() });
+    }
+    let no_address = |source| StartError::NoAddress { listener: listener.to_string(), source };
+    let address = os.net.place(listener.host.as_deref(), listener.port).await.map_err(no_address)?;
+    let options = ListenOptions {
+        backlog: config.connections.listen_backlog,
+        send_buffer: config.connections.send_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
+        receive_buffer: config.connections.receive_buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok()),
+    };
+    let refused = |source| StartError::Bind { listener: listener.to_string(), source };
+    let socket = os.net.bind(address, options).map_err(refused)?;
+    let address = socket.local_addr().map_err(no_address)?;
+    Ok((listener.clone(), socket, address))
 }
 
 fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) -> Result<Broker, StartError> {

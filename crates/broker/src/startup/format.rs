@@ -1,20 +1,22 @@
-//! Formatting a node's directories by hand, and looking at them: what `milena storage` does. A broker formats empty directories itself;
-//! this is for scripts that were written for Kafka, and for who wants to choose the cluster's id or its feature levels.
+//! Formats and inspects a node's directories: what `milena storage` does. A standalone node formats empty directories itself; every
+//! node of a cluster must be formatted with the cluster's id.
 //!
 //! Not here: what makes a directory fit to start from (`lifecycle`), which levels there are (`engine/metadata/features`, `releases`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
+use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::adoption::Carried;
 use milena_engine::metadata::{Record, SUPPORTED_FEATURES, releases};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 
+use crate::controller::store::Bootstrap;
+use crate::runtime::peer::Address;
 use crate::startup::adoption;
-use crate::startup::lifecycle::{self, HomeError, META};
+use crate::startup::lifecycle::{self, HomeError, META, NewLog};
 
 /// What directories are to be formatted with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +26,27 @@ pub struct Format {
     /// Pass over directories that are formatted already.
     pub ignore_formatted: bool,
     pub levels: Levels,
+}
+
+/// How a node's metadata quorum begins (KIP-853).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InitialQuorum {
+    /// As the options say: the node is the only voter, is one of `controller.quorum.voters`, or joins an existing quorum.
+    FromOptions,
+    /// The node founds the cluster as its only voter.
+    Standalone,
+    /// These controllers found the cluster together. A node that is not among them joins it.
+    Voters(Vec<InitialVoter>),
+    /// The node joins an existing quorum, unless `controller.quorum.voters` makes it a founder.
+    Join,
+}
+
+/// One element of `--initial-controllers`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InitialVoter {
+    pub id: u32,
+    pub address: HostPort,
+    pub directory_id: [u8; 16],
 }
 
 /// The feature levels of a cluster, by name; `metadata.version` among them.
@@ -123,6 +146,11 @@ impl Levels {
 ///
 /// Errors: those before the one at fault stay formatted.
 pub fn format(os: &Os, config: &BrokerConfig, ask: &Format) -> Result<Report, FormatError> {
+    format_with_quorum(os, config, ask, &InitialQuorum::FromOptions)
+}
+
+/// As [`format`], for a node of a dynamic quorum.
+pub fn format_with_quorum(os: &Os, config: &BrokerConfig, ask: &Format, quorum: &InitialQuorum) -> Result<Report, FormatError> {
     let node = BrokerId(config.node_id);
     let others = config.log_dirs.iter().filter(|path| **path != config.metadata_log_dir);
     let (mut found, mut failed, mut is_one_formatted) = (vec![], vec![], false);
@@ -153,11 +181,27 @@ pub fn format(os: &Os, config: &BrokerConfig, ask: &Format) -> Result<Report, Fo
     let mut report = Report { ignored: failed.into_iter().map(|(path, _)| path).collect(), ..Report::default() };
     for directory in found {
         let holds_metadata = directory.path == config.metadata_log_dir;
-        let facts = if holds_metadata { ask.levels.facts() } else { vec![] };
-        lifecycle::format(os, &directory.path, &ask.cluster_id, node, holds_metadata.then_some(facts))?;
+        lifecycle::format(os, &directory.path, &ask.cluster_id, node, holds_metadata.then(|| new_log(config, &ask.levels, quorum)))?;
         report.formatted.push(Formatted { path: directory.path, holds_metadata });
     }
     Ok(report)
+}
+
+fn new_log(config: &BrokerConfig, levels: &Levels, quorum: &InitialQuorum) -> NewLog {
+    let is_only_voter = config.is_standalone() || config.roles().controller && config.raft().voters.len() == 1;
+    let voters = match quorum {
+        InitialQuorum::FromOptions if is_only_voter => return NewLog::SoleVoter(levels.facts()),
+        InitialQuorum::Standalone => return NewLog::SoleVoter(levels.facts()),
+        InitialQuorum::FromOptions | InitialQuorum::Join => &[][..],
+        InitialQuorum::Voters(voters) => voters,
+    };
+    let address = |voter: &InitialVoter| Address { host: voter.address.host.clone(), port: voter.address.port };
+    let bootstrap = Bootstrap {
+        features: levels.in_force().map(|(name, level)| (name.to_owned(), level)).collect(),
+        voters: voters.iter().map(|voter| (voter.id.into(), address(voter))).collect(),
+    };
+    let own = voters.iter().find(|voter| i32::try_from(voter.id) == Ok(config.node_id));
+    NewLog::Empty { bootstrap, directory_id: own.map(|voter| voter.directory_id) }
 }
 
 /// What the node's directories hold.

@@ -8,7 +8,8 @@
 //!   written by the next life: without it every log is recovered and leadership is in doubt (rules 83, 110). Kafka before 3.7 leaves it empty:
 //!   that it is there says that the logs are whole, and the epoch is for the registration only.
 //!
-//! An empty directory is formatted, and the log says so; one that a Kafka has left is taken over (`adoption`). Nothing is ever overwritten: a
+//! An empty directory is formatted, and the log says so, unless that would found a cluster although the options name other nodes;
+//! one that a Kafka has left is taken over (`adoption`). Nothing is ever overwritten: a
 //! directory of another cluster or node, or one with files but without `meta.properties`, is refused with the reason and what to do.
 //!
 //! One that cannot be read or written is offline until another start: a disk may fail while the others go on. That with the metadata log cannot be
@@ -26,7 +27,7 @@ use milena_os::Os;
 use milena_os::disk::{DirLock, Disk, LockError};
 use milena_protocol::Uuid;
 
-use crate::controller::store::{self, METADATA_FOLDER, StoreError};
+use crate::controller::store::{self, Bootstrap, METADATA_FOLDER, StoreError};
 use crate::startup::adoption::{self, AdoptError, Place, Whose};
 
 pub(crate) const META: &str = "meta.properties";
@@ -87,6 +88,10 @@ pub enum HomeError {
     MetadataLogMissing { path: PathBuf, cluster: String },
     #[error("{} is empty, and a directory in which this node has partitions is missing: is its disk mounted? If it is lost, and this is a new one: milena storage format --ignore-formatted --cluster-id {cluster} --config FILE", path.display())]
     NotMounted { path: PathBuf, cluster: String },
+    #[error("{} is not formatted, and the options name other nodes: run `milena storage format --cluster-id ID --config FILE` with the id of the cluster", path.display())]
+    NotFormatted { path: PathBuf },
+    #[error("{} holds Kafka's metadata log, and the options name other nodes: only the directories of a single-node Kafka can be taken over", path.display())]
+    KafkaCluster { path: PathBuf },
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -180,8 +185,12 @@ impl Claimed {
                 }
                 cluster
             }
-            None => Uuid(os.entropy.uuid()).to_string(),
+            None if config.is_standalone() => Uuid(os.entropy.uuid()).to_string(),
+            None => return Err(HomeError::NotFormatted { path: config.metadata_log_dir.clone() }),
         };
+        if !config.is_standalone() && adoption::whose(&os.disk, &config.metadata_log_dir)? == Whose::Kafkas {
+            return Err(HomeError::KafkaCluster { path: config.metadata_log_dir.clone() });
+        }
         take_over(os, config, &mut found)?;
         // The metadata log's first: a format that is cut short must not leave others beside an empty one, which would be refused for ever.
         found.sort_by_key(|found| found.path != config.metadata_log_dir);
@@ -251,7 +260,7 @@ fn enter(os: &Os, found: Found, cluster_id: &str, node: BrokerId, holds_metadata
     let id = match &found.meta {
         Some(Meta { directory_id: Some(id), .. }) => *id,
         Some(_) => return Err(HomeError::Meta { path: found.path.join(META), reason: "no `directory.id`".to_owned() }),
-        None => format(os, &found.path, cluster_id, node, holds_metadata.then(Vec::new))?,
+        None => format(os, &found.path, cluster_id, node, holds_metadata.then(|| NewLog::SoleVoter(vec![])))?,
     };
     let directory = Directory { path: found.path, id, clean: clean_stop.is_some(), _lock: found.lock };
     Ok((directory, clean_stop.and_then(|stop| stop.broker_epoch)))
@@ -415,18 +424,27 @@ fn one_cluster(found: &[Found]) -> Result<Option<String>, HomeError> {
     Ok(Some(first.cluster_id.clone()))
 }
 
-/// Makes an empty directory one of the cluster's. `metadata`: the first facts of the metadata log, if it is to be in this directory.
-pub(crate) fn format(
-    os: &Os,
-    path: &Path,
-    cluster_id: &str,
-    node: BrokerId,
-    metadata: Option<Vec<Record>>,
-) -> Result<DirectoryId, HomeError> {
-    let id = os.entropy.uuid();
-    if let Some(facts) = metadata {
+/// The metadata log that a format writes.
+#[derive(Debug, Clone)]
+pub(crate) enum NewLog {
+    /// This node founds the cluster alone, with these first records.
+    SoleVoter(Vec<Record>),
+    /// This node joins a quorum, or founds one with others. `directory_id` is set if the operator has chosen it.
+    Empty { bootstrap: Bootstrap, directory_id: Option<[u8; 16]> },
+}
+
+/// Makes an empty directory one of the cluster's. `metadata` is set for the directory that holds the metadata log.
+pub(crate) fn format(os: &Os, path: &Path, cluster_id: &str, node: BrokerId, metadata: Option<NewLog>) -> Result<DirectoryId, HomeError> {
+    let id = match &metadata {
+        Some(NewLog::Empty { directory_id: Some(id), .. }) => *id,
+        Some(NewLog::Empty { directory_id: None, .. } | NewLog::SoleVoter(_)) | None => os.entropy.uuid(),
+    };
+    if let Some(log) = metadata {
         let voter = u64::try_from(node.get()).map_err(|error| failed(path)(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
-        store::format(os, path, voter, id, facts)?;
+        match log {
+            NewLog::SoleVoter(facts) => store::format(os, path, voter, id, facts)?,
+            NewLog::Empty { bootstrap, .. } => store::format_empty(os, path, voter, id, bootstrap)?,
+        }
         // Before the directory counts as formatted: a power loss may keep the one name and take the other.
         os.disk.sync_dir(path).map_err(failed(path))?;
     }

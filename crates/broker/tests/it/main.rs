@@ -25,6 +25,7 @@ mod metrics;
 mod power;
 mod power_safe;
 mod public_paths;
+mod quorum;
 mod request_limits;
 mod telemetry;
 mod topics;

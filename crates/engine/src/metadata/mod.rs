@@ -39,6 +39,7 @@ mod recovery;
 pub mod releases;
 mod scram;
 mod sessions;
+mod snapshot;
 mod timers;
 mod topics;
 

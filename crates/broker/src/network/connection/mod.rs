@@ -15,6 +15,7 @@
 
 pub mod head;
 pub mod receive;
+mod scope;
 mod scratch;
 
 use std::collections::VecDeque;
@@ -31,11 +32,14 @@ use milena_protocol::{DecodeError, EncodeError};
 
 use self::head::{Head, HeadError};
 use self::receive::{FrameError, Receive, Room};
-use crate::api::context::{Broker, Context, Facts};
+pub(crate) use self::scope::Scope;
+use crate::api::context::{Broker, Context, Facts, ListenerKind};
 use crate::api::produce::NoReply;
 use crate::api::reply::{Output, ReplyHead};
 use crate::api::{self, Handler, fetch, produce};
+use crate::controller::is_quorum_request;
 use crate::replica::partition::turn::Turns;
+use crate::runtime::shutdown::Stopping;
 use crate::runtime::waiters::{Registration, Signal};
 
 /// Requests of one connection that may wait for their reply at once (Java clients send five).
@@ -126,6 +130,7 @@ enum Stopped {
 
 pub(crate) struct Connection {
     broker: Arc<Broker>,
+    scope: Scope,
     facts: Facts,
     stream: Stream,
     signal: Arc<Signal>,
@@ -148,14 +153,19 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(broker: Arc<Broker>, stream: Stream, facts: Facts) -> Self {
+        Self::in_scope(broker, Scope::Broker, stream, facts)
+    }
+
+    pub(crate) fn in_scope(broker: Arc<Broker>, scope: Scope, stream: Stream, facts: Facts) -> Self {
         let signal = Arc::new(Signal::default());
         let registration = broker.waiters.register(Arc::clone(&signal));
-        let receive = Receive::new(Arc::clone(&broker.admission), broker.config.connections.request_max_bytes);
+        let receive = scope.receive(&broker);
         let last_heard = broker.now().monotonic;
         let turns = Turns::of_client(&broker);
         let alarm = Alarm::new(broker.os.clock.clone());
         Self {
             broker,
+            scope,
             facts,
             stream,
             signal,
@@ -241,7 +251,7 @@ impl Connection {
     /// Sends what is made. A client that takes nothing is not waited for longer than one that says nothing, and not by a broker that
     /// stops.
     async fn send(&mut self) -> Result<(), End> {
-        let Self { broker, output, stream, last_heard, .. } = self;
+        let Self { broker, scope, output, stream, last_heard, .. } = self;
         output.send_now(stream)?;
         if output.is_empty() {
             return Ok(());
@@ -251,7 +261,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 sent = output.send_piece(stream, broker) => sent?,
-                () = last_words(broker) => return Err(End::Stopping),
+                () = last_words(broker, scope.stopping(broker)) => return Err(End::Stopping),
                 () = silence(broker, limit) => return Err(End::Idle),
             }
         }
@@ -273,6 +283,9 @@ impl Connection {
         let now = self.just_read.take().unwrap_or_else(|| self.broker.now());
         while self.ring.len() < RING_MAX {
             let Some(range) = self.receive.next_frame()? else { break };
+            if self.scope.kind() == ListenerKind::Controller {
+                return Ok(Stopped::AtSingle(range));
+            }
             let frame = &mut self.receive.bytes()[range.clone()];
             let head = Head::parse(frame)?;
             let Head { key, version, correlation_id, body, .. } = head;
@@ -312,10 +325,13 @@ impl Connection {
         let frame = self.receive.take_out(range);
         // What is answered already does not wait with it.
         self.send().await?;
-        let Self { broker, facts, output, last_heard, .. } = self;
+        if self.scope.kind() == ListenerKind::Controller && is_quorum_request(frame.content()) {
+            return self.handle_quorum_request(frame.content()).await;
+        }
+        let Self { broker, scope, facts, output, last_heard, .. } = self;
         let head = Head::parse(frame.content())?;
         let (key, asked_version) = (head.key, head.version);
-        let Some(Handler::Single(handle)) = api::handler(key) else { return Err(End::NotServed(key)) };
+        let Some(Handler::Single(handle)) = api::handler(key, scope.kind()) else { return Err(End::NotServed(key)) };
         // A version of ApiVersions that we do not know is answered in version 0 (rule 1).
         let known = (wire::info(key).accepts.0..=wire::info(key).accepts.1).contains(&asked_version);
         let version = if known { asked_version } else { 0 };
@@ -327,7 +343,7 @@ impl Connection {
             biased;
             handled = handle(&context, &frame.content()[head.body..], output.encoder()) => handled,
             // Who waits for others (a group, an acknowledgement) is not waited for by a broker that stops.
-            _ = broker.stopping.begun() => return Err(End::Stopping),
+            _ = scope.stopping(broker).begun() => return Err(End::Stopping),
         };
         if handled.is_err() {
             // What goes out before the connection ends is whole replies.
@@ -345,6 +361,15 @@ impl Connection {
             Err(api::HandleError::Decode(error)) => Err(End::Decode { key, version, error }),
             Err(api::HandleError::Encode(error)) => Err(End::Encode { key, version, error }),
         }
+    }
+
+    async fn handle_quorum_request(&mut self, frame: &[u8]) -> Result<(), End> {
+        let correlation_id = frame.get(4..).and_then(<[u8]>::first_chunk).ok_or(HeadError::Malformed)?;
+        let body = self.output.begin_frame(i32::from_be_bytes(*correlation_id), 0);
+        self.broker.cluster.controller.serve_quorum_request(frame, body).await?;
+        self.output.end_frame();
+        self.last_heard = self.broker.monotonic();
+        Ok(())
     }
 
     /// Makes the replies that can be made, in order (C1). Says whether any was.
@@ -401,7 +426,7 @@ impl Connection {
             return self.wait_for_journals().await;
         }
         // The signal is raised after that, too.
-        if self.broker.stopping.has_begun() {
+        if self.scope.stopping(&self.broker).has_begun() {
             return Err(End::Stopping);
         }
         let may_read = self.may_read();
@@ -425,7 +450,7 @@ impl Connection {
         let deadline = self.ring.front().and_then(Pending::deadline).map_or(Duration::MAX, |deadline| deadline.0);
         tokio::select! {
             biased;
-            _ = self.broker.stopping.begun() => return Err(End::Stopping),
+            _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
             () = self.signal.raised(), if !self.ring.is_empty() => {}
             () = self.broker.log_directories.room() => self.last_heard = self.broker.now().monotonic,
             () = self.broker.os.clock.sleep_until(deadline) => {}
@@ -461,17 +486,18 @@ impl Connection {
     /// Waits until there is memory for the frame under way, or until the first pending request may be answered.
     async fn wait_for_memory(&mut self) -> Result<(), End> {
         self.broker.metrics.request_memory_waits.increment();
+        let admission = Arc::clone(self.scope.admission(&self.broker));
         let give_up = self.broker.now().monotonic + MEMORY_PATIENCE;
         let answer = self.ring.front().and_then(Pending::deadline).filter(|answer| *answer < give_up);
         loop {
             // Taken before memory is asked for: what is given back in between is not missed.
-            let freed = self.broker.admission.freed();
+            let freed = admission.freed();
             if self.receive.room()? != Room::None {
                 return Ok(());
             }
             tokio::select! {
                 biased;
-                _ = self.broker.stopping.begun() => return Err(End::Stopping),
+                _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
                 () = self.signal.raised(), if !self.ring.is_empty() => return Ok(()),
                 () = freed => {}
                 () = self.broker.os.clock.sleep_until(answer.unwrap_or(give_up).0) => break,
@@ -529,12 +555,12 @@ impl Connection {
 
 /// The line a request of `log.level=debug`.
 fn tell_answered(facts: &Facts, key: ApiKey, version: i16, correlation_id: i32, took: Duration) {
-    tracing::debug!(peer = %facts.peer, api = ?key, version, correlation_id, took_us = took.as_micros(), "request_answered");
+    tracing::debug!(peer = %facts.peer, principal = %facts.principal(), api = ?key, version, correlation_id, took_us = took.as_micros(), "request_answered");
 }
 
 /// Returns when the broker stops and has waited for the client for `LAST_WORDS_MAX`.
-async fn last_words(broker: &Broker) {
-    broker.stopping.begun().await;
+async fn last_words(broker: &Broker, stopping: &Stopping) {
+    stopping.begun().await;
     silence(broker, Some(LAST_WORDS_MAX)).await;
 }
 

@@ -128,6 +128,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     let image = broker.image();
     metrics.metadata_topics.set_count(image.topics().count());
     metrics.metadata_applied_offset.set(image.offset().get());
+    broker.cluster.controller.report(metrics);
     let mut directories = Directories::new(broker);
     let topics_left_out = topics::look(broker, limits, &mut directories);
     directories.tell(broker);

@@ -1,0 +1,67 @@
+//! Sends a request about the quorum to its leader, and maps the errors of voter changes.
+
+use std::time::Duration;
+
+use milena_client::wire::Request;
+use milena_protocol::ErrorCode;
+
+use crate::api::context::{Context, ListenerKind};
+use crate::controller::VoterError;
+use crate::runtime::peer::{Peer, PeerError};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Lets the leader's own timeout response arrive.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
+
+/// An error code and its message.
+pub(super) type Failure = (ErrorCode, String);
+
+/// The leader's response; `None` if this node is to answer. A controller listener never forwards, so no request travels twice.
+pub(super) async fn forward<R: Request>(
+    context: &Context<'_>,
+    request: &R,
+    timeout: Duration,
+    is_not_leader: fn(&R::Response) -> bool,
+) -> Result<Option<R::Response>, Failure> {
+    let (broker, cluster) = (context.broker, &context.broker.cluster);
+    let deadline = broker.monotonic() + timeout;
+    loop {
+        let leader = cluster.controller.active().borrow().clone();
+        if context.listener_kind() == ListenerKind::Controller || leader.as_ref().is_some_and(|leader| leader.node == cluster.node) {
+            return Ok(None);
+        }
+        if let Some(address) = leader.and_then(|leader| leader.address) {
+            let mut peer = Peer::new(broker.os.clone(), address, &format!("broker-{}", cluster.node));
+            match peer.call(request, context.version, (deadline - broker.monotonic()) + RESPONSE_MARGIN).await {
+                Ok(response) if !is_not_leader(&response) => return Ok(Some(response)),
+                Ok(_) | Err(PeerError::Connect(_)) => {}
+                Err(error) => return Err((ErrorCode::RequestTimedOut, format!("no response from the active controller: {error}"))),
+            }
+        }
+        if broker.monotonic() >= deadline {
+            return Err((ErrorCode::RequestTimedOut, "the metadata quorum has no reachable leader".to_owned()));
+        }
+        broker.os.clock.sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Checks the cluster id and the voter id of a voter change, and returns the latter.
+pub(super) fn check_voter(context: &Context<'_>, cluster_id: Option<&str>, voter_id: i32) -> Result<u64, Failure> {
+    let own = &context.broker.cluster.id;
+    if let Some(other) = cluster_id.filter(|id| id != own) {
+        return Err((ErrorCode::InconsistentClusterId, format!("the request is for cluster {other}, but this is cluster {own}")));
+    }
+    u64::try_from(voter_id).map_err(|_| (ErrorCode::InvalidRequest, format!("the voter id {voter_id} is negative")))
+}
+
+pub(super) fn failure(error: &VoterError) -> Failure {
+    let code = match error {
+        VoterError::NotLeader => ErrorCode::NotLeaderOrFollower,
+        VoterError::Static { .. } => ErrorCode::UnsupportedVersion,
+        VoterError::Duplicate { .. } => ErrorCode::DuplicateVoter,
+        VoterError::NotFound { .. } => ErrorCode::VoterNotFound,
+        VoterError::OtherNode { .. } | VoterError::NoMajority | VoterError::NoOwnAddress => ErrorCode::InvalidRequest,
+        VoterError::Unreachable { .. } | VoterError::Lagging { .. } | VoterError::Unknown => ErrorCode::RequestTimedOut,
+    };
+    (code, error.to_string())
+}

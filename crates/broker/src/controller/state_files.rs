@@ -1,0 +1,125 @@
+//! The small JSON files in `__cluster_metadata-0`. Each is replaced atomically.
+//!
+//! `quorum-state` holds the vote in Kafka's format: `{"leaderId":1,"leaderEpoch":1,"votedId":1,"votedDirectoryId":"…","data_version":1}`.
+//! `leaderEpoch` is the term, and `leaderId` equals `votedId` once that node is known to lead, else -1.
+//!
+//! `milena-log-state` holds a [`LogState`]. It is absent while the log is that of a sole voter and was never purged:
+//! `{"version":1,"directoryId":"…","token":"…","shared":true,"purged":[OFFSET,EPOCH],"features":{"NAME":LEVEL},"initialVoters":[[ID,"HOST",PORT]]}`.
+
+use std::io;
+use std::path::Path;
+
+use milena_os::disk::Disk;
+use milena_protocol::Uuid;
+use serde_json::{Value, json};
+
+use super::store::StoreError;
+use super::types::{Ballot, Identity, LogId, term_of};
+use crate::runtime::peer::Address;
+
+const QUORUM_STATE: &str = "quorum-state";
+const LOG_STATE: &str = "milena-log-state";
+
+/// What a node must remember about its copy of the log besides the entries.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct LogState {
+    pub(super) identity: Identity,
+    /// Whether another node may ever have held uncommitted entries of this log. From then on a restarted leader must win an election.
+    pub(super) shared: bool,
+    /// The last entry that was deleted from the log's start.
+    pub(super) purged: Option<LogId>,
+    pub(super) bootstrap: Bootstrap,
+}
+
+/// What `storage format` chose for a cluster that does not exist yet.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Bootstrap {
+    /// The first controller appends these feature levels.
+    pub(crate) features: Vec<(String, i16)>,
+    /// The voters that found the quorum together; empty on a node that can only join.
+    pub(crate) voters: Vec<(u64, Address)>,
+}
+
+pub(super) fn write_vote(disk: &Disk, folder: &Path, vote: &Ballot, voted_directory: [u8; 16]) -> io::Result<()> {
+    let voted = i64::try_from(vote.leader_id.voted_for).map_err(io::Error::other)?;
+    let state = json!({
+        "leaderId": if vote.committed { voted } else { -1 },
+        "leaderEpoch": vote.leader_id.term,
+        "votedId": voted,
+        "votedDirectoryId": Uuid(voted_directory).to_string(),
+        "data_version": 1,
+    });
+    disk.write_atomically(&folder.join(QUORUM_STATE), state.to_string().as_bytes())
+}
+
+pub(super) fn write_log_state(disk: &Disk, folder: &Path, state: &LogState) -> io::Result<()> {
+    let features: serde_json::Map<_, _> = state.bootstrap.features.iter().map(|(name, level)| (name.clone(), json!(level))).collect();
+    let voters: Vec<_> = state.bootstrap.voters.iter().map(|(id, address)| json!([id, address.host, address.port])).collect();
+    let state = json!({
+        "version": 1,
+        "directoryId": Uuid(state.identity.directory).to_string(),
+        "token": Uuid(state.identity.token).to_string(),
+        "shared": state.shared,
+        "purged": state.purged.map(|purged| [purged.index, term_of(&purged)]),
+        "features": features,
+        "initialVoters": voters,
+    });
+    disk.write_atomically(&folder.join(LOG_STATE), state.to_string().as_bytes())
+}
+
+/// Reads both files.
+pub(super) fn read(disk: &Disk, folder: &Path) -> Result<(Ballot, LogState), StoreError> {
+    let path = folder.join(QUORUM_STATE);
+    let bytes = disk.read(&path).map_err(|source| StoreError::Io { path: path.clone(), source })?;
+    let (vote, voted_directory) = parse_vote(&bytes).map_err(|reason| StoreError::QuorumState { path, reason })?;
+    // A sole voter has voted for itself.
+    let sole = || LogState { identity: Identity::of_directory(voted_directory), ..LogState::default() };
+    Ok((vote, read_log_state(disk, folder)?.unwrap_or_else(sole)))
+}
+
+pub(super) fn read_log_state(disk: &Disk, folder: &Path) -> Result<Option<LogState>, StoreError> {
+    let path = folder.join(LOG_STATE);
+    match disk.read(&path) {
+        Ok(bytes) => match serde_json::from_slice(&bytes).ok().as_ref().and_then(parse_log_state) {
+            Some(state) => Ok(Some(state)),
+            None => Err(StoreError::QuorumState { path, reason: "it is corrupt, or not of version 1".to_owned() }),
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(StoreError::Io { path, source }),
+    }
+}
+
+fn parse_vote(bytes: &[u8]) -> Result<(Ballot, [u8; 16]), String> {
+    let state: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let number = |name: &str| state.get(name).and_then(Value::as_i64).ok_or_else(|| format!("`{name}` is no number"));
+    let natural = |name: &str| number(name).and_then(|value| u64::try_from(value).map_err(|_| format!("`{name}` is negative")));
+    if number("data_version")? != 1 {
+        return Err("only `data_version` 1 is known".to_owned());
+    }
+    let (term, voted) = (natural("leaderEpoch")?, natural("votedId")?);
+    let vote = if number("leaderId")? >= 0 { Ballot::new_committed(term, voted) } else { Ballot::new(term, voted) };
+    Ok((vote, uuid(&state, "votedDirectoryId").unwrap_or_default()))
+}
+
+fn parse_log_state(state: &Value) -> Option<LogState> {
+    (state.get("version")?.as_u64()? == 1).then_some(())?;
+    let purged = match state.get("purged")? {
+        Value::Null => None,
+        pair => Some(LogId::new(pair.get(1)?.as_u64()?.into(), pair.get(0)?.as_i64()?.try_into().ok()?)),
+    };
+    let feature = |(name, level): (&String, &Value)| Some((name.clone(), i16::try_from(level.as_i64()?).ok()?));
+    let voter = |voter: &Value| {
+        let address = Address { host: voter.get(1)?.as_str()?.to_owned(), port: u16::try_from(voter.get(2)?.as_u64()?).ok()? };
+        Some((voter.get(0)?.as_u64()?, address))
+    };
+    let bootstrap = Bootstrap {
+        features: state.get("features")?.as_object()?.iter().map(feature).collect::<Option<_>>()?,
+        voters: state.get("initialVoters")?.as_array()?.iter().map(voter).collect::<Option<_>>()?,
+    };
+    let identity = Identity { directory: uuid(state, "directoryId")?, token: uuid(state, "token")? };
+    Some(LogState { identity, shared: state.get("shared")?.as_bool()?, purged, bootstrap })
+}
+
+fn uuid(state: &Value, name: &str) -> Option<[u8; 16]> {
+    Some(state.get(name)?.as_str()?.parse::<Uuid>().ok()?.0)
+}

@@ -1,0 +1,122 @@
+//! Converts an image to the records of a snapshot, and derives what changed between two images.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::metadata::{Delta, Image, Partition, PartitionRegistration, Record, Topic};
+use crate::types::{BrokerId, PartitionIndex, TopicId};
+
+impl Image {
+    /// Records that rebuild this image when applied in order to an empty one.
+    pub fn records(&self) -> impl Iterator<Item = Record> {
+        let features = self.features().map(|(name, level)| Record::FeatureLevel { name: name.to_owned(), level });
+        let brokers = self.brokers().map(|broker| Record::RegisterBroker(broker.as_ref().clone()));
+        let topics = self.topics().flat_map(|topic| {
+            let partitions = topic.partitions.iter().map(|(index, partition)| Record::Partition(registration(topic.id, *index, partition)));
+            std::iter::once(Record::Topic { name: topic.name.to_string(), topic_id: topic.id }).chain(partitions)
+        });
+        let configs = self.all_configs().flat_map(|(resource, settings)| {
+            settings.iter().map(|(name, value)| Record::Config {
+                resource: resource.clone(),
+                name: name.clone(),
+                value: Some(value.clone()),
+            })
+        });
+        let quotas = self.all_client_quotas().flat_map(|(entity, quotas)| {
+            quotas.iter().map(|(key, value)| Record::ClientQuota { entity: entity.clone(), key: key.clone(), value: Some(*value) })
+        });
+        let credentials = self
+            .scram_credentials()
+            .map(|(user, credential)| Record::Scram { user: user.clone(), credential: Some(credential.as_ref().clone()) });
+        let producer_ids = Record::ProducerIds { broker: BrokerId(-1), broker_epoch: -1, next: self.next_producer_id() };
+        features.chain(brokers).chain(topics).chain(configs).chain(quotas).chain(credentials).chain([producer_ids])
+    }
+}
+
+fn registration(topic_id: TopicId, index: PartitionIndex, partition: &Partition) -> PartitionRegistration {
+    let Partition { replicas, directories, isr, removing, adding, leader, recovery, leader_epoch, epoch, elr, last_known_elr } =
+        partition.clone();
+    PartitionRegistration {
+        topic_id,
+        index,
+        replicas,
+        directories,
+        isr,
+        removing,
+        adding,
+        leader,
+        recovery,
+        leader_epoch,
+        epoch,
+        elr,
+        last_known_elr,
+    }
+}
+
+impl Delta {
+    /// What differs between `old` and the later image `new`, including deletions, which a snapshot does not record.
+    pub fn between(old: &Image, new: &Image) -> Self {
+        let changed = |topic: &Arc<Topic>| {
+            let before = old.topic_by_id(topic.id);
+            if before.is_some_and(|before| Arc::ptr_eq(before, topic)) {
+                return None;
+            }
+            let differs = |index: &&PartitionIndex| before.and_then(|before| before.partitions.get(index)) != topic.partitions.get(index);
+            let partitions: BTreeSet<PartitionIndex> = topic.partitions.keys().filter(differs).copied().collect();
+            (before.is_none() || !partitions.is_empty()).then_some((topic.id, partitions))
+        };
+        let removed = old.topics().filter(|topic| new.topic_by_id(topic.id).is_none());
+        let brokers = old.brokers().chain(new.brokers()).map(|broker| broker.id);
+        let resources = old.all_configs().chain(new.all_configs()).map(|(resource, _)| resource);
+        Self {
+            topics: new.topics().filter_map(changed).collect(),
+            removed: removed.map(|topic| (topic.id, Arc::clone(topic))).collect(),
+            brokers: brokers.filter(|id| old.broker(*id) != new.broker(*id)).collect(),
+            configs: resources.filter(|resource| old.configs(resource) != new.configs(resource)).cloned().collect(),
+            features: !old.features().eq(new.features()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::{ConfigResource, DirectoryId, PartitionChange, decode_entry, encode_entry};
+    use crate::types::ProducerId;
+
+    fn topic(name: &str, id: u8) -> [Record; 3] {
+        let (topic_id, replicas) = (TopicId([id; 16]), vec![(BrokerId(1), DirectoryId([9; 16])), (BrokerId(2), DirectoryId::UNASSIGNED)]);
+        let partition =
+            |index| Record::Partition(PartitionRegistration::new(topic_id, PartitionIndex(index), replicas.clone(), vec![BrokerId(1)]));
+        [Record::Topic { name: name.to_owned(), topic_id }, partition(0), partition(1)]
+    }
+
+    fn setting(topic: &str, value: Option<&str>) -> Record {
+        Record::Config { resource: ConfigResource::topic(topic), name: "retention.ms".to_owned(), value: value.map(ToOwned::to_owned) }
+    }
+
+    #[test]
+    fn a_snapshot_rebuilds_the_image_and_yields_the_same_delta_as_the_log() {
+        let mut old = Image::default();
+        [topic("kept", 1), topic("changed", 2), topic("replaced", 3)].iter().flatten().for_each(|record| old.apply(record));
+        old.apply(&setting("kept", Some("1")));
+        let change = PartitionChange { topic_id: TopicId([2; 16]), leader: Some(None), elr: Some(vec![BrokerId(2)]), ..Default::default() };
+        let later = [
+            Record::PartitionChange(change),
+            Record::RemoveTopic { topic_id: TopicId([3; 16]) },
+            setting("kept", None),
+            setting("changed", Some("2")),
+            Record::FeatureLevel { name: "group.version".to_owned(), level: 1 },
+            Record::ProducerIds { broker: BrokerId(1), broker_epoch: 1, next: ProducerId(2000) },
+        ];
+        let (mut new, mut delta) = (old.clone(), Delta::default());
+        later.iter().chain(&topic("replaced", 4)).for_each(|record| delta.apply(&mut new, record));
+
+        let bytes = encode_entry(&new.records().collect::<Vec<_>>()).expect("encodable");
+        let mut rebuilt = Image::default();
+        decode_entry(&bytes).expect("intact").iter().for_each(|record| rebuilt.apply(record));
+        assert_eq!(rebuilt, new);
+        assert_eq!(Delta::between(&old, &rebuilt), delta);
+        assert!(Delta::between(&new, &rebuilt).is_empty());
+    }
+}

@@ -10,7 +10,11 @@ use crate::{Error, Result};
 const LONGEST_WAIT: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 pub(crate) fn deadline_after(wait: Duration) -> Instant {
-    Instant::now() + wait.min(LONGEST_WAIT)
+    later(Instant::now(), wait)
+}
+
+pub(crate) fn later(start: Instant, wait: Duration) -> Instant {
+    start + wait.min(LONGEST_WAIT)
 }
 
 #[derive(Debug, Clone)]

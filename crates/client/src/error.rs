@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use milena_protocol::{EncodeError, ErrorCode};
 
+use crate::TopicPartition;
+
 /// The result of a client operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -116,6 +118,15 @@ impl Error {
     /// Prefixes the message with the subject of the failure.
     pub(crate) fn context(self, subject: impl fmt::Display) -> Self {
         self.edit(|details| details.message = format!("{subject}: {}", details.message))
+    }
+
+    /// Names `partition`, unless the message already starts with it.
+    pub(crate) fn about(self, partition: &TopicPartition) -> Self {
+        if self.0.message.starts_with(&format!("{partition}: ")) { self } else { self.context(partition) }
+    }
+
+    pub(crate) fn with_kind(self, kind: ErrorKind) -> Self {
+        self.edit(|details| details.kind = kind)
     }
 
     pub(crate) fn permanent(self) -> Self {

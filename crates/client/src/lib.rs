@@ -1,22 +1,60 @@
-//! An async client for Milena and Apache Kafka.
-#![allow(dead_code, unused_imports, reason = "the producer, consumer and admin client that use the core follow")]
+//! An async client for Milena and Apache Kafka, on tokio.
+//!
+//! - [`Producer`] sends records, in batches and by default idempotently.
+//! - [`Consumer`] reads them, alone or in a group.
+//! - Their configurations have typed methods, and take Kafka's property names through `set`.
+//! - Transient failures are retried. An [`Error`] says whether trying again later can help.
+//!
+//! ```
+//! # #[tokio::main] async fn main() -> milena_client::Result<()> {
+//! # let bootstrap = milena_testkit::loopback_broker();
+//! use milena_client::{Consumer, ConsumerConfig, OffsetReset, Producer, ProducerConfig, ProducerRecord};
+//!
+//! let producer = Producer::new(ProducerConfig::new(bootstrap))?;
+//! producer.send(ProducerRecord::new("greetings").value("hello")).await?;
+//! producer.close().await?;
+//!
+//! let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap).group_id("readers").auto_offset_reset(OffsetReset::Earliest))?;
+//! consumer.subscribe(["greetings"])?;
+//! assert_eq!(consumer.recv().await?.value(), Some(&b"hello"[..]));
+//! consumer.close().await
+//! # }
+//! ```
+#![allow(dead_code, unused_imports, reason = "the admin client that uses the rest of the core follows")]
 
 pub mod admin;
 mod backoff;
 mod cluster;
 mod config;
 mod connection;
+mod consumer;
 mod error;
+mod producer;
 mod topic_partition;
 pub mod wire;
 
 pub use cluster::Node;
 pub use config::ClientConfig;
+pub use consumer::{
+    Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, IsolationLevel, OffsetReset, Rebalance,
+    RebalanceKind, SeekTo, TimestampOffset, TimestampType,
+};
 pub use error::{Error, ErrorKind, Result};
 pub use milena_protocol::{ErrorCode, Uuid};
+pub use producer::{Acks, Compression, Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use topic_partition::TopicPartition;
 
 /// Locks `mutex`. No lock is held while application code runs, so poisoning would only repeat a panic of this crate.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+fn runtime() -> Result<tokio::runtime::Handle> {
+    tokio::runtime::Handle::try_current()
+        .map_err(|_| Error::new(ErrorKind::InvalidState, "a client must be created inside a tokio runtime"))
+}
+
+/// Milliseconds since 1970.
+fn wall_clock_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs().cast_signed() * 1000 + i64::from(elapsed.subsec_millis()))
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::{Error, ErrorKind, Result};
+
 /// A topic name and a partition index. Cloning does not allocate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
@@ -34,6 +36,19 @@ impl fmt::Debug for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
+}
+
+/// Refuses a name that no broker accepts. In a Metadata request, an overlong one would also fail the requests for other topics.
+pub(crate) fn check_topic_name(name: &str) -> Result<()> {
+    let legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if legal && (1..=249).contains(&name.len()) && name != "." && name != ".." {
+        return Ok(());
+    }
+    let shown: String = name.chars().take(260).collect();
+    Err(Error::new(
+        ErrorKind::InvalidArgument,
+        format!("invalid topic name {shown:?}: use 1 to 249 ASCII letters, digits, `.`, `_` or `-`"),
+    ))
 }
 
 /// Groups neighbouring entries of the same topic, the shape that requests need.

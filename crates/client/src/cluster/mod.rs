@@ -2,14 +2,17 @@
 //!
 //! Nothing here runs in the background: metadata is fetched when a caller needs it.
 //!
-//! Reading order: this file, `discovery` (metadata and coordinator requests), `metadata` (the cache), `pool` (connections).
+//! Reading order: this file, `discovery` (metadata and coordinator requests), `metadata` (the cache), `pool` (connections),
+//! `router` (for event loops).
 
 mod discovery;
 mod metadata;
 mod pool;
+mod router;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +22,7 @@ pub use self::metadata::Node;
 pub(crate) use self::metadata::{Metadata, PartitionMetadata, TopicMetadata, Topics};
 pub(crate) use self::pool::Lane;
 use self::pool::Pool;
+pub(crate) use self::router::{Demand, Routed, Router, WakeAt};
 use crate::backoff::{Backoff, deadline_after};
 use crate::connection::Connection;
 use crate::wire::Request;
@@ -41,6 +45,16 @@ pub(crate) enum Target {
     Transaction(String),
     /// `host:port`, whether or not metadata lists it.
     Address(String),
+}
+
+/// A target, and how to send a request to it.
+#[derive(Debug, Clone)]
+pub(crate) struct Route {
+    pub(crate) target: Target,
+    pub(crate) lane: Lane,
+    /// The limit on one response.
+    pub(crate) timeout: Duration,
+    pub(crate) max_version: i16,
 }
 
 /// The connections and metadata of one client. Connections close when the last clone is dropped.
@@ -121,27 +135,45 @@ impl Cluster {
         &self,
         target: &Target,
         deadline: Instant,
+        build: impl FnMut(i16) -> Result<R>,
+        check: impl FnMut(R::Response) -> Result<T>,
+    ) -> Result<T> {
+        self.call_on(&self.route(target.clone()), deadline, build, check).await
+    }
+
+    /// The general connection to `target`, with `request.timeout.ms` and the highest common version.
+    pub(crate) fn route(&self, target: Target) -> Route {
+        Route { target, lane: Lane::General, timeout: self.config().request_timeout, max_version: i16::MAX }
+    }
+
+    /// Sends one request, without retrying.
+    pub(crate) async fn attempt<R: Request>(&self, route: &Route, build: impl FnOnce(i16) -> Result<R>) -> Result<R::Response> {
+        let connection = self.connection_on(&route.target, route.lane).await?;
+        let version = connection.version::<R>()?.min(route.max_version);
+        connection.call(&build(version)?, version, route.timeout).await
+    }
+
+    pub(crate) async fn call_on<R: Request, T>(
+        &self,
+        route: &Route,
+        deadline: Instant,
         mut build: impl FnMut(i16) -> Result<R>,
         mut check: impl FnMut(R::Response) -> Result<T>,
     ) -> Result<T> {
         let mut backoff = self.backoff();
         let mut last = None;
         loop {
-            let attempt = async {
-                let connection = self.connection(target).await?;
-                let version = connection.version::<R>()?;
-                check(connection.call(&build(version)?, version, self.config().request_timeout).await?)
-            };
+            let attempt = async { check(self.attempt(route, &mut build).await?) };
             let error = match timeout_at(deadline, attempt).await {
                 Ok(Ok(value)) => return Ok(value),
                 Ok(Err(error)) => error,
                 Err(_) => {
-                    self.invalidate(target);
+                    self.invalidate(&route.target);
                     return Err(self.timed_out(R::KEY.name(), last));
                 }
             };
             if error.is_retriable() {
-                self.invalidate(target);
+                self.invalidate(&route.target);
             }
             last = Some(error.clone());
             backoff.wait(deadline, error).await?;
@@ -172,6 +204,11 @@ impl Cluster {
             Target::Address(address) => self.0.pool.get(address, lane).await,
             _ => self.0.pool.get(&self.resolve(target).await?.address(), lane).await,
         }
+    }
+
+    /// Closes the connections of `lane`, abandoning their requests.
+    pub(crate) fn close_lane(&self, lane: Lane) {
+        self.0.pool.close_lane(lane);
     }
 
     /// Makes the next request to `target` look it up again.

@@ -92,6 +92,12 @@ impl Pool {
         lock(&self.slots).retain(|(address, _), _| keep(address));
     }
 
+    pub(super) fn close_lane(&self, lane: Lane) {
+        for (_, slot) in lock(&self.slots).extract_if(.., |(_, slot_lane), _| *slot_lane == lane) {
+            slot.open().inspect(Connection::close);
+        }
+    }
+
     fn slot(&self, address: &str, lane: Lane) -> Arc<Slot> {
         let create = || {
             let backoff = Backoff::new(self.config.reconnect_backoff, self.config.reconnect_backoff_max);

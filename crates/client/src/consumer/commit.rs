@@ -1,0 +1,220 @@
+//! Commits offsets to the group coordinator, and reads them back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::Discriminant;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use milena_protocol::messages::offset_commit_response::OffsetCommitResponse;
+use milena_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use milena_protocol::messages::offset_fetch_response::OffsetFetchResponse;
+use tokio::time::Instant;
+
+use super::Shared;
+use super::state::{AutoCommit, Membership};
+use crate::backoff::deadline_after;
+use crate::cluster::{Route, Target};
+use crate::topic_partition::by_topic;
+use crate::{ConsumerRecord, Error, ErrorKind, Result, TopicPartition, lock};
+
+/// Later versions of OffsetCommit and OffsetFetch identify topics by ID, which needs metadata.
+const LAST_WITH_NAMES: i16 = 9;
+
+/// The offset of the next record that a group will read from a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CommittedOffset {
+    pub offset: i64,
+    /// The leader epoch of the record before `offset`, by which the next consumer detects truncation.
+    pub leader_epoch: Option<i32>,
+    /// Any text that the application stores with the offset.
+    pub metadata: String,
+}
+
+impl CommittedOffset {
+    pub fn new(offset: i64) -> Self {
+        Self { offset, leader_epoch: None, metadata: String::new() }
+    }
+
+    /// The offset to commit once `record` is processed.
+    pub fn after(record: &ConsumerRecord) -> Self {
+        Self { leader_epoch: record.leader_epoch(), ..Self::new(record.offset().saturating_add(1)) }
+    }
+
+    #[must_use]
+    pub fn with_metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.metadata = metadata.into();
+        self
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Commit {
+    pub(super) offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    /// Orders commits by when they were requested, so that a delayed one does not overwrite a later one.
+    pub(super) sequence: u64,
+    /// The kind of membership when the commit was requested.
+    pub(super) membership: Discriminant<Membership>,
+    /// The partitions of `offsets` that were assigned then, and under which assignment.
+    pub(super) owned: Vec<(TopicPartition, u64)>,
+}
+
+impl Shared {
+    pub(super) async fn commit(&self, mut commit: Commit, deadline: Instant) -> Result<()> {
+        let group = self.config.group()?;
+        if let Some((partition, _)) = commit.offsets.iter().find(|(_, committed)| committed.offset < 0) {
+            return Err(Error::new(ErrorKind::InvalidArgument, format!("cannot commit a negative offset for {partition}")));
+        }
+        let waited = |_| Error::timeout("the commit timed out behind an earlier one", None);
+        let mut committed = tokio::time::timeout_at(deadline, self.committed.lock()).await.map_err(waited)?;
+        commit.offsets.retain(|partition, _| committed.get(partition).is_none_or(|sequence| *sequence < commit.sequence));
+        if commit.offsets.is_empty() && lock(&self.state).membership != Membership::Lost {
+            return Ok(());
+        }
+        self.commit_request(&commit)?;
+        let route = Route { max_version: LAST_WITH_NAMES, ..self.cluster.route(Target::Group(group.to_owned())) };
+        let check = |response: OffsetCommitResponse| {
+            let results = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
+            let errors = results.filter(|(_, result)| result.error_code != 0).map(|(topic, result)| {
+                self.commit_error(result.error_code).about(&TopicPartition::new(&topic.name, result.partition_index))
+            });
+            errors.min_by_key(Error::is_retriable).map_or(Ok(()), Err)
+        };
+        self.cluster
+            .call_on(&route, deadline, |_| self.commit_request(&commit), check)
+            .await
+            .map_err(|error| error.context("commit failed"))?;
+        committed.extend(commit.offsets.into_keys().map(|partition| (partition, commit.sequence)));
+        Ok(())
+    }
+
+    /// The committed offsets of those `partitions` that have one. It waits for open transactions that commit offsets (KIP-447).
+    pub(super) async fn committed(
+        &self,
+        partitions: &[TopicPartition],
+        deadline: Instant,
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
+        let group = self.config.group()?;
+        let sorted: BTreeSet<&TopicPartition> = partitions.iter().collect();
+        let build = |version| {
+            let topics = by_topic(sorted.iter().map(|partition| (*partition, partition.partition))).into_iter();
+            let mut request = OffsetFetchRequest { require_stable: version >= 7, ..Default::default() };
+            if version >= 8 {
+                let topics =
+                    topics.map(|(name, partition_indexes)| OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() });
+                request.groups.push(OffsetFetchRequestGroup {
+                    group_id: group.to_owned(),
+                    topics: Some(topics.collect()),
+                    ..Default::default()
+                });
+            } else {
+                let topics =
+                    topics.map(|(name, partition_indexes)| OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() });
+                (request.group_id, request.topics) = (group.to_owned(), Some(topics.collect()));
+            }
+            Ok(request)
+        };
+        let route = Route { max_version: LAST_WITH_NAMES, ..self.cluster.route(Target::Group(group.to_owned())) };
+        self.cluster
+            .call_on(&route, deadline, build, committed_offsets)
+            .await
+            .map_err(|error| error.context("cannot read committed offsets"))
+    }
+
+    /// Logs the failure of a commit that the application did not request, and reports it if the application must act.
+    pub(super) fn on_auto_commit(&self, result: Result<()>) {
+        let Err(error) = result else { return };
+        tracing::warn!(%error, "auto_commit_failed");
+        let rebalanced =
+            matches!(error.code(), Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::FencedMemberEpoch));
+        let mut state = lock(&self.state);
+        if !error.is_retriable() && error.kind() != ErrorKind::InvalidState && (!rebalanced || state.membership == Membership::Standalone) {
+            state.report(error);
+        }
+    }
+
+    /// Builds the request with the current generation, which may be later than the one in which the commit began.
+    fn commit_request(&self, commit: &Commit) -> Result<OffsetCommitRequest> {
+        let Some((member_id, generation_id_or_member_epoch)) = lock(&self.state).committer(commit) else {
+            let message = "cannot commit: the consumer is not in its group or no longer has the partitions; poll to rejoin";
+            return Err(Error::new(ErrorKind::InvalidState, message));
+        };
+        let group_instance_id = self.config.instance_id.clone().filter(|_| !member_id.is_empty());
+        let partitions = commit.offsets.iter().map(|(partition, committed)| {
+            let entry = OffsetCommitRequestPartition {
+                partition_index: partition.partition,
+                committed_offset: committed.offset,
+                committed_leader_epoch: committed.leader_epoch.unwrap_or(-1),
+                committed_metadata: Some(committed.metadata.clone()),
+                ..Default::default()
+            };
+            (partition, entry)
+        });
+        let topics =
+            by_topic(partitions).into_iter().map(|(name, partitions)| OffsetCommitRequestTopic { name, partitions, ..Default::default() });
+        let group_id = self.config.group()?.to_owned();
+        Ok(OffsetCommitRequest {
+            group_id,
+            generation_id_or_member_epoch,
+            member_id,
+            group_instance_id,
+            topics: topics.collect(),
+            ..Default::default()
+        })
+    }
+
+    /// A member that is behind its group catches up in the background, after which the same commit can succeed.
+    fn commit_error(&self, code: i16) -> Error {
+        let error = Error::broker(code, None);
+        let behind =
+            matches!(error.code(), Some(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch));
+        if behind && lock(&self.state).membership != Membership::Standalone { error.transient() } else { error }
+    }
+}
+
+/// Commits every `auto.commit.interval.ms`, until the consumer aborts the task.
+pub(super) async fn auto_commit(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep_until(deadline_after(shared.config.auto_commit_interval.max(Duration::from_millis(1)))).await;
+        {
+            let mut state = lock(&shared.state);
+            state.auto_commit = AutoCommit::Due;
+            state.wake();
+        }
+        shared.positions_taken.notified().await;
+        let taken = std::mem::take(&mut lock(&shared.state).auto_commit);
+        if let AutoCommit::Taken(commit) = taken {
+            shared.on_auto_commit(shared.commit(commit, deadline_after(shared.config.client.request_timeout)).await);
+        }
+    }
+}
+
+fn committed_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
+    Error::check(response.groups.first().map_or(response.error_code, |group| group.error_code), None)?;
+    let mut offsets = BTreeMap::new();
+    // The old and the new layout have the same fields in different types.
+    macro_rules! collect {
+        ($topics:expr) => {
+            for topic in $topics {
+                for entry in topic.partitions {
+                    let partition = TopicPartition::new(&topic.name, entry.partition_index);
+                    Error::check(entry.error_code, None).map_err(|error| error.about(&partition))?;
+                    let (offset, epoch) = (entry.committed_offset, entry.committed_leader_epoch);
+                    let committed = CommittedOffset {
+                        offset,
+                        leader_epoch: (epoch >= 0).then_some(epoch),
+                        metadata: entry.metadata.unwrap_or_default(),
+                    };
+                    offsets.extend((offset >= 0).then_some((partition, committed)));
+                }
+            }
+        };
+    }
+    collect!(response.topics);
+    collect!(response.groups.into_iter().flat_map(|group| group.topics));
+    Ok(offsets)
+}

@@ -1,0 +1,361 @@
+//! Consumer settings.
+
+use std::time::Duration;
+
+use crate::config::property::{self, Expected, Property, boolean, choice, millis, size};
+use crate::config::text;
+use crate::{ClientConfig, Error, ErrorKind, Result};
+
+/// `group.protocol`: how the members of a group agree on their partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// JoinGroup and SyncGroup, with an [`Assignor`] that runs in one member. The default.
+    Classic,
+    /// The broker assigns partitions incrementally (KIP-848). Needs Milena or Kafka 4.0.
+    Consumer,
+}
+
+/// `partition.assignment.strategy`: how a classic group divides its partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Assignor {
+    /// Each member gets a contiguous range of each topic.
+    Range,
+    /// The partitions of all topics go to the members in turn.
+    RoundRobin,
+    /// Balanced, moving as few partitions as it can.
+    Sticky,
+    /// Like `Sticky`, but members keep consuming the partitions that do not move (KIP-429). Must be the only assignor for that.
+    CooperativeSticky,
+}
+
+/// `auto.offset.reset`: where to start in a partition that has no committed offset, or whose position is out of range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OffsetReset {
+    Earliest,
+    /// The default.
+    Latest,
+    /// At the first record that is at most this old (KIP-1106).
+    ByDuration(Duration),
+    /// Report an error of kind [`NoOffset`](ErrorKind::NoOffset).
+    None,
+}
+
+/// `isolation.level`: whether to return the records of open and aborted transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IsolationLevel {
+    /// The default.
+    ReadUncommitted,
+    ReadCommitted,
+}
+
+/// The settings of a [`Consumer`](crate::Consumer), with Kafka's defaults.
+///
+/// ```
+/// use milena_client::{ConsumerConfig, GroupProtocol, OffsetReset};
+///
+/// let config = ConsumerConfig::new("localhost:9092")
+///     .group_id("billing")
+///     .group_protocol(GroupProtocol::Consumer)
+///     .auto_offset_reset(OffsetReset::Earliest)
+///     .set("fetch.min.bytes", "65536")?;
+/// # Ok::<(), milena_client::Error>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct ConsumerConfig {
+    pub(super) client: ClientConfig,
+    pub(super) group_id: Option<String>,
+    pub(super) instance_id: Option<String>,
+    pub(super) protocol: GroupProtocol,
+    pub(super) remote_assignor: Option<String>,
+    assignors: Option<Vec<Assignor>>,
+    session_timeout: Option<Duration>,
+    heartbeat_interval: Option<Duration>,
+    pub(super) max_poll_interval: Duration,
+    pub(super) max_poll_records: usize,
+    auto_commit: Option<bool>,
+    pub(super) auto_commit_interval: Duration,
+    pub(super) offset_reset: OffsetReset,
+    pub(super) isolation: IsolationLevel,
+    pub(super) fetch_min_bytes: usize,
+    pub(super) fetch_max_bytes: usize,
+    pub(super) partition_max_bytes: usize,
+    pub(super) fetch_max_wait: Duration,
+    pub(super) auto_create: bool,
+    pub(super) check_crcs: bool,
+    pub(super) exclude_internal: bool,
+    pub(super) rack: Option<String>,
+}
+
+const PROTOCOLS: &[(&str, GroupProtocol)] = &[("classic", GroupProtocol::Classic), ("consumer", GroupProtocol::Consumer)];
+const ISOLATION_LEVELS: &[(&str, IsolationLevel)] =
+    &[("read_uncommitted", IsolationLevel::ReadUncommitted), ("read_committed", IsolationLevel::ReadCommitted)];
+
+const PROPERTIES: &[Property<ConsumerConfig>] = &[
+    ("group.id", |c, v| text(v).map(|v| c.group_id = Some(v))),
+    ("group.instance.id", |c, v| text(v).map(|v| c.instance_id = Some(v))),
+    ("group.protocol", |c, v| choice(v, PROTOCOLS).map(|v| c.protocol = v)),
+    ("group.remote.assignor", |c, v| text(v).map(|v| c.remote_assignor = Some(v).filter(|v| !v.is_empty()))),
+    ("partition.assignment.strategy", |c, v| v.split(',').map(assignor).collect::<Result<_, _>>().map(|v| c.assignors = Some(v))),
+    ("session.timeout.ms", |c, v| millis(v).map(|v| c.session_timeout = Some(v))),
+    ("heartbeat.interval.ms", |c, v| millis(v).map(|v| c.heartbeat_interval = Some(v))),
+    ("max.poll.interval.ms", |c, v| millis(v).map(|v| c.max_poll_interval = v)),
+    ("max.poll.records", |c, v| size(v, 1).map(|v| c.max_poll_records = v)),
+    ("enable.auto.commit", |c, v| boolean(v).map(|v| c.auto_commit = Some(v))),
+    ("auto.commit.interval.ms", |c, v| millis(v).map(|v| c.auto_commit_interval = v)),
+    ("auto.offset.reset", |c, v| offset_reset(v).map(|v| c.offset_reset = v)),
+    ("isolation.level", |c, v| choice(v, ISOLATION_LEVELS).map(|v| c.isolation = v)),
+    ("fetch.min.bytes", |c, v| size(v, 0).map(|v| c.fetch_min_bytes = v)),
+    ("fetch.max.bytes", |c, v| size(v, 0).map(|v| c.fetch_max_bytes = v)),
+    ("max.partition.fetch.bytes", |c, v| size(v, 0).map(|v| c.partition_max_bytes = v)),
+    ("fetch.max.wait.ms", |c, v| millis(v).map(|v| c.fetch_max_wait = v)),
+    ("allow.auto.create.topics", |c, v| boolean(v).map(|v| c.auto_create = v)),
+    ("check.crcs", |c, v| boolean(v).map(|v| c.check_crcs = v)),
+    ("exclude.internal.topics", |c, v| boolean(v).map(|v| c.exclude_internal = v)),
+    ("client.rack", |c, v| text(v).map(|v| c.rack = Some(v).filter(|v| !v.is_empty()))),
+];
+
+impl From<ClientConfig> for ConsumerConfig {
+    fn from(client: ClientConfig) -> Self {
+        Self {
+            client,
+            group_id: None,
+            instance_id: None,
+            protocol: GroupProtocol::Classic,
+            remote_assignor: None,
+            assignors: None,
+            session_timeout: None,
+            heartbeat_interval: None,
+            max_poll_interval: Duration::from_secs(300),
+            max_poll_records: 500,
+            auto_commit: None,
+            auto_commit_interval: Duration::from_secs(5),
+            offset_reset: OffsetReset::Latest,
+            isolation: IsolationLevel::ReadUncommitted,
+            fetch_min_bytes: 1,
+            fetch_max_bytes: 50 << 20,
+            partition_max_bytes: 1 << 20,
+            fetch_max_wait: Duration::from_millis(500),
+            auto_create: true,
+            check_crcs: true,
+            exclude_internal: true,
+            rack: None,
+        }
+    }
+}
+
+impl ConsumerConfig {
+    /// The defaults with `bootstrap_servers`, a comma-separated list of `host:port`. For typed connection settings, convert a
+    /// [`ClientConfig`] with `from`.
+    pub fn new(bootstrap_servers: impl Into<String>) -> Self {
+        ClientConfig::new(bootstrap_servers).into()
+    }
+
+    /// `group.id`: needed to subscribe and to commit.
+    #[must_use]
+    pub fn group_id(mut self, id: impl Into<String>) -> Self {
+        self.group_id = Some(id.into());
+        self
+    }
+
+    /// `group.instance.id`: makes this a static member, which keeps its partitions if it restarts within the session timeout.
+    #[must_use]
+    pub fn group_instance_id(mut self, id: impl Into<String>) -> Self {
+        self.instance_id = Some(id.into());
+        self
+    }
+
+    /// `group.protocol`. Default: classic.
+    #[must_use]
+    pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    /// `partition.assignment.strategy`, in order of preference; classic groups only. Default: range, then cooperative-sticky.
+    #[must_use]
+    pub fn assignors(mut self, assignors: impl IntoIterator<Item = Assignor>) -> Self {
+        self.assignors = Some(assignors.into_iter().collect());
+        self
+    }
+
+    /// `auto.offset.reset`. Default: latest.
+    #[must_use]
+    pub fn auto_offset_reset(mut self, reset: OffsetReset) -> Self {
+        self.offset_reset = reset;
+        self
+    }
+
+    /// `enable.auto.commit`: commits returned records once the application asks for more, and on close. Default: on with a group.
+    #[must_use]
+    pub fn auto_commit(mut self, enabled: bool) -> Self {
+        self.auto_commit = Some(enabled);
+        self
+    }
+
+    /// `isolation.level`. Default: read uncommitted.
+    #[must_use]
+    pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
+        self.isolation = level;
+        self
+    }
+
+    /// `max.poll.records`: the most records that one `poll` returns. Default: 500.
+    #[must_use]
+    pub fn max_poll_records(mut self, records: usize) -> Self {
+        self.max_poll_records = records;
+        self
+    }
+
+    /// `max.poll.interval.ms`: a member that does not ask for records for this long leaves its group. Default: 5 minutes.
+    #[must_use]
+    pub fn max_poll_interval(mut self, interval: Duration) -> Self {
+        self.max_poll_interval = interval;
+        self
+    }
+
+    /// Sets a property by its Kafka name. An invalid value is an error; an unknown name adds to [`warnings`](Self::warnings).
+    pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
+        if !property::apply(PROPERTIES, &mut self, name, value.as_ref())? {
+            self.client.set_or_warn(name, value.as_ref(), PROPERTIES)?;
+        }
+        Ok(self)
+    }
+
+    /// One message for each property that was ignored. They are also logged when the consumer is created.
+    pub fn warnings(&self) -> &[String] {
+        self.client.warnings()
+    }
+
+    pub(super) fn validated(mut self) -> Result<Self> {
+        let classic_only = self.assignors.is_some() || self.session_timeout.is_some() || self.heartbeat_interval.is_some();
+        let rules = [
+            (self.client.uses_controllers(), "a consumer needs bootstrap.servers, not bootstrap.controllers"),
+            (self.group_id.as_ref().is_some_and(|id| id.trim().is_empty()), "group.id must not be empty"),
+            (self.instance_id.as_ref().is_some_and(String::is_empty), "group.instance.id must not be empty"),
+            (self.auto_commit == Some(true) && self.group_id.is_none(), "enable.auto.commit needs a group.id"),
+            (self.max_poll_records == 0, "max.poll.records must be at least 1"),
+            (self.max_poll_interval.is_zero(), "max.poll.interval.ms must be at least 1"),
+            (self.assignor_list().is_empty(), "partition.assignment.strategy must name an assignor"),
+            (self.heartbeat_interval() >= self.session_timeout(), "heartbeat.interval.ms must be below session.timeout.ms"),
+            (
+                self.protocol == GroupProtocol::Classic && self.remote_assignor.is_some(),
+                "group.remote.assignor needs group.protocol=consumer",
+            ),
+            (
+                self.protocol == GroupProtocol::Consumer && classic_only,
+                "with group.protocol=consumer, the broker decides partition.assignment.strategy, session.timeout.ms and heartbeat.interval.ms",
+            ),
+        ];
+        if let Some((_, message)) = rules.into_iter().find(|(broken, _)| *broken) {
+            return Err(Error::new(ErrorKind::Config, message));
+        }
+        self.client.max_response_bytes = self.client.max_response_bytes.max(self.fetch_max_bytes + (1 << 20));
+        Ok(self)
+    }
+
+    pub(super) fn assignor_list(&self) -> &[Assignor] {
+        self.assignors.as_deref().unwrap_or(&[Assignor::Range, Assignor::CooperativeSticky])
+    }
+
+    pub(super) fn session_timeout(&self) -> Duration {
+        self.session_timeout.unwrap_or(Duration::from_secs(45))
+    }
+
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        self.heartbeat_interval.unwrap_or(Duration::from_secs(3))
+    }
+
+    pub(super) fn commits_automatically(&self) -> bool {
+        self.auto_commit.unwrap_or(self.group_id.is_some())
+    }
+
+    pub(super) fn group(&self) -> Result<&str> {
+        self.group_id.as_deref().ok_or_else(|| Error::new(ErrorKind::Config, "subscribing and committed offsets need a group.id"))
+    }
+
+    pub(super) fn isolation_code(&self) -> i8 {
+        i8::from(self.isolation == IsolationLevel::ReadCommitted)
+    }
+}
+
+/// Accepts the protocol name, and the Java class with or without its package.
+fn assignor(name: &str) -> Result<Assignor, Expected> {
+    let name = name.trim();
+    let class = name.strip_prefix("org.apache.kafka.clients.consumer.").unwrap_or(name);
+    let all = [Assignor::Range, Assignor::RoundRobin, Assignor::Sticky, Assignor::CooperativeSticky];
+    let found = all.into_iter().find(|assignor| class.strip_suffix("Assignor") == Some(&format!("{assignor:?}")));
+    found.map_or_else(|| choice(name, &all.map(|assignor| (assignor.name(), assignor))), Ok)
+}
+
+fn offset_reset(value: &str) -> Result<OffsetReset, Expected> {
+    let named = [("earliest", OffsetReset::Earliest), ("latest", OffsetReset::Latest), ("none", OffsetReset::None)];
+    let by_duration = value.strip_prefix("by_duration:").and_then(iso_duration).map(OffsetReset::ByDuration);
+    by_duration
+        .or(choice(value, &named).ok())
+        .ok_or_else(|| Expected("earliest, latest, none or a duration such as by_duration:P1DT2H".into()))
+}
+
+/// Parses `PnDTnHnMn.nS`, the part of ISO 8601 that Kafka accepts.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let text = text.to_ascii_uppercase();
+    let text = text.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
+    let (days, time) = text.split_once('T').unwrap_or((text, ""));
+    let mut seconds = 0.0;
+    for (mut rest, units) in [(days, &[('D', 86_400.0)][..]), (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)])] {
+        for (unit, length) in units {
+            let Some((number, after)) = rest.split_once(*unit) else { continue };
+            let plain = number.chars().all(|c| c.is_ascii_digit() || (c == '.' && *unit == 'S'));
+            seconds += number.parse::<f64>().ok().filter(|_| plain)? * length;
+            rest = after;
+        }
+        if !rest.is_empty() {
+            return None;
+        }
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_follow_iso_8601() {
+        for (text, millis) in [("P1D", 86_400_000), ("PT1H30M", 5_400_000), ("pt0.5s", 500), ("P1DT1S", 86_401_000)] {
+            assert_eq!(iso_duration(text), Some(Duration::from_millis(millis)), "{text}");
+        }
+        for text in
+            ["", "P", "PT", "1H", "P1H", "P1M", "PT-1S", "PT1S1M", "PT1.5H", "PTS", "P1DT", "PT1E9S", &format!("P{}D", "9".repeat(400))]
+        {
+            assert_eq!(iso_duration(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn assignors_take_java_class_names() {
+        let list = "org.apache.kafka.clients.consumer.RoundRobinAssignor, StickyAssignor,cooperative-sticky";
+        let config = ConsumerConfig::new("a:1").set("partition.assignment.strategy", list).unwrap();
+        assert_eq!(config.assignor_list(), [Assignor::RoundRobin, Assignor::Sticky, Assignor::CooperativeSticky]);
+        assert!(config.set("partition.assignment.strategy", "com.example.RangeAssignor").is_err());
+    }
+
+    #[test]
+    fn conflicting_settings_are_refused() {
+        let config = || ConsumerConfig::new("a:1");
+        let conflicts = [
+            config().auto_commit(true),
+            config().group_id(" "),
+            config().assignors([]),
+            config().group_protocol(GroupProtocol::Consumer).assignors([Assignor::Range]),
+            config().set("group.remote.assignor", "uniform").unwrap(),
+            config().set("session.timeout.ms", "3000").unwrap(),
+        ];
+        for conflict in conflicts {
+            assert_eq!(conflict.validated().unwrap_err().kind(), ErrorKind::Config);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! A received record: an index into a decoded batch.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::TopicPartition;
+
+/// Who set the timestamp of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimestampType {
+    /// The producer.
+    CreateTime,
+    /// The broker.
+    LogAppendTime,
+}
+
+/// A received record. Its key, value and headers point into the fetch response, and cloning it copies nothing.
+///
+/// A record keeps that whole response in memory, so copy out what you store for long.
+#[derive(Clone)]
+pub struct ConsumerRecord {
+    pub(super) batch: Arc<DecodedBatch>,
+    pub(super) index: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct DecodedBatch {
+    pub(super) partition: TopicPartition,
+    /// What the spans refer to: the batch, or its decompressed records.
+    pub(super) data: Bytes,
+    pub(super) entries: Vec<Entry>,
+    pub(super) headers: Vec<(Span, Span)>,
+    /// The offset after the batch. Compaction may have removed the records before it.
+    pub(super) next_offset: i64,
+    pub(super) leader_epoch: i32,
+    pub(super) timestamp_type: TimestampType,
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) offset: i64,
+    pub(super) timestamp: i64,
+    pub(super) key: Span,
+    pub(super) value: Span,
+    /// Indexes into `DecodedBatch::headers`.
+    pub(super) headers: Range<u32>,
+}
+
+/// A range of `DecodedBatch::data`, or null.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    start: u32,
+    length: u32,
+}
+
+impl Span {
+    const NULL: Self = Self { start: u32::MAX, length: 0 };
+
+    /// `part` must be inside the buffer that starts at address `base` and is smaller than 4 GiB.
+    pub(super) fn of(part: Option<&[u8]>, base: usize) -> Self {
+        match part {
+            None => Self::NULL,
+            Some([]) => Self { start: 0, length: 0 },
+            Some(part) => Self { start: (part.as_ptr().addr() - base) as u32, length: part.len() as u32 },
+        }
+    }
+
+    #[inline]
+    fn get(self, data: &[u8]) -> Option<&[u8]> {
+        (self.start != Self::NULL.start).then(|| &data[self.start as usize..][..self.length as usize])
+    }
+}
+
+impl ConsumerRecord {
+    pub fn topic_partition(&self) -> &TopicPartition {
+        &self.batch.partition
+    }
+
+    pub fn topic(&self) -> &str {
+        self.batch.partition.topic()
+    }
+
+    #[inline]
+    pub fn partition(&self) -> i32 {
+        self.batch.partition.partition
+    }
+
+    #[inline]
+    pub fn offset(&self) -> i64 {
+        self.entry().offset
+    }
+
+    /// Milliseconds since 1970; -1 in the oldest record format, which has no timestamps.
+    pub fn timestamp(&self) -> i64 {
+        self.entry().timestamp
+    }
+
+    pub fn timestamp_type(&self) -> TimestampType {
+        self.batch.timestamp_type
+    }
+
+    /// The epoch of the leader that stored the record.
+    pub fn leader_epoch(&self) -> Option<i32> {
+        (self.batch.leader_epoch >= 0).then_some(self.batch.leader_epoch)
+    }
+
+    #[inline]
+    pub fn key(&self) -> Option<&[u8]> {
+        self.entry().key.get(&self.batch.data)
+    }
+
+    /// `None` for a tombstone.
+    #[inline]
+    pub fn value(&self) -> Option<&[u8]> {
+        self.entry().value.get(&self.batch.data)
+    }
+
+    /// The name and value of each header, in order. Names are normally UTF-8, but brokers do not check that.
+    pub fn headers(&self) -> impl ExactSizeIterator<Item = (&[u8], Option<&[u8]>)> {
+        let (Range { start, end }, data) = (self.entry().headers.clone(), &self.batch.data);
+        self.batch.headers[start as usize..end as usize].iter().map(|(name, value)| (name.get(data).unwrap_or_default(), value.get(data)))
+    }
+
+    #[inline]
+    fn entry(&self) -> &Entry {
+        &self.batch.entries[self.index]
+    }
+}
+
+impl fmt::Debug for ConsumerRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConsumerRecord")
+            .field("partition", self.topic_partition())
+            .field("offset", &self.offset())
+            .field("key", &self.key().map(String::from_utf8_lossy))
+            .field("value", &self.value().map(String::from_utf8_lossy))
+            .finish_non_exhaustive()
+    }
+}

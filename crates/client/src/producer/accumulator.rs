@@ -1,0 +1,273 @@
+//! The state that `send` and the sender task share: records go in, and batches that are due come out. No I/O.
+//!
+//! Budget: appending to an open batch takes one lock, one topic lookup and no allocation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_protocol::batch::HEADER_SIZE;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::batch::{BATCH_OVERHEAD, Builders, Identity, OpenBatch};
+use super::delivery::{Delivery, Outcome};
+use super::queue::{Attempt, Queue, bump_epoch};
+use super::topic::Topic;
+use super::{ProducerConfig, ProducerRecord};
+use crate::backoff::later;
+use crate::cluster::{Demand, Metadata, Node, Topics, WakeAt};
+use crate::{Error, ErrorCode, Result, TopicPartition};
+
+#[derive(Debug)]
+pub(super) struct Accumulator {
+    config: Arc<ProducerConfig>,
+    memory: Arc<Semaphore>,
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// The partitions that may have batches, so that the sender does not scan idle ones.
+    active: BTreeSet<TopicPartition>,
+    builders: Builders,
+    pub(super) identity: Option<Identity>,
+    pub(super) demand: Demand,
+    /// The number of `send` calls waiting for memory. While there are any, batches do not linger.
+    pub(super) starved: usize,
+    /// The first delivery failure since the last flush.
+    pub(super) failure: Option<Error>,
+    /// The last failure that concerned no single partition, to explain a timeout.
+    pub(super) last_error: Option<Error>,
+    pub(super) closed: bool,
+}
+
+pub(super) enum Appended {
+    /// `wake` is set if a batch was opened or filled.
+    Done {
+        delivery: Delivery,
+        wake: bool,
+    },
+    NeedsMetadata,
+    /// A new batch needs this many bytes of `buffer.memory`.
+    NeedsMemory(u32),
+}
+
+/// The result of one pass over the queues.
+#[derive(Debug, Default)]
+pub(super) struct Drained {
+    /// One request for each node.
+    pub(super) requests: BTreeMap<i32, Vec<Attempt>>,
+    pub(super) wake_at: WakeAt,
+}
+
+impl Accumulator {
+    pub(super) fn new(config: Arc<ProducerConfig>, memory: Arc<Semaphore>) -> Self {
+        Self {
+            builders: Builders::new(config.batch_size),
+            config,
+            memory,
+            topics: BTreeMap::new(),
+            active: BTreeSet::new(),
+            identity: None,
+            demand: Demand::Periodic,
+            starved: 0,
+            failure: None,
+            last_error: None,
+            closed: false,
+        }
+    }
+
+    /// Adds a record of at most `size` bytes. `reserved` is the memory that an earlier call asked for.
+    pub(super) fn append(
+        &mut self,
+        record: &ProducerRecord<'_>,
+        size: usize,
+        timestamp: i64,
+        reserved: Option<OwnedSemaphorePermit>,
+    ) -> Appended {
+        let config = &*self.config;
+        let Some(topic) = self.topics.get_mut(record.topic).filter(|topic| topic.partition_count > 0) else {
+            return Appended::NeedsMetadata;
+        };
+        let sticky = topic.sticky_partition();
+        let index = record.partition.map_or_else(|| topic.choose(record.key, size, config), |partition| partition as usize);
+        if index >= topic.partition_count {
+            return Appended::NeedsMetadata;
+        }
+        let mut wake = false;
+        if let Some(left) = sticky.filter(|_| topic.sticky_partition().is_none()) {
+            topic.queues[left].seal(&mut self.builders);
+            wake = true;
+        }
+        let queue = &mut topic.queues[index];
+        if queue.open.as_ref().is_none_or(|open| open.size() + size > config.batch_size) {
+            queue.seal(&mut self.builders);
+            let charge = (config.batch_size.max(HEADER_SIZE + size) + BATCH_OVERHEAD).min(config.buffer_memory) as u32;
+            let Some(memory) = reserved.or_else(|| self.memory.clone().try_acquire_many_owned(charge).ok()) else {
+                return Appended::NeedsMemory(charge);
+            };
+            queue.open = Some(OpenBatch::new(queue.partition.partition, memory, &mut self.builders));
+            self.active.insert(queue.partition.clone());
+            topic.last_used = Instant::now();
+            wake = true;
+        }
+        let open = queue.open.as_mut().expect("opened above");
+        let before = open.size();
+        let delivery = open.append(record, timestamp);
+        let after = open.size();
+        if after >= config.batch_size {
+            queue.seal(&mut self.builders);
+            wake = true;
+        }
+        topic.on_append(index, after - before);
+        Appended::Done { delivery, wake }
+    }
+
+    /// The partition count of `name` if it exceeds `partition`. Otherwise requests metadata and returns the reason, if one is known.
+    pub(super) fn partition_count(&mut self, name: &str, partition: i32) -> Result<usize, Option<Error>> {
+        let Some(topic) = self.topics.get_mut(name) else {
+            self.topics.insert(name.into(), Topic::new());
+            self.demand = Demand::NewTopic;
+            return Err(None);
+        };
+        topic.last_used = Instant::now();
+        let count = topic.partition_count;
+        if count > partition as usize {
+            return Ok(count);
+        }
+        self.demand = self.demand.max(Demand::Stale);
+        let missing = || Error::from(ErrorCode::UnknownTopicOrPartition).context(format_args!("topic {name} has {count} partitions"));
+        let error = topic.error.clone().or_else(|| (count > 0).then(missing));
+        if error.as_ref().is_some_and(|error| !error.is_retriable()) && topic.queues.is_empty() {
+            // The next call asks again instead of repeating an error that may have been fixed.
+            self.topics.remove(name);
+        }
+        Err(error)
+    }
+
+    /// Drops the topics that have been idle for `metadata.max.idle.ms`, and returns the others.
+    pub(super) fn topics_to_refresh(&mut self, now: Instant) -> Topics {
+        let mut had_sequences = false;
+        self.topics.retain(|_, topic| {
+            let keep = later(topic.last_used, self.config.metadata_max_idle) >= now || !topic.queues.iter().all(Queue::is_empty);
+            let keep = keep || (topic.queues.is_empty() && later(topic.last_used, self.config.max_block) >= now);
+            had_sequences |= !keep && !topic.queues.is_empty();
+            keep
+        });
+        if had_sequences {
+            // If the topic is used again, its sequence numbers restart, and must not look like retries.
+            bump_epoch(&mut self.identity);
+        }
+        Topics::Named(self.topics.keys().map(|name| name.to_string()).collect())
+    }
+
+    pub(super) fn on_metadata(&mut self, result: &Result<Arc<Metadata>>) {
+        let now = Instant::now();
+        for (name, topic) in &mut self.topics {
+            match result {
+                Ok(metadata) if !metadata.topics.contains_key(name) => {}
+                Ok(metadata) => topic.on_metadata(name, metadata, &self.config),
+                Err(error) => topic.error = Some(error.clone()),
+            }
+            // A stray server on a bootstrap address must not fail batches that a broker may still accept.
+            let Some(error) = topic.error.as_ref().filter(|error| result.is_ok() && !error.is_retriable()) else { continue };
+            for queue in topic.queues.iter_mut().filter(|queue| queue.oldest().is_some()) {
+                queue.fail_until(now, error, &mut self.builders);
+                self.failure.get_or_insert_with(|| error.clone());
+            }
+        }
+        self.last_error = result.as_ref().err().cloned().or(self.last_error.take());
+    }
+
+    pub(super) fn queue(&mut self, partition: &TopicPartition) -> &mut Queue {
+        queue_of(&mut self.topics, partition).expect("a topic is kept while it has batches")
+    }
+
+    /// Whether any batch is queued or in flight.
+    pub(super) fn is_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    /// Seals every open batch, and returns the outcomes of all batches.
+    pub(super) fn seal_all(&mut self) -> Vec<Arc<Outcome>> {
+        let mut outcomes = Vec::new();
+        for queue in self.topics.values_mut().flat_map(|topic| &mut topic.queues) {
+            queue.seal(&mut self.builders);
+            outcomes.extend(queue.outcomes().cloned());
+        }
+        outcomes
+    }
+
+    pub(super) fn fail_all(&mut self, error: &Error) {
+        let now = Instant::now();
+        for queue in self.topics.values_mut().flat_map(|topic| &mut topic.queues).filter(|queue| queue.oldest().is_some()) {
+            queue.fail_until(now, error, &mut self.builders);
+            self.failure.get_or_insert_with(|| error.clone());
+        }
+    }
+
+    /// Expires old batches, then takes at most one batch from each partition whose leader `has_room` for a request.
+    pub(super) fn drain(&mut self, now: Instant, metadata: &Metadata, mut has_room: impl FnMut(&Node) -> bool) -> Drained {
+        let mut drained = Drained::default();
+        self.expire(now, &mut drained.wake_at);
+        // For each node, the partitions that could send, oldest data first so that none starves, and whether each is due.
+        let mut candidates: BTreeMap<i32, Vec<(Option<Instant>, &TopicPartition, bool)>> = BTreeMap::new();
+        for partition in &self.active {
+            let Some(queue) = queue_of(&mut self.topics, partition) else { continue };
+            let leader = match metadata.leader(partition) {
+                Ok(leader) => leader,
+                Err(error) => {
+                    queue.last_error = Some(error);
+                    self.demand = self.demand.max(Demand::Stale);
+                    continue;
+                }
+            };
+            let Some(send_at) = queue.send_at(now, leader, &self.config) else { continue };
+            if !metadata.nodes.get(&leader).is_some_and(&mut has_room) {
+                continue;
+            }
+            let due = send_at <= now || (self.starved > 0 && !queue.is_backing_off(now));
+            drained.wake_at.include((!due).then_some(send_at));
+            if !queue.is_backing_off(now) {
+                candidates.entry(leader).or_default().push((queue.oldest(), partition, due));
+            }
+        }
+        for (leader, mut partitions) in candidates {
+            partitions.sort();
+            // A request that is sent for a lingering batch takes the other open batches along. One for full batches does not.
+            let mut lingering = |partition| queue_of(&mut self.topics, partition).is_some_and(|queue| queue.next_size().is_none());
+            let take_open = partitions.iter().any(|(_, partition, due)| *due && lingering(partition));
+            let (mut attempts, mut size) = (Vec::new(), 0);
+            for (_, partition, _) in partitions.into_iter().filter(|(_, _, due)| *due || take_open) {
+                let Some(queue) = queue_of(&mut self.topics, partition) else { continue };
+                size += queue.next_size().or(queue.open.as_ref().map(OpenBatch::size)).unwrap_or(0);
+                if size > self.config.max_request_size && !attempts.is_empty() {
+                    break;
+                }
+                if queue.next_size().is_none() {
+                    queue.seal(&mut self.builders);
+                }
+                attempts.extend(queue.take(leader, self.config.is_idempotent().then_some(&mut self.identity)));
+            }
+            drained.requests.extend((!attempts.is_empty()).then_some((leader, attempts)));
+        }
+        drained
+    }
+
+    /// Fails the batches that are older than `delivery.timeout.ms`, and forgets the queues that are empty.
+    fn expire(&mut self, now: Instant, wake_at: &mut WakeAt) {
+        let limit = self.config.delivery_limit();
+        self.active.retain(|partition| {
+            let Some(queue) = queue_of(&mut self.topics, partition) else { return false };
+            if queue.oldest().is_some_and(|created| later(created, limit) <= now) {
+                let message = format!("{partition}: not delivered within delivery.timeout.ms ({} ms)", limit.as_millis());
+                let error = Error::timeout(message, queue.last_error.clone().or_else(|| self.last_error.clone()));
+                queue.fail_until(now - limit, &error, &mut self.builders);
+                self.failure.get_or_insert(error);
+                self.demand = self.demand.max(Demand::Stale);
+            }
+            wake_at.include(queue.oldest().map(|created| later(created, limit)));
+            !queue.is_empty()
+        });
+    }
+}
+
+fn queue_of<'a>(topics: &'a mut BTreeMap<Arc<str>, Topic>, partition: &TopicPartition) -> Option<&'a mut Queue> {
+    topics.get_mut(partition.topic())?.queues.get_mut(partition.partition as usize)
+}

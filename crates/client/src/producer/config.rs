@@ -1,0 +1,283 @@
+//! Producer settings.
+
+use std::time::Duration;
+
+use milena_protocol::batch::Codec;
+
+use crate::config::property::{self, Expected, Property, boolean, choice, int32, integer, millis, size};
+use crate::{ClientConfig, Error, ErrorKind, Result};
+
+/// A broker remembers this many batches of a producer for each partition, to recognize retries.
+pub(super) const IDEMPOTENT_IN_FLIGHT: usize = 5;
+
+/// `acks`: which replicas must have a record before it counts as delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Acks {
+    /// None: a record counts as delivered once it is written to the socket.
+    None,
+    Leader,
+    /// All in-sync replicas. The default.
+    All,
+}
+
+/// `compression.type`: the codec for record batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+/// The settings of a [`Producer`](crate::Producer), with Kafka's defaults.
+///
+/// ```
+/// use std::time::Duration;
+/// use milena_client::{Compression, ProducerConfig};
+///
+/// let config = ProducerConfig::new("localhost:9092")
+///     .linger(Duration::from_millis(20))
+///     .compression(Compression::Zstd)
+///     .set("compression.zstd.level", "6")?;
+/// # Ok::<(), milena_client::Error>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct ProducerConfig {
+    pub(super) client: ClientConfig,
+    pub(super) acks: Acks,
+    idempotence: Option<bool>,
+    pub(super) linger: Duration,
+    pub(super) batch_size: usize,
+    pub(super) buffer_memory: usize,
+    pub(super) max_request_size: usize,
+    pub(super) max_in_flight: usize,
+    pub(super) retries: usize,
+    delivery_timeout: Option<Duration>,
+    pub(super) max_block: Duration,
+    compression: Compression,
+    gzip_level: i32,
+    zstd_level: i32,
+    pub(super) adaptive_partitioning: bool,
+    pub(super) ignore_keys: bool,
+    pub(super) round_robin: bool,
+    pub(super) metadata_max_idle: Duration,
+}
+
+const ACKS: &[(&str, Acks)] = &[("all", Acks::All), ("-1", Acks::All), ("0", Acks::None), ("1", Acks::Leader)];
+const CODECS: &[(&str, Compression)] = &[
+    ("none", Compression::None),
+    ("gzip", Compression::Gzip),
+    ("snappy", Compression::Snappy),
+    ("lz4", Compression::Lz4),
+    ("zstd", Compression::Zstd),
+];
+const PARTITIONERS: &[(&str, bool)] =
+    &[("org.apache.kafka.clients.producer.RoundRobinPartitioner", true), ("RoundRobinPartitioner", true), ("roundrobin", true)];
+
+const PROPERTIES: &[Property<ProducerConfig>] = &[
+    ("acks", |c, v| choice(v, ACKS).map(|v| c.acks = v)),
+    ("enable.idempotence", |c, v| boolean(v).map(|v| c.idempotence = Some(v))),
+    ("linger.ms", |c, v| millis(v).map(|v| c.linger = v)),
+    ("batch.size", |c, v| size(v, 0).map(|v| c.batch_size = v)),
+    ("buffer.memory", |c, v| integer(v, 0..=i64::MAX).map(|v| c.buffer_memory = v.try_into().unwrap_or(usize::MAX))),
+    ("max.request.size", |c, v| size(v, 0).map(|v| c.max_request_size = v)),
+    ("max.in.flight.requests.per.connection", |c, v| size(v, 1).map(|v| c.max_in_flight = v)),
+    ("retries", |c, v| size(v, 0).map(|v| c.retries = v)),
+    ("delivery.timeout.ms", |c, v| millis(v).map(|v| c.delivery_timeout = Some(v))),
+    ("max.block.ms", |c, v| millis(v).map(|v| c.max_block = v)),
+    ("compression.type", |c, v| choice(v, CODECS).map(|v| c.compression = v)),
+    ("compression.gzip.level", |c, v| if v == "-1" { Ok(-1) } else { int32(v, 1..=9) }.map(|v| c.gzip_level = v)),
+    ("compression.zstd.level", |c, v| int32(v, -131_072..=22).map(|v| c.zstd_level = v)),
+    ("partitioner.adaptive.partitioning.enable", |c, v| boolean(v).map(|v| c.adaptive_partitioning = v)),
+    ("partitioner.ignore.keys", |c, v| boolean(v).map(|v| c.ignore_keys = v)),
+    ("partitioner.class", |c, v| if v.is_empty() { Ok(false) } else { choice(v, PARTITIONERS) }.map(|v| c.round_robin = v)),
+    ("metadata.max.idle.ms", |c, v| millis(v).map(|v| c.metadata_max_idle = v)),
+    ("transactional.id", |_, _| Err(Expected("it to be unset, because this client does not support transactions".into()))),
+];
+
+impl From<ClientConfig> for ProducerConfig {
+    fn from(client: ClientConfig) -> Self {
+        Self {
+            client,
+            acks: Acks::All,
+            idempotence: None,
+            linger: Duration::from_millis(5),
+            batch_size: 16 << 10,
+            buffer_memory: 32 << 20,
+            max_request_size: 1 << 20,
+            max_in_flight: 5,
+            retries: i32::MAX as usize,
+            delivery_timeout: None,
+            max_block: Duration::from_secs(60),
+            compression: Compression::None,
+            gzip_level: -1,
+            zstd_level: 3,
+            adaptive_partitioning: true,
+            ignore_keys: false,
+            round_robin: false,
+            metadata_max_idle: Duration::from_secs(300),
+        }
+    }
+}
+
+impl ProducerConfig {
+    /// The defaults with `bootstrap_servers`, a comma-separated list of `host:port`. For typed connection settings, convert a
+    /// [`ClientConfig`] with `from`.
+    pub fn new(bootstrap_servers: impl Into<String>) -> Self {
+        ClientConfig::new(bootstrap_servers).into()
+    }
+
+    /// `acks`. Default: all in-sync replicas.
+    #[must_use]
+    pub fn acks(mut self, acks: Acks) -> Self {
+        self.acks = acks;
+        self
+    }
+
+    /// `enable.idempotence`: retries neither duplicate nor reorder records. On unless another setting rules it out.
+    #[must_use]
+    pub fn idempotence(mut self, enabled: bool) -> Self {
+        self.idempotence = Some(enabled);
+        self
+    }
+
+    /// `linger.ms`: how long a batch that is not full waits for more records. Default: 5 ms.
+    #[must_use]
+    pub fn linger(mut self, linger: Duration) -> Self {
+        self.linger = linger;
+        self
+    }
+
+    /// `batch.size`: the size of a full batch before compression. A larger record gets a batch of its own. Default: 16 KiB.
+    #[must_use]
+    pub fn batch_size(mut self, bytes: usize) -> Self {
+        self.batch_size = bytes;
+        self
+    }
+
+    /// `buffer.memory`: the memory for records that are not yet acknowledged. `send` waits while it is full. Default: 32 MiB.
+    #[must_use]
+    pub fn buffer_memory(mut self, bytes: usize) -> Self {
+        self.buffer_memory = bytes;
+        self
+    }
+
+    /// `compression.type`. Default: none.
+    #[must_use]
+    pub fn compression(mut self, compression: Compression) -> Self {
+        self.compression = compression;
+        self
+    }
+
+    /// `delivery.timeout.ms`: the limit on lingering, sending and retrying a record. It must be at least `linger.ms` plus
+    /// `request.timeout.ms`. Default: 2 minutes.
+    #[must_use]
+    pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
+        self.delivery_timeout = Some(timeout);
+        self
+    }
+
+    /// `max.block.ms`: how long `send` waits for metadata and buffer memory. Default: 60 s.
+    #[must_use]
+    pub fn max_block(mut self, timeout: Duration) -> Self {
+        self.max_block = timeout;
+        self
+    }
+
+    /// Sets a property by its Kafka name. An invalid value is an error; an unknown name adds to [`warnings`](Self::warnings).
+    pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
+        if !property::apply(PROPERTIES, &mut self, name, value.as_ref())? {
+            self.client.set_or_warn(name, value.as_ref(), PROPERTIES)?;
+        }
+        Ok(self)
+    }
+
+    /// One message for each property that was ignored. They are also logged when the producer is created.
+    pub fn warnings(&self) -> &[String] {
+        self.client.warnings()
+    }
+
+    /// Checks the settings against each other, and reduces sizes to what can be used.
+    pub(super) fn validated(mut self) -> Result<Self> {
+        let invalid = |message: &str| Err(Error::new(ErrorKind::Config, message));
+        if self.client.uses_controllers() {
+            return invalid("a producer needs bootstrap.servers, not bootstrap.controllers");
+        }
+        let conflict = self.acks != Acks::All || self.retries == 0;
+        if self.idempotence == Some(true) && conflict {
+            return invalid("enable.idempotence needs acks=all and retries above 0");
+        }
+        self.idempotence.get_or_insert(!conflict);
+        if self.is_idempotent() && self.max_in_flight > IDEMPOTENT_IN_FLIGHT {
+            return invalid("max.in.flight.requests.per.connection above 5 needs enable.idempotence=false");
+        }
+        if self.delivery_timeout.is_some_and(|timeout| timeout < self.one_attempt()) {
+            return invalid("delivery.timeout.ms must be at least linger.ms + request.timeout.ms");
+        }
+        // Semaphore permits are counted in 32 bits for one batch, and below `usize::MAX >> 3` in total.
+        self.buffer_memory = self.buffer_memory.min(tokio::sync::Semaphore::MAX_PERMITS);
+        self.max_request_size = self.max_request_size.min(1 << 30);
+        self.batch_size = self.batch_size.min(self.max_request_size).min(self.buffer_memory);
+        Ok(self)
+    }
+
+    pub(super) fn is_idempotent(&self) -> bool {
+        self.idempotence == Some(true)
+    }
+
+    pub(super) fn delivery_limit(&self) -> Duration {
+        self.delivery_timeout.unwrap_or_else(|| self.one_attempt().max(Duration::from_secs(120)))
+    }
+
+    pub(super) fn codec(&self) -> (Codec, Option<i32>) {
+        match self.compression {
+            Compression::None => (Codec::None, None),
+            Compression::Gzip => (Codec::Gzip, Some(self.gzip_level)),
+            Compression::Snappy => (Codec::Snappy, None),
+            Compression::Lz4 => (Codec::Lz4, None),
+            Compression::Zstd => (Codec::Zstd, Some(self.zstd_level)),
+        }
+    }
+
+    fn one_attempt(&self) -> Duration {
+        self.linger.saturating_add(self.client.request_timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn validated(properties: &[(&str, &str)]) -> Result<ProducerConfig> {
+        properties.iter().try_fold(ProducerConfig::new("a:1"), |config, (name, value)| config.set(name, value))?.validated()
+    }
+
+    #[test]
+    fn idempotence_is_the_default_and_yields_only_if_it_was_not_requested() {
+        assert!(validated(&[]).unwrap().is_idempotent());
+        for conflict in [("acks", "1"), ("acks", "0"), ("retries", "0")] {
+            assert!(!validated(&[conflict]).unwrap().is_idempotent());
+            assert!(validated(&[conflict, ("enable.idempotence", "true")]).is_err());
+        }
+        assert!(validated(&[("max.in.flight.requests.per.connection", "6")]).is_err());
+    }
+
+    #[test]
+    fn the_delivery_timeout_covers_one_attempt() {
+        assert!(validated(&[("delivery.timeout.ms", "30004")]).is_err());
+        assert_eq!(validated(&[("linger.ms", "100000")]).unwrap().delivery_limit(), Duration::from_secs(130));
+    }
+
+    #[test]
+    fn settings_that_change_semantics_are_not_ignored() {
+        assert!(validated(&[("transactional.id", "t")]).is_err());
+        assert!(validated(&[("partitioner.class", "com.example.Custom")]).is_err());
+        assert_eq!(
+            validated(&[("linger.msec", "1")]).unwrap().warnings(),
+            ["ignoring unknown property linger.msec; did you mean linger.ms?"]
+        );
+    }
+}

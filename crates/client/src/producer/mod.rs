@@ -1,0 +1,228 @@
+//! The producer. `send` copies a record into a batch under one lock; a background task sends the batches.
+//!
+//! Not here: transactions.
+//!
+//! Invariants
+//! - P1: every record that `send` accepted gets exactly one result, within `delivery.timeout.ms`.
+//! - P2: a batch holds its share of `buffer.memory` until the request that carries it has ended.
+//! - P3: with idempotence, the acknowledged records of a partition are stored once and in the order of their `send` calls (`queue`).
+//!
+//! Reading order: this file, `accumulator`, `topic` (partitioning), `queue` (ordering and retries), `sender`, `request`.
+
+mod accumulator;
+mod batch;
+mod config;
+mod delivery;
+mod queue;
+mod record;
+mod request;
+mod sender;
+mod topic;
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use milena_protocol::batch::HEADER_SIZE;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use self::accumulator::{Accumulator, Appended};
+pub use self::config::{Acks, Compression, ProducerConfig};
+pub use self::delivery::{Delivery, RecordMetadata};
+pub use self::record::ProducerRecord;
+use self::sender::Sender;
+use crate::backoff::deadline_after;
+use crate::cluster::Cluster;
+use crate::topic_partition::check_topic_name;
+use crate::{Error, ErrorKind, Result, lock, runtime, wall_clock_ms};
+
+/// Sends records to a cluster. Clones share batches and connections, so one producer can serve a whole program.
+///
+/// Call [`close`](Self::close) before the program ends. After the last clone is dropped, buffered records are still sent, but only
+/// for as long as the runtime keeps running.
+///
+/// ```
+/// # #[tokio::main] async fn main() -> milena_client::Result<()> {
+/// # let bootstrap = milena_testkit::loopback_broker();
+/// use milena_client::{Producer, ProducerConfig, ProducerRecord};
+///
+/// let producer = Producer::new(ProducerConfig::new(bootstrap))?;
+///
+/// // The first `await` buffers the record; the second waits for its acknowledgement.
+/// let stored = producer.send(ProducerRecord::new("orders").key("17").value("paid")).await?.await?;
+/// assert_eq!(stored.offset, Some(0));
+///
+/// // For throughput, do not wait for each record: `flush` and `close` report any failure.
+/// for number in 0..1000 {
+///     producer.send(ProducerRecord::new("orders").value(&number.to_string())).await?;
+/// }
+/// producer.close().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Producer(Arc<Handle>);
+
+/// Closes the producer when the last clone is dropped. The sender task holds only `Shared`.
+#[derive(Debug)]
+struct Handle(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    config: Arc<ProducerConfig>,
+    state: Mutex<Accumulator>,
+    /// One permit for each byte of `buffer.memory`. Waiters are served in order, so large records do not starve.
+    memory: Arc<Semaphore>,
+    wake_sender: Notify,
+    metadata_changed: Notify,
+}
+
+impl Producer {
+    /// Validates `config` and starts the producer's task on the current tokio runtime. It connects on first use.
+    pub fn new(config: ProducerConfig) -> Result<Self> {
+        let config = Arc::new(config.validated()?);
+        let cluster = Cluster::new(config.client.clone())?;
+        let memory = Arc::new(Semaphore::new(config.buffer_memory));
+        let state = Mutex::new(Accumulator::new(config.clone(), memory.clone()));
+        let shared = Arc::new(Shared { config, state, memory, wake_sender: Notify::new(), metadata_changed: Notify::new() });
+        runtime()?.spawn(Sender::new(shared.clone(), cluster).run());
+        Ok(Self(Arc::new(Handle(shared))))
+    }
+
+    /// Adds `record` to a batch, and returns a future for its acknowledgement.
+    ///
+    /// Waits up to `max.block.ms` for the topic's metadata and for buffer memory. If the call fails or is cancelled, the record is not
+    /// sent.
+    pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery> {
+        let shared = self.shared();
+        let size = record.size();
+        shared.check(&record, size)?;
+        // Lets the sender task run when a caller on the same thread sends in a loop that never has to wait.
+        tokio::task::coop::consume_budget().await;
+        let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
+        let (mut deadline, mut reserved) = (None, None);
+        loop {
+            let appended = match &mut *lock(&shared.state) {
+                state if state.closed => return Err(Error::closed()),
+                state => state.append(&record, size, timestamp, reserved.take()),
+            };
+            let mut deadline = || *deadline.get_or_insert_with(|| deadline_after(shared.config.max_block));
+            match appended {
+                Appended::Done { delivery, wake } => {
+                    if wake {
+                        shared.wake_sender.notify_one();
+                    }
+                    return Ok(delivery);
+                }
+                // Boxed, to keep the future of the common case small.
+                Appended::NeedsMetadata => drop(Box::pin(shared.metadata(record.topic, record.partition.unwrap_or(0), deadline())).await?),
+                Appended::NeedsMemory(bytes) => reserved = Some(Box::pin(shared.reserve(bytes, deadline())).await?),
+            }
+        }
+    }
+
+    /// Sends all buffered records without lingering, and waits for their results.
+    ///
+    /// Returns the first delivery failure since the previous `flush`, even if its [`Delivery`] has already reported it.
+    pub async fn flush(&self) -> Result<()> {
+        let shared = self.shared();
+        let outcomes = lock(&shared.state).seal_all();
+        shared.wake_sender.notify_one();
+        // A concurrent flush may take the recorded failure, so the awaited batches are checked as well.
+        let mut awaited = Ok(());
+        for outcome in outcomes {
+            awaited = awaited.and(Delivery::new(outcome, 0, 0).await.map(drop));
+        }
+        lock(&shared.state).failure.take().map_or(awaited, Err)
+    }
+
+    /// Refuses further records from all clones, then [flushes](Self::flush).
+    pub async fn close(self) -> Result<()> {
+        self.shared().close();
+        self.flush().await
+    }
+
+    /// The number of partitions of `topic`. Like `send`, it creates the topic if the broker is configured to.
+    pub async fn partition_count(&self, topic: &str) -> Result<i32> {
+        let count = self.shared().metadata(topic, 0, deadline_after(self.shared().config.max_block)).await?;
+        Ok(count.try_into().unwrap_or(i32::MAX))
+    }
+
+    fn shared(&self) -> &Shared {
+        &self.0.0
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl Shared {
+    fn check(&self, record: &ProducerRecord<'_>, size: usize) -> Result<()> {
+        let ProducerConfig { max_request_size, buffer_memory, .. } = *self.config;
+        let size = size + HEADER_SIZE;
+        if size > max_request_size.min(buffer_memory) {
+            let (name, limit) =
+                if size > max_request_size { ("max.request.size", max_request_size) } else { ("buffer.memory", buffer_memory) };
+            return Err(Error::new(ErrorKind::RecordTooLarge, format!("the record takes up to {size} bytes, but {name} is {limit}")));
+        }
+        if record.partition.is_some_and(i32::is_negative) || record.timestamp.is_some_and(i64::is_negative) {
+            return Err(Error::new(ErrorKind::InvalidArgument, "the partition and timestamp of a record must not be negative"));
+        }
+        Ok(())
+    }
+
+    /// Waits until `topic` is known to have `partition`, and returns its partition count.
+    async fn metadata(&self, topic: &str, partition: i32, deadline: Instant) -> Result<usize> {
+        check_topic_name(topic)?;
+        loop {
+            let mut changed = pin!(self.metadata_changed.notified());
+            changed.as_mut().enable();
+            let known = match &mut *lock(&self.state) {
+                state if state.closed => return Err(Error::closed()),
+                state => state.partition_count(topic, partition),
+            };
+            let last = match known {
+                Ok(count) => return Ok(count),
+                Err(Some(error)) if !error.is_retriable() => return Err(error),
+                Err(last) => last,
+            };
+            self.wake_sender.notify_one();
+            if timeout_at(deadline, changed).await.is_err() {
+                let (waited, servers) = (self.config.max_block.as_millis(), &self.config.client.bootstrap_servers);
+                let message = format!("no metadata for {topic}-{partition} from {servers} within max.block.ms ({waited} ms)");
+                return Err(Error::timeout(message, last));
+            }
+        }
+    }
+
+    async fn reserve(&self, bytes: u32, deadline: Instant) -> Result<OwnedSemaphorePermit> {
+        struct Starved<'a>(&'a Shared);
+        impl Drop for Starved<'_> {
+            fn drop(&mut self) {
+                lock(&self.0.state).starved -= 1;
+            }
+        }
+        lock(&self.state).starved += 1;
+        let _starved = Starved(self);
+        self.wake_sender.notify_one();
+        match timeout_at(deadline, self.memory.clone().acquire_many_owned(bytes)).await {
+            Ok(permit) => permit.map_err(|_| Error::closed()),
+            Err(_) => {
+                let (size, waited) = (self.config.buffer_memory, self.config.max_block.as_millis());
+                let message = format!("buffer.memory ({size} bytes) stayed full for max.block.ms ({waited} ms)");
+                Err(Error::timeout(message, lock(&self.state).last_error.clone()))
+            }
+        }
+    }
+
+    fn close(&self) {
+        let mut state = lock(&self.state);
+        state.closed = true;
+        state.seal_all();
+        self.memory.close();
+        self.metadata_changed.notify_waiters();
+        self.wake_sender.notify_one();
+    }
+}

@@ -1,0 +1,12 @@
+//! The client against a real broker: one in this process, or the one that `MILENA_TEST_BOOTSTRAP` names.
+//!
+//! An external broker must create topics on first use and have no initial rebalance delay; `tests/client/run` starts suitable ones.
+
+mod bad_input;
+mod consuming;
+mod fetch_faults;
+mod fixture;
+mod groups;
+mod produce_faults;
+mod producing;
+mod proxy;

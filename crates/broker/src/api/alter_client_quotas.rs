@@ -15,15 +15,21 @@ use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRe
 use milena_protocol::messages::alter_client_quotas_response::{AlterClientQuotasResponse, EntityData, EntryData};
 
 use super::configs::invalid;
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
+use crate::cluster::forward::Patience;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+    let forward = match forwarding::route(context, &request, Patience::Endless).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let read: Vec<Result<(QuotaEntity, Vec<QuotaChange>), Refusal>> = request.entries.iter().map(from_wire).collect();
     let entities: Vec<_> = read.iter().filter_map(|read| read.as_ref().ok().cloned()).collect();
     let count = entities.len();
     let ask = AlterClientQuotas { entities, validate_only: request.validate_only };
-    let answered: Vec<Result<(), Refusal>> = match context.broker.cluster.forward.alter_client_quotas(ask).await {
+    let answered: Vec<Result<(), Refusal>> = match async { forward?.alter_client_quotas(ask).await }.await {
         Ok(results) => results.into_iter().map(|result| result.map_err(Refusal::from)).collect(),
         Err(error) => vec![Err(Refusal::from(error)); count],
     };

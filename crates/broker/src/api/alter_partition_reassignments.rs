@@ -22,14 +22,20 @@ use milena_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterPartitionReassignmentsRequest) -> AlterPartitionReassignmentsResponse {
+    let patience = context.patience(request.timeout_ms);
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let ask = ReassignPartitions { topics: request.topics.into_iter().map(from_wire).collect(), allow_replication_factor_change };
     let response = AlterPartitionReassignmentsResponse { allow_replication_factor_change, ..Default::default() };
-    match context.broker.cluster.forward.reassign_partitions(ask, context.patience(request.timeout_ms)).await {
+    match async { forward?.reassign_partitions(ask, patience).await }.await {
         Ok(topics) => AlterPartitionReassignmentsResponse { responses: topics.into_iter().map(told).collect(), ..response },
         Err(error) => {
             let refusal = Refusal::from(error);

@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigKind, ConfigResource};
+use milena_engine::types::BrokerId;
 use milena_protocol::ErrorCode;
 
-use crate::api::context::Context;
+use super::config_forwarding;
+use crate::api::context::{Context, ListenerKind};
 use crate::observability::loggers::LoggerChange;
 use crate::runtime::refusal::Refusal;
 
@@ -48,13 +50,15 @@ pub(super) async fn perform_each<R>(
     names.into_iter().zip(results).collect()
 }
 
-/// The stored resource that is meant. A broker takes settings for all brokers, or for itself.
+/// The stored resource that is meant. A broker takes settings for all brokers or for itself, a controller for any broker.
 pub(super) fn resource(context: &Context<'_>, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     let kind = ConfigKind::from_number(kind).ok_or_else(|| invalid(format!("Unknown resource type {kind}")))?;
     if kind == ConfigKind::Broker && !name.is_empty() {
-        check_is_this_broker(context, name)?;
         // However the number was written, the settings are found under one name.
-        return Ok(ConfigResource::broker(context.broker.cluster.node));
+        return Ok(ConfigResource::broker(match name.parse() {
+            Ok(id) if context.listener_kind() == ListenerKind::Controller => BrokerId(id),
+            _ => check_is_this_broker(context, name).map(|()| context.broker.cluster.node)?,
+        }));
     }
     Ok(ConfigResource { kind, name: name.to_owned() })
 }
@@ -100,11 +104,7 @@ async fn perform(context: &Context<'_>, asked: Vec<Asked>, validate_only: bool) 
         }
     }
     if !stored.is_empty() {
-        let answer = context.broker.cluster.forward.alter_configs(AlterConfigs { resources: stored, validate_only }).await;
-        let told: Vec<Result<(), Refusal>> = match answer {
-            Ok(told) => told.into_iter().map(|told| told.map_err(Refusal::from)).collect(),
-            Err(error) => vec![Err(Refusal::from(error)); places.len()],
-        };
+        let told = config_forwarding::alter(context, AlterConfigs { resources: stored, validate_only }).await;
         results.extend(places.into_iter().zip(told));
     }
     (0..count).map(|place| results.remove(&place).unwrap_or(Ok(()))).collect()

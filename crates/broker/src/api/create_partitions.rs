@@ -19,21 +19,26 @@ use milena_engine::types::BrokerId;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use milena_protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let patience = context.patience(request.timeout_ms);
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let names: Vec<String> = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let asked = request.topics.into_iter().map(from_wire).collect();
-    let results: Vec<(String, Result<(), Refusal>)> =
-        match context.broker.cluster.forward.create_partitions(asked, request.validate_only, patience).await {
-            Ok(told) => told.into_iter().map(|told| (told.name, told.result.map_err(Refusal::from))).collect(),
-            Err(error) => {
-                let refusal = Refusal::from(error);
-                names.into_iter().map(|name| (name, Err(refusal.clone()))).collect()
-            }
-        };
+    let grown = async { forward?.create_partitions(asked, request.validate_only, patience).await }.await;
+    let results: Vec<(String, Result<(), Refusal>)> = match grown {
+        Ok(told) => told.into_iter().map(|told| (told.name, told.result.map_err(Refusal::from))).collect(),
+        Err(error) => {
+            let refusal = Refusal::from(error);
+            names.into_iter().map(|name| (name, Err(refusal.clone()))).collect()
+        }
+    };
     let results = results.into_iter().map(|(name, result)| {
         let (error_code, error_message) = result.err().map_or((0, None), |refusal| (refusal.error.code(), refusal.message));
         CreatePartitionsTopicResult { name, error_code, error_message, ..CreatePartitionsTopicResult::default() }

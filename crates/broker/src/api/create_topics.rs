@@ -18,17 +18,29 @@ use std::collections::BTreeMap;
 use milena_config::{Levels, describe};
 use milena_engine::metadata::{ConfigSetting, CreateTopic, CreateTopicsResult, CreatedTopic, ManualAssignment};
 use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
-use milena_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use milena_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse};
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
+/// How long a topic that is created on first use is waited for. The client asks again in any case.
+const FIRST_USE_WAIT_MS: i32 = 5000;
+/// Shorter in a cluster, where a client that waits for a missing controller would be late to learn of new leaders.
+const FIRST_USE_CLUSTER_WAIT_MS: i32 = 1000;
+
 pub(super) async fn handle(context: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let asked: Vec<CreateTopic> = request.topics.iter().map(from_wire).collect();
     let patience = context.patience(request.timeout_ms);
-    let made = context.broker.cluster.forward.create_topics(asked, request.validate_only, patience).await;
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
+    let asked: Vec<CreateTopic> = request.topics.iter().map(from_wire).collect();
+    let made = async { forward?.create_topics(asked, request.validate_only, patience).await }.await;
     let topics = match made {
         Ok(results) => {
             let asked: BTreeMap<&str, &CreatableTopic> = request.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
@@ -41,6 +53,36 @@ pub(super) async fn handle(context: &Context<'_>, request: CreateTopicsRequest) 
         }
     };
     CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }
+}
+
+/// Creates topics that a client needs and that do not exist yet, on the client's behalf. Returns why each could not be created; one that
+/// another request created meanwhile is no failure.
+pub(super) async fn on_first_use(context: &Context<'_>, names: &[&str]) -> BTreeMap<String, Refusal> {
+    let cluster = &context.broker.cluster;
+    let timeout_ms = if cluster.is_lone() { FIRST_USE_WAIT_MS } else { FIRST_USE_CLUSTER_WAIT_MS };
+    let topics = names.iter().map(|name| to_wire(cluster.topic_on_first_use(name))).collect();
+    let request = CreateTopicsRequest { topics, timeout_ms, ..CreateTopicsRequest::default() };
+    let response = handle(&Context { version: CreateTopicsRequest::HIGHEST, ..*context }, request).await;
+    let failures = response.topics.into_iter().filter_map(|topic| match ErrorCode::from_i16(topic.error_code) {
+        Some(ErrorCode::None) => {
+            tracing::info!(topic = topic.name, "topic_created_on_first_use");
+            None
+        }
+        Some(ErrorCode::TopicAlreadyExists) => None,
+        code => Some((topic.name, Refusal { message: topic.error_message, ..Refusal::of(code.unwrap_or(ErrorCode::UnknownServerError)) })),
+    });
+    failures.collect()
+}
+
+fn to_wire(topic: CreateTopic) -> CreatableTopic {
+    let config = |setting: ConfigSetting| CreatableTopicConfig { name: setting.name, value: setting.value, ..Default::default() };
+    CreatableTopic {
+        name: topic.name,
+        num_partitions: topic.num_partitions,
+        replication_factor: topic.replication_factor,
+        configs: topic.configs.into_iter().map(config).collect(),
+        ..CreatableTopic::default()
+    }
 }
 
 fn from_wire(topic: &CreatableTopic) -> CreateTopic {

@@ -20,11 +20,16 @@ use milena_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteT
 use milena_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let patience = context.patience(request.timeout_ms);
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let asked = if context.version >= 6 { request.topics } else { request.topic_names.into_iter().map(by_name).collect() };
     let named: Vec<(DeleteTopicState, Option<TopicRef>)> = asked
         .into_iter()
@@ -35,7 +40,8 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteTopicsRequest) 
         .collect();
     let refs = named.iter().filter_map(|(_, named)| named.clone()).collect();
     let count = named.len();
-    let mut answers: VecDeque<Result<DeletedTopic, Refused>> = match context.broker.cluster.forward.delete_topics(refs, patience).await {
+    let deleted = async { forward?.delete_topics(refs, patience).await }.await;
+    let mut answers: VecDeque<Result<DeletedTopic, Refused>> = match deleted {
         Ok(results) => results.into_iter().map(|result| result.map_err(Refused::from)).collect(),
         Err(error) => vec![Err(Refused::Each(error.into())); count].into(),
     };

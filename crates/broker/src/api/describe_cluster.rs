@@ -2,7 +2,8 @@
 //!
 //! Behaviour
 //! - Brokers as in Metadata: live, at the listener by which the client came. The controller is some live broker.
-//! - Asked for controllers on this listener: MISMATCHED_ENDPOINT_TYPE; for anything else: UNSUPPORTED_ENDPOINT_TYPE.
+//! - A controller listener lists the voters instead, and names the active controller.
+//! - Asked for the other kind of node: MISMATCHED_ENDPOINT_TYPE; for anything else: UNSUPPORTED_ENDPOINT_TYPE.
 //!
 //! Versions
 //! - 0: KIP-700. 1: the type of endpoints asked for (KIP-919). 2: fenced brokers too, on request (KIP-1073).
@@ -16,8 +17,7 @@ use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
 use super::operations;
-use crate::api::context::Context;
-use crate::cluster::endpoint_for;
+use crate::api::context::{Context, ListenerKind};
 
 /// Kafka's numbers (facts/enums.txt, EndpointType).
 const BROKERS: i8 = 1;
@@ -30,27 +30,50 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
         endpoint_type: request.endpoint_type,
         ..DescribeClusterResponse::default()
     };
-    match request.endpoint_type {
-        BROKERS => {}
-        CONTROLLERS => {
+    let cluster = &context.broker.cluster;
+    let (controller, brokers) = match (request.endpoint_type, context.listener_kind()) {
+        (BROKERS, ListenerKind::Broker) => {
+            let image = cluster.image();
+            let mut candidates = std::iter::once(cluster.node).chain(image.brokers().map(|broker| broker.id));
+            (candidates.find(|id| image.is_live(*id)), brokers(context, &image, request.include_fenced_brokers))
+        }
+        (CONTROLLERS, ListenerKind::Controller) => {
+            (cluster.controller.active().borrow().as_ref().map(|active| active.node), controllers(context))
+        }
+        (CONTROLLERS, ListenerKind::Broker) => {
             return refused(ErrorCode::MismatchedEndpointType, "this listener knows brokers; ask a controller's listener for controllers");
         }
+        (BROKERS, ListenerKind::Controller) => {
+            return refused(ErrorCode::MismatchedEndpointType, "this listener knows controllers; ask a broker's listener for brokers");
+        }
         _ => return refused(ErrorCode::UnsupportedEndpointType, "endpoint types are 1, brokers, and 2, controllers"),
-    }
-    let cluster = &context.broker.cluster;
-    let image = cluster.image();
+    };
     DescribeClusterResponse {
+        endpoint_type: request.endpoint_type,
         cluster_id: cluster.id.clone(),
-        controller_id: if image.is_live(cluster.node) { cluster.node.get() } else { BrokerId(-1).get() },
-        brokers: brokers(context, &image, request.include_fenced_brokers),
+        controller_id: controller.map_or(-1, BrokerId::get),
+        brokers,
         cluster_authorized_operations: operations::asked(request.include_cluster_authorized_operations, operations::CLUSTER),
         ..DescribeClusterResponse::default()
     }
 }
 
+fn controllers(context: &Context<'_>) -> Vec<DescribeClusterBroker> {
+    let (cluster, local) = (&context.broker.cluster, context.facts.local);
+    let voters = cluster.controller.voters().into_iter().filter_map(|(id, address)| {
+        let (host, port) = match address.filter(|address| !address.host.is_empty()) {
+            Some(address) => (address.host, address.port),
+            None if id == cluster.node => (local.ip().to_canonical().to_string(), local.port()),
+            None => return None,
+        };
+        Some(DescribeClusterBroker { broker_id: id.get(), host, port: port.into(), ..DescribeClusterBroker::default() })
+    });
+    voters.collect()
+}
+
 fn brokers(context: &Context<'_>, image: &Image, fenced_too: bool) -> Vec<DescribeClusterBroker> {
     let shown = image.brokers().filter(|broker| fenced_too || image.is_live(broker.id)).filter_map(|broker| {
-        let (host, port) = endpoint_for(&broker.endpoints, &context.facts.listener, context.facts.local.ip())?;
+        let (host, port) = context.broker.cluster.endpoint_of(broker, &context.facts.listener, context.facts.local.ip())?;
         Some(DescribeClusterBroker {
             broker_id: broker.id.get(),
             host,

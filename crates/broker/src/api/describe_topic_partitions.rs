@@ -26,7 +26,6 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::operations;
 use crate::api::context::Context;
-use crate::cluster::endpoint_for;
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let image = context.broker.cluster.image();
@@ -138,8 +137,8 @@ impl Page<'_> {
 
     fn is_reachable(&self, broker: BrokerId) -> bool {
         let facts = self.context.facts;
-        let endpoint = |endpoints: &_| endpoint_for(endpoints, &facts.listener, facts.local.ip());
-        self.image.broker(broker).is_some_and(|broker| endpoint(&broker.endpoints).is_some())
+        let cluster = &self.context.broker.cluster;
+        self.image.broker(broker).is_some_and(|broker| cluster.endpoint_of(broker, &facts.listener, facts.local.ip()).is_some())
     }
 }
 

@@ -20,6 +20,7 @@ use milena_protocol::enums::ElectionType;
 use milena_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use milena_protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -32,10 +33,15 @@ pub(super) async fn handle(context: &Context<'_>, request: ElectLeadersRequest) 
             return all_refused(context.version, &request, &Refusal::because(ErrorCode::InvalidRequest, &why));
         }
     };
+    let patience = context.patience(request.timeout_ms);
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let indexes = |topic: &TopicPartitions| topic.partitions.iter().copied().map(PartitionIndex).collect();
     let asked = |topics: &Vec<TopicPartitions>| topics.iter().map(|topic| (topic.topic.clone(), indexes(topic))).collect();
     let ask = ElectLeaders { kind, partitions: request.topic_partitions.as_ref().map(asked) };
-    match context.broker.cluster.forward.elect_leaders(ask, context.patience(request.timeout_ms)).await {
+    match async { forward?.elect_leaders(ask, patience).await }.await {
         Ok(elected) => {
             let replica_election_results = elected.into_iter().map(told).collect();
             ElectLeadersResponse { replica_election_results, ..ElectLeadersResponse::default() }

@@ -3,6 +3,7 @@
 //! Behaviour
 //! - The first question about any group makes the topic `__consumer_offsets`, with offsets.topic.num.partitions partitions.
 //! - The broker that is named can be asked: no answer tells of a partition whose groups are not here yet.
+//! - While the group's partition has no leader: COORDINATOR_NOT_AVAILABLE.
 //! - Each key is answered alone; the empty group id has a coordinator too (it holds offsets).
 //! - Transactions and share groups are not served yet: UNSUPPORTED_VERSION, which clients say at once; COORDINATOR_NOT_AVAILABLE would make
 //!   them ask for as long as their user waits. Other kinds: INVALID_REQUEST.
@@ -12,14 +13,13 @@
 //!
 //! Source: semantics rules 56, 96; observed 16.
 
-use milena_engine::metadata::{CreateTopicError, Image};
+use milena_engine::metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use super::create_topics;
 use crate::api::context::Context;
-use crate::cluster::endpoint_for;
-use crate::cluster::forward::Patience;
 use crate::coordinator::{OFFSETS_TOPIC, partition_of};
 
 const GROUP: i8 = 0;
@@ -27,6 +27,12 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
+    let has_keys = context.version < 4 || !request.coordinator_keys.is_empty();
+    if request.key_type == GROUP && has_keys && context.broker.image().topic(OFFSETS_TOPIC).is_none() {
+        for (topic, refusal) in create_topics::on_first_use(context, &[OFFSETS_TOPIC]).await {
+            tracing::warn!(topic, error = refusal.message, "topic_not_created");
+        }
+    }
     if context.version >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
@@ -67,9 +73,6 @@ async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
 }
 
 async fn find_group(context: &Context<'_>, group: &str) -> Result<Coordinator, ErrorCode> {
-    if context.broker.image().topic(OFFSETS_TOPIC).is_none() {
-        make_offsets_topic(context).await?;
-    }
     let image = context.broker.image();
     // Its shards come while the image is being published, and who is sent here asks at once.
     context.broker.cluster.published.reached(image.offset()).await;
@@ -79,27 +82,7 @@ async fn find_group(context: &Context<'_>, group: &str) -> Result<Coordinator, E
 fn leader(context: &Context<'_>, image: &Image, group: &str) -> Option<Coordinator> {
     let topic = image.topic(OFFSETS_TOPIC)?;
     let leader = topic.partitions.get(&partition_of(topic, group))?.leader?;
-    let (host, port) = endpoint_for(&image.broker(leader)?.endpoints, &context.facts.listener, context.facts.local.ip())?;
+    let (host, port) = context.broker.cluster.endpoint_of(image.broker(leader)?, &context.facts.listener, context.facts.local.ip())?;
     let error_message = Some(String::new());
     Some(Coordinator { node_id: leader.get(), host, port: i32::from(port), error_message, ..Coordinator::default() })
-}
-
-/// Returns when the topic is there and its partitions are led; also when somebody else was quicker.
-async fn make_offsets_topic(context: &Context<'_>) -> Result<(), ErrorCode> {
-    let (broker, unavailable) = (context.broker, ErrorCode::CoordinatorNotAvailable);
-    let topic = broker.cluster.topic_on_first_use(OFFSETS_TOPIC);
-    match broker.cluster.forward.create_topics(vec![topic], false, Patience::Endless).await {
-        Ok(results) => match results.into_iter().next().map(|result| result.result) {
-            Some(Ok(_) | Err(CreateTopicError::Exists { .. })) => Ok(()),
-            Some(Err(error)) => {
-                tracing::warn!(topic = OFFSETS_TOPIC, %error, "topic_not_created");
-                Err(unavailable)
-            }
-            None => Err(unavailable),
-        },
-        Err(error) => {
-            tracing::warn!(topic = OFFSETS_TOPIC, %error, "topic_not_created");
-            Err(unavailable)
-        }
-    }
 }

@@ -3,6 +3,7 @@
 //! Behaviour
 //! - Only partitions that are being reassigned are told; others, and those that do not exist, are left out without an error.
 //! - Null topics: all.
+//! - The active controller responds, so a reassignment that was started through another broker is listed.
 //!
 //! Versions
 //! - 0: KIP-455.
@@ -18,9 +19,19 @@ use milena_protocol::messages::list_partition_reassignments_response::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
+    match forwarding::route(context, &request, context.patience(request.timeout_ms)).await {
+        Route::Answered(response) => return response,
+        Route::Local(Ok(_)) => {}
+        Route::Local(Err(error)) => {
+            let Refusal { error, message, .. } = error.into();
+            return ListPartitionReassignmentsResponse { error_code: error.code(), error_message: message, ..Default::default() };
+        }
+    }
     let image = context.broker.image();
     let topics = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, None)).collect(),

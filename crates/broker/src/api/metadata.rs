@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_engine::metadata::{Broker, CreateTopicError, Image, Partition, Topic, check_topic_name, is_internal};
+use milena_engine::metadata::{Broker, Image, Partition, Topic, check_topic_name, is_internal};
 use milena_engine::types::{BrokerId, TopicId};
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::{
@@ -28,14 +28,9 @@ use milena_protocol::messages::metadata_response::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::operations;
+use super::{create_topics, operations};
 use crate::api::context::Context;
-use crate::cluster::endpoint_for;
-use crate::cluster::forward::Patience;
 use crate::runtime::refusal::Refusal;
-
-/// How long a topic that the request makes is waited for. The client asks again in any case.
-const CREATION_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
 pub(super) async fn handle(context: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
     let cluster = &context.broker.cluster;
@@ -62,25 +57,16 @@ fn may_create(context: &Context<'_>, request: &MetadataRequest) -> bool {
 
 /// Makes the named topics that are missing. Returns why those were not made that could not be; one that others make meanwhile is no fault.
 async fn create_missing(context: &Context<'_>, image: &Image, topics: &[MetadataRequestTopic]) -> BTreeMap<String, Refusal> {
-    let cluster = &context.broker.cluster;
     let names: BTreeSet<&str> = topics.iter().filter(|topic| topic.topic_id.is_zero()).filter_map(|topic| topic.name.as_deref()).collect();
     let missing = names.into_iter().filter(|name| image.topic(name).is_none() && check_topic_name(name).is_ok());
-    let wanted: Vec<_> = missing.map(|name| cluster.topic_on_first_use(name)).collect();
-    if wanted.is_empty() {
+    let missing: Vec<&str> = missing.collect();
+    if missing.is_empty() {
         return BTreeMap::new();
     }
-    let patience = Patience::Until(context.now().monotonic + CREATION_WAIT);
+    let mut refused = create_topics::on_first_use(context, &missing).await;
     // Where the controller does not answer the client is told what is true now: there is no such topic.
-    let made = cluster.forward.create_topics(wanted, false, patience).await.unwrap_or_default();
-    let refused = made.into_iter().filter_map(|made| match made.result {
-        Ok(_) => {
-            tracing::info!(topic = made.name, "topic_created_on_first_use");
-            None
-        }
-        Err(CreateTopicError::Exists { .. }) => None,
-        Err(error) => Some((made.name, error.into())),
-    });
-    refused.collect()
+    refused.retain(|_, refusal| !matches!(refusal.error, ErrorCode::RequestTimedOut | ErrorCode::NotController));
+    refused
 }
 
 /// One image as one client sees it.
@@ -107,7 +93,7 @@ impl View<'_> {
     }
 
     fn endpoint(&self, broker: &Broker) -> Option<(String, u16)> {
-        endpoint_for(&broker.endpoints, &self.context.facts.listener, self.context.facts.local.ip())
+        self.context.broker.cluster.endpoint_of(broker, &self.context.facts.listener, self.context.facts.local.ip())
     }
 
     fn controller(&self) -> BrokerId {

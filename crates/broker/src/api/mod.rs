@@ -6,13 +6,19 @@
 //! To add an API: its file, its row here. Nothing else.
 
 mod add_raft_voter;
+mod allocate_producer_ids;
 mod alter_client_quotas;
 mod alter_configs;
+mod alter_partition;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod as_java;
+mod assign_replicas_to_dirs;
+mod broker_heartbeat;
+mod broker_registration;
 pub(crate) mod client_telemetry;
+mod config_forwarding;
 mod configs;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
@@ -31,9 +37,11 @@ mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod elect_leaders;
+mod envelope;
 mod errors;
 pub mod fetch;
 mod find_coordinator;
+mod forwarding;
 mod get_telemetry_subscriptions;
 mod heartbeat;
 mod incremental_alter_configs;
@@ -69,10 +77,15 @@ use std::pin::Pin;
 
 use milena_protocol::api::ApiKey;
 use milena_protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
+use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use milena_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use milena_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use milena_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use milena_protocol::messages::alter_partition_request::AlterPartitionRequest;
 use milena_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
+use milena_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use milena_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use milena_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::create_partitions_request::CreatePartitionsRequest;
@@ -89,6 +102,7 @@ use milena_protocol::messages::describe_producers_request::DescribeProducersRequ
 use milena_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use milena_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use milena_protocol::messages::envelope_request::EnvelopeRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -196,14 +210,20 @@ static TABLE: &[Row] = &[
     single!(DescribeClientQuotas, describe_client_quotas, DescribeClientQuotasRequest),
     single!(AlterClientQuotas, alter_client_quotas, AlterClientQuotasRequest),
     single!(DescribeQuorum, describe_quorum, DescribeQuorumRequest),
+    single!(AlterPartition, alter_partition, AlterPartitionRequest),
     single!(UpdateFeatures, update_features, UpdateFeaturesRequest),
+    single!(Envelope, envelope, EnvelopeRequest),
     single!(DescribeCluster, describe_cluster, DescribeClusterRequest),
     single!(DescribeProducers, describe_producers, DescribeProducersRequest),
+    single!(BrokerRegistration, broker_registration, BrokerRegistrationRequest),
+    single!(BrokerHeartbeat, broker_heartbeat, BrokerHeartbeatRequest),
     single!(UnregisterBroker, unregister_broker, UnregisterBrokerRequest),
+    single!(AllocateProducerIds, allocate_producer_ids, AllocateProducerIdsRequest),
     single!(ConsumerGroupHeartbeat, consumer_group_heartbeat, ConsumerGroupHeartbeatRequest),
     single!(ConsumerGroupDescribe, consumer_group_describe, ConsumerGroupDescribeRequest),
     single!(GetTelemetrySubscriptions, get_telemetry_subscriptions, GetTelemetrySubscriptionsRequest),
     single!(PushTelemetry, push_telemetry, PushTelemetryRequest),
+    single!(AssignReplicasToDirs, assign_replicas_to_dirs, AssignReplicasToDirsRequest),
     single!(ListConfigResources, list_config_resources, ListConfigResourcesRequest),
     single!(DescribeTopicPartitions, describe_topic_partitions, DescribeTopicPartitionsRequest),
     single!(AddRaftVoter, add_raft_voter, AddRaftVoterRequest),

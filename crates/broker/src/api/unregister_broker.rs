@@ -15,12 +15,17 @@ use milena_engine::types::BrokerId;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let patience = context.patience(i32::try_from(context.broker.config.connections.request_timeout.as_millis()).unwrap_or(i32::MAX));
-    let refused = match context.broker.cluster.forward.unregister_broker(BrokerId(request.broker_id), patience).await {
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
+    let refused = match async { forward?.unregister_broker(BrokerId(request.broker_id), patience).await }.await {
         Ok(Ok(())) => return UnregisterBrokerResponse::default(),
         Ok(Err(error)) => Refusal::from(error),
         Err(error) => Refusal::from(error),

@@ -18,10 +18,16 @@ use milena_protocol::enums::FeatureUpgradeType;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use milena_protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 
+use super::forwarding::{self, Route};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
+    let patience = context.patience(request.timeout_ms);
+    let forward = match forwarding::route(context, &request, patience).await {
+        Route::Answered(response) => return response,
+        Route::Local(forward) => forward,
+    };
     let update = |update: &FeatureUpdateKey| FeatureUpdate {
         name: update.feature.clone(),
         level: update.max_version_level,
@@ -32,8 +38,7 @@ pub(super) async fn handle(context: &Context<'_>, request: UpdateFeaturesRequest
         validate_only: request.validate_only,
         controller: context.broker.cluster.node,
     };
-    let patience = context.patience(request.timeout_ms);
-    let refused = match context.broker.cluster.forward.update_features(ask, patience).await {
+    let refused = match async { forward?.update_features(ask, patience).await }.await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(Refusal::from(error)),
         Err(error) => Some(Refusal::from(error)),

@@ -1,16 +1,23 @@
-//! From a broker to the active controller, which today lives in the same process.
+//! Typed requests to the controller. Draws what the controller must be handed (topic ids, where placement begins) and bounds the wait.
 //!
-//! Draws what the controller must be handed (topic ids, where placement begins) and bounds the wait.
+//! Admin requests go to this node's controller only; `api/forwarding` sends them on when it is not active. A broker's own requests for
+//! producer ids and about log directories go to the active controller wherever it is.
+
+use std::sync::Arc;
 
 use milena_engine::metadata::{
     AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError, AssignDirectories,
-    AssignDirectoryError, CreatePartitions, CreateTopic, CreateTopics, CreateTopicsResult, DeleteTopicError, DeleteTopics, DeletedTopic,
-    ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, LoseDirectories, ProducerIdBlock, ReassignPartitions, ReassignedTopic,
-    RegisterBroker, RegisterBrokerError, Registered, Reply, Request, TopicRef, UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
+    AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics, CreateTopicsResult,
+    DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, Heartbeat, LoseDirectories,
+    ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker, RegisterBrokerError, Registered, Reply, Request, TopicRef,
+    UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
 };
 use milena_engine::types::{BrokerId, Monotonic, TopicId};
 use milena_os::Os;
 
+use crate::cluster::link::{Link, Location};
+use crate::cluster::membership::Standing;
+use crate::cluster::remote::Remote;
 use crate::controller::{Controller, ControllerError};
 
 /// The way to the active controller. Cheap to clone.
@@ -18,6 +25,8 @@ use crate::controller::{Controller, ControllerError};
 pub struct Forward {
     os: Os,
     controller: Controller,
+    /// `None` if only this node's controller can be reached.
+    member: Option<(Arc<Link>, Arc<Standing>)>,
 }
 
 /// When an answer comes no more.
@@ -40,7 +49,11 @@ macro_rules! reply {
 
 impl Forward {
     pub fn new(os: Os, controller: Controller) -> Self {
-        Self { os, controller }
+        Self { os, controller, member: None }
+    }
+
+    pub(super) fn of_member(self, link: Arc<Link>, standing: Arc<Standing>) -> Self {
+        Self { member: Some((link, standing)), ..self }
     }
 
     /// Makes topics, or only checks whether they could be made. Topic ids are drawn here, whatever the request has in their place.
@@ -95,6 +108,17 @@ impl Forward {
         broker: BrokerId,
         broker_epoch: i64,
     ) -> Result<Result<ProducerIdBlock, AllocateProducerIdsError>, ControllerError> {
+        match self.remote() {
+            Some(remote) => Ok(Ok(remote.allocate_producer_ids(broker, broker_epoch).await?)),
+            None => self.allocate_locally(broker, broker_epoch).await,
+        }
+    }
+
+    pub(crate) async fn allocate_locally(
+        &self,
+        broker: BrokerId,
+        broker_epoch: i64,
+    ) -> Result<Result<ProducerIdBlock, AllocateProducerIdsError>, ControllerError> {
         let ask = Request::AllocateProducerIds { broker, broker_epoch };
         reply!(self.ask(ask, Patience::Endless).await?, Reply::AllocateProducerIds)
     }
@@ -115,11 +139,35 @@ impl Forward {
 
     /// Returns one result per replica, in the order asked.
     pub async fn assign_directories(&self, ask: AssignDirectories) -> Result<Vec<Result<(), AssignDirectoryError>>, ControllerError> {
-        reply!(self.ask(Request::AssignDirectories(ask), Patience::Endless).await?, Reply::AssignDirectories)
+        let Some(&broker_epoch) = self.member.as_ref().and_then(|(_, standing)| standing.epoch.get()) else {
+            // A lone node corrects its directories before it registers.
+            return reply!(self.ask(Request::AssignDirectories(ask), Patience::Endless).await?, Reply::AssignDirectories);
+        };
+        match self.remote() {
+            Some(remote) => Ok(remote.assign_directories(broker_epoch, &ask).await?),
+            None => self.assign_locally(broker_epoch, ask).await?.map_err(|_| ControllerError::Unknown),
+        }
     }
 
-    /// Returns in how many partitions that changed who leads or is in sync.
+    pub(crate) async fn assign_locally(
+        &self,
+        broker_epoch: i64,
+        assignment: AssignDirectories,
+    ) -> Result<Result<Vec<Result<(), AssignDirectoryError>>, BrokerEpochError>, ControllerError> {
+        let ask = Request::AssignDirectoriesInEpoch { broker_epoch, assignment };
+        reply!(self.ask(ask, Patience::Endless).await?, Reply::AssignDirectoriesInEpoch)
+    }
+
+    pub(crate) async fn heartbeat(&self, ask: Heartbeat) -> Result<Result<BrokerStatus, BrokerEpochError>, ControllerError> {
+        reply!(self.ask(Request::Heartbeat(ask), Patience::Endless).await?, Reply::Heartbeat)
+    }
+
+    /// Returns in how many partitions that changed who leads or is in sync; 0 if the controller is remote and does not say.
     pub async fn lose_directories(&self, ask: LoseDirectories) -> Result<usize, ControllerError> {
+        if let Some((_, standing)) = self.member.as_ref().filter(|_| !self.controller.is_sole_member()) {
+            standing.report_offline(&ask.directories).await;
+            return Ok(0);
+        }
         reply!(self.ask(Request::LoseDirectories(ask), Patience::Endless).await?, Reply::LoseDirectories)
     }
 
@@ -137,6 +185,14 @@ impl Forward {
         patience: Patience,
     ) -> Result<Result<(), UnregisterBrokerError>, ControllerError> {
         reply!(self.ask(Request::UnregisterBroker { broker }, patience).await?, Reply::UnregisterBroker)
+    }
+
+    fn remote(&self) -> Option<Remote<'_>> {
+        let (link, _) = self.member.as_ref()?;
+        match link.locate() {
+            Location::Remote(controller) => Some(Remote { link, controller }),
+            Location::Local | Location::Unknown => None,
+        }
     }
 
     async fn ask(&self, request: Request, patience: Patience) -> Result<Reply, ControllerError> {

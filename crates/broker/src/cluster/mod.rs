@@ -1,24 +1,35 @@
 //! This node's part in the cluster: who it is, what it knows of the others, and its way to the controller.
 //!
-//! A start goes: [`Cluster::start`] (everything committed is published), then the partition table opens what the image says, and
-//! [`Cluster::register`] tells the cluster where to reach this broker: from then on it leads and serves.
+//! A lone node starts its controller ([`Cluster::start`]), opens its partitions and registers ([`Cluster::register`]). A broker in a
+//! larger cluster registers first and keeps its registration alive (`membership`).
+//!
+//! Reading order: `link` finds the active controller, `forward` and `remote` send it requests, `membership`, `liveness`, `peers`.
 
+mod alter_partition;
 pub mod forward;
+pub(crate) mod link;
+mod liveness;
+mod membership;
 mod peers;
+pub(crate) mod positions;
 pub mod producer_ids;
+mod remote;
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use milena_config::{BrokerConfig, listener};
 use milena_engine::metadata::{
-    BrokerFeature, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, Options, RegisterBroker, RegisterBrokerError,
-    SUPPORTED_FEATURES, SecurityProtocol, is_internal,
+    AlterConfigsError, BrokerFeature, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, Options, RegisterBroker,
+    RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol, is_internal,
 };
 use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
 
+pub(crate) use crate::cluster::alter_partition::ControllerRequest;
 use crate::cluster::forward::Forward;
+use crate::cluster::link::Link;
+use crate::cluster::membership::Standing;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::controller::{Controller, ControllerError, Node, Running, StartError};
 use crate::runtime::image::Published;
@@ -35,16 +46,13 @@ pub struct Cluster {
     pub published: Arc<Published>,
     pub forward: Forward,
     pub(crate) controller: Controller,
+    pub(crate) link: Arc<Link>,
+    os: Os,
     config: Arc<BrokerConfig>,
     incarnation: [u8; 16],
     clean_stop_of: Option<i64>,
-    registered: OnceLock<Membership>,
-}
-
-#[derive(Debug)]
-struct Membership {
-    epoch: i64,
-    producer_ids: ProducerIds,
+    standing: Arc<Standing>,
+    producer_ids: OnceLock<ProducerIds>,
 }
 
 /// Why a broker cannot join its cluster.
@@ -68,24 +76,46 @@ impl Cluster {
         };
         let node = Node { config: Arc::clone(config), cluster_id: home.cluster_id.clone(), directory: home.metadata_directory.clone() };
         let (controller, running) = Controller::start_node(os, node, options, &published).await?;
+        let link = Arc::new(Link::new(os.clone(), controller.clone(), home.node));
+        let standing = Arc::new(Standing::default());
         let cluster = Self {
             id: home.cluster_id.clone(),
             node: home.node,
             published,
-            forward: Forward::new(os.clone(), controller.clone()),
+            forward: Forward::new(os.clone(), controller.clone()).of_member(Arc::clone(&link), Arc::clone(&standing)),
             controller,
+            link,
+            os: os.clone(),
             config: Arc::clone(config),
             incarnation: os.entropy.uuid(),
             clean_stop_of: home.clean_stop_of,
-            registered: OnceLock::new(),
+            standing,
+            producer_ids: OnceLock::new(),
         };
         Ok((cluster, running))
     }
 
     /// Tells the cluster where this broker is reached. `ports`: of each listener that clients use, by name, as it was bound. `directories`: the
     /// log directories that it has; replicas in others do not lead. Returns the broker's epoch.
+    ///
+    /// For a broker whose own controller is active: it is unfenced at once.
     pub async fn register(&self, ports: &[(String, u16)], directories: Vec<DirectoryId>) -> Result<i64, RegisterError> {
-        let ask = RegisterBroker {
+        let registered = self.forward.register_broker(self.registration(ports, directories)).await??;
+        Ok(self.on_registered(registered.epoch))
+    }
+
+    /// Whether this node is the only voter and no other broker is registered.
+    pub(crate) fn is_lone(&self) -> bool {
+        self.controller.is_sole_member() && self.image().brokers().all(|broker| broker.id == self.node)
+    }
+
+    /// Checks a change of this broker's dynamic options against its own file, which a remote controller does not know.
+    pub(crate) fn check_own_options(&self, change: &ConfigChange) -> Result<(), AlterConfigsError> {
+        self.image().check_broker_options(&self.config.settings, self.node, change)
+    }
+
+    fn registration(&self, ports: &[(String, u16)], directories: Vec<DirectoryId>) -> RegisterBroker {
+        RegisterBroker {
             id: self.node,
             incarnation: self.incarnation,
             endpoints: endpoints(&self.config.listeners, ports),
@@ -98,12 +128,13 @@ impl Cluster {
             clean_stop_of: self.clean_stop_of,
             // It shares the controller's process, and has everything that is committed.
             caught_up: true,
-        };
-        let epoch = self.forward.register_broker(ask).await??.epoch;
-        let producer_ids = ProducerIds::new(self.forward.clone(), self.node, epoch);
-        // A second registration of the same life has the same epoch.
-        let _ = self.registered.set(Membership { epoch, producer_ids });
-        Ok(epoch)
+        }
+    }
+
+    /// A repeated registration of the same process has the same epoch.
+    fn on_registered(&self, epoch: i64) -> i64 {
+        self.producer_ids.get_or_init(|| ProducerIds::new(self.forward.clone(), self.node, epoch));
+        *self.standing.epoch.get_or_init(|| epoch)
     }
 
     /// Lets this node's controller end; [`Running`] tells when it has.
@@ -113,12 +144,12 @@ impl Cluster {
 
     /// The broker's epoch; `None` before it has registered.
     pub fn broker_epoch(&self) -> Option<i64> {
-        self.registered.get().map(|membership| membership.epoch)
+        self.standing.epoch.get().copied()
     }
 
     /// `None` before the broker has registered.
     pub fn producer_ids(&self) -> Option<&ProducerIds> {
-        self.registered.get().map(|membership| &membership.producer_ids)
+        self.producer_ids.get()
     }
 
     pub fn image(&self) -> Arc<Image> {

@@ -225,6 +225,18 @@ metrics! {
     /// Offsets that groups committed.
     offset_commits: Counter = "milena_offset_commits_total", kafka "kafka.server:type=group-coordinator-metrics,name=offset-commit-count";
 
+    /// Registered brokers that are not fenced.
+    cluster_brokers_active: Gauge = "milena_cluster_brokers_active", kafka "kafka.controller:type=KafkaController,name=ActiveBrokerCount";
+    /// Registered brokers that are starting, stopped or unreachable.
+    cluster_brokers_fenced: Gauge = "milena_cluster_brokers_fenced", kafka "kafka.controller:type=KafkaController,name=FencedBrokerCount";
+    /// Partitions in the cluster.
+    cluster_partitions: Gauge = "milena_cluster_partitions", kafka "kafka.controller:type=KafkaController,name=GlobalPartitionCount";
+    /// Partitions in the cluster that have no leader.
+    cluster_partitions_offline: Gauge = "milena_cluster_partitions_offline", kafka "kafka.controller:type=KafkaController,name=OfflinePartitionsCount";
+    /// Partitions in the cluster that their preferred replica does not lead.
+    cluster_partitions_imbalanced: Gauge = "milena_cluster_partitions_without_preferred_leader", kafka "kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount";
+    /// Partitions of internal topics that have fewer than three replicas, and fewer than there are brokers.
+    cluster_internal_too_few_replicas: Gauge = "milena_cluster_internal_partitions_with_too_few_replicas";
     /// Topics in the metadata of the cluster.
     metadata_topics: Gauge = "milena_metadata_topics", kafka "kafka.controller:type=KafkaController,name=GlobalTopicCount";
     /// Last entry of the metadata log that this node has applied.

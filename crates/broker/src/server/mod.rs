@@ -1,13 +1,16 @@
 //! A broker's life: from its directories to listening, and back to a clean stop.
 //!
 //! Start, in this order: directories are locked; listeners are bound, and that of the metrics serves; directories are formatted if they are empty, and taken
-//! over from a Kafka; the metadata quorum leads and publishes what is committed; hosted partitions are opened; the broker registers; then connections are taken.
-//! Nothing is served before everything that was acknowledged can be read again.
+//! over from a Kafka; the node joins the metadata quorum and catches up; hosted partitions are opened; the broker is unfenced; then connections are taken.
+//! Nothing is served before everything that was acknowledged can be read again. `membership` has the steps that involve the controller.
 //!
-//! Stop: no new connection and no new request, what was begun is answered, partitions are closed, the clean stop is noted last.
+//! Stop: leaderships move to other brokers; no new connection and no new request, what was begun is answered, partitions are closed, the
+//! clean stop is noted last. A node without the broker role leaves the partitions in its log directories alone.
 
+mod cluster_events;
 mod controller_listeners;
 mod disk_watchdog;
+mod membership;
 mod request_memory;
 pub mod scrape;
 
@@ -52,6 +55,7 @@ use crate::runtime::options::Options;
 use crate::runtime::shutdown::{Stop, Stopping};
 use crate::runtime::waiters::Waiters;
 use crate::server::controller_listeners::ControllerListeners;
+use crate::server::membership::Membership;
 use crate::server::scrape::Scraper;
 use crate::startup::lifecycle::{Claimed, Home, HomeError};
 
@@ -90,6 +94,7 @@ pub struct Server {
     exposed: Arc<Exposed>,
     metrics: JoinSet<()>,
     controller: JoinHandle<()>,
+    membership: Membership,
     controller_listeners: ControllerListeners,
 }
 
@@ -118,47 +123,33 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let controller = watch_controller(&broker, running);
     let controller_listeners = controller_listeners::start(&broker).await?;
     directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
-    hosting::tidy(&broker, &broker.image()).map_err(|error| StartError::Failed(error.to_string()))?;
-    let begun = broker.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
-    begun.map_err(|error| StartError::Failed(error.to_string()))?;
-    if broker.config.topic_defaults().durability == Durability::PowerSafe {
-        broker.log_directories.journals().for_each(|journal| journal.prepare());
+    let ports = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
+    let mut membership = Membership::join(&broker, ports).await?;
+    let is_broker = broker.config.roles().broker;
+    if is_broker {
+        open_partitions(&broker)?;
     }
-    host_partitions(&broker);
-    broker.log_directories.journals().for_each(|journal| journal.forget_rest());
-    let repairs = broker.log_directories.repairs();
-    tracing::info!(%repairs, "partitions_opened");
     let noted = note_resume_points(&broker);
-    let ports: Vec<_> = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
-    // First, because a replica does not lead in a directory that the broker does not register. What cannot be told now is told later.
-    mover::tell_places(&broker).await;
-    broker.cluster.register(&ports, broker.log_directories.ids().0).await?;
+    if is_broker {
+        // First, because a replica does not lead in a directory that the broker does not register. What cannot be told now is told later.
+        mover::tell_places(&broker).await;
+        membership.unfence(&broker).await?;
+    }
     if let Some(Stop::Failed(why)) = broker.stopping.word() {
         return Err(StartError::Failed(why));
     }
     let census = Arc::new(Census::default());
     let scraper = expose(&broker, &census, &exposed)?;
     noted.await;
-    let no_moves = |error: std::io::Error| StartError::Failed(format!("moves between log directories: {error}"));
-    mover::resume_found(&broker).map_err(no_moves)?;
     let addresses = bound.iter().map(|(_, _, address)| *address).collect();
-    let mut listeners = JoinSet::new();
-    for (listener, socket, address) in bound {
-        tracing::info!(listener = %listener.name, %address, "listening");
-        listeners.spawn(listen(Arc::clone(&broker), Arc::from(listener.name), socket, Arc::clone(&census)));
-    }
-    let coordinating = Arc::clone(&broker);
-    replication::start(&broker.maintenance, &mut listeners, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
-    listeners.spawn(retention::run(Arc::clone(&broker.maintenance)));
-    listeners.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
+    let mut listeners = if is_broker { serve_partitions(&broker, bound, &census)? } else { JoinSet::new() };
     listeners.spawn(
         disk_watchdog::start(&broker, &scraper).map_err(|error| StartError::Failed(format!("a thread that watches the disks: {error}")))?,
     );
-    mover::start(&broker.maintenance, &mut listeners).map_err(no_moves)?;
-    cleaner::start(&broker.maintenance, &mut listeners).map_err(|error| StartError::Failed(format!("a cleaner thread: {error}")))?;
     exposed.set_health(Health::Serving);
     Ok(Server {
         broker,
+        membership,
         home,
         addresses,
         metrics_address,
@@ -168,6 +159,38 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
         controller,
         controller_listeners,
     })
+}
+
+fn open_partitions(broker: &Arc<Broker>) -> Result<(), StartError> {
+    hosting::tidy(broker, &broker.image()).map_err(|error| StartError::Failed(error.to_string()))?;
+    let begun = broker.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
+    begun.map_err(|error| StartError::Failed(error.to_string()))?;
+    if broker.config.topic_defaults().durability == Durability::PowerSafe {
+        broker.log_directories.journals().for_each(|journal| journal.prepare());
+    }
+    host_partitions(broker);
+    broker.log_directories.journals().for_each(|journal| journal.forget_rest());
+    let repairs = broker.log_directories.repairs();
+    tracing::info!(%repairs, "partitions_opened");
+    Ok(())
+}
+
+/// Starts the listeners, replication and background maintenance.
+fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census>) -> Result<JoinSet<()>, StartError> {
+    let no_moves = |error: std::io::Error| StartError::Failed(format!("moves between log directories: {error}"));
+    mover::resume_found(broker).map_err(no_moves)?;
+    let mut tasks = JoinSet::new();
+    for (listener, socket, address) in bound {
+        tracing::info!(listener = %listener.name, %address, "listening");
+        tasks.spawn(listen(Arc::clone(broker), Arc::from(listener.name), socket, Arc::clone(census)));
+    }
+    let coordinating = Arc::clone(broker);
+    replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
+    tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
+    tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
+    mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;
+    cleaner::start(&broker.maintenance, &mut tasks).map_err(|error| StartError::Failed(format!("a cleaner thread: {error}")))?;
+    Ok(tasks)
 }
 
 /// Begins to write where the next recovery may go on in each partition: a clean stop leaves nothing of that, and what follows may be a kill, after
@@ -237,12 +260,16 @@ impl Server {
     /// Stops: answers what was begun, closes the partitions, notes the clean stop. Takes `deadline` at most; what is not done by then
     /// is recovered by the next start.
     pub async fn shutdown(self, deadline: Duration) -> Stopped {
+        let until = self.broker.now().monotonic + deadline;
+        if !self.broker.stopping.has_begun() {
+            self.exposed.set_health(Health::Stopping);
+        }
+        self.membership.leave(&self.broker, deadline).await;
         self.broker.stopping.ask();
         // The first reason stands.
         let why = self.broker.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });
         let failed = why.is_some();
         self.exposed.set_health(why.map_or(Health::Stopping, Health::Failed));
-        let until = self.broker.now().monotonic + deadline;
         let mut listeners = self.listeners.into_inner().unwrap_or_else(PoisonError::into_inner);
         let all_ended = async { while listeners.join_next().await.is_some() {} };
         tokio::select! {
@@ -254,10 +281,11 @@ impl Server {
         self.broker.coordinator.ended().await;
         // It may be writing the same files of a partition as who closes that.
         self.broker.background.settled().await;
-        let closed = self.broker.close_partitions();
+        let is_broker = self.broker.config.roles().broker;
+        let closed = if is_broker { self.broker.close_partitions() } else { Ok(()) };
         let mut home = self.home;
         let mut stopped = Stopped::InOrder;
-        match closed.and_then(|()| if failed { Ok(()) } else { self.broker.log_directories.remove_journals() }) {
+        match closed.and_then(|()| if failed || !is_broker { Ok(()) } else { self.broker.log_directories.remove_journals() }) {
             Ok(()) if !failed => {
                 home.log_directories.retain(|directory| self.broker.log_directories.is_in_order(&directory.path));
                 let noted = self.broker.cluster.broker_epoch().map(|epoch| home.write_clean_stop(&self.broker.os, epoch));

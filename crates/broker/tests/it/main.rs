@@ -21,6 +21,7 @@ mod groups;
 mod kept_formats;
 mod log_dir_moves;
 mod log_life;
+mod membership;
 mod metrics;
 mod power;
 mod power_safe;

@@ -191,7 +191,7 @@ impl Metadata {
         }
     }
 
-    /// The file that it is held against is this node's, which today is the broker's own. With brokers apart each checks its own first.
+    /// Options that depend on each other are checked against this node's file. A remote broker does that for its own before it forwards them.
     fn check_broker(&self, resource: &ConfigResource, old: &Texts, new: &Texts) -> Result<(), AlterConfigsError> {
         let (whose, id) = match resource.name.as_str() {
             "" => (Whose::AllBrokers, None),
@@ -208,7 +208,11 @@ impl Metadata {
                 return Err(AlterConfigsError::MinInsyncReplicas { resource: resource.clone() });
             }
         }
-        self.image.broker_levels(&self.options.settings, id).check(new, whose)?;
+        if id.is_some_and(|id| self.sessions.is_remote(id)) {
+            dynamic::check_each(new, whose)?;
+        } else {
+            self.image.broker_levels(&self.options.settings, id).check(new, whose)?;
+        }
         match id.filter(|id| self.image.broker(*id).is_none()) {
             Some(id) => Err(AlterConfigsError::UnknownBroker { id }),
             None => Ok(()),
@@ -241,6 +245,9 @@ impl Metadata {
 
     /// Whether none of the broker's log directories takes new partitions.
     pub(super) fn is_cordoned(&self, broker: BrokerId) -> bool {
+        if self.sessions.is_remote(broker) {
+            return self.cordoned.contains(&broker);
+        }
         self.image.broker_levels(&self.options.settings, Some(broker)).cordons_everything()
     }
 
@@ -251,6 +258,15 @@ impl Metadata {
 }
 
 impl Image {
+    /// Checks a change of `broker`'s own options against its `file`. The controller makes the remaining checks.
+    pub fn check_broker_options(&self, file: &Arc<Settings>, broker: BrokerId, change: &ConfigChange) -> Result<(), AlterConfigsError> {
+        let (resource, none) = (ConfigResource::broker(broker), Texts::new());
+        let old = self.configs(&resource).map_or(&none, AsRef::as_ref);
+        let mut new = changed(&resource, old, change)?;
+        new.retain(|name, value| old.get(name) != Some(value) || is_taken(&resource, name, value));
+        Ok(self.broker_levels(file, Some(broker)).check(&new, Whose::OneBroker)?)
+    }
+
     /// The levels of `broker`'s options over its `file`; `None`: what holds for all brokers.
     pub fn broker_levels(&self, file: &Arc<Settings>, broker: Option<BrokerId>) -> Levels {
         let set = |resource: &ConfigResource| self.configs(resource).map(Arc::clone).unwrap_or_default();

@@ -17,6 +17,8 @@ pub struct Heartbeat {
     pub wanted: WantedState,
     /// Log directories that have failed since the broker registered.
     pub offline_directories: Vec<DirectoryId>,
+    /// Log directories that take no new replicas (KIP-1066).
+    pub cordoned_directories: Vec<DirectoryId>,
     /// The broker's replicas of partitions that have no leader.
     pub positions: Vec<LogPosition>,
 }
@@ -85,6 +87,11 @@ impl Metadata {
             directories: remaining_directories(&broker, &ask.offline_directories),
             ..unchanged(&broker)
         };
+        if !broker.directories.is_empty() && broker.directories.iter().all(|id| ask.cordoned_directories.contains(id)) {
+            self.cordoned.insert(broker.id);
+        } else {
+            self.cordoned.remove(&broker.id);
+        }
         self.positions.replace(now, &broker, ask.positions);
         let mut draft = self.draft();
         if change != unchanged(&broker) {

@@ -43,6 +43,12 @@ mod snapshot;
 mod timers;
 mod topics;
 
+#[cfg(test)]
+mod failover_tests;
+#[cfg(test)]
+mod model_test;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::settings::Settings;
@@ -184,12 +190,21 @@ pub struct Metadata {
     sessions: sessions::Sessions,
     positions: recovery::Positions,
     schedule: timers::Schedule,
+    /// The brokers that reported all their log directories as cordoned.
+    cordoned: BTreeSet<BrokerId>,
 }
 
 impl Metadata {
     /// Starts from everything that is committed.
     pub fn new(image: Image, options: Options) -> Self {
-        Self { image, options, sessions: Default::default(), positions: Default::default(), schedule: Default::default() }
+        Self {
+            image,
+            options,
+            sessions: Default::default(),
+            positions: Default::default(),
+            schedule: Default::default(),
+            cordoned: BTreeSet::new(),
+        }
     }
 
     /// Everything replayed so far, committed or not.

@@ -84,8 +84,11 @@ fn choose(now: Monotonic, wait: Duration, image: &Image, partition: &Partition, 
     let holders = || partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     let is_holder = |id: BrokerId| holders().any(|holder| *holder == id);
     let has_reported = |id: &BrokerId| reports.iter().any(|(reporter, _)| reporter == id);
+    // Another replica can end in a later epoch and still lack committed records, so it competes only against a single durable holder.
+    let trusts_holders = reports.iter().filter(|(id, report)| is_holder(*id) && report.position.is_durable).count() > 1;
     // Reversed, so that the earliest replica wins a tie.
-    let (best, best_report) = reports.iter().rev().max_by_key(|(_, report)| (report.position.last_epoch, report.position.end_offset))?;
+    let candidates = reports.iter().rev().filter(|(id, _)| is_holder(*id) || !trusts_holders);
+    let (best, best_report) = candidates.max_by_key(|(_, report)| (report.position.last_epoch, report.position.end_offset))?;
     let all_holders = holders().all(has_reported);
     if all_holders && partition.replicas.iter().all(|id| has_reported(id) || image.broker(*id).is_none()) {
         return Some(*best);

@@ -65,6 +65,11 @@ impl Sessions {
         self.local == Some(broker)
     }
 
+    /// Whether the broker runs in another process, so that this node's static options say nothing about it.
+    pub(super) fn is_remote(&self, broker: BrokerId) -> bool {
+        self.timeout.is_some() && !self.is_local(broker)
+    }
+
     /// `None` if the broker has no session.
     pub(super) fn contact(&self, broker: BrokerId) -> Option<Contact> {
         self.sessions.get(&broker).map(|session| session.contact)

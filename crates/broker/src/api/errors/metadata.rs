@@ -3,8 +3,9 @@
 //! Source: semantics rules 42, 143; observed 27.
 
 use milena_engine::metadata::{
-    AssignmentError, CreateTopicError, DeleteTopicError, ElectLeaderError, GrowTopicError, PlacementError, ReassignError, TopicNameError,
-    UnregisterBrokerError, UpdateFeaturesError,
+    AllocateProducerIdsError, AssignDirectoryError, AssignmentError, BrokerEpochError, CreateTopicError, DeleteTopicError,
+    ElectLeaderError, GrowTopicError, PlacementError, ReassignError, RegisterBrokerError, TopicNameError, UnregisterBrokerError,
+    UpdateFeaturesError,
 };
 use milena_protocol::ErrorCode;
 
@@ -91,6 +92,50 @@ impl From<UnregisterBrokerError> for Refusal {
         let code = match &error {
             UnregisterBrokerError::NotRegistered { .. } => ErrorCode::BrokerIdNotRegistered,
             UnregisterBrokerError::Alive { .. } => ErrorCode::InvalidRequest,
+        };
+        Self::because(code, &error)
+    }
+}
+
+impl From<RegisterBrokerError> for Refusal {
+    fn from(error: RegisterBrokerError) -> Self {
+        let code = match &error {
+            RegisterBrokerError::NoListener { .. } | RegisterBrokerError::NegativeId { .. } => ErrorCode::InvalidRegistration,
+            RegisterBrokerError::Duplicate { .. } => ErrorCode::DuplicateBrokerRegistration,
+            RegisterBrokerError::NotYet { .. } => ErrorCode::BrokerNotAvailable,
+            RegisterBrokerError::UnsupportedFeature { .. } => ErrorCode::UnsupportedVersion,
+        };
+        Self::because(code, &error)
+    }
+}
+
+impl From<BrokerEpochError> for Refusal {
+    fn from(error: BrokerEpochError) -> Self {
+        let code = match &error {
+            BrokerEpochError::NotRegistered { .. } => ErrorCode::BrokerIdNotRegistered,
+            BrokerEpochError::Stale { .. } => ErrorCode::StaleBrokerEpoch,
+        };
+        Self::because(code, &error)
+    }
+}
+
+impl From<AllocateProducerIdsError> for Refusal {
+    fn from(error: AllocateProducerIdsError) -> Self {
+        let code = match &error {
+            AllocateProducerIdsError::UnknownBroker { .. } | AllocateProducerIdsError::StaleBrokerEpoch { .. } => {
+                ErrorCode::StaleBrokerEpoch
+            }
+            AllocateProducerIdsError::Exhausted => ErrorCode::UnknownServerError,
+        };
+        Self::because(code, &error)
+    }
+}
+
+impl From<AssignDirectoryError> for Refusal {
+    fn from(error: AssignDirectoryError) -> Self {
+        let code = match &error {
+            AssignDirectoryError::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
+            AssignDirectoryError::NotReplica { .. } => ErrorCode::NotLeaderOrFollower,
         };
         Self::because(code, &error)
     }

@@ -144,7 +144,6 @@ impl Partition {
     }
 
     /// The epoch of the last record and the log end, by which the controller compares replicas. `None` if it is out of service.
-    #[allow(dead_code, reason = "heartbeats will report it")]
     pub(crate) fn log_position(&self) -> Option<(LeaderEpoch, Offset)> {
         self.look(|log, _| (follower::last_epoch(log), log.end())).ok()
     }

@@ -10,6 +10,7 @@
 //!
 //! Reading order: this file, `topics`, `groups`, `lags`.
 
+mod cluster;
 mod groups;
 mod lags;
 mod replication;
@@ -129,6 +130,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     metrics.metadata_topics.set_count(image.topics().count());
     metrics.metadata_applied_offset.set(image.offset().get());
     broker.cluster.controller.report(metrics);
+    cluster::look(broker, &image);
     let mut directories = Directories::new(broker);
     let topics_left_out = topics::look(broker, limits, &mut directories);
     directories.tell(broker);

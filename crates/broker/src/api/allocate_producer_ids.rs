@@ -1,0 +1,25 @@
+//! AllocateProducerIds (67): gives a broker a block of producer ids. Controller listeners only.
+//!
+//! Behaviour
+//! - An unknown broker, or another epoch than the registered one: STALE_BROKER_EPOCH.
+//!
+//! Source: KIP-730.
+
+use milena_engine::types::BrokerId;
+use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use milena_protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
+
+use crate::api::context::Context;
+use crate::runtime::refusal::Refusal;
+
+pub(super) async fn handle(context: &Context<'_>, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
+    let allocated = context.broker.cluster.forward.allocate_locally(BrokerId(request.broker_id), request.broker_epoch).await;
+    match allocated.map_err(Refusal::from).and_then(|block| Ok(block?)) {
+        Ok(block) => AllocateProducerIdsResponse {
+            producer_id_start: block.first.get(),
+            producer_id_len: i32::try_from(block.size).unwrap_or(i32::MAX),
+            ..AllocateProducerIdsResponse::default()
+        },
+        Err(refusal) => AllocateProducerIdsResponse { error_code: refusal.error.code(), ..AllocateProducerIdsResponse::default() },
+    }
+}

@@ -1,0 +1,92 @@
+//! Sends the stored part of an AlterConfigs or IncrementalAlterConfigs request to the active controller.
+//!
+//! The request cannot be forwarded as it came: logger levels are this broker's alone, and its own options must first be checked against
+//! its own file, which the controller does not know.
+
+use milena_config::dynamic::Operation;
+use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigResource};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::{alter_configs_request as replace, incremental_alter_configs_request as each};
+
+use super::forwarding::{self, Route};
+use crate::api::context::Context;
+use crate::cluster::forward::Patience;
+use crate::cluster::link::Location;
+use crate::runtime::refusal::Refusal;
+
+type Outcome = Result<(), Refusal>;
+
+/// Returns one outcome per resource, in the order asked. All changes are of the kind that `context`'s request makes.
+pub(super) async fn alter(context: &Context<'_>, mut ask: AlterConfigs) -> Vec<Outcome> {
+    let cluster = &context.broker.cluster;
+    let own = ConfigResource::broker(cluster.node);
+    let place = ask.resources.iter().position(|(resource, _)| *resource == own).filter(|_| cluster.link.locate() != Location::Local);
+    let refused = place.and_then(|place| Some((place, cluster.check_own_options(&ask.resources.get(place)?.1).err()?)));
+    if let Some((place, _)) = &refused {
+        ask.resources.remove(*place);
+    }
+    let mut outcomes = if ask.resources.is_empty() { vec![] } else { send(context, ask).await };
+    if let Some((place, error)) = refused {
+        outcomes.insert(place, Err(error.into()));
+    }
+    outcomes
+}
+
+async fn send(context: &Context<'_>, ask: AlterConfigs) -> Vec<Outcome> {
+    let count = ask.resources.len();
+    let (replacements, changes) = to_wire(&ask);
+    let route = if changes.resources.is_empty() {
+        let route = forwarding::route(context, &replacements, Patience::Endless).await;
+        route.map(|response| response.responses.into_iter().map(|one| outcome(one.error_code, one.error_message)).collect())
+    } else {
+        let route = forwarding::route(context, &changes, Patience::Endless).await;
+        route.map(|response| response.responses.into_iter().map(|one| outcome(one.error_code, one.error_message)).collect())
+    };
+    let mut outcomes: Vec<Outcome> = match route {
+        Route::Answered(outcomes) => outcomes,
+        Route::Local(forward) => match async { forward?.alter_configs(ask).await }.await {
+            Ok(results) => results.into_iter().map(|result| result.map_err(Refusal::from)).collect(),
+            Err(error) => vec![Err(error.into()); count],
+        },
+    };
+    // A resource that the controller left out has not been changed.
+    outcomes.resize(count, Err(Refusal::of(ErrorCode::UnknownServerError)));
+    outcomes
+}
+
+fn outcome(error_code: i16, message: Option<String>) -> Outcome {
+    match ErrorCode::from_i16(error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        error => Err(Refusal { message, ..Refusal::of(error) }),
+    }
+}
+
+fn to_wire(ask: &AlterConfigs) -> (replace::AlterConfigsRequest, each::IncrementalAlterConfigsRequest) {
+    let mut replacements = replace::AlterConfigsRequest { validate_only: ask.validate_only, ..Default::default() };
+    let mut changes = each::IncrementalAlterConfigsRequest { validate_only: ask.validate_only, ..Default::default() };
+    for (resource, change) in &ask.resources {
+        let (resource_type, resource_name) = (resource.kind as i8, resource.name.clone());
+        match change {
+            ConfigChange::Replace(settings) => {
+                let config = |(name, value)| replace::AlterableConfig { name, value: Some(value), ..Default::default() };
+                let configs = settings.iter().cloned().map(config).collect();
+                replacements.resources.push(replace::AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() });
+            }
+            ConfigChange::Each(operations) => {
+                let configs = operations.iter().cloned().map(operation_to_wire).collect();
+                changes.resources.push(each::AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() });
+            }
+        }
+    }
+    (replacements, changes)
+}
+
+fn operation_to_wire((name, operation): (String, Operation)) -> each::AlterableConfig {
+    let (config_operation, value) = match operation {
+        Operation::Set(value) => (0, Some(value)),
+        Operation::Delete => (1, None),
+        Operation::Append(value) => (2, Some(value)),
+        Operation::Subtract(value) => (3, Some(value)),
+    };
+    each::AlterableConfig { name, config_operation, value, ..Default::default() }
+}

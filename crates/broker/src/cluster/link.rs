@@ -1,0 +1,146 @@
+//! Requests to an active controller on another node. Each call has a connection to itself, so a slow request delays no heartbeat.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_client::wire::Request;
+use milena_engine::types::{BrokerId, Monotonic};
+use milena_os::Os;
+use milena_protocol::RawTaggedField;
+
+use crate::controller::{ActiveController, Controller, ControllerError};
+use crate::runtime::peer::{Peer, PeerError};
+
+/// The pause before a request is sent again to a controller that did not take it.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Connections that are kept for reuse.
+const IDLE_MAX: usize = 4;
+/// An older connection is not reused, because the controller may have closed it.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The tag of Milena's own field in inter-node messages, far above those that Kafka assigns.
+const EXTENSION_TAG: u32 = 10_000;
+
+/// Where the active controller is.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Location {
+    Local,
+    Remote(ActiveController),
+    Unknown,
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    os: Os,
+    controller: Controller,
+    node: BrokerId,
+    idle: Mutex<Vec<Idle>>,
+}
+
+#[derive(Debug)]
+struct Idle {
+    peer: Peer,
+    controller: ActiveController,
+    since: Monotonic,
+}
+
+impl Link {
+    pub(crate) fn new(os: Os, controller: Controller, node: BrokerId) -> Self {
+        Self { os, controller, node, idle: Mutex::default() }
+    }
+
+    pub(crate) fn now(&self) -> Monotonic {
+        Monotonic(self.os.clock.now().1)
+    }
+
+    pub(crate) fn locate(&self) -> Location {
+        let active = self.controller.active().borrow().clone();
+        match active {
+            Some(active) if active.node == self.node => Location::Local,
+            Some(active) => Location::Remote(active),
+            None if self.controller.is_sole_member() => Location::Local,
+            None => Location::Unknown,
+        }
+    }
+
+    /// Returns when the active controller is no longer at `location`.
+    pub(crate) async fn moved_from(&self, location: &Location) {
+        let mut active = self.controller.active();
+        while self.locate() == *location {
+            if active.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Waits before a retry, but not once the controller has moved from `location`.
+    pub(crate) async fn pause(&self, location: &Location, pause: Duration) {
+        tokio::select! {
+            biased;
+            () = self.moved_from(location) => {}
+            () = self.os.clock.sleep(pause) => {}
+        }
+    }
+
+    /// One attempt, abandoned if another controller takes over. After any error but `NotController` the outcome is unknown.
+    pub(crate) async fn call<R: Request>(
+        &self,
+        controller: &ActiveController,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, ControllerError> {
+        let mut peer = self.take_peer(controller).ok_or(ControllerError::NotController)?;
+        let mut active = self.controller.active();
+        let replaced = async { active.wait_for(|active| active.as_ref().is_some_and(|active| active != controller)).await.is_ok() };
+        let outcome = tokio::select! {
+            biased;
+            outcome = peer.call(request, version, timeout) => outcome,
+            true = replaced => return Err(ControllerError::Unknown),
+        };
+        match outcome {
+            Ok(response) => {
+                self.keep_peer(controller, peer);
+                Ok(response)
+            }
+            Err(error) => {
+                tracing::debug!(api = R::KEY.name(), address = %peer.address(), %error, "controller_request_failed");
+                Err(match error {
+                    PeerError::Connect(_) => ControllerError::NotController,
+                    PeerError::TimedOut(_) => ControllerError::TimedOut,
+                    PeerError::Encode(_) => ControllerError::Unwritable,
+                    PeerError::Io(_) | PeerError::FrameSize(_) | PeerError::Response(_) => ControllerError::Unknown,
+                })
+            }
+        }
+    }
+
+    fn take_peer(&self, controller: &ActiveController) -> Option<Peer> {
+        let now = self.now();
+        let all = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
+        // Closes the others outside the lock.
+        let mut usable: Vec<Idle> =
+            all.into_iter().filter(|idle| idle.controller == *controller && now - idle.since < IDLE_TIME_MAX).collect();
+        let reused = usable.pop().map(|idle| idle.peer);
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).append(&mut usable);
+        reused.or_else(|| Some(Peer::new(self.os.clone(), controller.address.clone()?, &format!("broker-{}", self.node))))
+    }
+
+    fn keep_peer(&self, controller: &ActiveController, peer: Peer) {
+        let kept = Idle { peer, controller: controller.clone(), since: self.now() };
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        if idle.len() < IDLE_MAX {
+            idle.push(kept);
+        }
+    }
+}
+
+/// Wraps Milena's addition to a Kafka message in a tagged field, which other implementations skip.
+pub(crate) fn extension(data: impl Into<Bytes>) -> Vec<RawTaggedField> {
+    vec![RawTaggedField { tag: EXTENSION_TAG, data: data.into() }]
+}
+
+/// The data that [`extension`] wrapped.
+pub(crate) fn extension_of(fields: &[RawTaggedField]) -> Option<&[u8]> {
+    fields.iter().find(|field| field.tag == EXTENSION_TAG).map(|field| field.data.as_ref())
+}

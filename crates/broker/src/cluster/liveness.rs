@@ -1,0 +1,129 @@
+//! Detects a dead broker process without waiting for its session to expire.
+//!
+//! Every controller keeps an idle connection to each unfenced broker. When a process dies, its kernel closes that connection and refuses
+//! the next one. Standby controllers watch too, so a new active controller knows at once whether its predecessor's broker died.
+//!
+//! A refusal counts only at an address that has accepted a connection before, so a firewall between controllers and brokers fences nobody.
+//! A machine that stops without closing its connections is left to the session timeout.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_engine::metadata::{ConnectionLoss, Request};
+use milena_engine::types::BrokerId;
+use milena_os::Os;
+use milena_os::net::Stream;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::cluster::Cluster;
+use crate::cluster::link::{Link, Location};
+use crate::controller::Controller;
+use crate::runtime::peer::Address;
+
+/// The longest pause between connection attempts, and the time that one may take.
+const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
+const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(1);
+
+impl Cluster {
+    /// Watches the other unfenced brokers until the future is dropped. On a lone node it never wakes.
+    pub(crate) async fn watch_brokers(&self) {
+        let changed = Arc::new(Notify::new());
+        let notify = Arc::clone(&changed);
+        self.published.subscribe(Box::new(move |_, delta| {
+            if !delta.brokers.is_empty() {
+                notify.notify_one();
+            }
+        }));
+        let mut tasks = JoinSet::new();
+        let mut watched: BTreeMap<(BrokerId, i64), AbortHandle> = BTreeMap::new();
+        loop {
+            changed.notified().await;
+            let image = self.image();
+            let mut before = std::mem::take(&mut watched);
+            for broker in image.brokers().filter(|broker| !broker.fenced && broker.id != self.node) {
+                let Some(address) = self.peer_address(&image, broker.id) else { continue };
+                let task = before.remove(&(broker.id, broker.epoch)).unwrap_or_else(|| {
+                    let (os, link, controller) = (self.os.clone(), Arc::clone(&self.link), self.controller.clone());
+                    tasks.spawn(Watch { os, link, controller, broker: broker.id, broker_epoch: broker.epoch, address }.run())
+                });
+                watched.insert((broker.id, broker.epoch), task);
+            }
+            before.values().for_each(AbortHandle::abort);
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+}
+
+/// Watches one incarnation of one broker.
+struct Watch {
+    os: Os,
+    link: Arc<Link>,
+    controller: Controller,
+    broker: BrokerId,
+    broker_epoch: i64,
+    address: Address,
+}
+
+impl Watch {
+    async fn run(self) {
+        let mut accepted_at = None;
+        let mut pause = RECONNECT_PAUSE_MIN;
+        loop {
+            let location = self.link.locate();
+            let started = self.link.now();
+            match self.connect(accepted_at).await {
+                Ok((stream, address)) => {
+                    accepted_at = Some(address);
+                    // A broker sends nothing unasked, so this returns when the connection ends.
+                    let _ = stream.read(&mut [0]).await;
+                    if self.link.now() - started > RECONNECT_PAUSE_MAX {
+                        pause = RECONNECT_PAUSE_MIN;
+                    }
+                    self.report(ConnectionLoss::Closed).await;
+                }
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && accepted_at.is_some() => {
+                    if self.report(ConnectionLoss::Refused).await {
+                        tracing::warn!(broker = self.broker.get(), address = %self.address, "broker_refuses_connections");
+                        accepted_at = None;
+                    }
+                }
+                Err(_) => {}
+            }
+            self.link.pause(&location, pause).await;
+            pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
+        }
+    }
+
+    /// Connects to `known`, else to the first of the broker's addresses that accepts.
+    async fn connect(&self, known: Option<SocketAddr>) -> io::Result<(Stream, SocketAddr)> {
+        let attempt = async {
+            let addresses = match known {
+                Some(address) => vec![address],
+                None => self.os.net.resolve(&self.address.host, self.address.port).await?,
+            };
+            let mut failure = io::Error::from(io::ErrorKind::NotFound);
+            for address in addresses {
+                match self.os.net.connect(address).await {
+                    Ok(stream) => return Ok((stream, address)),
+                    Err(error) => failure = error,
+                }
+            }
+            Err(failure)
+        };
+        tokio::select! {
+            biased;
+            connected = attempt => connected,
+            () = self.os.clock.sleep(RECONNECT_PAUSE_MAX) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    /// Returns whether this node's controller is active and took the report.
+    async fn report(&self, loss: ConnectionLoss) -> bool {
+        let report = Request::ConnectionLost { broker: self.broker, broker_epoch: self.broker_epoch, loss };
+        self.link.locate() == Location::Local && self.controller.ask(report).await.is_ok()
+    }
+}

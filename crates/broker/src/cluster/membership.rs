@@ -1,0 +1,224 @@
+//! A broker's membership in a cluster of several nodes: registration, heartbeats and controlled shutdown (rules 39, 101).
+//!
+//! A broker registers once per process. If the controller no longer knows that registration, another process has taken the node id or an
+//! operator has removed it, and the broker stops.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use milena_engine::metadata::{
+    BrokerEpochError, BrokerStatus, DirectoryId, Heartbeat, Image, LogPosition, RegisterBroker, RegisterBrokerError, WantedState,
+};
+use milena_engine::types::{BrokerId, Monotonic, Offset};
+use milena_protocol::ErrorCode;
+use tokio::sync::{Notify, watch};
+
+use crate::cluster::Cluster;
+use crate::cluster::link::{Location, RETRY_PAUSE};
+use crate::cluster::remote::{Remote, RemoteError};
+use crate::controller::ControllerError;
+
+/// How often a node that waits during startup logs why.
+const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What the broker's heartbeats say.
+#[derive(Debug)]
+pub(super) struct Standing {
+    pub epoch: OnceLock<i64>,
+    wanted: Mutex<WantedState>,
+    offline_directories: Mutex<BTreeSet<DirectoryId>>,
+    /// The offline directories that the controller has acknowledged.
+    acknowledged: watch::Sender<Vec<DirectoryId>>,
+    changed: Notify,
+}
+
+impl Default for Standing {
+    fn default() -> Self {
+        Self {
+            epoch: OnceLock::new(),
+            wanted: Mutex::new(WantedState::Fenced),
+            offline_directories: Mutex::default(),
+            acknowledged: watch::Sender::default(),
+            changed: Notify::new(),
+        }
+    }
+}
+
+impl Standing {
+    /// Adds `directories` to every heartbeat from now on, and returns once the controller has acknowledged one.
+    pub(super) async fn report_offline(&self, directories: &[DirectoryId]) {
+        self.offline_directories.lock().unwrap_or_else(PoisonError::into_inner).extend(directories);
+        self.changed.notify_one();
+        // The sender is a field of `self`, so the channel stays open.
+        let _ = self.acknowledged.subscribe().wait_for(|known| directories.iter().all(|id| known.contains(id))).await;
+    }
+}
+
+/// Why a broker is not, or is no longer, a member of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MembershipError {
+    #[error(transparent)]
+    Refused(#[from] RegisterBrokerError),
+    #[error("the log directories belong to cluster {cluster_id}, and the controller to another; check the quorum options and log.dirs")]
+    OtherCluster { cluster_id: String },
+    #[error("the cluster uses a feature level that this release does not support; the controller's log names it")]
+    UnsupportedFeature,
+    #[error("the controller refused the request with {}", .0.name())]
+    Other(ErrorCode),
+    #[error("no active controller could be reached; start a majority of the controllers, and check the quorum options")]
+    NoController,
+    #[error("broker {0} was unregistered; restart it to register again")]
+    Unregistered(BrokerId),
+    #[error("another process has registered with node.id={0}; give each broker its own node.id")]
+    Replaced(BrokerId),
+}
+
+impl Cluster {
+    /// Registers as a fenced broker, retrying until `initial.broker.registration.timeout.ms`.
+    pub(crate) async fn register_fenced(&self, ports: &[(String, u16)], directories: Vec<DirectoryId>) -> Result<i64, MembershipError> {
+        let ask = RegisterBroker { caught_up: false, ..self.registration(ports, directories) };
+        let started = self.link.now();
+        let deadline = started + self.config.leadership().initial_registration_timeout;
+        let mut next_log = started + WAIT_LOG_INTERVAL / 5;
+        let mut duplicate_since = None;
+        loop {
+            let location = self.link.locate();
+            let error = match self.try_register(&location, &ask).await {
+                Ok(epoch) => return Ok(self.on_registered(epoch)),
+                Err(error) => error,
+            };
+            let now = self.link.now();
+            let is_final = match &error {
+                // A dead predecessor's session ends within the timeout, or twice that if the controller changes.
+                MembershipError::Refused(RegisterBrokerError::Duplicate { .. }) => {
+                    now - *duplicate_since.get_or_insert(now) > 2 * self.config.quorum.broker_session_timeout
+                }
+                MembershipError::Refused(RegisterBrokerError::NotYet { .. }) | MembershipError::NoController => false,
+                _ => true,
+            };
+            if is_final || now >= deadline {
+                return Err(error);
+            }
+            if now >= next_log {
+                tracing::warn!(reason = %error, "waiting_to_register");
+                next_log = now + WAIT_LOG_INTERVAL;
+            }
+            self.link.pause(&location, RETRY_PAUSE).await;
+        }
+    }
+
+    async fn try_register(&self, location: &Location, ask: &RegisterBroker) -> Result<i64, MembershipError> {
+        let controller = match location {
+            Location::Remote(controller) => controller.clone(),
+            Location::Unknown => return Err(MembershipError::NoController),
+            Location::Local => {
+                let registered = self.forward.register_broker(ask.clone()).await.map_err(|_| MembershipError::NoController)?;
+                return Ok(registered?.epoch);
+            }
+        };
+        Remote { link: &self.link, controller }.register(&self.id, ask).await.map_err(|error| match error {
+            RemoteError::Controller(_) => MembershipError::NoController,
+            RemoteError::Refused(ErrorCode::DuplicateBrokerRegistration) => RegisterBrokerError::Duplicate { id: self.node }.into(),
+            RemoteError::Refused(ErrorCode::BrokerNotAvailable) => RegisterBrokerError::NotYet { id: self.node }.into(),
+            RemoteError::Refused(ErrorCode::InconsistentClusterId) => MembershipError::OtherCluster { cluster_id: self.id.clone() },
+            RemoteError::Refused(ErrorCode::UnsupportedVersion) => MembershipError::UnsupportedFeature,
+            RemoteError::Refused(code) => MembershipError::Other(code),
+        })
+    }
+
+    /// Sets the state that heartbeats ask for, and sends one at once.
+    pub(crate) fn want(&self, wanted: WantedState) {
+        *self.standing.wanted.lock().unwrap_or_else(PoisonError::into_inner) = wanted;
+        self.heartbeat_now();
+    }
+
+    pub(crate) fn heartbeat_now(&self) {
+        self.standing.changed.notify_one();
+    }
+
+    /// Sends heartbeats for the registration with `epoch`, and returns when that is lost.
+    ///
+    /// A broker in the active controller's process has no session to renew, so it sends a heartbeat only when it has something to say.
+    pub(crate) async fn send_heartbeats(&self, epoch: i64, positions: impl Fn() -> Vec<LogPosition>) -> MembershipError {
+        let interval = self.config.quorum.broker_heartbeat_interval;
+        let mut active = self.controller.active();
+        let mut retry_pause = RETRY_PAUSE / 5;
+        loop {
+            active.mark_unchanged();
+            let location = self.link.locate();
+            let ask = self.next_heartbeat(epoch, positions());
+            let pause = match self.try_heartbeat(&location, &ask).await {
+                Ok(Err(lost)) => return lost,
+                Ok(Ok(status)) if status.is_fenced != (ask.wanted == WantedState::Serving) => {
+                    retry_pause = RETRY_PAUSE / 5;
+                    self.standing.acknowledged.send_replace(ask.offline_directories);
+                    (location != Location::Local || !ask.positions.is_empty()).then_some(interval)
+                }
+                Ok(Ok(_)) | Err(_) => {
+                    retry_pause = (retry_pause * 2).min(interval / 4);
+                    Some(retry_pause)
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.standing.changed.notified() => {}
+                Ok(()) = active.changed() => {}
+                () = async { self.os.clock.sleep(pause.unwrap_or_default()).await }, if pause.is_some() => {}
+            }
+        }
+    }
+
+    fn next_heartbeat(&self, broker_epoch: i64, positions: Vec<LogPosition>) -> Heartbeat {
+        let wanted = *self.standing.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        let offline = self.standing.offline_directories.lock().unwrap_or_else(PoisonError::into_inner);
+        let offline_directories = offline.iter().copied().collect();
+        let image = self.image();
+        let is_cordoned = image.broker_levels(&self.config.settings, Some(self.node)).cordons_everything();
+        let cordoned_directories = image.broker(self.node).filter(|_| is_cordoned).map(|own| own.directories.clone()).unwrap_or_default();
+        Heartbeat {
+            broker: self.node,
+            broker_epoch,
+            metadata_offset: image.offset(),
+            wanted,
+            offline_directories,
+            cordoned_directories,
+            positions,
+        }
+    }
+
+    async fn try_heartbeat(&self, location: &Location, ask: &Heartbeat) -> Result<Result<BrokerStatus, MembershipError>, ControllerError> {
+        let (unregistered, replaced) = (MembershipError::Unregistered(self.node), MembershipError::Replaced(self.node));
+        match location {
+            Location::Unknown => Err(ControllerError::NotController),
+            Location::Local => Ok(self.forward.heartbeat(ask.clone()).await?.map_err(|error| match error {
+                BrokerEpochError::NotRegistered { .. } => unregistered,
+                BrokerEpochError::Stale { .. } => replaced,
+            })),
+            Location::Remote(controller) => match (Remote { link: &self.link, controller: controller.clone() }).heartbeat(ask).await {
+                Ok(status) => Ok(Ok(status)),
+                Err(RemoteError::Refused(ErrorCode::BrokerIdNotRegistered)) => Ok(Err(unregistered)),
+                Err(RemoteError::Refused(ErrorCode::StaleBrokerEpoch)) => Ok(Err(replaced)),
+                Err(error) => Err(error.into()),
+            },
+        }
+    }
+
+    /// Returns once an image that satisfies `condition` is published, and logs `reason` while that takes long.
+    pub(crate) async fn wait_for_image(&self, reason: &'static str, condition: impl Fn(&Image) -> bool) {
+        let mut next_log: Monotonic = self.link.now() + WAIT_LOG_INTERVAL;
+        loop {
+            let image = self.image();
+            let is_met = condition(&image);
+            let offset: Offset = if is_met { image.offset() } else { image.offset().plus(1) };
+            tokio::select! {
+                biased;
+                () = self.published.reached(offset) => if is_met { return },
+                () = self.os.clock.sleep_until(next_log.0) => {
+                    tracing::warn!(reason, metadata_offset = image.offset().get(), "waiting_for_metadata");
+                    next_log = self.link.now() + WAIT_LOG_INTERVAL;
+                }
+            }
+        }
+    }
+}

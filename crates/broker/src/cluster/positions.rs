@@ -1,0 +1,67 @@
+//! The encoding of log positions in a BrokerHeartbeat request. Kafka has no field for them, so they travel as a tagged field.
+//!
+//! ```text
+//! repeated: topic id (16) | partition (i32) | leader epoch (i32) | last epoch (i32) | end offset (i64) | durable (bool)
+//! ```
+
+use milena_engine::metadata::LogPosition;
+use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use milena_protocol::{Cursor, Encoder, RawTaggedField, Uuid};
+
+use crate::cluster::link::{extension, extension_of};
+
+const POSITION_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 1;
+
+pub(super) fn encode(positions: &[LogPosition]) -> Vec<RawTaggedField> {
+    let mut out = Encoder::new();
+    for position in positions {
+        out.uuid(Uuid(position.topic_id.0));
+        out.i32(position.index.get());
+        out.i32(position.leader_epoch.get());
+        out.i32(position.last_epoch.get());
+        out.i64(position.end_offset.get());
+        out.bool(position.is_durable);
+    }
+    if positions.is_empty() { vec![] } else { extension(out.buf) }
+}
+
+/// Returns `None` if the field is not a whole number of positions.
+pub(crate) fn decode(fields: &[RawTaggedField]) -> Option<Vec<LogPosition>> {
+    let position = |bytes: &[u8]| {
+        let mut cursor = Cursor::new(bytes);
+        let position = LogPosition {
+            topic_id: TopicId(cursor.uuid().0),
+            index: PartitionIndex(cursor.i32()),
+            leader_epoch: LeaderEpoch(cursor.i32()),
+            last_epoch: LeaderEpoch(cursor.i32()),
+            end_offset: Offset(cursor.i64()),
+            is_durable: cursor.bool(),
+        };
+        cursor.check().ok().map(|()| position)
+    };
+    extension_of(fields).unwrap_or_default().chunks(POSITION_BYTES).map(position).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_round_trip_and_every_truncation_is_rejected() {
+        let position = |index| LogPosition {
+            topic_id: TopicId([7; 16]),
+            index: PartitionIndex(index),
+            leader_epoch: LeaderEpoch(5),
+            last_epoch: LeaderEpoch::NONE,
+            end_offset: Offset(1 << 40),
+            is_durable: index == 0,
+        };
+        let positions = [position(0), position(1)];
+        let data = encode(&positions).remove(0).data;
+        for length in 0..=data.len() {
+            let whole = length.is_multiple_of(POSITION_BYTES).then(|| positions[..length / POSITION_BYTES].to_vec());
+            assert_eq!(decode(&extension(data.slice(..length))), whole, "{length} bytes");
+        }
+        assert_eq!(decode(&encode(&[])), Some(vec![]));
+    }
+}

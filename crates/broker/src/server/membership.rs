@@ -1,0 +1,158 @@
+//! The steps of startup and shutdown by which a node joins and leaves its cluster.
+//!
+//! A broker registers fenced and catches up with the metadata before it looks at its partitions: an older image would make it treat
+//! assigned partitions as strays, or lead in an epoch that has ended. It asks to be unfenced once they are open. A lone node's image is
+//! complete from the start, so it registers once, unfenced, after opening its partitions.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use milena_config::topic_config::Durability;
+use milena_engine::metadata::{ConfigKind, Delta, Image, LogPosition, WantedState};
+use milena_engine::types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
+use tokio::task::JoinSet;
+
+use super::{StartError, cluster_events};
+use crate::api::context::Broker;
+use crate::runtime::shutdown::Stop;
+
+/// The leader epoch of each replicated partition of this broker that has no leader.
+type Leaderless = BTreeMap<(TopicId, PartitionIndex), LeaderEpoch>;
+
+/// The tasks that keep a node in its cluster. They end when this is dropped.
+#[derive(Debug)]
+pub(super) struct Membership {
+    tasks: JoinSet<()>,
+    leaderless: Arc<Mutex<Leaderless>>,
+    ports: Vec<(String, u16)>,
+}
+
+impl Membership {
+    /// Returns when the published image is recent enough to open partitions by. `ports` are those of the bound listeners, by name.
+    pub(super) async fn join(broker: &Arc<Broker>, ports: Vec<(String, u16)>) -> Result<Self, StartError> {
+        let mut membership = Self { tasks: JoinSet::new(), leaderless: Arc::default(), ports };
+        let (cluster, roles) = (&broker.cluster, broker.config.roles());
+        if roles.controller {
+            let broker = Arc::clone(broker);
+            membership.tasks.spawn(async move { broker.cluster.watch_brokers().await });
+        }
+        if !roles.broker {
+            cluster_events::log_from_now(&cluster.published);
+        }
+        if !roles.broker || cluster.is_lone() {
+            return Ok(membership);
+        }
+        let registered = unless_failed(broker, cluster.register_fenced(&membership.ports, broker.log_directories.ids().0)).await?;
+        let epoch = registered.map_err(|error| StartError::Failed(format!("cannot register with the controller: {error}")))?;
+        tracing::info!(broker_epoch = epoch, "broker_registered");
+        membership.start_heartbeats(broker, epoch);
+        let is_registered = |image: &Image| image.broker(cluster.node).is_some_and(|own| own.epoch == epoch);
+        unless_failed(broker, cluster.wait_for_image("this broker's registration has not arrived", is_registered)).await?;
+        Ok(membership)
+    }
+
+    /// Returns when the broker is unfenced. Its partitions must be open.
+    pub(super) async fn unfence(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
+        let cluster = &broker.cluster;
+        if cluster.broker_epoch().is_none() {
+            let epoch = cluster.register(&self.ports, broker.log_directories.ids().0).await?;
+            self.start_heartbeats(broker, epoch);
+        }
+        self.follow_metadata(broker);
+        cluster.want(WantedState::Serving);
+        let is_unfenced = |image: &Image| image.is_live(cluster.node);
+        unless_failed(broker, cluster.wait_for_image("the controller has not unfenced this broker", is_unfenced)).await?;
+        cluster_events::log_from_now(&cluster.published);
+        Ok(())
+    }
+
+    /// Hands this broker's leaderships to other brokers. Waits for half of `deadline` or of the session timeout at most, because the quorum
+    /// may be gone.
+    pub(super) async fn leave(&self, broker: &Broker, deadline: Duration) {
+        let cluster = &broker.cluster;
+        let Some(epoch) = cluster.broker_epoch() else { return };
+        if cluster.is_lone() || !broker.config.leadership().controlled_shutdown {
+            return;
+        }
+        cluster.want(WantedState::ShutDown);
+        let has_left = |image: &Image| image.broker(cluster.node).is_none_or(|own| own.epoch != epoch || own.in_controlled_shutdown);
+        let limit = deadline.min(broker.config.quorum.broker_session_timeout) / 2;
+        tokio::select! {
+            biased;
+            () = cluster.wait_for_image("the controller has not moved this broker's leaderships", has_left) => {
+                tracing::info!("controlled_shutdown_complete");
+            }
+            () = broker.os.clock.sleep(limit) => {
+                tracing::warn!(after_ms = limit.as_millis(), hint = "the quorum may be down", "controlled_shutdown_timed_out");
+            }
+        }
+    }
+
+    fn start_heartbeats(&mut self, broker: &Arc<Broker>, epoch: i64) {
+        let (broker, leaderless) = (Arc::clone(broker), Arc::clone(&self.leaderless));
+        self.tasks.spawn(async move {
+            let lost = broker.cluster.send_heartbeats(epoch, || positions(&broker, &leaderless)).await;
+            tracing::error!(reason = %lost, "registration_lost");
+            broker.stopping.fail(lost.to_string());
+        });
+    }
+
+    /// Subscribes after the partition table, so a partition listed as leaderless has already stopped fetching and appending.
+    fn follow_metadata(&self, broker: &Arc<Broker>) {
+        let (weak, leaderless) = (Arc::downgrade(broker), Arc::clone(&self.leaderless));
+        broker.cluster.published.subscribe(Box::new(move |image, delta| {
+            let Some(broker) = weak.upgrade() else { return };
+            let node = broker.cluster.node;
+            let has_news = track_leaderless(&mut leaderless.lock().unwrap_or_else(PoisonError::into_inner), node, image, delta);
+            // The broker's options say whether it is cordoned.
+            let options_changed = delta.configs.iter().any(|resource| resource.kind == ConfigKind::Broker);
+            if has_news || options_changed || delta.brokers.contains(&node) {
+                broker.cluster.heartbeat_now();
+            }
+        }));
+    }
+}
+
+/// Returns whether a partition lost its leader.
+fn track_leaderless(leaderless: &mut Leaderless, node: BrokerId, image: &Image, delta: &Delta) -> bool {
+    if !delta.removed.is_empty() {
+        leaderless.retain(|(topic, _), _| !delta.removed.contains_key(topic));
+    }
+    let mut has_news = false;
+    for (topic, index) in delta.topics.iter().flat_map(|(topic, indexes)| indexes.iter().map(move |index| (*topic, *index))) {
+        let partition = image.topic_by_id(topic).and_then(|topic| topic.partitions.get(&index));
+        match partition.filter(|partition| partition.leader.is_none() && partition.replicas.len() > 1 && partition.replicas.contains(&node))
+        {
+            Some(partition) => {
+                leaderless.insert((topic, index), partition.leader_epoch);
+                has_news = true;
+            }
+            None => drop(leaderless.remove(&(topic, index))),
+        }
+    }
+    has_news
+}
+
+fn positions(broker: &Broker, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition> {
+    let leaderless = leaderless.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let hosted = broker.partitions.hosted();
+    let position = |((topic_id, index), leader_epoch)| {
+        let topic = hosted.by_id(topic_id)?;
+        let (last_epoch, end_offset) = topic.partition(index)?.log_position()?;
+        let is_durable = topic.config().durability == Durability::PowerSafe;
+        Some(LogPosition { topic_id, index, leader_epoch, last_epoch, end_offset, is_durable })
+    };
+    leaderless.into_iter().filter_map(position).collect()
+}
+
+async fn unless_failed<T>(broker: &Broker, step: impl Future<Output = T>) -> Result<T, StartError> {
+    tokio::select! {
+        biased;
+        stop = broker.stopping.begun() => Err(StartError::Failed(match stop {
+            Stop::Failed(why) => why,
+            Stop::Asked => "stopped during startup".to_owned(),
+        })),
+        done = step => Ok(done),
+    }
+}

@@ -70,6 +70,7 @@ impl Connection {
     /// The highest stable version of `R` that both sides support.
     pub(crate) fn version<R: Request>(&self) -> Result<i16> {
         let (lowest, highest) = milena_protocol::api::info(R::KEY).accepts;
+        let highest = highest.min(R::HIGHEST);
         let (api, address) = (R::KEY, self.address());
         let message = match self.api_versions().api_keys.iter().find(|entry| entry.api_key == api.code()) {
             Some(theirs) if theirs.min_version <= highest && theirs.max_version >= lowest => return Ok(theirs.max_version.min(highest)),

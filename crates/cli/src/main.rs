@@ -1,11 +1,12 @@
-//! The one binary: `milena server`, and later every tool by Kafka's name.
+//! The one binary: `milena server`, and Kafka's tools (`milena_tools`) by subcommand or by program name.
 //!
 //! Not here: what the commands do; each is a file of its own that reads its words, calls the room that does it, and tells a person
 //! what came of it. Exit codes: 0 it is done, 1 it failed (the reason is on standard error), 2 the command line is wrong.
 
+use std::ops::ControlFlow;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 mod configuration;
 mod log_queue;
@@ -36,7 +37,11 @@ enum Command {
 fn main() -> ExitCode {
     // First, before the heap grows. A failure only costs memory.
     let _ = milena_os::process::disable_transparent_huge_pages();
-    let done = match Arguments::parse().command {
+    let words = match milena_tools::dispatch(std::env::args_os().collect(), Arguments::command) {
+        ControlFlow::Break(code) => return code,
+        ControlFlow::Continue(words) => words,
+    };
+    let done = match Arguments::parse_from(words).command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
     };
@@ -73,7 +78,6 @@ fn told(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_sound() {

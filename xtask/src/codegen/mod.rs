@@ -49,7 +49,8 @@ pub fn run(root: &Path, check: bool) -> Result<()> {
 
 /// Passes every file through rustfmt, in a folder of its own below target.
 fn formatted(root: &Path, files: Vec<Generated>) -> Result<Vec<Generated>> {
-    let scratch = scratch_folder(root);
+    // One level down, because some paths lead to a sibling of crates/protocol.
+    let scratch = scratch_folder(root).join("protocol");
     let mut paths = Vec::new();
     for file in &files {
         let path = scratch.join(&file.path);
@@ -70,7 +71,7 @@ fn formatted(root: &Path, files: Vec<Generated>) -> Result<Vec<Generated>> {
         Ok(Generated { path: file.path, text })
     };
     let formatted = files.into_iter().map(read).collect::<Result<_>>()?;
-    std::fs::remove_dir_all(&scratch)?;
+    std::fs::remove_dir_all(scratch_folder(root))?;
     Ok(formatted)
 }
 

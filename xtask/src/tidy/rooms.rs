@@ -8,13 +8,14 @@ use serde_json::Value;
 use crate::command::cargo_output;
 
 /// A crate, and the crates of ours that it may use outside its tests.
-const MAY_USE: [(&str, &[&str]); 14] = [
+const MAY_USE: [(&str, &[&str]); 15] = [
     ("milena-config", &[]),
     ("milena-os", &["milena-config"]),
     ("milena-protocol", &["milena-config"]),
     ("milena-engine", &["milena-protocol", "milena-config"]),
     ("milena-client", &["milena-protocol", "milena-os", "milena-config"]),
     ("milena-broker", &["milena-engine", "milena-client", "milena-protocol", "milena-os", "milena-config"]),
+    ("milena-tools", &["milena-client", "milena-protocol", "milena-config"]),
     ("milena-streams", LIBRARIES),
     ("milena-connect", LIBRARIES),
     ("milena-registry", LIBRARIES),
@@ -33,6 +34,7 @@ const EVERYTHING: &[&str] = &[
     "milena-engine",
     "milena-client",
     "milena-broker",
+    "milena-tools",
     "milena-streams",
     "milena-connect",
     "milena-registry",

@@ -34,7 +34,7 @@ pub fn files(facts: &Facts) -> Vec<Generated> {
     out
 }
 
-fn crate_path(file: &File, message: &Message, is_message: bool) -> String {
+pub fn crate_path(file: &File, message: &Message, is_message: bool) -> String {
     match &file.family {
         Some(family) if !is_message => format!("milena_protocol::records::{family}::{}", snake(&message.name)),
         _ => format!("milena_protocol::messages::{}", snake(&message.name)),
@@ -46,7 +46,7 @@ fn message_file(file: &File, message: &Message, path: &str) -> String {
     out += &format!("use {path}::*;\nuse serde_json::Value;\n\n");
     let mut body = String::new();
     for shape in &message.structs {
-        body += &function(message, shape);
+        body += &function(message, shape, UnknownTags::Included);
     }
     out += if body.contains("form::") { "use crate::json_form::{self as form, Object};\n\n" } else { "use crate::json_form::Object;\n\n" };
     if body.contains("Uuid::") {
@@ -65,7 +65,14 @@ fn function_name(message: &Message, name: &str) -> String {
     if name == message.name { "json".to_owned() } else { format!("{}_json", snake(name)) }
 }
 
-fn function(message: &Message, shape: &Struct) -> String {
+/// Whether the JSON has the tagged fields that the schema does not know.
+#[derive(Clone, Copy, PartialEq)]
+pub enum UnknownTags {
+    Included,
+    Omitted,
+}
+
+pub fn function(message: &Message, shape: &Struct, unknown_tags: UnknownTags) -> String {
     let mut lines = String::new();
     for field in &shape.fields {
         let spot = Spot { message, shape, field };
@@ -79,7 +86,7 @@ fn function(message: &Message, shape: &Struct) -> String {
             When::If(condition) => format!("if {condition} && {set} {{ {put} }}\n"),
         };
     }
-    if message.flexible_from.is_some() {
+    if message.flexible_from.is_some() && unknown_tags == UnknownTags::Included {
         lines += "out.unknown(&it.unknown_tagged_fields);\n";
     }
     let names_quoted: Vec<&str> = lines.split('"').step_by(2).collect();

@@ -7,6 +7,7 @@ pub mod encode;
 pub mod json;
 pub mod message;
 pub mod records;
+pub mod tool_json;
 pub mod types;
 pub mod views;
 
@@ -36,6 +37,7 @@ pub fn all(facts: &Facts) -> Vec<Generated> {
     out.push(Generated { path: "src/any.rs".to_owned(), text: api::any_file(facts) });
     out.push(Generated { path: "src/errors.rs".to_owned(), text: codes::errors_file(&facts.errors) });
     out.extend(json::files(facts));
+    out.extend(tool_json::files(&facts.records));
     out.push(Generated { path: "src/enums.rs".to_owned(), text: codes::enums_file(&facts.enums) });
     out
 }

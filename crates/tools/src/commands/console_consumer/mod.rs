@@ -1,0 +1,250 @@
+//! `milena consume`, `kafka-console-consumer`.
+//!
+//! A record counts as consumed only once it has been written to standard output. Before the consumer closes, and thereby commits,
+//! it moves back to the first record that was fetched but not written.
+
+mod formatter;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, SeekTo, TopicPartition};
+
+use self::formatter::Formatter;
+use crate::arguments::{pair, renamed};
+use crate::connect::{Connection, Settings, setup};
+use crate::context::Context;
+use crate::failure::{Failure, Result, usage};
+use crate::files;
+use crate::signals::Signals;
+
+/// After this long without a record, the tool checks that the cluster is still there. The consumer itself retries silently.
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Print the records of topics.
+#[derive(Debug, clap::Parser)]
+#[command(group = clap::ArgGroup::new("source").required(true))]
+#[command(after_help = "Example:\n  milena consume --topic orders --from-beginning --formatter-property print.key=true")]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// The topic to read.
+    #[arg(long, group = "source")]
+    topic: Option<String>,
+    /// Read the topics that match this regular expression.
+    #[arg(long, value_name = "REGEX", group = "source")]
+    include: Option<String>,
+    /// Read only this partition, without joining a group.
+    #[arg(long, conflicts_with_all = ["include", "group"], value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Where to start in that partition: earliest, latest or an offset.
+    #[arg(long, conflicts_with = "from_beginning", value_parser = start)]
+    offset: Option<SeekTo>,
+    /// Start at the first record where the group has no offset, instead of at the end.
+    #[arg(long)]
+    from_beginning: bool,
+    /// Join this group and commit its offsets. Without it, nothing is committed.
+    #[arg(long)]
+    group: Option<String>,
+    /// Exit after this many records.
+    #[arg(long, value_name = "COUNT")]
+    max_messages: Option<i64>,
+    /// Exit when no record has arrived for this long.
+    #[arg(long, value_name = "MS")]
+    timeout_ms: Option<i64>,
+    /// read_committed hides the records of open and aborted transactions.
+    #[arg(long, value_name = "LEVEL", value_parser = ["read_uncommitted", "read_committed"])]
+    isolation_level: Option<String>,
+    /// A consumer option. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    command_property: Vec<(String, String)>,
+    /// Report a record that cannot be formatted and go on, instead of exiting.
+    #[arg(long)]
+    skip_message_on_error: bool,
+    /// Print shutdown_complete at the end.
+    #[arg(long)]
+    enable_systest_events: bool,
+    #[arg(long, hide = true, value_parser = pair)]
+    consumer_property: Vec<(String, String)>,
+    #[arg(long = "consumer.config", hide = true)]
+    consumer_config: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Formatting")]
+    formatting: Formatting,
+}
+
+#[derive(Debug, clap::Args)]
+struct Formatting {
+    /// DefaultMessageFormatter, NoOpMessageFormatter, or one of Kafka's for internal topics, such as OffsetsMessageFormatter.
+    #[arg(long, value_name = "CLASS", conflicts_with = "output")]
+    formatter: Option<String>,
+    /// print.key, print.value, print.headers, print.timestamp, print.partition, print.offset, print.epoch, key.separator, line.separator,
+    /// headers.separator, null.literal, or key., value. or headers.deserializer. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    formatter_property: Vec<(String, String)>,
+    /// A properties file with those options.
+    #[arg(long, value_name = "FILE")]
+    formatter_config: Option<PathBuf>,
+    /// One of Kafka's deserializers, such as LongDeserializer [default: print the bytes].
+    #[arg(long, value_name = "CLASS")]
+    key_deserializer: Option<String>,
+    /// The same for values.
+    #[arg(long, value_name = "CLASS")]
+    value_deserializer: Option<String>,
+    #[arg(long, hide = true, value_parser = pair)]
+    property: Vec<(String, String)>,
+    #[command(flatten)]
+    output: crate::arguments::Output,
+}
+
+fn start(text: &str) -> std::result::Result<SeekTo, &'static str> {
+    match text.to_lowercase().as_str() {
+        "earliest" => Ok(SeekTo::Beginning),
+        "latest" => Ok(SeekTo::End),
+        number => number
+            .parse()
+            .ok()
+            .filter(|offset| *offset >= 0)
+            .map(SeekTo::Offset)
+            .ok_or("expected earliest, latest or an offset of at least 0"),
+    }
+}
+
+pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Result<()> {
+    if arguments.offset.is_some() && arguments.partition.is_none() {
+        return usage("--offset requires --partition");
+    }
+    let formatter = formatter(&mut arguments.formatting, context)?;
+    let settings = settings(&mut arguments, context)?;
+    let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;
+    match (&arguments.topic, arguments.partition, &arguments.include) {
+        (Some(topic), Some(index), _) => {
+            let partition = TopicPartition::new(topic, index);
+            consumer.assign([partition.clone()])?;
+            consumer
+                .seek(&partition, arguments.offset.unwrap_or(if arguments.from_beginning { SeekTo::Beginning } else { SeekTo::End }))?;
+        }
+        (Some(topic), None, _) => consumer.subscribe([topic.as_str()])?,
+        (None, _, pattern) => consumer.subscribe_regex(pattern.as_deref().expect("the parser requires --topic or --include"))?,
+    }
+    let mut printer = Printer { arguments: &arguments, settings: &settings, formatter, processed: 0, line: Vec::new() };
+    let result = Signals::install()?.unless_stopped(printer.print_all(&mut consumer, context)).await.flatten();
+    let closed = consumer.close().await;
+    context.note(format!("Processed a total of {} messages", printer.processed));
+    if arguments.enable_systest_events {
+        outln!(context, "shutdown_complete");
+    }
+    match (result, closed) {
+        (Ok(()), closed) => Ok(closed?),
+        (failed, closed) => {
+            closed.err().into_iter().for_each(|error| context.error(context.explain(&error)));
+            failed
+        }
+    }
+}
+
+fn formatter(options: &mut Formatting, context: &mut Context) -> Result<Formatter> {
+    let mut properties = options.formatter_config.as_ref().map(|path| files::properties(context, path)).transpose()?.unwrap_or_default();
+    let (current, old) = (std::mem::take(&mut options.formatter_property), std::mem::take(&mut options.property));
+    properties.extend(renamed(context, ["--formatter-property", "--property"], current, old)?);
+    properties.extend(options.key_deserializer.take().map(|class| ("key.deserializer".to_owned(), class)));
+    properties.extend(options.value_deserializer.take().map(|class| ("value.deserializer".to_owned(), class)));
+    let formatter = match options.output.is_json() {
+        true => Formatter::Json,
+        false => Formatter::new(options.formatter.as_deref().unwrap_or("DefaultMessageFormatter"), &mut properties)?,
+    };
+    properties.keys().for_each(|name| context.warn(format!("ignoring {name}, which this formatter does not have")));
+    Ok(formatter)
+}
+
+fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings> {
+    let connection = &mut arguments.connection;
+    let files = (connection.command_config.take(), arguments.consumer_config.take());
+    connection.command_config = renamed(context, ["--command-config", "--consumer.config"], files.0, files.1)?;
+    let (current, old) = (std::mem::take(&mut arguments.command_property), std::mem::take(&mut arguments.consumer_property));
+    let properties = renamed(context, ["--command-property", "--consumer-property"], current, old)?;
+    let mut settings = connection.settings(context, &properties)?;
+    if let Some((flag, property)) = arguments.group.as_deref().zip(settings.get("group.id")).filter(|(flag, property)| flag != property) {
+        return usage(format!("--group is '{flag}', but group.id is '{property}'"));
+    }
+    if let Some(reset) = settings.get("auto.offset.reset").filter(|reset| arguments.from_beginning && *reset != "earliest") {
+        return usage(format!("--from-beginning contradicts auto.offset.reset={reset}"));
+    }
+    if arguments.partition.is_some() && settings.get("group.id").is_some() {
+        return usage("--partition cannot be used with group.id");
+    }
+    settings.set("group.id", arguments.group.as_ref());
+    settings.set("auto.offset.reset", arguments.from_beginning.then_some("earliest"));
+    settings.set("isolation.level", arguments.isolation_level.as_ref());
+    settings.set_default("client.id", "console-consumer");
+    if settings.get("group.id").is_none() && arguments.partition.is_none() {
+        settings.set_default("group.id", format!("console-consumer-{}", fastrand::u32(..)));
+        settings.set_default("enable.auto.commit", false);
+    }
+    Ok(settings)
+}
+
+struct Printer<'a> {
+    arguments: &'a Arguments,
+    settings: &'a Settings,
+    formatter: Formatter,
+    processed: u64,
+    line: Vec<u8>,
+}
+
+impl Printer<'_> {
+    async fn print_all(&mut self, consumer: &mut Consumer, context: &mut Context) -> Result<()> {
+        // As in Kafka, a negative limit is no limit.
+        let [limit, idle_ms] = [self.arguments.max_messages, self.arguments.timeout_ms].map(|value| u64::try_from(value?).ok());
+        let (limit, idle) = (limit.unwrap_or(u64::MAX), idle_ms.map(Duration::from_millis));
+        let mut last_record = Instant::now();
+        while self.processed < limit {
+            let records =
+                consumer.poll(idle.map_or(POLL_TIMEOUT, |idle| idle.saturating_sub(last_record.elapsed()).min(POLL_TIMEOUT))).await?;
+            if records.is_empty() {
+                match (idle.is_some_and(|idle| last_record.elapsed() >= idle), self.settings.unreachable(context.mode).await?) {
+                    (true, None) => break,
+                    (true, Some(unreachable)) => return Err(Failure::Partial(format!("records may be missing: {unreachable}"))),
+                    (false, Some(unreachable)) => context.warn(format!("{unreachable}; retrying")),
+                    (false, None) => {}
+                }
+                continue;
+            }
+            let wanted = usize::try_from(limit - self.processed).unwrap_or(usize::MAX).min(records.len());
+            let (written, result) = self.print(&records[..wanted], context);
+            rewind(consumer, &records[written..])?;
+            result?;
+            last_record = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Returns how many of `records` are done with. After a failed write, it is unknown which of them arrived, so none is.
+    fn print(&mut self, records: &[ConsumerRecord], context: &mut Context) -> (usize, Result<()>) {
+        let mut outcome = (records.len(), Ok(()));
+        for (index, record) in records.iter().enumerate() {
+            self.processed += 1;
+            self.line.clear();
+            let Err(problem) = self.formatter.format(record, &mut self.line) else {
+                context.write(&self.line);
+                continue;
+            };
+            let problem = format!("cannot format offset {} of {}-{}: {problem}", record.offset(), record.topic(), record.partition());
+            if !self.arguments.skip_message_on_error {
+                outcome = (index, Err(Failure::Rejected(problem)));
+                break;
+            }
+            context.warn(problem);
+        }
+        context.flush().map_or_else(|failure| (0, Err(failure)), |()| outcome)
+    }
+}
+
+/// Moves each partition back to its first record in `records`.
+pub(super) fn rewind(consumer: &mut Consumer, records: &[ConsumerRecord]) -> Result<()> {
+    let first: BTreeMap<_, _> = records.iter().rev().map(|record| ((record.topic(), record.partition()), record.offset())).collect();
+    for ((topic, index), offset) in first {
+        consumer.seek(&TopicPartition::new(topic, index), SeekTo::Offset(offset))?;
+    }
+    Ok(())
+}

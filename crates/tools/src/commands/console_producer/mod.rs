@@ -1,0 +1,255 @@
+//! `milena produce`, `kafka-console-producer`.
+
+mod format;
+mod lines;
+
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+
+use milena_client::{Delivery, ErrorKind, Producer, ProducerConfig};
+
+use self::format::LineFormat;
+use self::lines::{Line, Splitter};
+use crate::arguments::{pair, renamed};
+use crate::connect::{Connection, Settings, setup};
+use crate::context::{Context, Mode};
+use crate::failure::{Failure, Result, rejected, usage};
+use crate::signals::Signals;
+use crate::{files, records};
+
+/// The producer's default for `max.request.size`.
+const DEFAULT_MAX_RECORD_BYTES: usize = 1 << 20;
+/// When a broker is lost, every buffered line fails. Those beyond this number are only counted.
+const MAX_REPORTED_LINES: u64 = 100;
+
+/// Send each line of standard input as a record.
+#[derive(Debug, clap::Parser)]
+#[command(
+    after_help = "Example:\n  milena produce --topic orders --reader-property parse.key=true --reader-property key.separator=: < orders.txt"
+)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// The topic to send to.
+    #[arg(long)]
+    topic: String,
+    /// Wait for each record's acknowledgement before sending the next.
+    #[arg(long)]
+    sync: bool,
+    /// How to split a line: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator,
+    /// null.marker or ignore.error. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    reader_property: Vec<(String, String)>,
+    /// A properties file with those options.
+    #[arg(long, value_name = "FILE")]
+    reader_config: Option<PathBuf>,
+    /// A producer option. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    command_property: Vec<(String, String)>,
+    /// Only LineMessageReader is available.
+    #[arg(long, value_name = "CLASS")]
+    line_reader: Option<String>,
+    #[arg(long, hide = true, value_parser = pair)]
+    property: Vec<(String, String)>,
+    #[arg(long, hide = true, value_parser = pair)]
+    producer_property: Vec<(String, String)>,
+    #[arg(long = "producer.config", hide = true)]
+    producer_config: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Shorthands for producer options")]
+    shorthands: Shorthands,
+}
+
+#[derive(Debug, clap::Args)]
+struct Shorthands {
+    /// compression.type: none, gzip, snappy, lz4 or zstd. Without a value, gzip.
+    #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
+    compression_codec: Option<String>,
+    /// acks
+    #[arg(long, value_name = "ACKS")]
+    request_required_acks: Option<String>,
+    /// batch.size
+    #[arg(long, value_name = "BYTES", visible_alias = "max-partition-memory-bytes")]
+    batch_size: Option<u32>,
+    /// linger.ms
+    #[arg(long, value_name = "MS")]
+    timeout: Option<u64>,
+    /// retries
+    #[arg(long, value_name = "COUNT")]
+    message_send_max_retries: Option<u32>,
+    /// retry.backoff.ms
+    #[arg(long, value_name = "MS")]
+    retry_backoff_ms: Option<u64>,
+    /// request.timeout.ms
+    #[arg(long, value_name = "MS")]
+    request_timeout_ms: Option<u32>,
+    /// metadata.max.age.ms
+    #[arg(long, value_name = "MS")]
+    metadata_expiry_ms: Option<u64>,
+    /// max.block.ms
+    #[arg(long, value_name = "MS")]
+    max_block_ms: Option<u64>,
+    /// buffer.memory
+    #[arg(long, value_name = "BYTES")]
+    max_memory_bytes: Option<u64>,
+    /// send.buffer.bytes
+    #[arg(long, value_name = "BYTES")]
+    socket_buffer_size: Option<i32>,
+}
+
+impl Shorthands {
+    fn apply(self, settings: &mut Settings) {
+        settings.set("compression.type", self.compression_codec);
+        settings.set("acks", self.request_required_acks);
+        settings.set("batch.size", self.batch_size);
+        settings.set("linger.ms", self.timeout);
+        settings.set("retries", self.message_send_max_retries);
+        settings.set("retry.backoff.ms", self.retry_backoff_ms);
+        settings.set("request.timeout.ms", self.request_timeout_ms);
+        settings.set("metadata.max.age.ms", self.metadata_expiry_ms);
+        settings.set("max.block.ms", self.max_block_ms);
+        settings.set("buffer.memory", self.max_memory_bytes);
+        settings.set("send.buffer.bytes", self.socket_buffer_size);
+    }
+}
+
+pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Result<()> {
+    if let Some(class) = arguments.line_reader.filter(|class| records::simple_name(class) != "LineMessageReader") {
+        return usage(format!("--line-reader: {class} is not built in, and Java classes cannot be loaded"));
+    }
+    let mut options = arguments.reader_config.map(|path| files::properties(context, &path)).transpose()?.unwrap_or_default();
+    options.extend(renamed(context, ["--reader-property", "--property"], arguments.reader_property, arguments.property)?);
+    let format = LineFormat::new(&mut options)?;
+    options.keys().for_each(|name| context.warn(format!("ignoring the unknown reader property {name}")));
+
+    let connection = &mut arguments.connection;
+    connection.command_config =
+        renamed(context, ["--command-config", "--producer.config"], connection.command_config.take(), arguments.producer_config)?;
+    let properties =
+        renamed(context, ["--command-property", "--producer-property"], arguments.command_property, arguments.producer_property)?;
+    let mut settings = connection.settings(context, &properties)?;
+    arguments.shorthands.apply(&mut settings);
+    settings.set_default("client.id", "console-producer");
+    if arguments.sync {
+        settings.set_default("linger.ms", 0);
+    } else if context.mode == Mode::Kafka {
+        settings.set_default("linger.ms", 1000);
+    }
+    let producer = Producer::new(settings.configure::<ProducerConfig>(context).await?).map_err(setup)?;
+    let limit = settings.get("max.request.size").and_then(|size| size.parse().ok()).unwrap_or(DEFAULT_MAX_RECORD_BYTES);
+
+    let mut sender =
+        Sender { producer, topic: arguments.topic, format, sync: arguments.sync, pending: VecDeque::new(), lines: 0, failed: 0 };
+    let result = Signals::install()?.unless_stopped(sender.send_input(Splitter::new(limit), context)).await.flatten();
+    sender.finish(result, context).await
+}
+
+struct Sender {
+    producer: Producer,
+    topic: String,
+    format: LineFormat,
+    sync: bool,
+    /// Unacknowledged records with their line numbers. The producer's buffer limits their number.
+    pending: VecDeque<(u64, Delivery)>,
+    lines: u64,
+    failed: u64,
+}
+
+impl Sender {
+    async fn send_input(&mut self, mut splitter: Splitter, context: &mut Context) -> Result<()> {
+        let interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
+        let mut chunks = lines::read_stdin();
+        loop {
+            if interactive {
+                context.write(b">");
+                context.flush()?;
+            }
+            // Failures are reported while the input is idle, too.
+            let chunk = loop {
+                tokio::select! {
+                    biased;
+                    Some((line, delivered)) = oldest(&mut self.pending) => self.settle(line, delivered, context)?,
+                    chunk = chunks.recv() => break chunk,
+                }
+            };
+            match chunk.transpose().map_err(|error| Failure::Rejected(format!("cannot read standard input: {error}")))? {
+                Some(bytes) => splitter.push(&bytes),
+                None => splitter.end(),
+            }
+            while let Some(line) = splitter.next_line() {
+                self.send(line, context).await?;
+            }
+            if splitter.has_ended() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn send(&mut self, line: Line<'_>, context: &mut Context) -> Result<()> {
+        self.lines += 1;
+        let text = match line {
+            Line::Text(text) => text,
+            Line::TooLong { limit } => {
+                return self.failure(self.lines, &format!("it is longer than max.request.size, {limit} bytes"), context);
+            }
+        };
+        let record =
+            self.format.record(&self.topic, text).map_err(|problem| Failure::Rejected(format!("line {}: {problem}", self.lines)))?;
+        match self.producer.send(record).await {
+            Ok(delivery) if self.sync => self.settle(self.lines, delivery.await.map(drop), context),
+            Ok(delivery) => {
+                self.pending.push_back((self.lines, delivery));
+                Ok(())
+            }
+            Err(error) => self.settle(self.lines, Err(error), context),
+        }
+    }
+
+    fn settle(&mut self, line: u64, delivered: milena_client::Result<()>, context: &mut Context) -> Result<()> {
+        let Err(error) = delivered else { return Ok(()) };
+        self.failure(line, &context.explain(&error), context)?;
+        // Each further line would wait for the whole timeout again.
+        if error.kind() == ErrorKind::Timeout { rejected(self.stopped()) } else { Ok(()) }
+    }
+
+    /// Kafka's tool goes on after a failed record, unless it is synchronous.
+    fn failure(&mut self, line: u64, reason: &str, context: &mut Context) -> Result<()> {
+        self.failed += 1;
+        if self.failed <= MAX_REPORTED_LINES {
+            context.error(format!("line {line} was not delivered: {reason}"));
+        }
+        if context.mode == Mode::Kafka && !self.sync { Ok(()) } else { rejected(self.stopped()) }
+    }
+
+    fn stopped(&self) -> String {
+        format!("stopped after line {}; the rest of the input was not sent", self.lines)
+    }
+
+    /// Delivers the lines that were read, whatever ended the input.
+    async fn finish(mut self, mut result: Result<()>, context: &mut Context) -> Result<()> {
+        // Its error is that of a delivery, and each of those is reported below.
+        let _ = self.producer.flush().await;
+        let read_everything = result.is_ok();
+        while let Some((line, delivered)) = oldest(&mut self.pending).await {
+            result = result.and(self.settle(line, delivered, context));
+        }
+        let summary = format!("{} of {} lines were not delivered", self.failed, self.lines);
+        match result {
+            Ok(()) if self.failed > 0 => Err(Failure::Partial(summary)),
+            Err(_) if read_everything => rejected(summary),
+            Err(failure) if self.failed > MAX_REPORTED_LINES => {
+                context.error(summary);
+                Err(failure)
+            }
+            result => result,
+        }
+    }
+}
+
+/// Removes the oldest delivery once it has completed. It is cancel-safe.
+async fn oldest(pending: &mut VecDeque<(u64, Delivery)>) -> Option<(u64, milena_client::Result<()>)> {
+    let (line, delivery) = pending.front_mut()?;
+    let settled = (*line, delivery.await.map(drop));
+    pending.pop_front();
+    Some(settled)
+}

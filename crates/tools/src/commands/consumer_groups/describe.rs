@@ -1,0 +1,167 @@
+//! `consumer-groups --describe`: offsets, members or state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, GroupDescription, GroupMember, OffsetSpec};
+use serde_json::{Value, json};
+
+use super::Arguments;
+use crate::arguments::join;
+use crate::context::Context;
+use crate::failure::Result;
+use crate::table::{Table, or_dash};
+
+/// A partition that the group has an offset for or is assigned, or a member without any.
+#[derive(Default)]
+struct OffsetRow<'a> {
+    partition: Option<TopicPartition>,
+    leader_epoch: Option<i32>,
+    committed: Option<i64>,
+    end: Option<i64>,
+    member: Option<&'a GroupMember>,
+}
+
+impl OffsetRow<'_> {
+    fn lag(&self) -> Option<i64> {
+        self.end?.checked_sub(self.committed?)
+    }
+}
+
+pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<String>, context: &mut Context) -> Result<()> {
+    let mut documents = Vec::new();
+    for id in groups {
+        let group = admin.describe_group(id).await?;
+        let offsets = if arguments.members || arguments.state.is_some() { None } else { Some(offset_rows(admin, &group).await?) };
+        if arguments.output.is_json() {
+            documents.push(document(&group, offsets.as_deref()));
+            continue;
+        }
+        match group.state.as_str() {
+            "Empty" => context.note(format!("\nConsumer group '{id}' has no active members.")),
+            "Stable" => {}
+            _ => context.note(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
+        }
+        let table = match offsets {
+            Some(rows) if rows.is_empty() => continue,
+            Some(rows) => offset_table(id, &rows, arguments.verbose),
+            None if arguments.members => member_table(&group, arguments.verbose),
+            None => state_table(&group, arguments.verbose),
+        };
+        outln!(context);
+        table.print(context);
+    }
+    if arguments.output.is_json() {
+        context.json(&documents.into());
+    }
+    Ok(())
+}
+
+async fn offset_rows<'a>(admin: &Admin, group: &'a GroupDescription) -> Result<Vec<OffsetRow<'a>>> {
+    let mut rows: BTreeMap<TopicPartition, OffsetRow<'a>> = BTreeMap::new();
+    for (partition, committed) in admin.list_group_offsets(&group.id).await? {
+        rows.insert(partition, OffsetRow { committed: Some(committed.offset), leader_epoch: committed.leader_epoch, ..Default::default() });
+    }
+    for member in &group.members {
+        member.assignment.iter().for_each(|partition| rows.entry(partition.clone()).or_default().member = Some(member));
+    }
+    // A partition without a leader has no end offset, and looking it up would wait for one until the timeout.
+    let topics: BTreeSet<String> = rows.keys().map(|partition| partition.topic().to_owned()).collect();
+    let mut led = Vec::new();
+    for topic in admin.describe_topics(&Vec::from_iter(topics)).await?.into_values().flatten() {
+        let partitions = topic.partitions.iter().filter(|partition| partition.leader.is_some());
+        led.extend(partitions.map(|it| TopicPartition::new(topic.name.as_str(), it.index)).filter(|it| rows.contains_key(it)));
+    }
+    for (partition, end) in admin.list_offsets(&led, OffsetSpec::Latest).await? {
+        rows.entry(partition).or_default().end = end?.map(|listed| listed.offset);
+    }
+    let idle = group.members.iter().filter(|member| member.assignment.is_empty());
+    let idle = idle.map(|member| OffsetRow { member: Some(member), ..Default::default() });
+    Ok(rows.into_iter().map(|(partition, row)| OffsetRow { partition: Some(partition), ..row }).chain(idle).collect())
+}
+
+#[rustfmt::skip]
+fn offset_table(group: &str, rows: &[OffsetRow<'_>], verbose: bool) -> Table {
+    let mut table = Table::new(&[
+        ("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("LEADER-EPOCH", 15), ("CURRENT-OFFSET", 15), ("LOG-END-OFFSET", 15), ("LAG", 15),
+        ("CONSUMER-ID", 15), ("HOST", 15), ("CLIENT-ID", 0),
+    ]).only_if(verbose, &["LEADER-EPOCH"]);
+    for row in rows {
+        let (partition, member) = (row.partition.as_ref(), row.member);
+        table.row(&[
+            &group, &or_dash(partition.map(TopicPartition::topic)), &or_dash(partition.map(TopicPartition::partition)),
+            &or_dash(row.leader_epoch), &or_dash(row.committed), &or_dash(row.end), &or_dash(row.lag()),
+            &or_dash(member.map(|it| &it.id)), &or_dash(member.map(|it| &it.host)), &or_dash(member.map(|it| &it.client_id)),
+        ]);
+    }
+    table
+}
+
+#[rustfmt::skip]
+fn member_table(group: &GroupDescription, verbose: bool) -> Table {
+    let mixed = [true, false].iter().all(|upgraded| group.members.iter().any(|member| member.upgraded == Some(*upgraded)));
+    let mut table = Table::new(&[
+        ("GROUP", 15), ("CONSUMER-ID", 15), ("GROUP-INSTANCE-ID", 17), ("HOST", 15), ("CLIENT-ID", 15), ("#PARTITIONS", 15),
+        ("CURRENT-EPOCH", 15), ("CURRENT-ASSIGNMENT", 20), ("TARGET-EPOCH", 15), ("TARGET-ASSIGNMENT", 20), ("UPGRADED", 0),
+    ])
+    .only_if(group.members.iter().any(|member| member.instance_id.is_some()), &["GROUP-INSTANCE-ID"])
+    .only_if(verbose, &["CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT"])
+    .only_if(verbose && mixed, &["UPGRADED"]);
+    for member in &group.members {
+        table.row(&[
+            &group.id, &member.id, &or_dash(member.instance_id.as_ref()), &member.host, &member.client_id, &member.assignment.len(),
+            &or_dash(member.epoch), &or_dash(Some(assignment(&member.assignment))), &or_dash(group.target_assignment_epoch),
+            &or_dash(member.target_assignment.as_deref().map(assignment)), &or_dash(member.upgraded),
+        ]);
+    }
+    table
+}
+
+#[rustfmt::skip]
+fn state_table(group: &GroupDescription, verbose: bool) -> Table {
+    let mut table = Table::new(&[
+        ("GROUP", 15), ("COORDINATOR (ID)", 25), ("ASSIGNMENT-STRATEGY", 20), ("STATE", 20), ("GROUP-EPOCH", 15),
+        ("TARGET-ASSIGNMENT-EPOCH", 25), ("#MEMBERS", 0),
+    ]).only_if(verbose, &["GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH"]);
+    let node = &group.coordinator;
+    table.row(&[
+        &group.id, &format!("{}:{}  ({})", node.host, node.port, node.id), &or_dash(Some(&group.assignor)), &group.state,
+        &or_dash(group.epoch), &or_dash(group.target_assignment_epoch), &group.members.len(),
+    ]);
+    table
+}
+
+fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    partitions.iter().for_each(|partition| topics.entry(partition.topic()).or_default().push(partition.partition()));
+    topics
+}
+
+/// `a:0,1;b:2`
+fn assignment(partitions: &[TopicPartition]) -> String {
+    join(by_topic(partitions).iter().map(|(topic, indexes)| format!("{topic}:{}", join(indexes, ","))), ";")
+}
+
+fn document(group: &GroupDescription, offsets: Option<&[OffsetRow<'_>]>) -> Value {
+    let members = group.members.iter().map(|member| {
+        json!({
+            "member_id": member.id, "instance_id": member.instance_id, "client_id": member.client_id, "host": member.host,
+            "epoch": member.epoch, "assignment": by_topic(&member.assignment), "target_assignment": member.target_assignment.as_deref().map(by_topic),
+        })
+    });
+    let mut document = json!({
+        "group": group.id, "type": group.group_type, "state": group.state, "assignor": group.assignor, "coordinator": group.coordinator.id,
+        "epoch": group.epoch, "members": members.collect::<Value>(),
+    });
+    if let Some(rows) = offsets {
+        let rows = rows.iter().filter_map(|row| {
+            let partition = row.partition.as_ref()?;
+            Some(json!({
+                "topic": partition.topic(), "partition": partition.partition(), "offset": row.committed, "leader_epoch": row.leader_epoch,
+                "end_offset": row.end, "lag": row.lag(), "member_id": row.member.map(|member| &member.id),
+            }))
+        });
+        document["offsets"] = rows.collect();
+    }
+    document
+}

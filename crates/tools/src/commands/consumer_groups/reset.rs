@@ -1,0 +1,283 @@
+//! `consumer-groups --reset-offsets`. The offsets of all groups are computed before the first is committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, OffsetSpec};
+use milena_protocol::ErrorCode;
+use serde_json::json;
+
+use super::{Arguments, TopicChoice, all_partitions};
+use crate::arguments::join;
+use crate::context::Context;
+use crate::failure::{Failure, Result, rejected, usage};
+use crate::table::Table;
+use crate::{files, time};
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Options {
+    /// Print the new offsets without committing them. This is the default.
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Commit the new offsets.
+    #[arg(long)]
+    execute: bool,
+    /// Print the new offsets as CSV, which --from-file reads.
+    #[arg(long, conflicts_with = "output")]
+    export: bool,
+    #[command(flatten)]
+    scenario: Scenario,
+}
+
+#[derive(Debug, Default, PartialEq, clap::Args)]
+#[group(multiple = false)]
+struct Scenario {
+    /// Move to the first record.
+    #[arg(long)]
+    to_earliest: bool,
+    /// Move to the end.
+    #[arg(long)]
+    to_latest: bool,
+    /// Keep the committed offsets; partitions without one move to the end.
+    #[arg(long)]
+    to_current: bool,
+    /// Move to this offset, or to the nearest one that exists.
+    #[arg(long, value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Move by this many records; a negative number moves back.
+    #[arg(long, value_name = "COUNT")]
+    shift_by: Option<i64>,
+    /// Move to the first record at or after this time, such as 2025-03-01T12:00:00.000 (UTC unless it has an offset).
+    #[arg(long, value_name = "TIME")]
+    to_datetime: Option<String>,
+    /// Move back to the first record of the last DURATION, such as PT30M or P1DT12H.
+    #[arg(long, value_name = "DURATION")]
+    by_duration: Option<String>,
+    /// Move to the offsets in a CSV file with the rows topic,partition,offset or group,topic,partition,offset.
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+}
+
+impl Options {
+    pub(super) fn check(&self, has_topics: bool) -> Result<()> {
+        if self.scenario == Scenario::default() {
+            return usage(
+                "--reset-offsets requires one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime, \
+                 --by-duration and --from-file",
+            );
+        }
+        if !has_topics && self.scenario.from_file.is_none() {
+            return usage("--reset-offsets requires --topic or --all-topics");
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn run(
+    arguments: &Arguments,
+    admin: &Admin,
+    groups: &BTreeSet<String>,
+    topics: &[TopicChoice],
+    context: &mut Context,
+) -> Result<()> {
+    let options = &arguments.reset;
+    if !options.dry_run && !options.execute {
+        context.warn("this is a dry run; add --execute to commit the offsets, or --dry-run to silence this warning");
+    }
+    let from_file = options.scenario.from_file.as_deref().map(|path| read_plan(path, groups)).transpose()?;
+    if from_file.is_some() && (!topics.is_empty() || arguments.all_topics) {
+        context.warn("--from-file chooses the partitions; --topic and --all-topics have no effect with it");
+    }
+    let mut plans = BTreeMap::new();
+    for group in groups {
+        if let Some(state) = active_state(admin, group).await? {
+            context.problem(format!("\nError: group '{group}' is {state}; stop its consumers before you reset its offsets"));
+            continue;
+        }
+        match from_file.as_ref().map(|plans| plans.get(group)) {
+            Some(None) => context.problem(format!("\nError: the file has no offsets for group '{group}'")),
+            Some(Some(offsets)) => drop(plans.insert(group, within_log(admin, offsets.clone(), context).await?)),
+            None => drop(plans.insert(group, plan(&options.scenario, admin, group, topics, context).await?)),
+        }
+    }
+    for (group, offsets) in plans.iter().filter(|(_, offsets)| options.execute && !offsets.is_empty()) {
+        for (partition, committed) in admin.alter_group_offsets(group, offsets).await? {
+            committed
+                .map_err(|error| Failure::Rejected(format!("cannot reset {partition} of group '{group}': {}", context.explain(&error))))?;
+        }
+    }
+    print(arguments, &plans, context);
+    match groups.len() - plans.len() {
+        0 => Ok(()),
+        skipped => Err(Failure::Partial(format!("{skipped} of {} groups were not reset", groups.len()))),
+    }
+}
+
+async fn active_state(admin: &Admin, group: &str) -> Result<Option<String>> {
+    match admin.describe_group(group).await {
+        Ok(description) => Ok(Some(description.state).filter(|state| state != "Empty")),
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The new offsets of one group. No `topics` means all that it has offsets for.
+async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicChoice], context: &mut Context) -> Result<Offsets> {
+    let committed: Offsets = admin.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
+    let mut partitions: Vec<TopicPartition> = if topics.is_empty() { committed.keys().cloned().collect() } else { Vec::new() };
+    for (topic, indexes) in topics {
+        match indexes {
+            Some(indexes) => partitions.extend(indexes.iter().map(|index| TopicPartition::new(topic.as_str(), *index))),
+            None => partitions.extend(all_partitions(admin, topic).await?),
+        }
+    }
+    if let Some(offset) = scenario.to_offset {
+        return within_log(admin, partitions.into_iter().map(|partition| (partition, offset)).collect(), context).await;
+    }
+    if let Some(shift) = scenario.shift_by {
+        let shifted = partitions.into_iter().map(|partition| match committed.get(&partition) {
+            Some(offset) => Ok((partition, offset.saturating_add(shift))),
+            None => rejected(format!("group '{group}' has no offset for {partition} that could be shifted")),
+        });
+        return within_log(admin, shifted.collect::<Result<_>>()?, context).await;
+    }
+    let mut offsets = look_up(admin, &partitions, if scenario.to_earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest }).await?;
+    let since = match (&scenario.to_datetime, &scenario.by_duration) {
+        (Some(text), _) => Some(time::datetime_ms(text)?),
+        (_, Some(text)) => Some(time::now_ms() - time::duration_ms(text)?),
+        _ => None,
+    };
+    if let Some(since) = since {
+        let found = look_up(admin, &partitions, OffsetSpec::Timestamp(since.max(0))).await?;
+        if found.len() < offsets.len() {
+            let late = join(offsets.keys().filter(|partition| !found.contains_key(partition)), ", ");
+            context.warn(format!("no record at or after that time in {late}; using the end of the log"));
+        }
+        offsets.extend(found);
+    } else if scenario.to_current {
+        offsets.iter_mut().for_each(|(partition, offset)| *offset = committed.get(partition).copied().unwrap_or(*offset));
+    }
+    Ok(offsets)
+}
+
+async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
+    let mut offsets = Offsets::new();
+    for (partition, listed) in admin.list_offsets(partitions, spec).await? {
+        offsets.extend(listed?.map(|listed| (partition, listed.offset)));
+    }
+    Ok(offsets)
+}
+
+/// Moves each offset that is outside its log to the nearest end.
+async fn within_log(admin: &Admin, mut offsets: Offsets, context: &mut Context) -> Result<Offsets> {
+    let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
+    let (starts, ends) = (look_up(admin, &partitions, OffsetSpec::Earliest).await?, look_up(admin, &partitions, OffsetSpec::Latest).await?);
+    for (partition, offset) in &mut offsets {
+        let (Some(start), Some(end)) = (starts.get(partition), ends.get(partition)) else {
+            return rejected(format!("the leader of {partition} did not report its offsets"));
+        };
+        let nearest = (*offset).max(*start).min(*end);
+        if nearest != *offset {
+            context.warn(format!("offset {offset} is outside {partition}, which has {start} to {end}; using {nearest}"));
+            *offset = nearest;
+        }
+    }
+    Ok(offsets)
+}
+
+fn read_plan(path: &Path, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>> {
+    parse_plan(&files::text(path)?, groups).map_err(|problem| files::invalid(path, problem))
+}
+
+fn parse_plan(text: &str, groups: &BTreeSet<String>) -> std::result::Result<BTreeMap<String, Offsets>, String> {
+    let mut plans: BTreeMap<String, Offsets> = BTreeMap::new();
+    for (index, (line, cells)) in files::csv_rows(text).map_err(|error| error.to_string())?.into_iter().enumerate() {
+        let (group, topic, partition, offset) = match (cells.as_slice(), groups.first().filter(|_| groups.len() == 1)) {
+            ([group, topic, partition, offset], _) | ([topic, partition, offset], Some(group)) => (group, topic, partition, offset),
+            ([_, _, _], None) => return Err(format!("line {line}: with several groups, each row must be group,topic,partition,offset")),
+            _ => return Err(format!("line {line}: expected topic,partition,offset, found '{}'", cells.join(","))),
+        };
+        // `t,0,1,234` would be read as an offset of the group `t`, and skipped.
+        if cells.len() == 4 && !groups.contains(group) && topic.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(format!("line {line}: '{}' is ambiguous; write numbers without separators", cells.join(",")));
+        }
+        let is_heading = |cell: &str, word: &str| cell.to_lowercase().ends_with(word);
+        if index == 0 && is_heading(topic, "topic") && is_heading(partition, "partition") && is_heading(offset, "offset") {
+            continue;
+        }
+        let number = partition.parse().map_err(|_| format!("line {line}: the partition '{partition}' is not an integer"))?;
+        let offset = offset.parse().map_err(|_| format!("line {line}: the offset '{offset}' is not an integer"))?;
+        if plans.entry(group.clone()).or_default().insert(TopicPartition::new(topic.as_str(), number), offset).is_some() {
+            return Err(format!("line {line}: {topic}-{number} is listed more than once"));
+        }
+    }
+    Ok(plans)
+}
+
+fn print(arguments: &Arguments, plans: &BTreeMap<&String, Offsets>, context: &mut Context) {
+    let rows =
+        plans.iter().flat_map(|(group, offsets)| offsets.iter().map(move |(it, offset)| (*group, it.topic(), it.partition(), offset)));
+    if arguments.output.is_json() {
+        context.json(
+            &rows
+                .map(|(group, topic, partition, offset)| json!({"group": group, "topic": topic, "partition": partition, "offset": offset}))
+                .collect(),
+        );
+    } else if arguments.reset.export {
+        let mut writer = csv::Writer::from_writer(Vec::new());
+        for (group, topic, partition, offset) in rows {
+            let cells = [group.clone(), topic.to_owned(), partition.to_string(), offset.to_string()];
+            writer.write_record(&cells[usize::from(arguments.group.len() == 1)..]).expect("writing to memory cannot fail");
+        }
+        context.write(&writer.into_inner().expect("writing to memory cannot fail"));
+        outln!(context);
+    } else {
+        let mut table = Table::new(&[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)]);
+        rows.for_each(|(group, topic, partition, offset)| table.row(&[group, &topic, &partition, offset]));
+        outln!(context);
+        table.print(context);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parse(text: &str) -> std::result::Result<BTreeMap<String, Offsets>, String> {
+        parse_plan(text, &BTreeSet::from(["g".to_owned()]))
+    }
+
+    #[test]
+    fn spreadsheet_variants_read_the_same() {
+        let clean = parse("t,0,3\nt,1,2\n").unwrap();
+        assert_eq!(clean["g"][&TopicPartition::new("t", 1)], 2);
+        for text in
+            ["t;0;3\r\n;;\r\nt;1;2", "\n\"t\", 0 ,3,\rt,1,2,\r", "TOPIC\tPARTITION\tNEW-OFFSET\nt\t0\t3\nt\t1\t2", "g,t,0,3\ng,t,1,2"]
+        {
+            assert_eq!(parse(text).unwrap(), clean, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        assert_eq!(parse("t,0,3\n\nt,1,1.5").unwrap_err(), "line 3: the offset '1.5' is not an integer");
+        assert_eq!(parse("t,0,3\nt,0,4").unwrap_err(), "line 2: t-0 is listed more than once");
+        // A thousands separator must not turn the row into one of another group.
+        assert!(parse("t,0,1,234").is_err());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #[test]
+        fn a_plan_has_at_most_one_offset_per_line(text in "[tg01,;\t\"\r\n é-]{0,40}") {
+            let offsets: usize = parse(&text).unwrap_or_default().values().map(BTreeMap::len).sum();
+            prop_assert!(offsets <= text.split(['\r', '\n']).count());
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! `milena doctor`: follows the steps that a client takes to reach a cluster, and says which one fails.
+
+use std::time::Duration;
+
+use milena_protocol::ApiKey;
+use milena_protocol::messages::metadata_request::MetadataRequest;
+use milena_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};
+use serde_json::json;
+
+use crate::arguments::{Output, join, plural};
+use crate::connect::DEFAULT_BOOTSTRAP;
+use crate::context::Context;
+use crate::failure::{Result, rejected, usage};
+use crate::probe::{self, Link, Problem};
+
+/// The lowest versions with which Milena's client can produce and consume: those of the current record format.
+const NEEDED: [(ApiKey, i16); 3] = [(ApiKey::Produce, 3), (ApiKey::Fetch, 4), (ApiKey::Metadata, 1)];
+const FIX_ADVERTISED: &str = "Clients connect to the address that a broker advertises, not to the bootstrap address. Check that the broker is \
+                              running, and set its advertised.listeners to a host and port that work from this machine.";
+
+/// Check that clients on this machine can reach the cluster, and explain how to fix what fails.
+///
+/// For each bootstrap address it checks name resolution, the connection, the protocol versions and the metadata. It then does the same
+/// for the address that each broker advertises. It changes nothing.
+#[derive(Debug, clap::Parser)]
+pub(crate) struct Arguments {
+    /// The addresses that your clients are configured with, separated by commas.
+    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_BOOTSTRAP)]
+    bootstrap_server: String,
+    /// How long each step may take.
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: u32,
+    #[command(flatten)]
+    output: Output,
+}
+
+struct Check {
+    subject: String,
+    step: &'static str,
+    detail: String,
+    /// Present if the step failed.
+    fix: Option<&'static str>,
+}
+
+struct Examination<'a> {
+    limit: Duration,
+    checks: Vec<Check>,
+    /// Prints each check as it completes.
+    context: Option<&'a mut Context>,
+}
+
+pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<()> {
+    let addresses = probe::addresses(&arguments.bootstrap_server);
+    if addresses.is_empty() {
+        return usage("--bootstrap-server has no address");
+    }
+    let live = (!arguments.output.is_json()).then_some(&mut *context);
+    let mut examination = Examination { limit: Duration::from_millis(arguments.timeout.into()), checks: Vec::new(), context: live };
+    examination.cluster(&addresses).await;
+    let checks = examination.checks;
+    if arguments.output.is_json() {
+        let document =
+            |it: &Check| json!({"subject": it.subject, "step": it.step, "ok": it.fix.is_none(), "detail": it.detail, "fix": it.fix});
+        context.json(&checks.iter().map(document).collect());
+    }
+    match checks.iter().filter(|check| check.fix.is_some()).count() {
+        0 => Ok(()),
+        failed => rejected(format!("{failed} check{} failed", plural(failed))),
+    }
+}
+
+impl Examination<'_> {
+    async fn cluster(&mut self, addresses: &[String]) {
+        let mut first: Option<MetadataResponse> = None;
+        for address in addresses {
+            let subject = format!("bootstrap server {address}");
+            let Some(metadata) = self.node(&subject, address, None).await else { continue };
+            if first.as_ref().is_some_and(|first| first.cluster_id != metadata.cluster_id) {
+                let fix = "List only brokers of one cluster in bootstrap.servers.";
+                self.record(&subject, "identity", "it belongs to another cluster than the earlier addresses".to_owned(), Some(fix));
+            }
+            first.get_or_insert(metadata);
+        }
+        let Some(mut cluster) = first else { return };
+        cluster.brokers.sort_by_key(|broker| broker.node_id);
+        for broker in &cluster.brokers {
+            self.advertised(broker, &cluster).await;
+        }
+    }
+
+    async fn advertised(&mut self, broker: &MetadataResponseBroker, cluster: &MetadataResponse) {
+        let address = probe::address(&broker.host, broker.port);
+        let subject = format!("broker {}, advertised as {address}", broker.node_id);
+        let Some(metadata) = self.node(&subject, &address, Some(FIX_ADVERTISED)).await else { return };
+        let twin = cluster
+            .brokers
+            .iter()
+            .find(|other| other.node_id != broker.node_id && (&other.host, other.port) == (&broker.host, broker.port));
+        if metadata.cluster_id != cluster.cluster_id {
+            self.record(&subject, "identity", "from here, this address leads to another cluster".to_owned(), Some(FIX_ADVERTISED));
+        } else if let Some(twin) = twin {
+            self.record(&subject, "identity", format!("broker {} advertises the same address", twin.node_id), Some(FIX_ADVERTISED));
+        }
+    }
+
+    /// Runs the steps for one address until one fails. `fix` replaces the advice for an address that cannot be reached.
+    async fn node(&mut self, subject: &str, address: &str, fix: Option<&'static str>) -> Option<MetadataResponse> {
+        let resolved = probe::resolve(address, self.limit).await;
+        let resolved = self.step(subject, "dns", resolved, fix, |all| join(all.iter().map(|it| it.ip()), ", "))?;
+        let stream = probe::connect(&resolved, self.limit).await;
+        let stream = self.step(subject, "connect", stream, fix, |it| it.peer_addr().map(|peer| peer.to_string()).unwrap_or_default())?;
+        let link = Link::handshake(stream, self.limit).await.and_then(check_versions);
+        let mut link = self.step(subject, "versions", link, None, |it| format!("{} APIs", it.versions.api_keys.len()))?;
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let metadata = link.call(&request, MetadataRequest::HIGHEST).await;
+        if matches!(metadata, Err(Problem::Closed)) && link.versions.api_keys.iter().any(|api| api.api_key == ApiKey::SaslHandshake.code())
+        {
+            let fix = "The listener probably requires SASL, which these tools do not support. Use a PLAINTEXT listener.";
+            self.record(subject, "metadata", Problem::Closed.to_string(), Some(fix));
+            return None;
+        }
+        if metadata.as_ref().is_ok_and(|metadata| metadata.brokers.is_empty()) {
+            let fix = "The brokers are still starting, or cannot reach the controllers. Look at their logs.";
+            self.record(subject, "metadata", "the cluster has no live broker".to_owned(), Some(fix));
+            return None;
+        }
+        self.step(subject, "metadata", metadata, None, |it| {
+            format!("cluster {} with {} live broker{}", it.cluster_id.as_deref().unwrap_or("-"), it.brokers.len(), plural(it.brokers.len()))
+        })
+    }
+
+    fn step<T>(
+        &mut self,
+        subject: &str,
+        step: &'static str,
+        result: std::result::Result<T, Problem>,
+        fix: Option<&'static str>,
+        detail: impl Fn(&T) -> String,
+    ) -> Option<T> {
+        match &result {
+            Ok(value) => self.record(subject, step, detail(value), None),
+            Err(problem) => self.record(subject, step, problem.to_string(), fix.or(Some(advice(problem)))),
+        }
+        result.ok()
+    }
+
+    fn record(&mut self, subject: &str, step: &'static str, detail: String, fix: Option<&'static str>) {
+        if let Some(context) = &mut self.context {
+            if self.checks.last().is_none_or(|last| last.subject != subject) {
+                outln!(context, "{subject}");
+            }
+            outln!(context, "  {:6} {step:8}  {detail}", if fix.is_some() { "FAILED" } else { "ok" });
+            fix.iter().for_each(|fix| outln!(context, "         {fix}"));
+            // An error is kept, and reported when the tool ends.
+            let _ = context.flush();
+        }
+        self.checks.push(Check { subject: subject.to_owned(), step, detail, fix });
+    }
+}
+
+fn check_versions(link: Link) -> std::result::Result<Link, Problem> {
+    let supports = |key: ApiKey, version| link.versions.api_keys.iter().any(|api| api.api_key == key.code() && api.max_version >= version);
+    match NEEDED.into_iter().find(|(key, version)| !supports(*key, *version)) {
+        Some((key, _)) => Err(Problem::Unsupported(key)),
+        None => Ok(link),
+    }
+}
+
+fn advice(problem: &Problem) -> &'static str {
+    match problem {
+        Problem::Address => "Write the address as HOST:PORT, such as localhost:9092 or [::1]:9092.",
+        Problem::Resolve(_) => {
+            "Check the spelling, and that this machine's DNS or /etc/hosts knows the name. A container's name resolves only in its network."
+        }
+        Problem::Connect(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+            "Nothing listens there. Start the broker (`milena server`), or compare the address with its `listeners` option."
+        }
+        Problem::Connect(_) => "Check the route and the firewalls between this machine and the broker.",
+        Problem::Silent(_) => {
+            "The broker is overloaded or frozen, or the port belongs to another service, such as HTTP. Compare it with `listeners`."
+        }
+        Problem::Closed => {
+            "The listener may require TLS, a connection limit may be reached, or a proxy may have no backend. Look at the broker's log."
+        }
+        Problem::Tls => "Use a PLAINTEXT listener.",
+        Problem::Http | Problem::Malformed(_) => "The port belongs to another service. Use a port from the broker's `listeners` option.",
+        Problem::Unsupported(_) => "This is a controller listener, or a broker older than Kafka 0.11. Use a broker listener.",
+    }
+}

@@ -1,0 +1,32 @@
+//! One module per tool. Each has its `Arguments` and a `run` function; `catalog` lists them.
+//!
+//! Lines that scripts parse (tables, `Created topic t.`) are Kafka's, character for character. Help, warnings and explanations are not.
+
+pub(crate) mod api_versions;
+pub(crate) mod client_metrics;
+pub(crate) mod cluster;
+pub(crate) mod completions;
+pub(crate) mod configs;
+pub(crate) mod console_consumer;
+pub(crate) mod console_producer;
+pub(crate) mod consumer_groups;
+pub(crate) mod consumer_perf;
+pub(crate) mod delete_records;
+pub(crate) mod doctor;
+pub(crate) mod dump_log;
+pub(crate) mod e2e_latency;
+pub(crate) mod features;
+pub(crate) mod get_offsets;
+pub(crate) mod groups;
+pub(crate) mod install_links;
+pub(crate) mod leader_election;
+pub(crate) mod log_dirs;
+pub(crate) mod metadata_quorum;
+pub(crate) mod producer_perf;
+pub(crate) mod reassign;
+pub(crate) mod replica_verification;
+pub(crate) mod server_start;
+pub(crate) mod server_stop;
+pub(crate) mod topics;
+pub(crate) mod verifiable_consumer;
+pub(crate) mod verifiable_producer;

@@ -1,0 +1,213 @@
+//! The options that say which cluster to talk to, and the client configuration that follows from them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
+use milena_protocol::messages::metadata_request::MetadataRequest;
+use tokio::task::JoinSet;
+
+use crate::arguments::join;
+use crate::context::{Context, Mode};
+use crate::failure::{Failure, Result, usage};
+use crate::files;
+use crate::probe::{self, Link, Problem};
+
+pub(crate) const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
+const SERVERS: &str = "bootstrap.servers";
+const CONTROLLERS: &str = "bootstrap.controllers";
+/// For each step of the initial connection check, unless `request.timeout.ms` is set.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+pub(crate) struct Connection {
+    /// Brokers to connect to, separated by commas. `milena` defaults to localhost:9092.
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    pub(crate) bootstrap_server: Option<String>,
+    /// A properties file with client options.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) command_config: Option<PathBuf>,
+}
+
+/// For tools that can also talk to the controllers directly.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct ControllerConnection {
+    #[command(flatten)]
+    pub(crate) brokers: Connection,
+    /// Controllers to connect to instead of brokers, separated by commas.
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    pub(crate) bootstrap_controller: Option<String>,
+}
+
+/// Client options by Kafka's names.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Settings(BTreeMap<String, String>);
+
+impl Connection {
+    pub(crate) async fn admin(&self, context: &mut Context) -> Result<Admin> {
+        self.settings(context, &[])?.admin(context).await
+    }
+
+    /// The options of the file, overridden by `properties` and then by `--bootstrap-server`.
+    pub(crate) fn settings(&self, context: &mut Context, properties: &[(String, String)]) -> Result<Settings> {
+        let mut settings = Settings::default();
+        if let Some(path) = &self.command_config {
+            settings.0 = files::properties(context, path).map_err(|failure| Failure::Setup(failure.to_string()))?;
+        }
+        settings.0.extend(properties.iter().cloned());
+        if let Some(servers) = &self.bootstrap_server {
+            settings.0.remove(CONTROLLERS);
+            settings.set(SERVERS, Some(servers));
+        }
+        Ok(settings)
+    }
+}
+
+impl ControllerConnection {
+    pub(crate) async fn admin(&self, context: &mut Context) -> Result<Admin> {
+        self.settings(context)?.admin(context).await
+    }
+
+    pub(crate) fn settings(&self, context: &mut Context) -> Result<Settings> {
+        let mut settings = self.brokers.settings(context, &[])?;
+        if let Some(controllers) = &self.bootstrap_controller {
+            if self.brokers.bootstrap_server.is_some() {
+                return usage("--bootstrap-server and --bootstrap-controller cannot be used together");
+            }
+            settings.0.remove(SERVERS);
+            settings.set(CONTROLLERS, Some(controllers));
+        }
+        Ok(settings)
+    }
+}
+
+/// The configuration type of one of the clients.
+pub(crate) trait Configurable: From<ClientConfig> {
+    fn with(self, name: &str, value: &str) -> milena_client::Result<Self>;
+    fn warnings(&self) -> Vec<String>;
+}
+
+macro_rules! configurable {
+    ($($config:ty),*) => {$(
+        impl Configurable for $config {
+            fn with(self, name: &str, value: &str) -> milena_client::Result<Self> {
+                self.set(name, value)
+            }
+
+            fn warnings(&self) -> Vec<String> {
+                <$config>::warnings(self).to_vec()
+            }
+        }
+    )*};
+}
+
+configurable!(ClientConfig);
+configurable!(milena_client::ProducerConfig);
+configurable!(milena_client::ConsumerConfig);
+
+impl Settings {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|value| value.trim())
+    }
+
+    /// Overrides an option if `value` is present.
+    pub(crate) fn set(&mut self, name: &str, value: Option<impl ToString>) {
+        self.0.extend(value.map(|value| (name.to_owned(), value.to_string())));
+    }
+
+    pub(crate) fn set_default(&mut self, name: &str, value: impl ToString) {
+        self.0.entry(name.to_owned()).or_insert_with(|| value.to_string());
+    }
+
+    pub(crate) async fn admin(mut self, context: &mut Context) -> Result<Admin> {
+        self.set_default("client.id", "milena-admin");
+        Admin::new(self.configure(context).await?).map_err(setup)
+    }
+
+    /// Builds a client's configuration, warns of unknown options, and checks that a bootstrap address is usable.
+    pub(crate) async fn configure<C: Configurable>(&self, context: &mut Context) -> Result<C> {
+        let (config, warnings) = self.configure_quietly::<C>(context.mode)?;
+        warnings.iter().for_each(|warning| context.warn(warning));
+        self.check_bootstrap(context).await?;
+        Ok(config)
+    }
+
+    /// The clients retry for a minute or more, which hides a mistyped address. Under Kafka's names, a broker that is merely down is
+    /// still retried, because scripts use the tools to wait for one.
+    pub(crate) async fn check_bootstrap(&self, context: &mut Context) -> Result<()> {
+        let Some(unreachable) = self.unreachable(context.mode).await? else { return Ok(()) };
+        if context.mode == Mode::Kafka && unreachable.0.iter().any(|(_, problem)| problem.may_pass()) {
+            context.warn(format!("{unreachable}; retrying"));
+            return Ok(());
+        }
+        Err(Failure::Setup(format!("{unreachable}\nRun 'milena doctor --bootstrap-server {}' for advice.", self.bootstrap(context.mode)?)))
+    }
+
+    /// Tries all bootstrap addresses at once. `None` as soon as one of them responds.
+    pub(crate) async fn unreachable(&self, mode: Mode) -> Result<Option<Unreachable>> {
+        let configured = self.get("request.timeout.ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
+        let (limit, mut attempts) = (configured.unwrap_or(CHECK_TIMEOUT), JoinSet::new());
+        for address in probe::addresses(self.bootstrap(mode)?) {
+            attempts.spawn(async move { try_address(&address, limit).await.map_err(|problem| (address, problem)) });
+        }
+        if attempts.is_empty() {
+            return usage("the list of bootstrap servers is empty");
+        }
+        let mut problems = Vec::new();
+        while let Some(attempt) = attempts.join_next().await {
+            match attempt.expect("the check does not panic") {
+                Ok(()) => return Ok(None),
+                Err(problem) => problems.push(problem),
+            }
+        }
+        problems.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(Some(Unreachable(problems)))
+    }
+
+    /// Builds a client's configuration and returns the warnings about it.
+    pub(crate) fn configure_quietly<C: Configurable>(&self, mode: Mode) -> Result<(C, Vec<String>)> {
+        let mut settings = self.clone();
+        if self.get(CONTROLLERS).is_none() {
+            settings.set_default(SERVERS, self.bootstrap(mode)?);
+        }
+        let config = settings.0.iter().try_fold(C::from(ClientConfig::default()), |config, (name, value)| config.with(name, value.trim()));
+        let config = config.map_err(setup)?;
+        let warnings = config.warnings();
+        Ok((config, warnings))
+    }
+
+    fn bootstrap(&self, mode: Mode) -> Result<&str> {
+        match (self.get(CONTROLLERS).or(self.get(SERVERS)), mode) {
+            (Some(addresses), _) => Ok(addresses),
+            (None, Mode::Milena) => Ok(DEFAULT_BOOTSTRAP),
+            (None, Mode::Kafka) => usage("--bootstrap-server is required"),
+        }
+    }
+}
+
+pub(crate) fn setup(error: milena_client::Error) -> Failure {
+    Failure::Setup(error.to_string())
+}
+
+/// Connects to `address` and, if it is a broker, requests metadata.
+async fn try_address(address: &str, limit: Duration) -> std::result::Result<(), Problem> {
+    let mut link = Link::open(address, limit).await?;
+    match link.call(&MetadataRequest { topics: Some(Vec::new()), ..Default::default() }, MetadataRequest::HIGHEST).await {
+        Ok(_) | Err(Problem::Unsupported(_)) => Ok(()),
+        Err(problem) => Err(problem),
+    }
+}
+
+/// Why each of the bootstrap addresses failed.
+pub(crate) struct Unreachable(Vec<(String, Problem)>);
+
+impl std::fmt::Display for Unreachable {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let causes = join(self.0.iter().map(|(address, problem)| format!("{address}: {problem}")), "; ");
+        write!(formatter, "no bootstrap server is usable ({causes})")
+    }
+}

@@ -1,0 +1,121 @@
+//! Chooses a tool by the program's name or by the subcommand, and runs it.
+
+use std::ffi::OsString;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Command;
+use clap::error::ErrorKind;
+
+use crate::catalog::{self, Help, SERVER_START, STORAGE, TOOLS, Tool};
+use crate::commands::server_start;
+use crate::context::{Context, Mode};
+use crate::failure::{Failure, Report, Result};
+
+/// Scripts read the first word to learn which flags exist.
+const KAFKA_VERSION: &str = concat!("4.3.1 (Milena ", env!("CARGO_PKG_VERSION"), ")");
+
+/// Runs the tool that `words`, the whole command line, names. `builtin` creates the parser of the binary's own commands.
+///
+/// Returns `Break` with the exit code if the command line has been handled, and otherwise `Continue` with a command line for `builtin`.
+pub fn dispatch(words: Vec<OsString>, builtin: fn() -> Command) -> ControlFlow<ExitCode, Vec<OsString>> {
+    if let Some((name, rest)) = kafka_invocation(&words) {
+        let context = Context::new(Mode::Kafka, name.to_owned(), builtin);
+        return match TOOLS.iter().find(|tool| tool.kafka_name == Some(name)) {
+            Some(tool) => ControlFlow::Break(run(tool, tool.parser(name).infer_long_args(true), rest, context)),
+            None => to_builtin(name, rest, context),
+        };
+    }
+    let subcommand = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    // A broker's startup does not pay for building the tools' parsers.
+    if subcommand == "server" {
+        return ControlFlow::Continue(words);
+    }
+    if let Some(tool) = TOOLS.iter().find(|tool| tool.name == subcommand || tool.alias() == Some(subcommand)) {
+        let parser = tool.parser(tool.name);
+        let shared = builtin().find_subcommand(tool.name).is_some();
+        if !shared || words.get(2).is_some_and(|word| parser.find_subcommand(word).is_some()) {
+            return ControlFlow::Break(run(
+                tool,
+                parser,
+                &words[2..],
+                Context::new(Mode::Milena, format!("milena {}", tool.name), builtin),
+            ));
+        }
+    }
+    match catalog::with_tools(builtin()).try_get_matches_from(&words) {
+        Ok(_) => ControlFlow::Continue(words),
+        Err(error) => ControlFlow::Break(parse_failure(&error, Help::Succeeds, Context::new(Mode::Milena, "milena".to_owned(), builtin))),
+    }
+}
+
+/// The Kafka name in the program's name or in the first argument, and the arguments after it.
+pub(crate) fn kafka_invocation(words: &[OsString]) -> Option<(&'static str, &[OsString])> {
+    words.iter().take(2).enumerate().find_map(|(index, word)| {
+        let word = if index == 0 { Path::new(word).file_name()? } else { word }.to_str()?;
+        let name = catalog::kafka_names().find(|name| *name == word.strip_suffix(".sh").unwrap_or(word))?;
+        Some((name, &words[index + 1..]))
+    })
+}
+
+fn run(tool: &Tool, parser: Command, arguments: &[OsString], mut context: Context) -> ExitCode {
+    let matches = match parser.bin_name(&context.program).no_binary_name(true).try_get_matches_from(arguments) {
+        Ok(matches) => matches,
+        Err(error) => return parse_failure(&error, tool.help, context),
+    };
+    // The worker keeps heartbeats and signals going while the tool blocks on standard output.
+    let result = match tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build() {
+        Ok(runtime) => {
+            let result = runtime.block_on((tool.run)(&matches, &mut context));
+            // A DNS lookup cannot be cancelled, and must not delay the exit.
+            runtime.shutdown_background();
+            result
+        }
+        Err(error) => Err(Failure::Setup(format!("cannot start a thread: {error}"))),
+    };
+    finish(result, tool.report, context)
+}
+
+fn finish(result: Result<()>, report: Report, mut context: Context) -> ExitCode {
+    let result = match (result, context.flush()) {
+        (Ok(()) | Err(Failure::Partial(_)), Err(unwritten)) => Err(unwritten),
+        (result, _) => result,
+    };
+    result.map_or_else(|failure| ExitCode::from(failure.report(&mut context, report)), |()| ExitCode::SUCCESS)
+}
+
+/// Prints the help, the version or a usage error.
+fn parse_failure(error: &clap::Error, help: Help, mut context: Context) -> ExitCode {
+    let as_kafka = context.mode == Mode::Kafka;
+    match error.kind() {
+        ErrorKind::DisplayVersion if as_kafka => outln!(context, "{KAFKA_VERSION}"),
+        ErrorKind::DisplayVersion | ErrorKind::DisplayHelp if !as_kafka || help == Help::Succeeds => {
+            context.write(error.to_string().as_bytes())
+        }
+        _ => {
+            context.note(error.to_string().trim_end());
+            return ExitCode::from(if as_kafka { 1 } else { 2 });
+        }
+    }
+    finish(Ok(()), Report::Stderr, context)
+}
+
+/// Translates `kafka-server-start` and `kafka-storage` to `milena server` and `milena storage`.
+fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> ControlFlow<ExitCode, Vec<OsString>> {
+    assert!(name == SERVER_START || name == STORAGE, "every other Kafka name is a tool");
+    let daemon = name == SERVER_START && arguments.first().is_some_and(|word| word == "-daemon");
+    let arguments = &arguments[usize::from(daemon)..];
+    let subcommand = if name == STORAGE { "storage" } else { "server" };
+    let words: Vec<OsString> = ["milena".into(), subcommand.into()].into_iter().chain(arguments.iter().cloned()).collect();
+    let matches = match (context.builtin)().try_get_matches_from(&words) {
+        Ok(matches) => matches,
+        Err(error) => return ControlFlow::Break(parse_failure(&error, Help::Succeeds, context)),
+    };
+    let result = match matches.subcommand_matches("server") {
+        Some(server) if !server.contains_id("file") => Err(Failure::Usage("the path of a server.properties file is required".to_owned())),
+        Some(_) if daemon => server_start::daemon(&mut context, &words),
+        _ => return ControlFlow::Continue(words),
+    };
+    ControlFlow::Break(finish(result, Report::Stderr, context))
+}

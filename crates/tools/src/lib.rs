@@ -1,0 +1,33 @@
+//! Kafka's command-line tools without a JVM. They use only Kafka's protocol, so they work against Milena and Apache Kafka.
+//!
+//! A tool runs in one of two modes. Under Kafka's name (`kafka-topics.sh`), its exit codes and the streams that errors go to are
+//! Kafka's. As a subcommand (`milena topics`), every failure goes to standard error with a non-zero exit code, and the bootstrap
+//! server has a default. Flags and regular output are the same in both.
+//!
+//! Invariants
+//! - T1: a flag either takes effect or is reported. `arguments::Actions` rejects flags that the chosen action does not use.
+//! - T2: a failed write to standard output is reported and never panics, so tools print through `context::Context`.
+//!
+//! Reading order: `dispatch`, `catalog`, `context`, `failure`, `connect`; then one module per tool in `commands`.
+//! The broker and `storage` are not here: `dispatch` hands their command lines back to the binary.
+
+#[macro_use]
+mod context;
+
+mod arguments;
+mod catalog;
+mod commands;
+mod connect;
+mod dispatch;
+mod failure;
+mod files;
+mod latency;
+mod pace;
+mod probe;
+mod progress;
+mod records;
+mod signals;
+mod table;
+mod time;
+
+pub use dispatch::dispatch;

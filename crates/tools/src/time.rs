@@ -1,0 +1,54 @@
+//! The date and duration formats of the tools' options.
+
+use chrono::{DateTime, NaiveDateTime, Utc};
+use regex::Regex;
+
+use crate::failure::{Failure, Result};
+
+pub(crate) fn now_ms() -> i64 {
+    Utc::now().timestamp_millis()
+}
+
+/// Milliseconds since the epoch of an ISO 8601 date and time. Without an offset it is UTC, as in Kafka.
+pub(crate) fn datetime_ms(text: &str) -> Result<i64> {
+    let zoned = DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f%#z").map(|time| time.timestamp_millis());
+    zoned.or_else(|_| NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f").map(|time| time.and_utc().timestamp_millis())).map_err(
+        |_| Failure::Rejected(format!("'{text}' is not a date and time such as 2025-03-01T12:00:00.000 or 2025-03-01T12:00:00+01:00")),
+    )
+}
+
+/// Milliseconds of an ISO 8601 duration in days, hours, minutes and seconds.
+pub(crate) fn duration_ms(text: &str) -> Result<i64> {
+    let pattern = r"^(?i-u)P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:[.,](\d{1,9}))?S)?)?$";
+    let parse = || {
+        let parts = Regex::new(pattern).expect("the pattern is valid").captures(text).filter(|_| !text.ends_with(['P', 'p', 'T', 't']))?;
+        let mut total: i64 = parts.get(5).map_or(Some(0), |fraction| format!("{:0<3.3}", fraction.as_str()).parse().ok())?;
+        for (group, unit_ms) in (1..).zip([86_400_000, 3_600_000, 60_000, 1000]) {
+            let count: i64 = parts.get(group).map_or(Some(0), |count| count.as_str().parse().ok())?;
+            total = total.checked_add(count.checked_mul(unit_ms)?)?;
+        }
+        Some(total)
+    };
+    parse().ok_or_else(|| Failure::Rejected(format!("'{text}' is not a duration such as PT30M or P1DT12H")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn datetimes_default_to_utc() {
+        for text in ["1970-01-01T01:00:00.000", "1970-01-01T01:00:00Z", "1970-01-01T03:00:00.000+02:00", "1970-01-01T00:00:00.000-01"] {
+            assert_eq!(datetime_ms(text).unwrap(), 3_600_000, "{text}");
+        }
+        assert!(datetime_ms("1970-01-01").is_err() && datetime_ms("2025-02-30T00:00:00").is_err());
+    }
+
+    #[test]
+    fn durations_add_their_parts() {
+        assert_eq!(["P1DT1H1M1.5S", "pt0.0019s", "P2D"].map(|text| duration_ms(text).unwrap()), [90_061_500, 1, 172_800_000]);
+        for text in ["", "P", "PT", "P1DT", "P1M", "1h", "P999999999999999999D"] {
+            assert!(duration_ms(text).is_err(), "{text}");
+        }
+    }
+}

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use milena_engine::group::records::{Record, Written};
-use milena_engine::group::{DroppedTopic, GroupShard};
+use milena_engine::group::records::Written;
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::view::Isolation;
-use milena_engine::types::{Offset, ProducerId, TopicId};
+use milena_engine::types::{Offset, ProducerId};
 use milena_protocol::batch::{self, ControlType};
 
+use super::machine::Machine;
 use crate::log::FileSlice;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
@@ -20,8 +20,8 @@ use crate::replica::partition::read::Ask;
 const INFLATED_MAX: usize = 256 * 1024 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Loaded {
-    pub(super) machine: GroupShard,
+pub(super) struct Loaded<M> {
+    pub(super) machine: M,
     /// One past the last record replayed.
     pub(super) end: Offset,
 }
@@ -36,19 +36,19 @@ pub(super) enum LoadError {
     Damaged { offset: Offset, what: String },
 }
 
-/// A machine without groups, if the partition has no records.
-pub(super) fn of_nothing(broker: &Replicas, partition: &Partition) -> Option<Loaded> {
+/// An active machine without state, if the partition has no records.
+pub(super) fn of_nothing<M: Machine>(broker: &Replicas, partition: &Partition) -> Option<Loaded<M>> {
     let view = partition.view().ok().filter(|view| view.log_start == view.log_end)?;
-    let mut machine = GroupShard::new(super::options(&broker.options.config()));
-    // Nothing is decided about no groups.
-    machine.activate(broker.now());
+    let mut machine = M::new(broker);
+    let decision = machine.activate(broker, broker.now());
+    assert!(M::records(&decision).is_empty(), "an empty shard has nothing to record");
     Some(Loaded { machine, end: view.log_end })
 }
 
 /// Reads the partition from its start to its end, in pieces of `offsets.load.buffer.size`.
-pub(super) async fn load(broker: &Replicas, partition: &Arc<Partition>) -> Result<Loaded, LoadError> {
+pub(super) async fn load<M: Machine>(broker: &Replicas, partition: &Arc<Partition>) -> Result<Loaded<M>, LoadError> {
     let started = broker.now().monotonic;
-    let mut machine = GroupShard::new(super::options(&broker.options.config()));
+    let mut machine = M::new(broker);
     let view = partition.view().map_err(|error| LoadError::Read(error.into()))?;
     let (mut from, end) = (view.log_start, view.high_watermark);
     let mut bytes = Vec::new();
@@ -60,7 +60,7 @@ pub(super) async fn load(broker: &Replicas, partition: &Arc<Partition>) -> Resul
         tokio::task::yield_now().await;
     }
     let took = broker.now().monotonic - started;
-    tracing::debug!(partition = partition.index.get(), end = end.get(), took_ms = took.as_millis(), "groups_loaded");
+    tracing::debug!(partition = partition.index.get(), end = end.get(), took_ms = took.as_millis(), "{}", M::EVENTS.loaded);
     Ok(Loaded { machine, end: from.max(end) })
 }
 
@@ -75,7 +75,7 @@ fn read(broker: &Replicas, partition: &Partition, from: Offset) -> Result<Option
 }
 
 /// Replays whole batches; returns one past the last.
-fn replay(machine: &mut GroupShard, bytes: &[u8], from: Offset) -> Result<Offset, LoadError> {
+fn replay<M: Machine>(machine: &mut M, bytes: &[u8], from: Offset) -> Result<Offset, LoadError> {
     let mut next = from;
     let mut scratch = Vec::new();
     for raw in batch::batches(bytes) {
@@ -95,25 +95,14 @@ fn replay(machine: &mut GroupShard, bytes: &[u8], from: Offset) -> Result<Offset
                 machine.replay_end_of_transaction(producer, ControlType::of_key(key) == Some(ControlType::Commit));
                 continue;
             }
-            match Record::decode(key, record.value) {
+            match M::decode(key, record.value) {
                 Ok(Some(fact)) if record.offset >= from.get() => machine.replay(fact, written),
                 Ok(Some(_)) => {}
-                Ok(None) => tracing::warn!(offset = record.offset, "unknown_group_record"),
+                Ok(None) => tracing::warn!(offset = record.offset, "{}", M::EVENTS.unknown_record),
                 Err(error) => return Err(damaged(error.to_string())),
             }
         }
         next = Offset(raw.last_offset()).plus(1);
     }
     Ok(next)
-}
-
-/// Topics that groups have committed for and that are no more: deleted while nobody was there to take their offsets along.
-pub(super) fn topics_that_are_gone(broker: &Replicas, machine: &GroupShard) -> Vec<DroppedTopic> {
-    let image = broker.image();
-    let is_gone = |topic: &DroppedTopic| match topic.id {
-        // Committed before Kafka wrote ids down, or in a transaction.
-        TopicId::NONE => image.topic(topic.name.as_str()).is_none(),
-        id => image.topic_by_id(id).is_none(),
-    };
-    machine.committed_topics().into_iter().map(|(name, id)| DroppedTopic { name, id }).filter(is_gone).collect()
 }

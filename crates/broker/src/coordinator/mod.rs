@@ -1,7 +1,7 @@
-//! Shards of group state on top of the partitions of `__consumer_offsets`.
+//! The coordinator runtime, and the group coordinator that runs in it on the partitions of `__consumer_offsets`.
 //!
-//! A shard is a machine of `engine/group` and the partition that records it. The engine decides; this room appends what was decided
-//! like a produce, replays it at once, and lets answers out when all that they rest on is committed.
+//! A shard is a state machine and the partition that records it, for as long as this broker leads that partition. The runtime appends the
+//! machine's decisions like a produce request, replays them at once, and releases replies when the records before them are committed.
 //!
 //! Deliberately not here: any rule of groups (`engine/group`), the codes that clients see (`api`, `refusal`).
 //!
@@ -13,23 +13,25 @@
 //! - B5: a decision that cannot be recorded (too large, too few replicas) fails alone: its groups start over, the others do not notice.
 //! - B4: a shard that nobody waits on sleeps without a timer, but for the one of retention.
 //!
-//! Reading order: this file, `shard`, `load`.
+//! Reading order: this file, `machine`, `shards`, `shard`, `load`, `groups`.
 
+mod groups;
 mod load;
+mod machine;
 mod shard;
+mod shards;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use milena_config::BrokerConfig;
-use milena_engine::group::{ASSIGNORS, ConsumerOptions, DroppedTopic, Migration, Options, TopicName};
+use milena_engine::group::{ASSIGNORS, ConsumerOptions, DroppedTopic, GroupShard, Migration, Options, TopicName};
 use milena_engine::metadata::{Delta, Image};
 use milena_engine::types::PartitionIndex;
 use milena_protocol::hash::coordinator_partition;
-use tokio::task::JoinSet;
 
 pub(crate) use shard::Shard;
 
+use self::shards::Shards;
 use crate::replica::Replicas;
 
 /// The topic that holds the state of groups.
@@ -51,23 +53,18 @@ pub enum CoordinatorError {
 /// The shards whose partitions this broker leads.
 #[derive(Debug, Default)]
 pub struct Coordinator {
-    shards: RwLock<BTreeMap<PartitionIndex, Arc<Shard>>>,
-    tasks: Mutex<JoinSet<()>>,
+    groups: Shards<GroupShard>,
 }
 
 impl Coordinator {
     /// The shard of a group, if it is here.
     pub(crate) fn shard(&self, broker: &Replicas, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
-        let image = broker.image();
-        let topic = image.topic(OFFSETS_TOPIC).ok_or(CoordinatorError::NotCoordinator)?;
-        let index = partition_of(topic, group);
-        let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
-        shards.get(&index).map(Arc::clone).ok_or(CoordinatorError::NotCoordinator)
+        self.groups.find(broker, group)
     }
 
     /// Every shard that is here, by partition.
     pub(crate) fn shards(&self) -> Vec<Arc<Shard>> {
-        self.shards.read().unwrap_or_else(PoisonError::into_inner).values().map(Arc::clone).collect()
+        self.groups.all()
     }
 
     /// Follows one published change, after the partitions have: shards come and go with their partitions, deleted topics lose
@@ -75,7 +72,7 @@ impl Coordinator {
     pub(crate) fn follow(&self, broker: &Arc<Replicas>, image: &Image, delta: &Delta, options_changed: bool) {
         if options_changed {
             let options = options(&broker.options.config());
-            self.shards().iter().for_each(|shard| shard.set_options(options.clone()));
+            self.shards().iter().for_each(|shard| _ = shard.with_machine(|machine| machine.set_options(options.clone())));
         }
         let is_offsets = |name: &str| name == OFFSETS_TOPIC;
         let touched = delta.topics.keys().any(|id| image.topic_by_id(*id).is_some_and(|topic| is_offsets(&topic.name)));
@@ -89,46 +86,19 @@ impl Coordinator {
         }
     }
 
-    /// Starts a shard for each partition that this broker has begun to lead, and retires the others.
+    /// Starts and retires shards after leadership or the partition table has changed.
     pub(crate) fn follow_partitions(&self, broker: &Arc<Replicas>) {
-        let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
-        let hosted = broker.partitions.hosted();
-        let before = std::mem::take(&mut *shards);
-        let partitions = hosted.by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
-        for partition in partitions.filter(|partition| !partition.is_out_of_service()) {
-            let Some(tenure) = partition.tenure() else { continue };
-            let known = before.get(&partition.index).filter(|shard| Arc::ptr_eq(&shard.partition, partition) && shard.tenure == tenure);
-            let shard = known.map_or_else(|| self.start(broker, Shard::new(broker, Arc::clone(partition), tenure)), Arc::clone);
-            shards.insert(partition.index, shard);
-        }
-        for (index, shard) in before {
-            if !shards.get(&index).is_some_and(|kept| Arc::ptr_eq(kept, &shard)) {
-                shard.retire();
-            }
-        }
+        self.groups.follow_partitions(broker);
     }
 
     /// Partitions went out of service: their groups are not here any more.
     pub(crate) fn retire_failed(&self) {
-        let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
-        for (_, shard) in shards.extract_if(.., |_, shard| shard.partition.is_out_of_service()) {
-            shard.retire();
-        }
-    }
-
-    fn start(&self, broker: &Arc<Replicas>, shard: Shard) -> Arc<Shard> {
-        let shard = Arc::new(shard);
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Shards that have retired meanwhile.
-        while tasks.try_join_next().is_some() {}
-        tasks.spawn(Arc::clone(&shard).run(Arc::clone(broker)));
-        shard
+        self.groups.retire_failed();
     }
 
     /// Returns when every shard's task has ended; the broker is stopping.
     pub async fn ended(&self) {
-        let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
-        while tasks.join_next().await.is_some() {}
+        self.groups.ended().await;
     }
 }
 

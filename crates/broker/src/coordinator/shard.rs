@@ -9,16 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_engine::group::records::{Encoded, Record, Written};
-use milena_engine::group::{Decision, DroppedTopic, GroupId, GroupShard, Options, Reply, Request, Watched};
+use milena_engine::group::GroupShard;
+use milena_engine::group::records::Encoded;
 use milena_engine::log;
 use milena_engine::types::{Monotonic, Now, Offset, Waiter};
 use milena_os::clock::Clock;
 use milena_protocol::Encoder;
 use milena_protocol::batch::validate::Checked;
-use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
+use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions};
 use tokio::sync::oneshot;
 
+use super::machine::Machine;
 use super::{CoordinatorError, load};
 use crate::replica::Replicas;
 use crate::replica::partition::role::Tenure;
@@ -33,7 +34,7 @@ const ROOM_KEPT: usize = 64 * 1024;
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct Shard {
+pub(crate) struct Shard<M: Machine = GroupShard> {
     pub(crate) partition: Arc<Partition>,
     /// The leadership that its state belongs to. Another broker may have appended between two tenures.
     pub(super) tenure: Tenure,
@@ -43,36 +44,36 @@ pub(crate) struct Shard {
     /// Raised when the shard's task has to look again.
     signal: Arc<Signal>,
     registration: Registration,
-    stage: Mutex<Stage>,
-    /// Topics that are gone, until the task has told the machine.
-    dropped: Mutex<Vec<DroppedTopic>>,
+    stage: Mutex<Stage<M>>,
+    /// Requests without a reply, until the task decides them.
+    notices: Mutex<Vec<M::Request>>,
     /// How often the task panics over the machine yet.
     #[cfg(test)]
     pub(super) task_panics: AtomicU64,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum Stage<M: Machine> {
     /// A machine that was lost had decided up to `at_least`: some of it may not be committed yet, and all of it counts once it is.
     Loading {
         at_least: Offset,
         /// The last attempt came to nothing, and the next has not begun: for as long there is no coordinator here.
         failed: bool,
     },
-    Active(Box<Active>),
+    Active(Box<Active<M>>),
     /// Its partition is led elsewhere, or nowhere.
     Retired,
 }
 
 #[derive(Debug)]
-struct Active {
-    machine: GroupShard,
+struct Active<M: Machine> {
+    machine: M,
     /// One past the last record that the machine has replayed.
     end: Offset,
-    waiting: BTreeMap<Waiter, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<Waiter, oneshot::Sender<Answer<M>>>,
     waiters: u64,
     /// What may leave when the high watermark reaches `at`; by rising `at`.
-    held: VecDeque<Held>,
+    held: VecDeque<Held<M>>,
     /// Until when the task sleeps, as it last looked.
     asleep_until: Option<Monotonic>,
     encoder: Encoder,
@@ -81,19 +82,19 @@ struct Active {
 }
 
 /// What a waiter gets: the machine's answer, or why nothing came of what it asked.
-type Answer = Result<Reply, CoordinatorError>;
+type Answer<M> = Result<<M as Machine>::Reply, CoordinatorError>;
 
 #[derive(Debug)]
-struct Held {
+struct Held<M: Machine> {
     at: Offset,
     /// When to stop waiting for the followers; `None` if there are none.
     deadline: Option<Monotonic>,
-    what: Leaving,
+    what: Leaving<M>,
 }
 
 #[derive(Debug)]
-enum Leaving {
-    Answer(oneshot::Sender<Answer>, Reply),
+enum Leaving<M: Machine> {
+    Answer(oneshot::Sender<Answer<M>>, M::Reply),
     /// Somebody has read the machine.
     Read(oneshot::Sender<()>),
 }
@@ -133,7 +134,7 @@ enum Next {
     End,
 }
 
-impl Shard {
+impl<M: Machine> Shard<M> {
     /// A partition without records needs no loading: who has just made the topic is served at once.
     pub(crate) fn new(broker: &Replicas, partition: Arc<Partition>, tenure: Tenure) -> Self {
         let signal = Arc::new(Signal::default());
@@ -150,7 +151,7 @@ impl Shard {
             clock: broker.os.clock.clone(),
             signal,
             stage: Mutex::new(stage),
-            dropped: Mutex::default(),
+            notices: Mutex::default(),
             #[cfg(test)]
             task_panics: AtomicU64::new(0),
         }
@@ -159,13 +160,13 @@ impl Shard {
     /// Asks the machine and waits for the answer, and for what it rests on to be committed (B1).
     ///
     /// Errors: the shard is loading, or was lost while the answer was awaited, or what was decided cannot be recorded.
-    pub(crate) async fn ask(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> Request) -> Result<Reply, CoordinatorError> {
+    pub(crate) async fn ask(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> M::Request) -> Result<M::Reply, CoordinatorError> {
         let answer = self.begin(broker, request)?;
         answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
     }
 
     /// Looks at the machine; returns when what was seen is committed (B1).
-    pub(crate) async fn read<T>(&self, look: impl FnOnce(&GroupShard) -> T) -> Result<T, CoordinatorError> {
+    pub(crate) async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, CoordinatorError> {
         let (seen, committed) = {
             let mut stage = self.lock();
             let active = stage.active()?;
@@ -183,28 +184,15 @@ impl Shard {
         Ok(seen)
     }
 
-    /// Ids of groups after `after`, `limit` at most; none while the machine is not active. For metrics, as what follows: not held until it is
-    /// committed.
-    pub(crate) fn ids_after(&self, after: Option<&GroupId>, limit: usize) -> Vec<GroupId> {
-        self.lock().active().map(|active| active.machine.ids_after(after, limit)).unwrap_or_default()
+    /// Runs `access` on the machine without waiting for commits. `None` while the shard is not active.
+    pub(super) fn with_machine<T>(&self, access: impl FnOnce(&mut M) -> T) -> Option<T> {
+        self.lock().active().ok().map(|active| access(&mut active.machine))
     }
 
-    /// What there is to tell of a group.
-    pub(crate) fn watch(&self, group: &GroupId) -> Option<Watched> {
-        self.lock().active().ok()?.machine.watch(group)
-    }
-
-    /// Topics are gone; the task tells the machine.
-    pub(super) fn drop_topics(&self, topics: &[DroppedTopic]) {
-        self.dropped.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(topics);
+    /// Queues a request that has no reply. The shard's task decides it once the machine is active.
+    pub(super) fn notify(&self, request: M::Request) {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(request);
         self.signal.raise();
-    }
-
-    /// The options as they are now. A shard that loads asks for them when it has loaded.
-    pub(super) fn set_options(&self, options: Options) {
-        if let Ok(active) = self.lock().active() {
-            active.machine.set_options(options);
-        }
     }
 
     /// Whoever waits is told to look for the coordinator again; the task ends.
@@ -214,7 +202,11 @@ impl Shard {
     }
 
     /// Decides, appends, replays; everything up to the wait.
-    fn begin(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> Request) -> Result<oneshot::Receiver<Answer>, CoordinatorError> {
+    fn begin(
+        &self,
+        broker: &Replicas,
+        request: impl FnOnce(Waiter) -> M::Request,
+    ) -> Result<oneshot::Receiver<Answer<M>>, CoordinatorError> {
         let now = broker.now();
         let mut turns = Turns::of(broker);
         let answer = {
@@ -224,8 +216,7 @@ impl Shard {
             active.waiters += 1;
             let waiter = Waiter(active.waiters);
             active.waiting.insert(waiter, sender);
-            active.machine.see(broker.image());
-            let decision = active.machine.decide(now, request(waiter));
+            let decision = active.machine.decide(broker, now, request(waiter));
             let performed = self.perform(active, broker, now, decision, &mut turns);
             // Often it is what the request itself has armed; if there is more, it is the task's.
             let performed = performed.and_then(|()| self.do_what_is_due(active, broker, now, &mut turns));
@@ -243,7 +234,7 @@ impl Shard {
     /// The shard's own task, until the broker stops or the shard retires. Nobody else loads it, so a panic costs the machine and not the task (B3).
     pub(super) async fn run(self: Arc<Self>, broker: Arc<Replicas>) {
         while caught(self.serve(&broker)).await.is_none() {
-            tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), "group_shard_panicked");
+            tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), "{}", M::EVENTS.panicked);
             self.lock().load_anew();
             // What is recorded may lead there each time.
             tokio::select! {
@@ -295,21 +286,18 @@ impl Shard {
         if !self.lost_is_committed(broker).await {
             return;
         }
-        match load::load(broker, &self.partition).await {
+        match load::load::<M>(broker, &self.partition).await {
             Ok(loaded) => {
                 let now = broker.now();
                 let mut turns = Turns::of(broker);
-                let gone = load::topics_that_are_gone(broker, &loaded.machine);
-                self.dropped.lock().unwrap_or_else(PoisonError::into_inner).extend(gone);
+                self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(loaded.machine.reconcile(broker));
                 {
                     let mut stage = self.lock();
                     if matches!(*stage, Stage::Retired) {
                         return;
                     }
                     let mut active = Box::new(Active::new(loaded, broker));
-                    active.machine.see(broker.image());
-                    active.machine.set_options(super::options(&broker.options.config()));
-                    let decision = active.machine.activate(now);
+                    let decision = active.machine.activate(broker, now);
                     let performed = self.perform(&mut active, broker, now, decision, &mut turns);
                     *stage = Stage::Active(active);
                     if let Err(refused) = performed {
@@ -320,7 +308,7 @@ impl Shard {
                 self.look(broker);
             }
             Err(error) => {
-                tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), %error, "groups_not_loaded");
+                tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), %error, "{}", M::EVENTS.not_loaded);
                 if let load::LoadError::File(error) = &error {
                     broker.on_disk_error(&self.partition, error);
                 }
@@ -362,7 +350,7 @@ impl Shard {
         }
     }
 
-    /// Does one thing that is due, tells of topics that are gone, and lets out what is committed. What else is due falls due at once
+    /// Does one thing that is due, decides the queued notices, and lets out what is committed. What else is due falls due at once
     /// again: others get the lock between.
     fn look(&self, broker: &Replicas) {
         let now = broker.now();
@@ -375,10 +363,11 @@ impl Shard {
                 self.task_panics.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err(),
                 "as a test asks"
             );
-            active.machine.see(broker.image());
-            let dropped = std::mem::take(&mut *self.dropped.lock().unwrap_or_else(PoisonError::into_inner));
-            let decision = active.machine.decide(now, Request::DropTopics(dropped));
-            let told = self.perform(active, broker, now, decision, &mut turns);
+            let notices = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+            let told = notices.into_iter().try_for_each(|notice| {
+                let decision = active.machine.decide(broker, now, notice);
+                self.perform(active, broker, now, decision, &mut turns)
+            });
             if let Err(refused) = told.and_then(|()| self.do_what_is_due(active, broker, now, &mut turns)) {
                 self.lose(&mut stage, &refused);
             }
@@ -388,34 +377,38 @@ impl Shard {
     }
 
     /// One event, if one is due: a shard where much falls due at once must not keep whoever came by.
-    fn do_what_is_due(&self, active: &mut Active, broker: &Replicas, now: Now, turns: &mut Turns) -> Result<(), Refused> {
+    fn do_what_is_due(&self, active: &mut Active<M>, broker: &Replicas, now: Now, turns: &mut Turns) -> Result<(), Refused> {
         if active.machine.next_deadline().is_none_or(|at| at > now.monotonic) {
             return Ok(());
         }
-        let decision = active.machine.on_deadline(now);
+        let decision = active.machine.on_deadline(broker, now);
         self.perform(active, broker, now, decision, turns)
     }
 
     /// Appends and replays what was decided, and queues the answers behind it.
     ///
     /// Errors: the machine is in doubt. A decision that alone cannot be recorded is taken back, and who waited for it is told why.
-    fn perform(&self, active: &mut Active, broker: &Replicas, now: Now, decision: Decision, turns: &mut Turns) -> Result<(), Refused> {
-        if !decision.records.is_empty() {
-            if let Err(refused) = self.append(active, broker, now, &decision.records, turns) {
-                let Some(why) = refused.of_the_decision_alone() else { return Err(refused) };
-                tracing::debug!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "group_decision_refused");
-                for waiter in active.machine.take_back(now, decision) {
-                    // Who asked may have gone away.
-                    let _ = active.waiting.remove(&waiter).map(|sender| sender.send(Err(why)));
-                }
-                return Ok(());
+    fn perform(
+        &self,
+        active: &mut Active<M>,
+        broker: &Replicas,
+        now: Now,
+        decision: M::Decision,
+        turns: &mut Turns,
+    ) -> Result<(), Refused> {
+        let records = M::records(&decision);
+        if !records.is_empty()
+            && let Err(refused) = self.append(active, broker, now, records, turns)
+        {
+            let Some(why) = refused.of_the_decision_alone() else { return Err(refused) };
+            tracing::debug!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "{}", M::EVENTS.decision_refused);
+            for waiter in active.machine.take_back(now, decision) {
+                // Who asked may have gone away.
+                let _ = active.waiting.remove(&waiter).map(|sender| sender.send(Err(why)));
             }
-            for record in decision.records {
-                active.machine.replay(record, Written::Plainly);
-            }
+            return Ok(());
         }
-        decision.rebalances.iter().for_each(|cause| broker.metrics.group_rebalances.count(*cause));
-        for (waiter, reply) in decision.replies {
+        for (waiter, reply) in active.machine.apply(broker, decision) {
             if let Some(sender) = active.waiting.remove(&waiter) {
                 self.hold(active, Leaving::Answer(sender, reply));
             }
@@ -423,13 +416,13 @@ impl Shard {
         Ok(())
     }
 
-    fn hold(&self, active: &mut Active, what: Leaving) {
+    fn hold(&self, active: &mut Active<M>, what: Leaving<M>) {
         let deadline = self.partition.is_replicated().then(|| Monotonic(self.clock.monotonic()) + self.commit_timeout);
         active.held.push_back(Held { at: active.end, deadline, what });
     }
 
     /// One batch for one decision: it is stored whole or not at all.
-    fn append(&self, active: &mut Active, broker: &Replicas, now: Now, records: &[Record], turns: &mut Turns) -> Result<(), Refused> {
+    fn append(&self, active: &mut Active<M>, broker: &Replicas, now: Now, records: &[M::Record], turns: &mut Turns) -> Result<(), Refused> {
         let hosted = broker.partitions.hosted();
         let config = hosted.by_name(&self.partition.topic).map(|topic| topic.config());
         let config = config.ok_or(LeaderAppendError::Append(OutOfService::Deleted.into()))?;
@@ -476,17 +469,17 @@ impl Shard {
     }
 
     /// B3.
-    fn lose(&self, stage: &mut Stage, refused: &Refused) {
+    fn lose(&self, stage: &mut Stage<M>, refused: &Refused) {
         if self.partition.tenure() != Some(self.tenure) {
             *stage = Stage::Retired;
             return self.signal.raise();
         }
-        tracing::warn!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "groups_lost");
+        tracing::warn!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "{}", M::EVENTS.lost);
         stage.load_anew();
         self.signal.raise();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Stage> {
+    fn lock(&self) -> MutexGuard<'_, Stage<M>> {
         self.stage.lock().unwrap_or_else(|poisoned| {
             // Somebody panicked over the machine: what it holds is in doubt (B3).
             let mut stage = poisoned.into_inner();
@@ -498,7 +491,7 @@ impl Shard {
     }
 }
 
-impl Stage {
+impl<M: Machine> Stage<M> {
     fn load_anew(&mut self) {
         let at_least = match self {
             Self::Loading { at_least, .. } => *at_least,
@@ -508,7 +501,7 @@ impl Stage {
         *self = Self::Loading { at_least, failed: false };
     }
 
-    fn active(&mut self) -> Result<&mut Active, CoordinatorError> {
+    fn active(&mut self) -> Result<&mut Active<M>, CoordinatorError> {
         match self {
             Self::Loading { failed: false, .. } => Err(CoordinatorError::Loading),
             Self::Active(active) => Ok(active),
@@ -517,10 +510,9 @@ impl Stage {
     }
 }
 
-impl Active {
-    fn new(loaded: load::Loaded, broker: &Replicas) -> Self {
-        // Held against its bounds when the options were read.
-        let codec = Codec::from_attributes(i16::from(broker.config.groups.offsets.compression_codec)).unwrap_or(Codec::None);
+impl<M: Machine> Active<M> {
+    fn new(loaded: load::Loaded<M>, broker: &Replicas) -> Self {
+        let codec = M::codec(broker);
         Self {
             machine: loaded.machine,
             end: loaded.end,
@@ -535,7 +527,7 @@ impl Active {
     }
 
     /// Errors: they take more than `limit` bytes; or one of them cannot be written.
-    fn encode(&mut self, now: Now, records: &[Record], limit: usize) -> Result<Vec<u8>, Refused> {
+    fn encode(&mut self, now: Now, records: &[M::Record], limit: usize) -> Result<Vec<u8>, Refused> {
         self.encoder.clear();
         self.builder.reset(self.batch);
         let built = self.build(now, records, limit);
@@ -547,9 +539,9 @@ impl Active {
         built
     }
 
-    fn build(&mut self, now: Now, records: &[Record], limit: usize) -> Result<Vec<u8>, Refused> {
+    fn build(&mut self, now: Now, records: &[M::Record], limit: usize) -> Result<Vec<u8>, Refused> {
         for record in records {
-            let Encoded { key, value } = record.encode(&mut self.encoder)?;
+            let Encoded { key, value } = M::encode(record, &mut self.encoder)?;
             let bytes = |range: std::ops::Range<usize>| self.encoder.buf.get(range).expect("a range that was just written");
             self.builder.append(now.wall.get(), Some(bytes(key)), value.map(bytes), &[])?;
             if self.builder.uncompressed_size() > limit {

@@ -89,7 +89,7 @@ impl Partition {
 }
 
 /// Of a batch, or of a message of the formats before 0.11, which has its own at the same place since the second of them.
-fn timestamp_of(head: &[u8]) -> Option<Timestamp> {
+pub(crate) fn timestamp_of(head: &[u8]) -> Option<Timestamp> {
     const MESSAGE_TIMESTAMP: std::ops::Range<usize> = 18..26;
     match BatchHeader::parse(head) {
         Ok(header) if header.timestamp_type() == TimestampType::LogAppendTime || header.delete_horizon().is_some() => {

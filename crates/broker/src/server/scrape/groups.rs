@@ -1,17 +1,17 @@
 //! Groups: their states and members, and how far behind they are, in records and in seconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_engine::group::{Committed, GroupId, TopicName, Watched};
-use milena_engine::types::{Now, Offset, Timestamp, TopicId};
+use milena_engine::types::{Now, Timestamp, TopicId};
 
 use super::lags::{Age, Lags, Place};
+use super::remote::Remote;
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
 use crate::observability::metrics::series::label;
-use crate::replica::partition::Partition;
-use crate::replica::partition::table::Hosted;
+use crate::replica::partition::table::{Hosted, NotHere};
 
 /// Group ids that are taken from a shard at once.
 const IDS_AT_ONCE: usize = 256;
@@ -35,23 +35,9 @@ struct Lists {
 pub(super) fn look(broker: &Broker, limits: &Limits, lags: &mut Lags) -> usize {
     let hosted = broker.partitions.hosted();
     let mut lists = Lists::default();
-    for shard in broker.coordinator.shards() {
-        let mut after: Option<GroupId> = None;
-        loop {
-            let ids = shard.ids_after(after.as_ref(), IDS_AT_ONCE);
-            for id in &ids {
-                // It may be gone by now.
-                if let Some(group) = shard.watch(id) {
-                    lists.note(id, &group, &hosted, limits);
-                }
-            }
-            after = ids.last().cloned();
-            if ids.len() < IDS_AT_ONCE {
-                break;
-            }
-        }
-    }
+    for_each_group(broker, |id, group| lists.note(id, group, (&hosted, &lags.remote), limits));
     let places = lists.behind.iter().flat_map(|(_, places)| places).copied();
+    let places = places.filter(|(topic, index, _)| hosted.by_id(*topic).is_some_and(|topic| topic.partition(*index).is_some()));
     lags.look_up(
         places,
         limits,
@@ -63,8 +49,40 @@ pub(super) fn look(broker: &Broker, limits: &Limits, lags: &mut Lags) -> usize {
     left_out
 }
 
+/// The groups' positions in partitions that this broker does not host.
+pub(super) fn committed_elsewhere(broker: &Broker, limits: &Limits) -> BTreeSet<Place> {
+    let (hosted, mut places) = (broker.partitions.hosted(), BTreeSet::new());
+    for_each_group(broker, |_, group| {
+        for (topic, committed) in group.committed.iter().filter_map(|(name, committed)| Some((hosted.by_name(name.as_str())?, committed))) {
+            let elsewhere = committed.iter().filter(|one| topic.find(one.partition).err() == Some(NotHere::Elsewhere));
+            let room = limits.group_topics.saturating_sub(places.len());
+            places.extend(elsewhere.take(room).map(|one| (topic.id, one.partition, one.offset)));
+        }
+    });
+    places
+}
+
+fn for_each_group(broker: &Broker, mut visit: impl FnMut(&GroupId, &Watched)) {
+    for shard in broker.coordinator.shards() {
+        let mut after: Option<GroupId> = None;
+        loop {
+            let ids = shard.ids_after(after.as_ref(), IDS_AT_ONCE);
+            for id in &ids {
+                // It may be gone by now.
+                if let Some(group) = shard.watch(id) {
+                    visit(id, &group);
+                }
+            }
+            after = ids.last().cloned();
+            if ids.len() < IDS_AT_ONCE {
+                break;
+            }
+        }
+    }
+}
+
 impl Lists {
-    fn note(&mut self, id: &GroupId, group: &Watched, hosted: &Hosted, limits: &Limits) {
+    fn note(&mut self, id: &GroupId, group: &Watched, logs: (&Hosted, &Remote), limits: &Limits) {
         *self.kinds.entry((group.kind.name(), group.state)).or_default() += 1;
         if self.members.len() >= limits.groups || id.as_str().len() > limits.label_bytes {
             self.left_out += 1;
@@ -81,29 +99,42 @@ impl Lists {
                 self.left_out += 1;
                 continue;
             }
-            self.note_topic(&label, topic, committed, hosted, limits);
+            self.note_topic(&label, topic, committed, logs, limits);
         }
     }
 
     /// A topic that is not here any more has no lag; neither has what was committed for an earlier one of its name.
-    fn note_topic(&mut self, group: &str, topic: &TopicName, committed: &[Committed], hosted: &Hosted, limits: &Limits) {
+    fn note_topic(
+        &mut self,
+        group: &str,
+        topic: &TopicName,
+        committed: &[Committed],
+        (hosted, remote): (&Hosted, &Remote),
+        limits: &Limits,
+    ) {
         let Some(topic) = hosted.by_name(topic.as_str()) else { return };
         let (mut records, mut behind, mut any) = (0_i64, Vec::new(), false);
         let label = format!("{group},{}", label("topic", &topic.name));
         for one in committed.iter().filter(|one| one.topic_id == TopicId::NONE || one.topic_id == topic.id) {
-            let Some(partition) = topic.partition(one.partition) else { continue };
-            let lag = lag(partition, one.offset);
+            let (log_start, high_watermark) = match (topic.find(one.partition), remote.ends.get(&(topic.id, one.partition))) {
+                (Ok(partition), _) => (partition.log_start(), partition.high_watermark()),
+                (Err(NotHere::Elsewhere), Some(ends)) => *ends,
+                (Err(NotHere::Elsewhere), None) => {
+                    // A sum without this partition would hide lag.
+                    self.left_out += 1;
+                    return;
+                }
+                (Err(NotHere::Unknown), _) => continue,
+            };
+            // A group may have committed more than there is.
+            let lag = (high_watermark - one.offset).max(0);
             any = true;
             // A client may commit any number, also one far below 0.
             records = records.saturating_add(lag);
-            if lag > 0
-                && let Ok(view) = partition.view()
-            {
-                // What retention took is not waited for. Where it took everything there is nothing to look at, until more comes.
-                let next = one.offset.max(view.log_start);
-                if next < view.high_watermark {
-                    behind.push((topic.id, one.partition, next));
-                }
+            // What retention took is not waited for. Where it took everything there is nothing to look at, until more comes.
+            let next = one.offset.max(log_start);
+            if next < high_watermark {
+                behind.push((topic.id, one.partition, next));
             }
             if self.partition_lag_records.len() < limits.group_topics.min(limits.partitions) {
                 let label = format!("{label},partition=\"{}\"", one.partition);
@@ -142,16 +173,11 @@ impl Lists {
     }
 }
 
-/// Records that a group has still to commit. Below 0 where it has committed more than there is: then it has everything.
-fn lag(partition: &Partition, committed: Offset) -> i64 {
-    (partition.high_watermark().get().saturating_sub(committed.get())).max(0)
-}
-
 /// Seconds since the oldest of `places` was written, of those that are known, and how many nobody has looked at. `None`: it cannot be told.
 fn oldest(lags: &Lags, now: Now, places: &[Place]) -> (Option<f64>, usize) {
     let (mut since, mut unknown, mut left_out) = (None, 0, 0);
     for place in places {
-        match lags.age(*place) {
+        match lags.remote.ages.get(place).copied().unwrap_or_else(|| lags.age(*place)) {
             Age::Since(timestamp) => since = Some(since.map_or(timestamp, |so_far: Timestamp| so_far.min(timestamp))),
             Age::Unknown => unknown += 1,
             Age::LeftOut => left_out += 1,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use milena_engine::types::{Monotonic, Offset, PartitionIndex, Timestamp, TopicId};
 
 use super::Limits;
+use super::remote::Remote;
 
 /// A place in a partition.
 pub(super) type Place = (TopicId, PartitionIndex, Offset);
@@ -19,6 +20,8 @@ pub(super) struct Lags {
     known: BTreeMap<Place, Option<Timestamp>>,
     /// Where the next look-ups begin.
     next: Option<Place>,
+    /// What other brokers reported for this scrape.
+    pub(super) remote: Remote,
 }
 
 /// What became of a place.

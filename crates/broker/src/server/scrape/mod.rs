@@ -8,11 +8,12 @@
 //!
 //! Not here: counting (`metrics` and who does something), serving the text (`metrics_listener`).
 //!
-//! Reading order: this file, `topics`, `groups`, `lags`.
+//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`.
 
 mod cluster;
 mod groups;
 mod lags;
+mod remote;
 mod replication;
 mod topics;
 
@@ -26,6 +27,7 @@ use milena_os::Os;
 use milena_os::thread::Worker;
 
 use self::lags::Lags;
+use self::remote::Remote;
 use crate::api::context::Broker;
 use crate::network::listener::Census;
 use crate::observability::metrics::series::label;
@@ -96,7 +98,18 @@ impl Scraper {
     pub(crate) async fn text(&self) -> Option<String> {
         let broker = self.broker.upgrade()?;
         let (census, limits) = (Arc::clone(&self.census), self.limits);
-        self.run(move |lags| text(&broker, &census, lags, &limits)).await
+        let mut remote = Remote::default();
+        if broker.image().brokers().nth(1).is_some() {
+            let listing = Arc::clone(&broker);
+            let (committed, previous) =
+                self.run(move |lags| (groups::committed_elsewhere(&listing, &limits), std::mem::take(&mut lags.remote))).await?;
+            remote = remote::ask(&broker, committed, previous).await;
+        }
+        self.run(move |lags| {
+            lags.remote = remote;
+            text(&broker, &census, lags, &limits)
+        })
+        .await
     }
 
     /// Runs `scrape` on the thread, with what the last one has left of ages.

@@ -1,0 +1,115 @@
+//! Runs the group state machine (`engine/group`) in the coordinator runtime.
+
+use milena_engine::group::records::{Encoded, Record, Written};
+use milena_engine::group::{Decision, DroppedTopic, GroupId, GroupShard, Reply, Request, Watched};
+use milena_engine::types::{Monotonic, Now, ProducerId, TopicId, Waiter};
+use milena_protocol::batch::Codec;
+use milena_protocol::{DecodeError, EncodeError, Encoder};
+
+use super::machine::{EventNames, Machine};
+use super::{OFFSETS_TOPIC, Shard, options};
+use crate::replica::Replicas;
+
+impl Shard<GroupShard> {
+    /// Up to `limit` group IDs after `after`, for metrics. Like [`Shard::watch`], it may show uncommitted state.
+    pub(crate) fn ids_after(&self, after: Option<&GroupId>, limit: usize) -> Vec<GroupId> {
+        self.with_machine(|machine| machine.ids_after(after, limit)).unwrap_or_default()
+    }
+
+    pub(crate) fn watch(&self, group: &GroupId) -> Option<Watched> {
+        self.with_machine(|machine| machine.watch(group))?
+    }
+
+    /// Removes the offsets of deleted topics.
+    pub(super) fn drop_topics(&self, topics: &[DroppedTopic]) {
+        self.notify(Request::DropTopics(topics.to_vec()));
+    }
+}
+
+impl Machine for GroupShard {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    const EVENTS: EventNames = EventNames {
+        loaded: "groups_loaded",
+        not_loaded: "groups_not_loaded",
+        unknown_record: "unknown_group_record",
+        decision_refused: "group_decision_refused",
+        lost: "groups_lost",
+        panicked: "group_shard_panicked",
+    };
+
+    type Request = Request;
+    type Reply = Reply;
+    type Record = Record;
+    type Decision = Decision;
+
+    fn new(broker: &Replicas) -> Self {
+        Self::new(options(&broker.options.config()))
+    }
+
+    fn codec(broker: &Replicas) -> Codec {
+        // The option was validated when it was read.
+        Codec::from_attributes(i16::from(broker.config.groups.offsets.compression_codec)).unwrap_or(Codec::None)
+    }
+
+    fn activate(&mut self, broker: &Replicas, now: Now) -> Decision {
+        self.see(broker.image());
+        self.set_options(options(&broker.options.config()));
+        self.activate(now)
+    }
+
+    /// Drops topics that were deleted while no coordinator was there to remove their offsets.
+    fn reconcile(&self, broker: &Replicas) -> Option<Request> {
+        let image = broker.image();
+        let is_gone = |topic: &DroppedTopic| match topic.id {
+            // Committed before Kafka recorded IDs, or in a transaction.
+            TopicId::NONE => image.topic(topic.name.as_str()).is_none(),
+            id => image.topic_by_id(id).is_none(),
+        };
+        let gone: Vec<_> = self.committed_topics().into_iter().map(|(name, id)| DroppedTopic { name, id }).filter(is_gone).collect();
+        (!gone.is_empty()).then_some(Request::DropTopics(gone))
+    }
+
+    fn decide(&mut self, broker: &Replicas, now: Now, request: Request) -> Decision {
+        self.see(broker.image());
+        self.decide(now, request)
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.next_deadline()
+    }
+
+    fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Decision {
+        self.see(broker.image());
+        self.on_deadline(now)
+    }
+
+    fn records(decision: &Decision) -> &[Record] {
+        &decision.records
+    }
+
+    fn apply(&mut self, broker: &Replicas, decision: Decision) -> Vec<(Waiter, Reply)> {
+        decision.records.into_iter().for_each(|record| self.replay(record, Written::Plainly));
+        decision.rebalances.iter().for_each(|cause| broker.metrics.group_rebalances.count(*cause));
+        decision.replies
+    }
+
+    fn take_back(&mut self, now: Now, decision: Decision) -> Vec<Waiter> {
+        self.take_back(now, decision)
+    }
+
+    fn encode(record: &Record, out: &mut Encoder) -> Result<Encoded, EncodeError> {
+        record.encode(out)
+    }
+
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, DecodeError> {
+        Record::decode(key, value)
+    }
+
+    fn replay(&mut self, record: Record, written: Written) {
+        self.replay(record, written);
+    }
+
+    fn replay_end_of_transaction(&mut self, producer: ProducerId, committed: bool) {
+        self.replay_end_of_transaction(producer, committed);
+    }
+}

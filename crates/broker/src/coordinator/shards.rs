@@ -1,0 +1,75 @@
+//! The shards of one coordinator on this broker: one for each partition of its topic that the broker leads.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use milena_engine::types::PartitionIndex;
+use tokio::task::JoinSet;
+
+use super::machine::Machine;
+use super::{CoordinatorError, Shard, partition_of};
+use crate::replica::Replicas;
+
+#[derive(Debug)]
+pub(super) struct Shards<M: Machine> {
+    shards: RwLock<BTreeMap<PartitionIndex, Arc<Shard<M>>>>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl<M: Machine> Default for Shards<M> {
+    fn default() -> Self {
+        Self { shards: RwLock::default(), tasks: Mutex::default() }
+    }
+}
+
+impl<M: Machine> Shards<M> {
+    /// The shard that `key` hashes to, if it is on this broker.
+    pub(super) fn find(&self, broker: &Replicas, key: &str) -> Result<Arc<Shard<M>>, CoordinatorError> {
+        let index = partition_of(broker.image().topic(M::TOPIC).ok_or(CoordinatorError::NotCoordinator)?, key);
+        let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
+        shards.get(&index).map(Arc::clone).ok_or(CoordinatorError::NotCoordinator)
+    }
+
+    /// In partition order.
+    pub(super) fn all(&self) -> Vec<Arc<Shard<M>>> {
+        self.shards.read().unwrap_or_else(PoisonError::into_inner).values().map(Arc::clone).collect()
+    }
+
+    /// Starts a shard for each partition that this broker has begun to lead, and retires those of the others.
+    pub(super) fn follow_partitions(&self, broker: &Arc<Replicas>) {
+        let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
+        let hosted = broker.partitions.hosted();
+        let mut before = std::mem::take(&mut *shards);
+        let partitions = hosted.by_name(M::TOPIC).into_iter().flat_map(|topic| topic.partitions());
+        for partition in partitions.filter(|partition| !partition.is_out_of_service()) {
+            let Some(tenure) = partition.tenure() else { continue };
+            let is_current = before.get(&partition.index).is_some_and(|it| Arc::ptr_eq(&it.partition, partition) && it.tenure == tenure);
+            let kept = if is_current { before.remove(&partition.index) } else { None };
+            shards.insert(partition.index, kept.unwrap_or_else(|| self.start(broker, Shard::new(broker, Arc::clone(partition), tenure))));
+        }
+        before.values().for_each(|shard| shard.retire());
+    }
+
+    /// Retires the shards whose partitions went out of service.
+    pub(super) fn retire_failed(&self) {
+        let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
+        for (_, shard) in shards.extract_if(.., |_, shard| shard.partition.is_out_of_service()) {
+            shard.retire();
+        }
+    }
+
+    fn start(&self, broker: &Arc<Replicas>, shard: Shard<M>) -> Arc<Shard<M>> {
+        let shard = Arc::new(shard);
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        // Collects the tasks of retired shards.
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(Arc::clone(&shard).run(Arc::clone(broker)));
+        shard
+    }
+
+    /// Returns when every shard's task has ended, which they do once the broker is stopping.
+    pub(super) async fn ended(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        while tasks.join_next().await.is_some() {}
+    }
+}

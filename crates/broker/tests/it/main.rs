@@ -27,6 +27,7 @@ mod power;
 mod power_safe;
 mod public_paths;
 mod quorum;
+mod replication;
 mod request_limits;
 mod telemetry;
 mod topics;

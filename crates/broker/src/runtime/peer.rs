@@ -5,7 +5,7 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use milena_client::wire::{self, Header, Request, ResponseError};
 use milena_os::Os;
 use milena_os::net::Stream;
@@ -13,6 +13,8 @@ use milena_protocol::{EncodeError, Encoder};
 
 /// A response buffer grows by at most this much beyond the bytes received, so a wrong size prefix cannot exhaust memory.
 const READ_STEP_BYTES: usize = 4 << 20;
+/// A smaller response releases the buffer, so that an idle connection holds no memory.
+const REUSED_FROM_BYTES: usize = 1024;
 
 /// The host and port of another node's listener.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,12 +56,14 @@ pub(crate) struct Peer {
     stream: Option<Stream>,
     correlation_id: i32,
     encoder: Encoder,
+    /// The buffer of the last response, reused once the caller has dropped it. Zeroing and faulting in a new one costs as much as the copy.
+    buffer: Bytes,
 }
 
 impl Peer {
     pub(crate) fn new(os: Os, address: Address, client_id: &str) -> Self {
         let client_id = Bytes::copy_from_slice(client_id.as_bytes());
-        Self { os, address, client_id, stream: None, correlation_id: 0, encoder: Encoder::new() }
+        Self { os, address, client_id, stream: None, correlation_id: 0, encoder: Encoder::new(), buffer: Bytes::new() }
     }
 
     pub(crate) fn address(&self) -> &Address {
@@ -98,7 +102,13 @@ impl Peer {
             None => self.connect().await.map_err(PeerError::Connect)?,
         };
         stream.write_all(&self.encoder.buf).await?;
-        let frame = read_frame(&stream).await?;
+        let mut buffer = std::mem::take(&mut self.buffer).try_into_mut().unwrap_or_default();
+        let length = read_frame(&stream, &mut buffer).await?;
+        let buffer = buffer.freeze();
+        let frame = buffer.slice(..length);
+        if length >= REUSED_FROM_BYTES {
+            self.buffer = buffer;
+        }
         Ok((stream, frame))
     }
 
@@ -150,16 +160,16 @@ impl Peer {
     }
 }
 
-async fn read_frame(stream: &Stream) -> Result<Bytes, PeerError> {
+/// Reads a frame into the front of `buffer`, and returns its length.
+async fn read_frame(stream: &Stream, buffer: &mut BytesMut) -> Result<usize, PeerError> {
     let mut size = [0; 4];
     stream.read_exact(&mut size).await?;
     let size = i32::from_be_bytes(size);
     let length = usize::try_from(size).map_err(|_| PeerError::FrameSize(size))?;
-    let mut frame = Vec::new();
-    while frame.len() < length {
-        let filled = frame.len();
-        frame.resize(length.min(filled + READ_STEP_BYTES), 0);
-        stream.read_exact(&mut frame[filled..]).await?;
+    for start in (0..length).step_by(READ_STEP_BYTES) {
+        let end = length.min(start + READ_STEP_BYTES);
+        buffer.resize(end.max(buffer.len()), 0);
+        stream.read_exact(&mut buffer[start..end]).await?;
     }
-    Ok(frame.into())
+    Ok(length)
 }

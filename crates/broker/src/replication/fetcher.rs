@@ -168,7 +168,7 @@ impl Fetcher {
     async fn await_flush(&mut self) {
         let deadline = self.broker.monotonic() + FLUSH_WAIT;
         while let Some(partition) = self.flushing.last() {
-            if partition.readiness(self.leader, self.registration.waiter()) != Readiness::Flushing {
+            if partition.readiness(&self.broker, self.leader, self.registration.waiter()) != Readiness::Flushing {
                 self.flushing.pop();
                 continue;
             }
@@ -186,7 +186,7 @@ impl Fetcher {
         let (now, mut recheck) = (broker.monotonic(), None);
         session.begin(request);
         slots.retain(|key, slot| {
-            let readiness = slot.partition.readiness(*leader, registration.waiter());
+            let readiness = slot.partition.readiness(broker, *leader, registration.waiter());
             let allowance = broker.allowance(Side::Follower, &slot.partition, broker.cluster.node);
             let (sent, due) = match readiness {
                 Readiness::Ready(_) if slot.backoff.until > now => (None, Some(slot.backoff.until)),

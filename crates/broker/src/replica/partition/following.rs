@@ -45,14 +45,20 @@ pub(crate) struct Response<'a> {
 }
 
 impl Partition {
-    /// Whether it can fetch from `leader`. If it is flushing, `by` is woken when that ends.
-    pub(crate) fn readiness(&self, leader: BrokerId, by: Waiter) -> Readiness {
+    /// Whether it can fetch from `leader`, whose log start it adopts. If it is flushing, `by` is woken when that ends.
+    pub(crate) fn readiness(&self, broker: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
         let Ok(mut state) = self.lock() else { return if self.is_truncated() { Readiness::Truncating } else { Readiness::Gone } };
         if state.truncation.is_some() {
             return Readiness::Truncating;
         }
         if state.replica.following() != Some(leader) {
             return Readiness::Gone;
+        }
+        // Here rather than with the response, because the high watermark may reach it only after the flush.
+        let start = state.leader_start.min(state.replica.high_watermark());
+        if start > state.start_on_disk() {
+            state.start_to_come = start;
+            broker.replication.log_start_moved.notify_one();
         }
         let log = &state.log;
         let stored = if Planted::FetchBeforeDurable.is_on() { log.end() } else { log.acknowledgeable() };
@@ -64,7 +70,7 @@ impl Partition {
         Readiness::Ready(Position { leader_epoch: state.replica.epoch(), end: stored, last_epoch, log_start: log.start() })
     }
 
-    /// Appends the leader's records and adopts its high watermark and log start. The caller performs `turns` before it awaits anything.
+    /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.
     ///
     /// Errors: the transaction index could not be written.
     pub(crate) fn copy(
@@ -88,11 +94,7 @@ impl Partition {
         state.replica.on_leader_high_watermark(response.high_watermark);
         let mut woken = Vec::new();
         self.on_ends(&mut state, &mut woken);
-        let start = response.log_start.min(state.replica.high_watermark());
-        if start > state.start_on_disk() {
-            state.start_to_come = start;
-            broker.replication.log_start_moved.notify_one();
-        }
+        state.leader_start = response.log_start;
         drop(state);
         broker.waiters.wake(&woken);
         if effects.aborted.is_empty() { Ok(()) } else { self.perform(&effects).map(drop) }

@@ -83,7 +83,7 @@ impl Truncating<'_> {
         let marks = Marks { clean: false, recovery_point, log_start: Some(log_start), cleaned_to, resume: resume.map(|(_, point)| point) };
         let opened = broker.log_directories.reopen(folder, marks, *log.options(), broker.now())?;
         let (topic, index, from, to) = (&*partition.topic, partition.index.get(), log.end().get(), opened.log.end().get());
-        if to < high_watermark.get() {
+        if to.max(log.start().get()) < high_watermark.get() {
             // Only an unclean election elects a leader that lacks them.
             tracing::warn!(topic, partition = index, from, to, high_watermark = high_watermark.get(), "committed_records_truncated");
         } else {

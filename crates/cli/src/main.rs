@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+mod cluster;
 mod configuration;
 mod log_queue;
 mod logging;
@@ -32,6 +33,7 @@ struct Arguments {
 enum Command {
     Server(server::Arguments),
     Storage(storage::Arguments),
+    Cluster(cluster::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -44,6 +46,7 @@ fn main() -> ExitCode {
     let done = match Arguments::parse_from(words).command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments),
     };
     match done {
         Ok(()) => {

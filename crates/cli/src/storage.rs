@@ -111,7 +111,7 @@ fn load(file: &Path) -> anyhow::Result<BrokerConfig> {
 }
 
 /// No id begins with a dash, or scripts would take it for an option.
-fn random_uuid(os: &Os) -> String {
+pub(crate) fn random_uuid(os: &Os) -> String {
     loop {
         let text = Uuid(os.entropy.uuid()).to_string();
         if !text.starts_with('-') {

@@ -8,6 +8,7 @@
 #![deny(clippy::undocumented_unsafe_blocks)]
 
 mod cgroup;
+pub mod child;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

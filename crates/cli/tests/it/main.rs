@@ -1,5 +1,6 @@
 //! The binary as a person or a script meets it: words in, exit code and text out.
 
+mod cluster;
 mod life;
 mod refusals;
 mod storage;

@@ -1,0 +1,81 @@
+//! `milena cluster`: runs a local cluster, and inspects or rebalances any cluster through its admin APIs.
+//!
+//! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `plan` (what should move) and `moves`.
+
+mod local;
+mod moves;
+mod plan;
+mod rebalance;
+mod snapshot;
+mod status;
+mod throttle;
+mod up;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Subcommand;
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
+use milena_config::properties::Properties;
+use milena_os::disk::Disk;
+
+/// Run a local cluster, or inspect and rebalance a running one.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Up(up::Arguments),
+    Status(status::Arguments),
+    Rebalance(rebalance::RebalanceArguments),
+    Decommission(rebalance::DecommissionArguments),
+}
+
+#[derive(Debug, clap::Args)]
+struct Connection {
+    /// Brokers to contact first.
+    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:9092")]
+    bootstrap_server: String,
+    /// Properties for the admin client, such as default.api.timeout.ms.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
+    match &arguments.command {
+        Command::Up(arguments) => runtime.block_on(up::run(arguments)),
+        Command::Status(arguments) => runtime.block_on(status::run(arguments)),
+        Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),
+        Command::Decommission(arguments) => runtime.block_on(rebalance::decommission(arguments)),
+    }
+}
+
+impl Connection {
+    /// `timeout` limits each call, unless the command configuration sets another limit.
+    fn admin(&self, timeout: Duration) -> anyhow::Result<Admin> {
+        let mut config = ClientConfig::new("").client_id("milena-cluster").api_timeout(timeout).request_timeout(timeout / 2);
+        if let Some(file) = &self.command_config {
+            let context = || format!("cannot read {}", file.display());
+            for (name, value) in Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?.iter() {
+                config = config.set(name, value)?;
+            }
+        }
+        config.warnings().iter().for_each(|warning| eprintln!("milena: {warning}"));
+        Ok(Admin::new(config.bootstrap_servers(&self.bootstrap_server))?)
+    }
+}
+
+/// Such as "1 partition" or "2 partitions".
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,125 @@
+//! Reads the brokers and partitions of a running cluster. The parts come from several requests and may differ slightly in age.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+use milena_client::admin::{Admin, LogDir};
+use milena_client::{ErrorCode, TopicPartition};
+use tokio::task::JoinSet;
+
+use super::plan::{self, BrokerState};
+
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub(super) cluster_id: String,
+    /// Registered brokers, by id.
+    pub(super) brokers: BTreeMap<i32, Broker>,
+    pub(super) partitions: Partitions,
+}
+
+pub(super) type Partitions = BTreeMap<TopicPartition, Partition>;
+
+#[derive(Debug)]
+pub(super) struct Broker {
+    pub(super) address: String,
+    pub(super) rack: Option<String>,
+    pub(super) fenced: bool,
+    /// `None` if the broker is fenced or did not respond.
+    pub(super) storage: Option<Storage>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Storage {
+    pub(super) cordoned: bool,
+    pub(super) offline_directories: Vec<String>,
+    /// In bytes.
+    pub(super) sizes: BTreeMap<TopicPartition, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Partition {
+    pub(super) internal: bool,
+    pub(super) leader: Option<i32>,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+}
+
+impl Snapshot {
+    pub(super) async fn take(admin: &Admin) -> anyhow::Result<Self> {
+        let cluster = admin.describe_cluster_with_fenced().await.context("cannot describe the cluster")?;
+        let mut storage = storage(admin, cluster.nodes.iter().filter(|node| !node.fenced).map(|node| node.id)).await;
+        let brokers = cluster.nodes.into_iter().map(|node| {
+            let address = format!("{}:{}", node.host, node.port);
+            (node.id, Broker { address, rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) })
+        });
+        Ok(Self { cluster_id: cluster.id, brokers: brokers.collect(), partitions: partitions(admin).await? })
+    }
+
+    pub(super) fn plan(&self, goal: plan::Goal) -> Result<Vec<plan::Move>, plan::PlanError> {
+        let brokers = self.brokers.iter().map(|(id, broker)| plan::Broker { id: *id, rack: broker.rack.clone(), state: broker.state() });
+        let partitions = self.partitions.iter().map(|(name, partition)| plan::Partition {
+            topic: name.topic().to_owned(),
+            index: name.partition(),
+            internal: partition.internal,
+            replicas: partition.replicas.clone(),
+        });
+        plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal)
+    }
+
+    /// The size of the partition's largest replica, in bytes.
+    pub(super) fn size(&self, partition: &TopicPartition) -> u64 {
+        self.brokers.values().filter_map(|broker| broker.storage.as_ref()?.sizes.get(partition).copied()).max().unwrap_or(0)
+    }
+}
+
+impl Broker {
+    pub(super) fn state(&self) -> BrokerState {
+        match &self.storage {
+            None => BrokerState::Down,
+            Some(storage) if storage.cordoned => BrokerState::Cordoned,
+            Some(_) => BrokerState::Active,
+        }
+    }
+}
+
+pub(super) async fn partitions(admin: &Admin) -> anyhow::Result<Partitions> {
+    let names: Vec<String> = admin.list_topics().await.context("cannot list the topics")?.into_iter().map(|topic| topic.name).collect();
+    let mut partitions = Partitions::new();
+    if names.is_empty() {
+        return Ok(partitions);
+    }
+    for (name, topic) in admin.describe_topics(&names).await.context("cannot describe the topics")? {
+        let topic = match topic {
+            Ok(topic) => topic,
+            // Deleted since it was listed.
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
+            Err(error) => return Err(error).with_context(|| format!("cannot describe the topic {name}")),
+        };
+        for partition in topic.partitions {
+            let state = Partition { internal: topic.internal, leader: partition.leader, replicas: partition.replicas, isr: partition.isr };
+            partitions.insert(TopicPartition::new(&name, partition.index), state);
+        }
+    }
+    Ok(partitions)
+}
+
+/// Asks the brokers concurrently. Those that do not respond are left out.
+pub(super) async fn storage(admin: &Admin, brokers: impl Iterator<Item = i32>) -> BTreeMap<i32, Storage> {
+    let request = |id| {
+        let admin = admin.clone();
+        async move { admin.describe_log_dirs(id).await.ok().map(|directories| (id, Storage::of(directories))) }
+    };
+    brokers.map(request).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().collect()
+}
+
+impl Storage {
+    fn of(directories: Vec<LogDir>) -> Self {
+        let (online, offline): (Vec<_>, Vec<_>) = directories.into_iter().partition(|directory| directory.error.is_none());
+        let replicas = online.iter().flat_map(|directory| &directory.replicas).filter(|replica| !replica.future);
+        Self {
+            cordoned: online.iter().all(|directory| directory.cordoned),
+            offline_directories: offline.into_iter().map(|directory| directory.path).collect(),
+            sizes: replicas.map(|replica| (replica.partition.clone(), u64::try_from(replica.size).unwrap_or(0))).collect(),
+        }
+    }
+}

@@ -173,10 +173,15 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn connect(address: SocketAddr, target: Target, shape: Shape) -> Result<Self> {
+        Self::connect_to_leaders(&[address], target, shape)
+    }
+
+    /// Connection `n` goes to `leaders[n % leaders.len()]`: one server, or the leader of each of the target's partitions.
+    pub(crate) fn connect_to_leaders(leaders: &[SocketAddr], target: Target, shape: Shape) -> Result<Self> {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let batch = shape.batch()?;
         let mut connections = Vec::new();
-        for number in 0..shape.connections {
+        for (number, address) in (0..shape.connections).zip(leaders.iter().cycle()) {
             let stream = TcpStream::connect(address)?;
             stream.set_nodelay(true)?;
             stream.set_nonblocking(true)?;

@@ -4,6 +4,7 @@
 //!                  [--floor-threads N] [--set NAME=VALUE]... [--against HOST:PORT [--topic-option NAME=VALUE]...] [--gib N] [--mib N] [--client FILE]
 //!                  [WORKLOAD...]
 //!     milena-bench floor append|durable|bare|read PORT DIRECTORY THREADS
+//!     milena-bench produce TOPIC SECONDS LEADER...      (the load of `tests/system/cluster/bench`; one address per partition)
 //!
 //! With `--power-safe` both answer what is on stable storage; with `--bare-floor` the floor's answer would not outlive a power cut, because its
 //! journal is written over what no segment holds safely. `--against` measures a broker that somebody has started on this machine as a third in
@@ -37,6 +38,7 @@ mod workload;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use milena_system::server::Program;
@@ -115,6 +117,13 @@ fn run() -> Result<()> {
         && first == "floor"
     {
         return floor::serve(kind.parse()?, port.parse()?, directory.as_ref(), threads.parse()?);
+    }
+    if let [first, topic, seconds, leaders @ ..] = words.as_slice()
+        && first == "produce"
+        && !leaders.is_empty()
+    {
+        let leaders = leaders.iter().map(|leader| leader.parse()).collect::<Result<Vec<_>, _>>()?;
+        return workload::produce_to_leaders(topic, Duration::from_secs(seconds.parse()?), &leaders);
     }
     let (plan, chosen) = planned(words)?;
     println!("{} pairs of {} s, broker {}", plan.pairs, plan.seconds, plan.program.0.display());

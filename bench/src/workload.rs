@@ -1,6 +1,6 @@
 //! What is measured, by its number in the list of workloads.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::compaction::compaction;
 use crate::crowded::crowded;
 use crate::fetch;
 use crate::floor::PARTITIONS;
-use crate::load::{Generator, Sent, Shape};
+use crate::load::{Generator, Sent, Shape, Target};
 use crate::measure::{Rounds, rounds, spread};
 use crate::million::million;
 use crate::party::{Floor, of_broker, other, started, started_rolling, topic_options, wait_for};
@@ -77,6 +77,14 @@ const STEADY_BYTES_PER_SECOND: u64 = 20_000_000;
 
 pub(crate) fn small_records(plan: &Plan) -> Result<Rounds> {
     saturated(plan, "W1: 100 B records, 16 KiB batches, 64 connections x 5 in flight, acks=all", SMALL)
+}
+
+/// The load of `w1` on an existing topic, for the cluster benchmark. Prints the acknowledged bytes and the elapsed seconds.
+pub(crate) fn produce_to_leaders(topic: &str, length: Duration, leaders: &[SocketAddr]) -> Result<()> {
+    let target = Target::Broker { topic: topic.to_owned(), partitions: leaders.len() as u64 };
+    let sent = Generator::connect_to_leaders(leaders, target, SMALL)?.saturate(length)?;
+    println!("{} {}", sent.bytes, sent.seconds);
+    Ok(())
 }
 
 pub(crate) fn single_records(plan: &Plan) -> Result<Rounds> {

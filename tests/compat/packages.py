@@ -1,4 +1,5 @@
-"""What the clients and tools are installed from: Debian's packages, and Kafka's jars."""
+"""What the clients and tools are installed from: Debian's packages, PyPI, and Kafka's jars."""
+import hashlib
 import os
 import pathlib
 import shutil
@@ -30,3 +31,15 @@ def class_path(package, version, group="org.apache.kafka"):
         subprocess.run([*maven, f"-Dgroup={group}", f"-Dpackage={package}", f"-Dkafka={version}"], check=True, stdout=sys.stderr)
         pathlib.Path(f"{file}.new").rename(file)
     return file.read_text().strip()
+
+
+def python_with_clients():
+    """The interpreter of a virtual environment that has the pinned Python clients."""
+    wanted = HERE / "python" / "requirements.txt"
+    environment = CACHE / f"python-{hashlib.sha256(wanted.read_bytes()).hexdigest()[:12]}"
+    ready = environment / "ready"
+    if not ready.exists():
+        subprocess.run([sys.executable, "-m", "venv", "--clear", environment], check=True)
+        subprocess.run([environment / "bin" / "pip", "install", "--quiet", "-r", wanted], check=True, stdout=sys.stderr)
+        ready.touch()
+    return environment / "bin" / "python"

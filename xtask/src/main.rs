@@ -21,9 +21,13 @@ const USAGE: &str = "usage: cargo xtask <command>
   compat storage [--milena FILE]
                       on-disk compatibility with Apache Kafka (tests/compat/dump_log.py and adopt.py)
   system [ARGS]       kill -9, power cuts, failing disks, crowds (tests/system)
+  system cluster [ARGS]
+                      faults on three nodes under load (tests/system/cluster/run)
   simulate [SEEDS]    crashes of a simulated disk: seeds that are always the same, 400 or so many new ones, and every bug on purpose
   simulate --quick    the sample that CI runs: 60 seeds, no injected bugs
   bench [ARGS]        what it costs beside a bare loop (bench)
+  bench cluster [ARGS]
+                      CPU, stalls and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   release-check       all of the above and what is too long for every commit: 30 kills, 100 power cuts, 1,000 seeds, fuzzing, long benches
   release             the broker as it is handed out: built twice, the second time by what the first one did under load";
@@ -55,6 +59,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["compat", "tools", rest @ ..] => outside::tools(&root, rest),
         ["compat", "librdkafka", rest @ ..] => outside::librdkafka(&root, rest),
         ["compat", rest @ ..] => outside::compat(&root, rest),
+        ["system", "cluster", rest @ ..] => outside::cluster(&root, rest),
         ["system", rest @ ..] => outside::system(&root, rest),
         ["simulate"] => simulate::simulate(&root, "400"),
         ["simulate", "--quick"] => simulate::quick(&root),
@@ -63,6 +68,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["fuzz", seconds] => fuzz::fuzz(&root, Some(seconds)),
         ["release"] => release::release(&root).map(|milena| println!("{}", milena.display())),
         ["release-check"] => release_check::release_check(&root),
+        ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
         ["bench", rest @ ..] => outside::bench(&root, rest),
         _ => bail!("{USAGE}"),
     }

@@ -41,6 +41,18 @@ pub fn system(root: &Path, words: &[&str]) -> Result<()> {
     judge(root, &built(root, "milena-system")?, words)
 }
 
+/// Fault rounds and scenarios on a cluster of real processes.
+pub fn cluster(root: &Path, words: &[&str]) -> Result<()> {
+    judge(root, &root.join("tests/system/cluster/run"), words)
+}
+
+/// Measures a three-node cluster and Apache Kafka.
+pub fn cluster_bench(root: &Path, words: &[&str]) -> Result<()> {
+    let generator = built(root, "milena-bench")?;
+    let generator = generator.to_str().context("the target directory's name is not UTF-8")?;
+    judge(root, &root.join("tests/system/cluster/bench"), &[&["--generator", generator], words].concat())
+}
+
 /// What it costs beside a bare loop: the crate `bench`.
 pub fn bench(root: &Path, words: &[&str]) -> Result<()> {
     let program = built(root, "milena-bench")?;

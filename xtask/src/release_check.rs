@@ -14,6 +14,8 @@ use crate::{fuzz, outside, release, simulate, verify};
 const KILLS: &str = "30";
 /// Power cuts in the life of one broker.
 const CUTS: &str = "100";
+/// Faults injected into one three-node cluster.
+const FAULT_ROUNDS: &str = "60";
 /// Seeds of the simulation, each a world of its own.
 const SEEDS: &str = "0..1000";
 
@@ -28,6 +30,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Kafka's storage", |root| outside::storage(root, &[])),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
+        ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
         ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
         ("fuzz", |root| fuzz::fuzz(root, None)),

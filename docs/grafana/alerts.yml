@@ -53,3 +53,32 @@ groups:
       - alert: MilenaStrangers
         expr: increase(milena_connections_failed_total[5m]) > 10
         annotations: {summary: "{{ $labels.instance }}: connections are sending invalid requests"}
+      # The next rule assumes one Prometheus job per cluster.
+      - alert: MilenaNoActiveController
+        expr: sum by (job) (milena_quorum_active_controller) == 0
+        for: 1m
+        annotations: {summary: "{{ $labels.job }}: the metadata quorum has no leader"}
+      - alert: MilenaVoterUnreachable
+        expr: milena_quorum_voters_unreachable > 0
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }}: the active controller cannot reach {{ $value }} voters"}
+      - alert: MilenaPartitionsOffline
+        expr: max by (job) (milena_cluster_partitions_offline) > 0
+        for: 1m
+        annotations: {summary: "{{ $labels.job }}: {{ $value }} partitions have no leader"}
+      - alert: MilenaUnderMinIsr
+        expr: milena_partitions_under_min_isr > 0
+        for: 1m
+        annotations: {summary: "{{ $labels.instance }}: {{ $value }} partitions refuse acks=all writes"}
+      - alert: MilenaUnderReplicated
+        expr: milena_partitions_under_replicated > 0
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }}: {{ $value }} partitions have a replica that is out of sync"}
+      - alert: MilenaIsrUnstable
+        expr: rate(milena_isr_shrinks_total[5m]) > 0
+        for: 15m
+        annotations: {summary: "{{ $labels.instance }}: followers keep dropping out of the ISR"}
+      - alert: MilenaInternalTopicsNotReplicated
+        expr: max by (job) (milena_cluster_internal_partitions_with_too_few_replicas) > 0
+        for: 1h
+        annotations: {summary: "{{ $labels.job }}: consumer offsets have too few replicas"}

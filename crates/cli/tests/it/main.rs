@@ -4,6 +4,7 @@ mod cluster;
 mod life;
 mod refusals;
 mod storage;
+mod tools;
 
 use std::process::{Command, Output, Stdio};
 

@@ -1,4 +1,4 @@
-//! `cargo xtask simulate [SEEDS]`: the crash simulation. CI runs the `--quick` sample.
+//! `cargo xtask simulate [SEEDS]`: the crash and cluster simulations. CI runs the `--quick` sample.
 //!
 //! Seeds that are always the same, then some that are new each time (they are printed, and so is the command that repeats a failure), then
 //! every bug on purpose until it is found. Those take a build of their own: a line in the engine asks for them.
@@ -12,18 +12,22 @@ use crate::verify;
 
 /// Seeds of each world that every run has.
 const FIXED: &str = "0..200";
+/// The cluster world's fixed seeds.
+const FIXED_CLUSTER: &str = "0..2000";
 /// Worlds at once.
 const JOBS: &str = "2";
 
 /// `fresh`: how many new seeds.
 pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
     run_seeds(root, FIXED, fresh)?;
+    run_cluster_seeds(root, FIXED_CLUSTER, fresh)?;
     injected_bugs(root)
 }
 
 /// A sample of the seeds, without the injected bugs and their separate build.
 pub fn quick(root: &Path) -> Result<()> {
-    run_seeds(root, "0..50", "10")
+    run_seeds(root, "0..50", "10")?;
+    run_cluster_seeds(root, "0..20", "4")
 }
 
 /// Checks that the simulation detects every injected bug.
@@ -37,6 +41,11 @@ fn run_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
     // `--table` also checks that a clean shutdown leaves nothing to repair.
     run(root, &simulator(root), &["--jobs", JOBS, "--seeds", fixed, "--table"])?;
     run(root, &simulator(root), &["--jobs", JOBS, "--fresh", fresh])
+}
+
+fn run_cluster_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
+    run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--seeds", fixed])?;
+    run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--fresh", fresh])
 }
 
 /// The debug build, which has overflow checks.

@@ -6,7 +6,7 @@
 //! clients remember before they go on. Half of the seeds run with `durability=power-safe`: then nothing that acks=all acknowledged goes with
 //! the power.
 //!
-//! Not here yet: several brokers, group membership, deletions of topics.
+//! Not here: several brokers (see `cluster_world`), group membership, deletions of topics.
 
 mod retrying_producer;
 

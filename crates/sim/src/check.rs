@@ -2,6 +2,7 @@
 
 pub mod acknowledged_survives;
 pub mod bytes_are_as_sent;
+pub mod cluster;
 pub mod commits_survive;
 pub mod compacted_keeps_latest;
 pub mod epochs_are_known;

@@ -13,8 +13,12 @@ use milena_sim::table::Table;
 use milena_sim::world::World;
 
 const USAGE: &str =
-    "milena-sim [--jobs N] [--world log|broker] [--plant BUG] (--seed N [--log] | --seeds A..B | --fresh COUNT) [--table [--at-least N]]
-milena-sim [--jobs N] --planted-all      plants every bug, each until a seed finds it";
+    "milena-sim [--jobs N] [--world log|broker|cluster] [--plant BUG] (--seed N [--log] | --seeds A..B | --fresh COUNT) [--table [--at-least N]]
+milena-sim [--jobs N] --planted-all      plants every bug, each until a seed finds it
+
+Without --world, the log and broker worlds run. --log prints each node's log, filtered by MILENA_TEST_LOG if that is set.";
+
+const LOG_FILTER: &str = "info,milena_broker::maintenance::cleaner=debug,milena_sim=debug,openraft=warn";
 
 struct Ask {
     worlds: Vec<World>,
@@ -48,11 +52,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     if ask.log {
-        tracing_subscriber::fmt()
-            .with_env_filter("info,milena_broker::maintenance::cleaner=debug,openraft=warn")
-            .with_writer(io::stderr)
-            .without_time()
-            .init();
+        milena_testkit::logs::to_stderr(std::env::var("MILENA_TEST_LOG").as_deref().unwrap_or(LOG_FILTER));
     }
     match if ask.planted_all { plant_all(ask.jobs) } else { run_seeds(ask) } {
         Ok(true) => ExitCode::SUCCESS,
@@ -127,7 +127,7 @@ fn report(world: World, seed: u64, outcome: &Outcome, planted: Option<Bug>, verb
             Some(bug) => (" --features planted", format!(" --plant {}", bug.name)),
             None => ("", String::new()),
         };
-        println!("  again: cargo run -p milena-sim{features} -- --world {}{plant} --seed {seed}", world.name());
+        println!("  again: cargo run -p milena-sim{features} -- --world {}{plant} --seed {seed} --log", world.name());
     }
     if verbose {
         println!(

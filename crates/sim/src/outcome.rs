@@ -9,7 +9,7 @@ pub struct Outcome {
     /// What clients of the world did.
     pub operations: u64,
     pub crashes: u64,
-    /// A hash over everything the disk was asked and answered.
+    /// A hash over every disk operation and, in a cluster, every network delivery.
     pub trace: u64,
     pub violations: Vec<Violation>,
     /// Which faults led through which ways of recovery.

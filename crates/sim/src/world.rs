@@ -8,26 +8,29 @@ use crate::check::Violation;
 use crate::outcome::Outcome;
 use crate::planted::{self, Bug};
 use crate::table::Table;
-use crate::{broker_world, log_world};
+use crate::{broker_world, cluster_world, log_world};
 
 /// See the module of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum World {
     Log,
     Broker,
+    Cluster,
 }
 
 impl World {
+    /// The single-node worlds, which run unless a world is named.
     pub const ALL: [Self; 2] = [Self::Log, Self::Broker];
 
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|world| world.name() == name)
+        Self::ALL.into_iter().chain([Self::Cluster]).find(|world| world.name() == name)
     }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Log => "log",
             Self::Broker => "broker",
+            Self::Cluster => "cluster",
         }
     }
 
@@ -43,6 +46,7 @@ impl World {
         let run = || match self {
             Self::Log => log_world::run(seed, planted),
             Self::Broker => broker_world::run(seed, planted),
+            Self::Cluster => cluster_world::run(seed),
         };
         let none = || Outcome { operations: 0, crashes: 0, trace: 0, violations: Vec::new(), table: Table::default() };
         let mut outcome = panic::catch_unwind(run).unwrap_or_else(|_| none());

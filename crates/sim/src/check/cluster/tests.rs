@@ -1,0 +1,78 @@
+use std::time::Duration;
+
+use super::*;
+use crate::cluster_world::history::{CommitRead, Commits, Entry, FinalLog, Observation, PARTITIONS, RecordId, Source};
+
+const PLAIN: Partition = PARTITIONS[0];
+const COMPACTED: Partition = PARTITIONS[2];
+
+/// Node 1 acknowledged records 0 to 7 of producer 1 in epoch 0, and node 2 replicated them. Records 2 and 7 share a key.
+fn healthy() -> History {
+    let mut history = History::default();
+    let entries: Vec<_> = (0..8).map(|number| Entry { offset: number.into(), id: record(number), leader_epoch: 0 }).collect();
+    for name in [PLAIN, COMPACTED] {
+        let partition = history.partition(name);
+        partition.idempotent_producers.insert(1, 0);
+        partition.observations.extend(entries.iter().map(|entry| seen(entry.offset, entry.id.number, Source::Acknowledged)));
+        partition.end =
+            Some(FinalLog { log_start: 0, high_watermark: 8, entries: entries.clone(), replicas: [(2, entries.clone())].into() });
+    }
+    history
+}
+
+fn record(number: u32) -> RecordId {
+    RecordId { producer: 1, number }
+}
+
+fn seen(offset: i64, number: u32, source: Source) -> Observation {
+    Observation { offset, id: record(number), source, node: 1, at: Duration::ZERO }
+}
+
+fn log(history: &mut History, partition: Partition) -> &mut FinalLog {
+    history.partition(partition).end.as_mut().unwrap()
+}
+
+fn violated(change: impl FnOnce(&mut History)) -> Vec<&'static str> {
+    let mut history = healthy();
+    change(&mut history);
+    durability(&history).into_iter().chain(always(&history)).map(|violation| violation.invariant).collect()
+}
+
+#[test]
+fn only_superseded_or_deleted_records_may_disappear() {
+    assert!(violated(|history| _ = log(history, COMPACTED).entries.remove(2)).is_empty());
+    assert_eq!(violated(|history| _ = log(history, COMPACTED).entries.remove(3)), ["records_survive", "replicas_are_equal"]);
+    assert_eq!(violated(|history| _ = log(history, PLAIN).entries.remove(2)), ["records_survive", "replicas_are_equal"]);
+    assert_eq!(violated(|history| log(history, PLAIN).log_start = 1), ["records_survive"]);
+}
+
+#[test]
+fn observations_must_agree_unless_they_are_of_acks_one() {
+    let with = |extra: Observation| {
+        violated(|history| {
+            history.partition(PLAIN).end = None;
+            history.partition(PLAIN).observations.push(extra);
+        })
+    };
+    assert!(with(seen(7, 8, Source::Appended)).is_empty());
+    assert_eq!(with(seen(7, 8, Source::Fetched)), ["one_value_per_offset"]);
+    assert_eq!(with(seen(8, 7, Source::Fetched)), ["no_duplicates"]);
+    assert_eq!(with(seen(-1, 8, Source::Fetched)), ["order_is_kept"]);
+}
+
+#[test]
+fn a_diverged_replica_and_a_second_leader_are_found() {
+    assert_eq!(violated(|history| log(history, PLAIN).replicas.get_mut(&2).unwrap()[4].leader_epoch = 1), ["replicas_are_equal"]);
+    assert_eq!(violated(|history| _ = history.leaders.insert(("events-0".to_owned(), 0, 2))), ["one_leader_per_epoch"]);
+    assert!(violated(|history| _ = history.leaders.insert(("events-0".to_owned(), 1, 2))).is_empty());
+}
+
+#[test]
+fn a_commit_may_only_be_replaced_by_an_uncertain_one() {
+    let read = |found| {
+        let commits = Commits { acknowledged: Some(5), uncertain: [6].into(), unanswered: [3].into() };
+        let read = CommitRead { group: "g".to_owned(), partition: PLAIN, found, commits, node: 1, at: Duration::ZERO };
+        violated(|history| history.commit_reads.push(read)).is_empty()
+    };
+    assert_eq!([None, Some(3), Some(4), Some(5), Some(6)].map(read), [false, true, false, true, true]);
+}

@@ -1,0 +1,245 @@
+//! Injects overlapping faults and repairs each after a random time.
+//!
+//! Fault model: two-way and one-way partitions, slow links, connection resets, slow disks, pauses, wall-clock jumps, controlled
+//! shutdowns, and kills and power loss of one node, several or all. A node may come back with a wiped disk, and can be hit
+//! while it starts or stops.
+//!
+//! `min.insync.replicas=2` tolerates one replica that loses acknowledged data (by a wipe, or by power loss under `page-cache`), so a
+//! second such fault waits until the cluster is healthy again. [`Mode::Lossy`] lifts this rule.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use milena_os::entropy::Random;
+use milena_testkit::TestCluster;
+use milena_testkit::cluster::{CLIENT_IP, Roles, Status};
+
+use super::plan::{Mode, Plan};
+use super::session::Shared;
+use super::{inspect, pick, shuffled};
+
+const TICK: Duration = Duration::from_millis(50);
+
+pub(super) struct Faults<'a> {
+    cluster: &'a mut TestCluster,
+    plan: &'a Plan,
+    shared: Rc<Shared>,
+    random: Random,
+    /// When each repair is due.
+    repairs: BTreeMap<Repair, Duration>,
+    /// A node has lost data at some time.
+    data_lost: bool,
+    voter_wiped: bool,
+    pub(super) crashes: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Repair {
+    Network,
+    Disk(i32),
+    Resume(i32),
+    Start(i32),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Crash {
+    Kill,
+    PowerLoss,
+    Wipe,
+}
+
+impl<'a> Faults<'a> {
+    pub(super) fn new(cluster: &'a mut TestCluster, plan: &'a Plan, shared: &Rc<Shared>, random: Random) -> Self {
+        Self {
+            cluster,
+            plan,
+            shared: Rc::clone(shared),
+            random,
+            repairs: BTreeMap::new(),
+            data_lost: false,
+            voter_wiped: false,
+            crashes: 0,
+        }
+    }
+
+    pub(super) async fn inject_for(&mut self, length: Duration) {
+        let (end, mut next) = (self.shared.now() + length, Duration::ZERO);
+        while self.shared.now() < end {
+            if self.shared.now() >= next {
+                self.record_leaders();
+                self.inject().await;
+                next = self.shared.now() + self.random.duration(&(TICK..=self.plan.fault_interval));
+            }
+            self.tick().await;
+        }
+    }
+
+    /// Repairs everything, and waits until the cluster is healthy or `deadline` passes.
+    pub(super) async fn recover(&mut self, deadline: Duration) -> Result<(), String> {
+        self.repairs.values_mut().for_each(|due| *due = Duration::ZERO);
+        loop {
+            self.tick().await;
+            let health =
+                if self.repairs.is_empty() { inspect::health(self.cluster) } else { Err(format!("waiting for {:?}", self.repairs)) };
+            if health.is_ok() || self.shared.now() >= deadline {
+                self.record_leaders();
+                return health;
+            }
+        }
+    }
+
+    async fn tick(&mut self) {
+        self.shared.os.clock.sleep(TICK).await;
+        for id in self.cluster.ids() {
+            if let Status::Failed(reason) = self.cluster.status(id) {
+                self.shared.history.borrow_mut().node_failures.push((id, format!("{reason} (at {:.3?})", self.shared.now())));
+                self.cluster.kill(id).await;
+                self.schedule(Repair::Start(id));
+            }
+        }
+        let now = self.shared.now();
+        let due: Vec<Repair> = self.repairs.iter().filter(|(_, due)| **due <= now).map(|(repair, _)| *repair).collect();
+        for repair in due {
+            match repair {
+                Repair::Network => self.cluster.heal(),
+                Repair::Disk(id) => self.cluster.disk(id).set_latency(self.plan.disk_latency.clone()),
+                Repair::Resume(id) => self.cluster.resume(id),
+                Repair::Start(id) if self.cluster.status(id) == Status::Down => self.cluster.begin_start(id),
+                // Still shutting down.
+                Repair::Start(_) => continue,
+            }
+            tracing::info!(?repair, "repair");
+            self.repairs.remove(&repair);
+        }
+    }
+
+    async fn inject(&mut self) {
+        let node = self.target();
+        let mut several = shuffled(&mut self.random, self.cluster.ids());
+        several.truncate(if self.random.chance(600) { several.len() } else { 2 });
+        match self.random.below(100) {
+            0..14 => self.partition(node),
+            14..24 => self.degrade_links(node),
+            24..30 => self.reset_connections(node),
+            30..38 => self.slow_disk(node),
+            38..47 => self.pause(node),
+            47..51 => self.jump_clock(node),
+            51..61 => self.stop(node),
+            61..72 => self.crash(&[node], Crash::Kill).await,
+            72..83 => self.crash(&[node], Crash::PowerLoss).await,
+            83..86 => self.crash(&several, Crash::Kill).await,
+            86..93 => self.crash(&several, Crash::PowerLoss).await,
+            _ if self.may_wipe(node) => self.crash(&[node], Crash::Wipe).await,
+            _ => {}
+        }
+    }
+
+    /// A wiped voter stays out of the quorum, so only one of three can be spared.
+    fn may_wipe(&self, node: i32) -> bool {
+        let is_voter = |id: &i32| self.cluster.roles(*id) != Roles::Broker;
+        !is_voter(&node) || (!self.voter_wiped && self.cluster.ids().into_iter().filter(is_voter).count() >= 3)
+    }
+
+    /// Any node, with a bias towards partition leaders.
+    fn target(&mut self) -> i32 {
+        let mut candidates = self.cluster.ids();
+        let broker = *pick(&mut self.random, &self.cluster.broker_ids());
+        candidates.extend(inspect::partitions(self.cluster, broker).iter().filter_map(|state| state.leader));
+        *pick(&mut self.random, &candidates)
+    }
+
+    fn partition(&mut self, node: i32) {
+        let side = [node, if self.random.chance(300) { self.target() } else { node }];
+        tracing::info!(?side, "fault_partition");
+        self.cluster.partition(&side);
+        self.schedule(Repair::Network);
+    }
+
+    /// Blocks or slows one direction of some of the node's links, those to the clients included.
+    fn degrade_links(&mut self, node: i32) {
+        let ip = self.cluster.address(node).ip();
+        let (outbound, block) = (self.random.chance(500), self.random.chance(650));
+        let others = self.cluster.ids().into_iter().map(|id| self.cluster.address(id).ip()).chain([CLIENT_IP]);
+        for other in others.filter(|other| *other != ip && self.random.chance(600)) {
+            let (from, to) = if outbound { (ip, other) } else { (other, ip) };
+            tracing::info!(%from, %to, block, "fault_link");
+            if block {
+                self.cluster.network().block(from, to);
+            } else {
+                self.cluster.network().set_link_delay(from, to, Duration::from_millis(50)..=Duration::from_millis(900));
+            }
+        }
+        self.schedule(Repair::Network);
+    }
+
+    fn reset_connections(&mut self, node: i32) {
+        tracing::info!(node, "fault_reset");
+        let others = self.cluster.ids().into_iter().filter(|id| *id != node).map(|id| self.cluster.address(id).ip());
+        others.chain([CLIENT_IP]).for_each(|other| self.cluster.network().reset_connections(self.cluster.address(node).ip(), other));
+    }
+
+    fn slow_disk(&mut self, node: i32) {
+        let slowest = Duration::from_millis(*pick(&mut self.random, &[200, 600, 2000]));
+        tracing::info!(node, ?slowest, "fault_slow_disk");
+        self.cluster.disk(node).set_latency(slowest / 4..=slowest);
+        self.schedule(Repair::Disk(node));
+    }
+
+    fn pause(&mut self, node: i32) {
+        tracing::info!(node, "fault_pause");
+        self.cluster.pause(node);
+        self.schedule(Repair::Resume(node));
+    }
+
+    /// The jumps of a run stay well below `message.timestamp.after.max.ms`.
+    fn jump_clock(&mut self, node: i32) {
+        let ms = *pick(&mut self.random, &[-300_000, -5_000, 5_000, 300_000]);
+        tracing::info!(node, ms, "fault_clock_jump");
+        self.cluster.jump_clock(node, ms);
+    }
+
+    fn stop(&mut self, node: i32) {
+        if self.cluster.status(node) == Status::Running {
+            tracing::info!(node, "fault_stop");
+            self.cluster.begin_stop(node);
+            self.schedule(Repair::Start(node));
+        }
+    }
+
+    async fn crash(&mut self, nodes: &[i32], crash: Crash) {
+        let loses_data = crash == Crash::Wipe || (crash == Crash::PowerLoss && self.plan.mode == Mode::PageCache);
+        if loses_data && self.plan.mode != Mode::Lossy {
+            if nodes.len() > 1 || (self.data_lost && inspect::health(self.cluster).is_err()) {
+                return;
+            }
+            self.data_lost = true;
+        }
+        self.voter_wiped |= crash == Crash::Wipe && self.cluster.roles(nodes[0]) != Roles::Broker;
+        tracing::info!(?nodes, ?crash, "fault_crash");
+        self.crashes += 1;
+        match crash {
+            Crash::Kill => self.cluster.kill_all(nodes).await,
+            Crash::PowerLoss | Crash::Wipe => self.cluster.power_off(nodes).await,
+        }
+        for node in nodes {
+            if crash == Crash::Wipe {
+                self.cluster.wipe(*node);
+            }
+            self.schedule(Repair::Start(*node));
+        }
+    }
+
+    /// Some faults end before any timeout notices them, others after all have expired.
+    fn schedule(&mut self, repair: Repair) {
+        let longest = Duration::from_millis(*pick(&mut self.random, &[300, 2500, 6000]));
+        let due = self.shared.now() + self.random.duration(&(Duration::ZERO..=longest));
+        self.repairs.entry(repair).or_insert(due);
+    }
+
+    fn record_leaders(&self) {
+        let states = self.cluster.broker_ids().into_iter().flat_map(|broker| inspect::partitions(self.cluster, broker));
+        let leaders = states.filter_map(|state| Some((state.log, state.leader_epoch, state.leader?)));
+        self.shared.history.borrow_mut().leaders.extend(leaders);
+    }
+}

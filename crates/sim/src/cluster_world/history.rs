@@ -1,0 +1,156 @@
+//! What the clients of the cluster world observed, and what the cluster held at the end. The checks read nothing else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+/// A topic and a partition index.
+pub type Partition = (&'static str, i32);
+
+/// The topic with `cleanup.policy=compact`.
+pub const COMPACTED_TOPIC: &str = "table";
+pub const PARTITIONS: [Partition; 3] = [("events", 0), ("events", 1), (COMPACTED_TOPIC, 0)];
+
+/// Identifies a record. Its key and value follow from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordId {
+    pub producer: u32,
+    /// Counts the producer's records in the order it created them.
+    pub number: u32,
+}
+
+impl RecordId {
+    /// Most keys are reused soon, so compaction has work. The others are unique, so their loss cannot pass for compaction.
+    pub fn key(self) -> u64 {
+        if self.number.is_multiple_of(3) {
+            (u64::from(self.producer) + 1) << 32 | u64::from(self.number)
+        } else {
+            u64::from(self.number % 5)
+        }
+    }
+
+    pub fn value(self) -> Vec<u8> {
+        let repeats = if self.number.is_multiple_of(17) { 200 } else { 1 + self.number as usize % 8 };
+        [self.producer.to_be_bytes(), self.number.to_be_bytes()].concat().repeat(repeats)
+    }
+
+    /// Returns `None` unless `value` is exactly the value of some record.
+    pub fn from_value(value: &[u8]) -> Option<Self> {
+        let (producer, rest) = value.split_first_chunk()?;
+        let id = Self { producer: u32::from_be_bytes(*producer), number: u32::from_be_bytes(*rest.first_chunk()?) };
+        (id.value() == value).then_some(id)
+    }
+}
+
+impl fmt::Display for RecordId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "record {} of producer {}", self.number, self.producer)
+    }
+}
+
+/// A record in a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entry {
+    pub offset: i64,
+    pub id: RecordId,
+    pub leader_epoch: i32,
+}
+
+/// A node's statement that a record is at an offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Observation {
+    pub offset: i64,
+    pub id: RecordId,
+    pub source: Source,
+    pub node: i32,
+    pub at: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// An `acks=all` response to the first attempt, so this node appended the record.
+    Acknowledged,
+    /// An `acks=all` response to a retry. An earlier leader may have appended the record.
+    AcknowledgedRetry,
+    /// An `acks=1` response, which promises nothing.
+    Appended,
+    Fetched,
+}
+
+impl fmt::Display for Observation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at offset {} ({:?}, node {}, {:.3?})", self.id, self.offset, self.source, self.node, self.at)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct PartitionHistory {
+    /// Includes the final read.
+    pub observations: Vec<Observation>,
+    /// The highest offset that a DeleteRecords request named.
+    pub deleted_below: i64,
+    /// The base offset of each idempotent producer's last acknowledged batch; 0 before the first.
+    pub idempotent_producers: BTreeMap<u32, i64>,
+    /// `None` if the cluster did not recover.
+    pub end: Option<FinalLog>,
+}
+
+impl PartitionHistory {
+    /// The observations of committed records.
+    pub fn committed(&self) -> impl Iterator<Item = &Observation> {
+        self.observations.iter().filter(|seen| seen.source != Source::Appended)
+    }
+}
+
+/// A partition after the faults and the clients have stopped.
+#[derive(Debug, Default)]
+pub struct FinalLog {
+    pub log_start: i64,
+    pub high_watermark: i64,
+    /// Fetched from the leader.
+    pub entries: Vec<Entry>,
+    /// Read from the segment files of each replica.
+    pub replicas: BTreeMap<i32, Vec<Entry>>,
+}
+
+/// The offset commits of one group for one partition. Each commit has a higher value than the one before.
+#[derive(Debug, Default, Clone)]
+pub struct Commits {
+    pub acknowledged: Option<i64>,
+    /// Commits that may have taken effect after the acknowledged one.
+    pub uncertain: BTreeSet<i64>,
+    /// Commits without a response, which the network may deliver at any later time.
+    pub unanswered: BTreeSet<i64>,
+}
+
+/// An OffsetFetch result from a node known to have been the coordinator since the group's last commit.
+#[derive(Debug)]
+pub struct CommitRead {
+    pub group: String,
+    pub partition: Partition,
+    pub found: Option<i64>,
+    pub commits: Commits,
+    pub node: i32,
+    pub at: Duration,
+}
+
+#[derive(Debug, Default)]
+pub struct History {
+    pub partitions: BTreeMap<Partition, PartitionHistory>,
+    pub commit_reads: Vec<CommitRead>,
+    /// The log (`topic-index`), leader epoch and leader of every leadership that any node reported.
+    pub leaders: BTreeSet<(String, i32, i32)>,
+    /// Responses that are malformed or that the protocol rules out.
+    pub invalid_responses: Vec<String>,
+    /// Nodes that failed to start, or stopped by themselves, on a healthy disk.
+    pub node_failures: Vec<(i32, String)>,
+    /// What was still not working when the time for recovery ran out.
+    pub stalled: Vec<String>,
+    pub requests: u64,
+}
+
+impl History {
+    pub fn partition(&mut self, partition: Partition) -> &mut PartitionHistory {
+        self.partitions.entry(partition).or_default()
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads the nodes' metadata images and segment files directly, which no fault can delay.
+
+use std::path::Path;
+
+use milena_testkit::TestCluster;
+use milena_testkit::cluster::{LOG_DIR, Status};
+
+use super::consumer::decode;
+use super::history::{Entry, Partition};
+
+/// A partition in one broker's metadata image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct PartitionState {
+    /// `topic-index`.
+    pub(super) log: String,
+    pub(super) leader: Option<i32>,
+    pub(super) leader_epoch: i32,
+    pub(super) replicas: Vec<i32>,
+    isr: Vec<i32>,
+    is_moving: bool,
+}
+
+/// Empty if the broker is not running.
+pub(super) fn partitions(cluster: &TestCluster, broker: i32) -> Vec<PartitionState> {
+    let Some(image) = cluster.inspect(broker, |server| server.broker().image()) else { return Vec::new() };
+    let states = image.topics().flat_map(|topic| {
+        topic.partitions.iter().map(|(index, partition)| PartitionState {
+            log: format!("{}-{}", topic.name, index.0),
+            leader: partition.leader.map(|leader| leader.0),
+            leader_epoch: partition.leader_epoch.0,
+            replicas: partition.replicas.iter().map(|id| id.0).collect(),
+            isr: partition.isr.iter().map(|id| id.0).collect(),
+            is_moving: !partition.adding.is_empty() || !partition.removing.is_empty(),
+        })
+    });
+    states.collect()
+}
+
+/// Succeeds if all nodes run, all brokers agree, and every partition has a leader, a full ISR and no reassignment in progress.
+pub(super) fn health(cluster: &TestCluster) -> Result<(), String> {
+    if let Some(id) = cluster.ids().into_iter().find(|id| cluster.status(*id) != Status::Running) {
+        return Err(format!("node {id} is {:?}", cluster.status(id)));
+    }
+    let brokers = cluster.broker_ids();
+    let states = partitions(cluster, brokers[0]);
+    if let Some(other) = brokers[1..].iter().find(|other| partitions(cluster, **other) != states) {
+        return Err(format!("brokers {} and {other} have different metadata", brokers[0]));
+    }
+    let is_degraded = |state: &&PartitionState| state.leader.is_none() || state.is_moving || state.isr.len() < state.replicas.len();
+    states.iter().find(is_degraded).map_or(Ok(()), |state| Err(format!("{state:?}")))
+}
+
+/// The records in a replica's segment files.
+pub(super) fn stored_entries(cluster: &TestCluster, broker: i32, partition: Partition) -> Result<Vec<Entry>, String> {
+    let (disk, directory) = (cluster.disk(broker), Path::new(LOG_DIR).join(format!("{}-{}", partition.0, partition.1)));
+    let mut segments = disk.peek_names(&directory);
+    segments.retain(|name| name.ends_with(".log"));
+    segments.sort();
+    let bytes: Vec<u8> = segments.iter().filter_map(|name| disk.peek(&directory.join(name))).flatten().collect();
+    decode(&bytes).map(|(entries, _)| entries)
+}

@@ -1,0 +1,83 @@
+//! Sends admin requests during the faults: reassignments, elections, DeleteRecords and DescribeQuorum. Any of them may fail.
+
+use std::time::Duration;
+
+use milena_protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
+use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+
+use super::history::{PARTITIONS, Partition};
+use super::plan::Mode;
+use super::session::Session;
+
+const TIMEOUT_MS: i32 = 1000;
+const TIMEOUT: Duration = Duration::from_millis(1500);
+
+pub(super) async fn run(mut session: Session) {
+    while !session.shared.finishing.get() {
+        match session.random.below(10) {
+            0..3 => reassign(&mut session).await,
+            3..5 => elect(&mut session).await,
+            5..7 => delete_records(&mut session, PARTITIONS[1]).await,
+            _ => describe_quorum(&mut session).await,
+        }
+        session.idle(1200).await;
+    }
+}
+
+/// Moves a partition to three random brokers, or cancels its move.
+async fn reassign(session: &mut Session) {
+    let offsets = [("__consumer_offsets", 0), ("__consumer_offsets", 1)];
+    let partition = *super::pick(&mut session.random, &[&PARTITIONS[..], &offsets].concat());
+    let mut replicas = super::shuffled(&mut session.random, session.shared.brokers.keys().copied().collect());
+    replicas.truncate(3);
+    let replicas = session.random.chance(850).then_some(replicas);
+    tracing::info!(?partition, ?replicas, "reassign");
+    let target = ReassignablePartition { partition_index: partition.1, replicas, ..Default::default() };
+    let topic = ReassignableTopic { name: partition.0.to_owned(), partitions: vec![target], ..Default::default() };
+    let request = AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: vec![topic], ..Default::default() };
+    let node = session.any_broker();
+    session.call(node, &request, 0, TIMEOUT).await;
+}
+
+async fn elect(session: &mut Session) {
+    let unclean = session.shared.mode == Mode::Lossy && session.random.chance(500);
+    tracing::info!(unclean, "elect_leaders");
+    let request =
+        ElectLeadersRequest { election_type: i8::from(unclean), topic_partitions: None, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let node = session.any_broker();
+    session.call(node, &request, 2, TIMEOUT).await;
+}
+
+/// Keeps each idempotent producer's last acknowledged batch, without which a new replica could not detect its duplicates.
+async fn delete_records(session: &mut Session, partition: Partition) {
+    let leader = session.locate(partition).await.leader_id;
+    let offset = {
+        let mut history = session.shared.history.borrow_mut();
+        let history = history.partition(partition);
+        let limit = history.idempotent_producers.values().min().copied().unwrap_or(0);
+        let offset = (limit - i64::try_from(session.random.below(20)).expect("small")).max(0);
+        history.deleted_below = history.deleted_below.max(offset);
+        offset
+    };
+    tracing::info!(?partition, offset, leader, "delete_records");
+    let target = DeleteRecordsPartition { partition_index: partition.1, offset, ..Default::default() };
+    let topic = DeleteRecordsTopic { name: partition.0.to_owned(), partitions: vec![target], ..Default::default() };
+    let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let response = session.call(leader, &request, 2, TIMEOUT).await;
+    let code = response.and_then(|mut response| Some(response.topics.pop()?.partitions.pop()?.error_code));
+    tracing::debug!(?code, "delete_records_result");
+}
+
+async fn describe_quorum(session: &mut Session) {
+    let topic = TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![PartitionData::default()], ..Default::default() };
+    let node = session.any_broker();
+    let response = session.call(node, &DescribeQuorumRequest { topics: vec![topic], ..Default::default() }, 1, TIMEOUT).await;
+    let quorum = response.and_then(|mut response| response.topics.pop()?.partitions.pop());
+    if let Some(quorum) = quorum.filter(|quorum| quorum.error_code == 0 && quorum.leader_id >= 0) {
+        session.shared.history.borrow_mut().leaders.insert(("__cluster_metadata-0".to_owned(), quorum.leader_epoch, quorum.leader_id));
+    }
+}

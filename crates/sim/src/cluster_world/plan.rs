@@ -1,0 +1,89 @@
+//! What a seed decides before the run: topology, durability, timeouts and speeds.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use milena_os::entropy::Random;
+use milena_testkit::TestCluster;
+use milena_testkit::cluster::ClusterBuilder;
+
+#[derive(Debug, Clone)]
+pub(super) struct Plan {
+    combined: usize,
+    controllers: usize,
+    brokers: usize,
+    pub(super) mode: Mode,
+    /// The scheduler's step, and so the least network delay.
+    pub(super) step: Duration,
+    pub(super) network_delay: RangeInclusive<Duration>,
+    pub(super) disk_latency: RangeInclusive<Duration>,
+    session_timeout_ms: u64,
+    replica_lag_ms: u64,
+    /// The longest time between two faults.
+    pub(super) fault_interval: Duration,
+    /// A full index rolls the segment, so a small one gives segments of a few batches.
+    pub(super) index_bytes: u64,
+}
+
+/// The durability setting, and which faults stay within its promise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Nothing acknowledged is lost, however many nodes crash or lose power.
+    PowerSafe,
+    /// Nothing acknowledged is lost, however many processes crash. One node at a time may lose power.
+    PageCache,
+    /// `page-cache` with unrestricted power loss and unclean elections. Data may be lost, but the replicas must converge.
+    Lossy,
+}
+
+impl Plan {
+    pub(super) fn new(random: &mut Random) -> Self {
+        let (combined, controllers, brokers) = match random.below(10) {
+            0..4 => (3, 0, 0),
+            4..7 => (3, 0, 1),
+            7..9 => (0, 1, 4),
+            _ => (0, 3, 3),
+        };
+        let mode = match random.below(10) {
+            0..6 => Mode::PowerSafe,
+            6..9 => Mode::PageCache,
+            _ => Mode::Lossy,
+        };
+        let mut pick = |choices: &[u64]| *super::pick(random, choices);
+        let ms = Duration::from_millis;
+        Self {
+            combined,
+            controllers,
+            brokers,
+            mode,
+            step: ms(pick(&[3, 6, 10, 10])),
+            network_delay: ms(0)..=ms(pick(&[0, 10, 30])),
+            disk_latency: ms(0)..=ms(pick(&[0, 5, 20, 60])),
+            session_timeout_ms: pick(&[1500, 3000]),
+            replica_lag_ms: pick(&[1000, 2000, 5000]),
+            fault_interval: ms(pick(&[800, 2000, 4000])),
+            index_bytes: pick(&[96, 240, 1 << 20]),
+        }
+    }
+
+    pub(super) fn cluster(&self) -> ClusterBuilder {
+        let options = [
+            ("durability", if self.mode == Mode::PowerSafe { "power-safe" } else { "page-cache" }),
+            ("min.insync.replicas", "2"),
+            ("broker.heartbeat.interval.ms", "500"),
+            ("broker.session.timeout.ms", &self.session_timeout_ms.to_string()),
+            ("replica.lag.time.max.ms", &self.replica_lag_ms.to_string()),
+            ("replica.high.watermark.checkpoint.interval.ms", "2000"),
+            ("leader.imbalance.check.interval.seconds", "5"),
+            ("offsets.topic.num.partitions", "2"),
+            ("log.index.interval.bytes", "200"),
+            ("log.roll.ms", "4000"),
+            ("log.cleaner.backoff.ms", "1000"),
+            ("log.retention.check.interval.ms", "2000"),
+            ("log.initial.task.delay.ms", "1000"),
+            ("log.segment.delete.delay.ms", "1000"),
+        ];
+        let nodes = TestCluster::builder().combined(self.combined).controllers(self.controllers).brokers(self.brokers);
+        nodes.options(&options).disk_latency(self.disk_latency.clone())
+    }
+}

@@ -14,9 +14,9 @@ use milena_sim::world::World;
 
 const USAGE: &str =
     "milena-sim [--jobs N] [--world log|broker|cluster] [--plant BUG] (--seed N [--log] | --seeds A..B | --fresh COUNT) [--table [--at-least N]]
-milena-sim [--jobs N] --planted-all      plants every bug, each until a seed finds it
+milena-sim [--jobs N] [--world WORLD] --planted-all      plants every bug, each until a seed finds it
 
-Without --world, the log and broker worlds run. --log prints each node's log, filtered by MILENA_TEST_LOG if that is set.";
+Without --world, seeds run the log and broker worlds. --log prints each node's log, filtered by MILENA_TEST_LOG if that is set.";
 
 const LOG_FILTER: &str = "info,milena_broker::maintenance::cleaner=debug,milena_sim=debug,openraft=warn";
 
@@ -25,6 +25,8 @@ struct Ask {
     seeds: Range<u64>,
     planted: Option<Bug>,
     planted_all: bool,
+    /// What `planted_all` plants.
+    bugs: Vec<Bug>,
     /// Threads, each with a world of its own.
     jobs: usize,
     /// Say which faults led through which ways of recovery, and fail where one was met that cannot be.
@@ -41,7 +43,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let Some(ask) = parse(&arguments) else {
         eprintln!("{USAGE}\nbugs:");
-        for bug in Bug::ALL {
+        for bug in Bug::of_all_worlds() {
             eprintln!("  {:28} {}", bug.name, bug.what);
         }
         return ExitCode::from(2);
@@ -54,7 +56,7 @@ fn main() -> ExitCode {
     if ask.log {
         milena_testkit::logs::to_stderr(std::env::var("MILENA_TEST_LOG").as_deref().unwrap_or(LOG_FILTER));
     }
-    match if ask.planted_all { plant_all(ask.jobs) } else { run_seeds(ask) } {
+    match if ask.planted_all { plant_all(ask.jobs, ask.bugs) } else { run_seeds(ask) } {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -97,13 +99,14 @@ fn run_seeds(ask: Ask) -> io::Result<bool> {
 }
 
 /// Whether every bug was found.
-fn plant_all(jobs: usize) -> io::Result<bool> {
+fn plant_all(jobs: usize, bugs: Vec<Bug>) -> io::Result<bool> {
     // Some are found by an assertion, which needs no backtrace.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut found = vec![None; Bug::ALL.len()];
-    jobs::run(jobs, Bug::ALL.len() as u64, find, |(at, by)| found[at] = by)?;
+    let mut found = vec![None; bugs.len()];
+    let searched = bugs.clone();
+    jobs::run(jobs, bugs.len() as u64, move |at| find(&searched, at), |(at, by)| found[at] = by)?;
     println!("{:28} {:7} {:>10}  found by", "bug", "world", "seeds");
-    for (bug, found) in Bug::ALL.into_iter().zip(&found) {
+    for (bug, found) in bugs.iter().zip(&found) {
         let (seeds, by) = found.as_ref().map_or((SEEDS_MAX, "NOTHING"), |(seed, violation)| (seed + 1, violation.invariant));
         println!("{:28} {:7} {seeds:>10}  {by}", bug.name, bug.world.name());
     }
@@ -111,10 +114,13 @@ fn plant_all(jobs: usize) -> io::Result<bool> {
 }
 
 /// The first seed that finds a bug, and what it finds.
-fn find(at: u64) -> (usize, Option<(u64, Violation)>) {
+fn find(bugs: &[Bug], at: u64) -> (usize, Option<(u64, Violation)>) {
     let at = usize::try_from(at).expect("one of them");
-    let bug = Bug::ALL[at];
-    let found = (0..SEEDS_MAX).find_map(|seed| Some((seed, bug.world.run_with(seed, Some(bug)).violations.into_iter().next()?)));
+    let bug = bugs[at];
+    // A seed that also fails without the bug proves nothing.
+    let first_violation = |seed, bug: Option<Bug>| bugs[at].world.run_with(seed, bug).violations.into_iter().next();
+    let found =
+        (0..SEEDS_MAX).find_map(|seed| Some((seed, first_violation(seed, Some(bug)).filter(|_| first_violation(seed, None).is_none())?)));
     (at, found)
 }
 
@@ -146,6 +152,7 @@ fn parse(arguments: &[String]) -> Option<Ask> {
         seeds: 0..0,
         planted: None,
         planted_all: false,
+        bugs: Bug::of_all_worlds(),
         jobs: 1,
         table: false,
         at_least: 0,
@@ -165,7 +172,11 @@ fn parse(arguments: &[String]) -> Option<Ask> {
                 ask.planted = Some(bug);
             }
             "--jobs" => ask.jobs = words.next()?.parse().ok()?,
-            "--world" => ask.worlds = vec![World::named(words.next()?)?],
+            "--world" => {
+                let world = World::named(words.next()?)?;
+                ask.worlds = vec![world];
+                ask.bugs.retain(|bug| bug.world == world);
+            }
             "--seed" => {
                 let seed = words.next()?.parse().ok()?;
                 ask.seeds = seed..seed + 1;

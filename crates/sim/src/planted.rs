@@ -44,6 +44,7 @@ const fn line(name: &'static str, what: &'static str, world: World, planted: Pla
 }
 
 impl Bug {
+    /// The bugs of the single-node worlds.
     pub const ALL: [Self; 20] = [
         left_out("acknowledge-before-sync", "the journal's writes are not synced", World::Broker, Operation::Sync, "/milena-journal."),
         left_out("skip-directory-sync", "no directory is synced", World::Log, Operation::SyncDirectory, "/"),
@@ -78,8 +79,23 @@ impl Bug {
         left_out("metadata-unsynced", "the metadata log is not synced", World::Broker, Operation::Sync, "/__cluster_metadata-0/0000"),
     ];
 
+    /// The bugs that only a cluster shows.
+    pub const REPLICATION: [Self; 6] = [
+        line("commit-ignores-followers", "the high watermark does not wait for followers", World::Cluster, Planted::CommitIgnoresFollowers),
+        line("skip-truncation", "a follower keeps a divergent tail", World::Cluster, Planted::SkipTruncation),
+        line("ack-after-resign", "a deposed leader acknowledges waiting appends", World::Cluster, Planted::AckAfterResign),
+        line("fetch-before-durable", "a follower reports records before they are durable", World::Cluster, Planted::FetchBeforeDurable),
+        line("replay-truncated", "journal replay restores truncated batches", World::Cluster, Planted::ReplayTruncated),
+        line("elect-outside-isr", "the controller elects a replica that is not in sync", World::Cluster, Planted::ElectOutsideIsr),
+    ];
+
+    /// The bugs of every world.
+    pub fn of_all_worlds() -> Vec<Self> {
+        [&Self::ALL[..], &Self::REPLICATION].concat()
+    }
+
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|bug| bug.name == name)
+        Self::of_all_worlds().into_iter().find(|bug| bug.name == name)
     }
 
     /// Whether it needs a line that this build may not have.
@@ -121,7 +137,7 @@ mod tests {
 
     #[test]
     fn every_bug_has_a_name_of_its_own() {
-        for bug in Bug::ALL {
+        for bug in Bug::of_all_worlds() {
             assert_eq!(Bug::named(bug.name), Some(bug));
         }
     }

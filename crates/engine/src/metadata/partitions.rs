@@ -15,6 +15,7 @@ use milena_config::{broker, topic};
 use crate::metadata::features::ELR;
 use crate::metadata::topics::directory;
 use crate::metadata::{ConfigResource, Image, Metadata, Partition, PartitionChange, Record, RecoveryState, Topic};
+use crate::planted::Planted;
 use crate::types::{BrokerId, PartitionIndex, TopicId};
 
 impl Image {
@@ -195,6 +196,7 @@ impl ChangeBuilder<'_> {
                 live().find(|id| next.last_known_elr.contains(id)).or_else(|| live().next())
             }
         };
+        let clean = clean.or_else(|| live().find(|_| Planted::ElectOutsideIsr.is_on()));
         let leader = clean.or_else(unclean);
         self.next.leader = leader;
         if let Some(leader) = leader.filter(|id| !self.next.isr.contains(id)) {

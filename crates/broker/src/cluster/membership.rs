@@ -12,12 +12,13 @@ use milena_engine::metadata::{
 };
 use milena_engine::types::{BrokerId, Monotonic, Offset};
 use milena_protocol::ErrorCode;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::cluster::Cluster;
 use crate::cluster::link::{Location, RETRY_PAUSE};
 use crate::cluster::remote::{Remote, RemoteError};
 use crate::controller::ControllerError;
+use crate::runtime::watch;
 
 /// How often a node that waits during startup logs why.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);

@@ -13,12 +13,12 @@ use milena_engine::metadata::Delta;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
-use tokio::sync::watch;
 
 use super::publisher::Mailbox;
 use super::snapshot::{Applied, Snapshot};
 use super::store::Store;
 use super::types::{LogId, RaftEntry, StoredMembership, Types, place};
+use crate::runtime::watch;
 
 #[derive(Debug)]
 pub(super) struct Machine {

@@ -27,6 +27,7 @@ mod network;
 mod observer;
 mod publisher;
 mod quorum;
+mod raft_runtime;
 mod rpc;
 mod service;
 mod snapshot;
@@ -50,7 +51,7 @@ use milena_engine::types::{BrokerId, Offset};
 use milena_os::Os;
 use milena_os::thread::run_apart;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use self::describe::Replica;
@@ -63,6 +64,7 @@ use self::voters::Change;
 pub(crate) use self::voters::VoterError;
 use crate::runtime::image::Published;
 use crate::runtime::peer::Address;
+use crate::runtime::watch;
 
 /// Requests that may wait for the loop; beyond it callers wait to be let in.
 const MAX_QUEUED: usize = 1024;

@@ -21,7 +21,6 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::Raft;
 use openraft::{Config, ServerState, SnapshotPolicy};
-use tokio::sync::watch;
 
 use super::ActiveController;
 use super::machine::Machine;
@@ -32,6 +31,7 @@ use super::store::Store;
 use super::types::{Ballot, Identity, LogId, Runtime, StoredMembership, Types, broker_id, epoch_of};
 use super::warnings::Warnings;
 use crate::runtime::peer::Address;
+use crate::runtime::watch;
 
 /// Lower bound of the timeouts, which the options allow to be 0.
 const MIN_TIMEOUT: Duration = Duration::from_millis(40);

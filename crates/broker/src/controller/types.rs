@@ -10,15 +10,15 @@ use openraft::impls::{BoxedErrorSource, Entry, InlineBatch, ProgressResponder, V
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use openraft::{EntryPayload, RaftTypeConfig};
 use openraft_rt::deterministic_rng::DeterministicRng;
-use openraft_rt_tokio::TokioRuntime;
 
+use super::raft_runtime::OrderedRuntime;
 use crate::runtime::peer::Address;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Types;
 
 /// Draws openraft's random numbers from a seed, so a simulation repeats. Calls that spawn tasks must run inside `Runtime::scope`.
-pub(super) type Runtime = DeterministicRng<TokioRuntime>;
+pub(super) type Runtime = DeterministicRng<OrderedRuntime>;
 pub(super) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(super) type LogId = LogIdOf<Types>;
 pub(super) type Payload = EntryPayload<Facts, u64, Voter>;

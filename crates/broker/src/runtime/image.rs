@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use milena_engine::metadata::{Delta, Image};
 use milena_engine::types::Offset;
-use tokio::sync::watch;
+
+use crate::runtime::watch;
 
 /// Called with the new image and what has changed since the last call. Must not wait for a publication: it runs inside one.
 pub type Subscriber = Box<dyn FnMut(&Arc<Image>, &Delta) + Send>;

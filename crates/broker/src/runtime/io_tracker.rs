@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use milena_os::clock::Clock;
 use milena_os::thread::{JobLost, Worker};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
+
+use crate::runtime::watch;
 
 /// Who looks so much later than he wanted to was stopped, with the whole process or machine; and so were those whose calls have ended since.
 pub(crate) const LATE: Duration = Duration::from_secs(1);

@@ -12,3 +12,4 @@ pub(crate) mod peer;
 pub mod refusal;
 pub(crate) mod shutdown;
 pub mod waiters;
+pub(crate) mod watch;

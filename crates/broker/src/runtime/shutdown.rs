@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::sync::watch;
+use crate::runtime::watch;
 
 /// Why a broker stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,9 +50,8 @@ impl Stopping {
 
     /// Returns when the broker begins to stop.
     pub async fn begun(&self) -> Stop {
-        let mut word = self.word.subscribe();
-        let stop = word.wait_for(Option::is_some).await;
-        stop.ok().and_then(|stop| stop.clone()).unwrap_or(Stop::Asked)
+        let _ = self.word.subscribe().wait_for(Option::is_some).await;
+        self.word().unwrap_or(Stop::Asked)
     }
 
     /// Whether the broker has begun to stop. Costs a load.

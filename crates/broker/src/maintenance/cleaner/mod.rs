@@ -33,7 +33,6 @@ use milena_engine::log::Log;
 use milena_engine::log::compact::{Candidate, KeyMemory, Plan};
 use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId};
 use milena_os::thread::{JobLost, Worker};
-use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use self::pass::{Pass, PassError, Progress};
@@ -43,6 +42,7 @@ use crate::maintenance::Maintenance;
 use crate::replica::partition::Partition;
 use crate::runtime::dirty_flag::DirtyFlag;
 use crate::runtime::io_tracker::{self, UnderWay};
+use crate::runtime::watch;
 
 /// Bytes that a thread moves before it looks whether it is to go on.
 const TURN_BYTES: u64 = 8 << 20;

@@ -10,10 +10,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use milena_engine::log::relocate::Relocation;
 use milena_engine::types::{Offset, Waiter};
-use tokio::sync::watch;
 
 use super::{OutOfService, Partition, Site};
 use crate::replica::Replicas;
+use crate::runtime::watch;
 
 /// It goes on.
 const UNDER_WAY: u8 = 0;

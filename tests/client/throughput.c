@@ -60,6 +60,7 @@ int main(int argc, char **argv) {
     int producing = strcmp(argv[1], "produce") == 0;
     rd_kafka_conf_t *conf = rd_kafka_conf_new();
     set(conf, "bootstrap.servers", argv[2]);
+    set(conf, "enable.metrics.push", "false");
     for (int index = 6; index < argc; index++) {
         char *value = strchr(argv[index], '=');
         if (!value) fail("a property must be NAME=VALUE");

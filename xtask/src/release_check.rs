@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{built, run};
+use crate::command::{built, cargo_with, run};
 use crate::{fuzz, outside, release, simulate, verify};
 
 /// Kills of the real process at random moments.
@@ -29,6 +29,12 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Kafka's tools", |root| outside::tools(root, &[])),
         ("Kafka's storage", |root| outside::storage(root, &[])),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
+        ("Rust client", |root| client(root, &["mixed", "outside"])),
+        ("Rust client on Kafka", |root| client(root, &["--kafka", "suite", "mixed"])),
+        ("Rust client through failovers", |root| {
+            cargo_with(root, ("MILENA_TEST_RECORDS", "5000000"), &["test", "--package", "milena-client", "--test", "it", "failover::"])
+        }),
+        ("Rust client speed", |root| client(root, &["speed"])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
         ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
@@ -53,6 +59,10 @@ pub fn release_check(root: &Path) -> Result<()> {
         }
     }
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
+}
+
+fn client(root: &Path, words: &[&str]) -> Result<()> {
+    run(root, &root.join("tests/client/run"), words)
 }
 
 /// What is handed out is what is measured.

@@ -20,7 +20,6 @@
 //! consumer.close().await
 //! # }
 //! ```
-#![allow(dead_code, unused_imports, reason = "the admin client that uses the rest of the core follows")]
 
 pub mod admin;
 mod backoff;

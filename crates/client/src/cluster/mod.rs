@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::discovery::Query;
 pub use self::metadata::Node;
-pub(crate) use self::metadata::{Metadata, PartitionMetadata, TopicMetadata, Topics};
+pub(crate) use self::metadata::{Metadata, Topics};
 pub(crate) use self::pool::Lane;
 use self::pool::Pool;
 pub(crate) use self::router::{Demand, Routed, Router, WakeAt};
@@ -29,7 +29,6 @@ use crate::wire::Request;
 use crate::{ClientConfig, Error, ErrorKind, Result, TopicPartition, lock};
 
 const GROUP_KEY: i8 = 0;
-const TRANSACTION_KEY: i8 = 1;
 
 /// Where a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,11 +37,8 @@ pub(crate) enum Target {
     Node(i32),
     /// With `bootstrap.servers`, the broker that metadata names as the controller; it forwards to the real one.
     Controller,
-    Leader(TopicPartition),
     /// The coordinator of this group.
     Group(String),
-    /// The coordinator of this transactional ID.
-    Transaction(String),
     /// `host:port`, whether or not metadata lists it.
     Address(String),
 }
@@ -121,11 +117,6 @@ impl Cluster {
     /// The node behind `target`, which must not be `Any` or `Address`.
     pub(crate) async fn coordinator(&self, target: &Target, deadline: Instant) -> Result<Node> {
         self.retry(deadline, || self.resolve(target)).await
-    }
-
-    /// [`call`](Self::call) for a request that is the same in every version. The response is not checked for errors.
-    pub(crate) async fn request<R: Request + Clone>(&self, target: &Target, deadline: Instant, request: &R) -> Result<R::Response> {
-        self.call(target, deadline, |_| Ok(request.clone()), Ok).await
     }
 
     /// Sends the request that `build` returns for the negotiated version, and passes the response to `check`.
@@ -217,27 +208,21 @@ impl Cluster {
             Target::Any | Target::Address(_) => {}
             Target::Node(id) => self.update(|metadata| drop(metadata.nodes.remove(id))),
             Target::Controller => self.update(|metadata| metadata.controller = -1),
-            Target::Leader(partition) => self.update(|metadata| drop(metadata.topics.remove(partition.topic()))),
             Target::Group(group) => drop(lock(&self.0.coordinators).remove(&(GROUP_KEY, group.clone()))),
-            Target::Transaction(id) => drop(lock(&self.0.coordinators).remove(&(TRANSACTION_KEY, id.clone()))),
         }
     }
 
     async fn resolve(&self, target: &Target) -> Result<Node> {
-        let topics = match target {
-            Target::Group(group) => return self.find_coordinator(GROUP_KEY, group).await,
-            Target::Transaction(id) => return self.find_coordinator(TRANSACTION_KEY, id).await,
-            Target::Leader(partition) => Topics::Named(vec![partition.topic().to_owned()]),
-            Target::Any | Target::Address(_) | Target::Node(_) | Target::Controller => Topics::None,
-        };
+        if let Target::Group(group) = target {
+            return self.find_coordinator(GROUP_KEY, group).await;
+        }
         let find = |metadata: &Metadata| match target {
             Target::Node(id) => metadata.node(*id).cloned(),
-            Target::Leader(partition) => metadata.node(metadata.leader(partition)?).cloned(),
             _ => metadata.node(metadata.controller).cloned().map_err(|_| Error::from(ErrorCode::NotController).context("no controller")),
         };
         match find(&self.cached()) {
             Ok(node) => Ok(node),
-            Err(_) => find(&*self.refresh(&Query::new(topics)).await?),
+            Err(_) => find(&*self.refresh(&Query::new(Topics::None)).await?),
         }
     }
 

@@ -5,6 +5,7 @@
 mod admin;
 mod bad_input;
 mod consuming;
+mod failover;
 mod fetch_faults;
 mod fixture;
 mod groups;

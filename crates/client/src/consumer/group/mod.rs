@@ -256,12 +256,13 @@ impl Group {
             (self.shared.config.commits_automatically() && !state.closed)
                 .then(|| state.commit_positions(|name, _| partitions.contains(name)))
         };
+        let deadline = deadline_after(self.shared.config.client.request_timeout);
         let result = match commit {
-            Some(commit) => self.shared.commit(commit, deadline_after(self.shared.config.client.request_timeout)).await,
+            Some(commit) => self.shared.commit(commit, deadline).await,
             None => Ok(()),
         };
         // Commits that the application has spawned get to finish first.
-        drop(self.shared.committed.lock().await);
+        drop(timeout_at(deadline, self.shared.committed.lock()).await);
         lock(&self.shared.state).retain(|name| !partitions.contains(name));
         result
     }

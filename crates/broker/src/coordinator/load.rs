@@ -38,7 +38,8 @@ pub(super) enum LoadError {
 
 /// An active machine without state, if the partition has no records.
 pub(super) fn of_nothing<M: Machine>(broker: &Replicas, partition: &Partition) -> Option<Loaded<M>> {
-    let view = partition.view().ok().filter(|view| view.log_start == view.log_end)?;
+    // A fetcher may have reserved offsets that it has yet to write.
+    let view = partition.look(|log, view| (view.log_start == log.reserved_end()).then_some(view)).ok()??;
     let mut machine = M::new(broker);
     let decision = machine.activate(broker, broker.now());
     assert!(M::records(&decision).is_empty(), "an empty shard has nothing to record");

@@ -31,7 +31,13 @@ pub struct Marks {
 pub fn recover(disk: &Disk, folder: &Path, marks: Marks, options: LogOptions, now: Now) -> io::Result<Recovered> {
     let mut files = Vec::new();
     for name in disk.read_dir(folder)? {
-        let found = disk.metadata(&folder.join(&name))?;
+        let found = match disk.metadata(&folder.join(&name)) {
+            // After a truncation, the cleaner or retention may still be deleting their temporary files.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && [".cleaned", ".deleted"].iter().any(|end| name.ends_with(end)) => {
+                continue;
+            }
+            found => found?,
+        };
         if !found.is_dir {
             files.push(FolderFile { name, size: found.len, modified: Timestamp(found.modified_ms) });
         }

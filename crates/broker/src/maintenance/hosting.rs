@@ -46,15 +46,19 @@ impl Hosting {
 /// Errors: folders are such that a person must look; or the broker cannot go on without a directory that failed.
 pub(crate) fn tidy(broker: &Maintenance, image: &Image) -> Result<(), DirectoryFailed> {
     let me = BrokerId(broker.config.node_id);
-    let mut assigned = BTreeMap::new();
+    let (mut assigned, mut reassigned) = (BTreeMap::new(), Vec::new());
     for topic in image.topics() {
+        let elsewhere = topic.partitions.iter().filter(|(_, published)| !published.replicas.contains(&me));
+        let keys = elsewhere.map(|(index, _)| Key { topic: topic.id, partition: *index });
+        reassigned.extend(keys.filter(|key| broker.log_directories.journals().any(|journal| journal.found(*key))));
         let mine = topic.partitions.iter().filter_map(|(index, registered)| {
             let directory = registered.directory(me)?;
             Some(((topic.name.to_string(), *index), Assigned { topic: topic.id, directory }))
         });
         assigned.extend(mine);
     }
-    while let Err(failed) = broker.log_directories.tidy(&assigned) {
+    // The fence comes first, as in `remove_reassigned`.
+    while let Err(failed) = broker.log_directories.fence_journals(&reassigned).and_then(|()| broker.log_directories.tidy(&assigned)) {
         if failed.source.kind() == io::ErrorKind::InvalidData || !broker.on_directory_error(&failed.directory, &failed.source) {
             return Err(failed);
         }
@@ -259,13 +263,17 @@ fn remove_reassigned(broker: &Maintenance, topics: &[&Topic]) {
     if gone.is_empty() {
         return;
     }
-    gone.iter().for_each(|partition| partition.resign(&mut woken));
+    for partition in &gone {
+        partition.resign(&mut woken);
+        partition.take_out_of_service(OutOfService::Deleted, &mut woken);
+    }
     broker.waiters.wake(&woken);
-    retire(broker, gone.iter().copied());
-    // The same partition may come back as an empty log, which its old journal entries must not be replayed into.
+    // The partition may come back as an empty log. Its journal entries must be void before its directory is gone.
     let keys: Vec<Key> = gone.iter().map(|partition| Key { topic: partition.topic_id, partition: partition.index }).collect();
     // An error stops the broker.
-    let _ = broker.fence_journals(&keys);
+    if broker.fence_journals(&keys).is_ok() {
+        retire(broker, gone.into_iter());
+    }
 }
 
 fn retire<'a>(broker: &Maintenance, partitions: impl Iterator<Item = &'a Arc<Partition>>) {

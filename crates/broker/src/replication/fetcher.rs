@@ -59,8 +59,6 @@ struct Slot {
     /// Its position in the request in flight.
     sent: Option<Position>,
     is_throttled: bool,
-    /// The leader's log start in this epoch. An empty log fetches from there even if it starts earlier, at the base of that batch.
-    leader_start: Option<(LeaderEpoch, Offset)>,
     backoff: Backoff,
 }
 
@@ -126,8 +124,7 @@ impl Fetcher {
         let key = Key { topic: partition.topic_id, partition: partition.index };
         // A partition that was queued before its truncation may arrive after its replacement.
         if !partition.is_out_of_service() {
-            let leader_start = self.slots.get(&key).and_then(|slot| slot.leader_start);
-            self.slots.insert(key, Slot { partition, sent: None, is_throttled: false, leader_start, backoff: Backoff::default() });
+            self.slots.insert(key, Slot { partition, sent: None, is_throttled: false, backoff: Backoff::default() });
         }
         self.backoff = Backoff::default();
     }
@@ -192,7 +189,7 @@ impl Fetcher {
                 Readiness::Ready(_) if slot.backoff.until > now => (None, Some(slot.backoff.until)),
                 Readiness::Ready(position) if allowance != Some(0) => (Some(position), None),
                 Readiness::Ready(_) | Readiness::Flushing => (None, Some(now + RECHECK)),
-                Readiness::Truncating | Readiness::Gone => (None, None),
+                Readiness::Gone => (None, None),
             };
             recheck = recheck.into_iter().chain(due).min();
             (slot.sent, slot.is_throttled) = (sent, allowance.is_some());
@@ -242,19 +239,19 @@ impl Fetcher {
         let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));
         let truncated = |has_effect: bool| if has_effect { Ok(()) } else { Err(FetchError::Inconsistent) };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            slot.leader_start = Some((sent.leader_epoch, log_start));
-            return truncated(slot.partition.truncate(broker, sent, |log| follower::after_out_of_range(log, log_start, high_watermark)));
+            return truncated(
+                slot.partition.truncate(broker, (sent, log_start), |log| follower::after_out_of_range(log, log_start, high_watermark)),
+            );
         }
         if data.error_code != 0 {
             return Err(FetchError::Refused(data.error_code));
         }
         if data.diverging_epoch.end_offset >= 0 {
             let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
-            return truncated(slot.partition.truncate(broker, sent, |log| follower::after_divergence(log, epoch, end)));
+            return truncated(slot.partition.truncate(broker, (sent, log_start), |log| follower::after_divergence(log, epoch, end)));
         }
         let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
         let records = Fetched::verify(bytes, sent.leader_epoch)?;
-        slot.leader_start = Some((sent.leader_epoch, log_start));
         if records.is_some() {
             broker.metrics.replication_fetched_bytes.add(bytes.len() as u64);
             self.flushing.push(Arc::clone(&slot.partition));
@@ -272,13 +269,10 @@ impl Fetcher {
 
 impl Slot {
     fn wanted(&self, position: Position, max_bytes: i32) -> FetchPartition {
-        let is_empty = position.log_start == position.end;
-        let leader_start =
-            self.leader_start.filter(|(epoch, _)| is_empty && *epoch == position.leader_epoch && position.last_epoch.get() < 0);
         FetchPartition {
             partition: self.partition.index.get(),
             current_leader_epoch: position.leader_epoch.get(),
-            fetch_offset: leader_start.map_or(position.end, |(_, start)| start.max(position.end)).get(),
+            fetch_offset: position.fetch_offset.get(),
             last_fetched_epoch: position.last_epoch.get(),
             log_start_offset: position.log_start.get(),
             partition_max_bytes: max_bytes,

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_engine::journal::Key;
+use tokio::sync::oneshot;
 
 use crate::maintenance::{Maintenance, hosting};
 use crate::replica::partition::Partition;
@@ -15,18 +17,28 @@ use crate::replica::partition::truncating::Truncating;
 
 /// Partitions per batch. None of them serves or fetches until its batch is complete.
 const BATCH_MAX: usize = 64;
+/// How long a batch may take after a hung housekeeping thread was replaced.
+const AFTER_HANG_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(broker: Arc<Maintenance>, on_replaced: impl Fn()) {
     loop {
         broker.replication.to_truncate.filled().await;
         for batch in broker.replication.to_truncate.take().chunks(BATCH_MAX) {
-            let (working, partitions) = (Arc::clone(&broker), batch.to_vec());
-            if broker.background.run(move || truncate(&working, &partitions)).await.is_none() {
-                // The thread panicked or hangs on a disk. Partitions on other disks must not stay assigned without replicating.
-                let stuck = || batch.iter().filter(|partition| !broker.is_offline(partition));
-                if let Some(partition) = stuck().next() {
-                    broker.stopping.fail(format!("the truncation of {}-{} did not complete", partition.topic, partition.index));
-                }
+            let (working, partitions, (done, finished)) = (Arc::clone(&broker), batch.to_vec(), oneshot::channel());
+            let job = move || {
+                truncate(&working, &partitions);
+                let _ = done.send(());
+            };
+            // This also returns when any disk hangs and the thread is replaced. The job may still run on the new one.
+            broker.background.run(job).await;
+            let completed = tokio::select! {
+                biased;
+                finished = finished => finished.is_ok(),
+                () = broker.os.clock.sleep(AFTER_HANG_LIMIT) => false,
+            };
+            // A partition on a healthy disk must not stay assigned without replicating.
+            if let Some(stuck) = batch.iter().find(|partition| !completed && !broker.is_offline(partition)) {
+                broker.stopping.fail(format!("the truncation of {}-{} did not complete", stuck.topic, stuck.index));
             }
             on_replaced();
         }

@@ -12,6 +12,7 @@ use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use milena_protocol::messages::produce_request::ProduceRequest;
@@ -280,23 +281,30 @@ fn a_consumer_is_sent_to_the_follower_in_its_rack() {
     });
 }
 
+/// The coordinator of group `g`, according to broker `asked`.
+async fn coordinator(cluster: &TestCluster, asked: i32) -> Option<i32> {
+    let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
+    let found = cluster.client(asked).await.call(&find, 3).await.unwrap();
+    (found.error_code == 0).then_some(found.node_id)
+}
+
+/// Commits `offset` for group `g`, and returns the coordinator.
+async fn commit(cluster: &TestCluster, offset: i64) -> i32 {
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
+    let topics = vec![OffsetCommitRequestTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
+    let request = OffsetCommitRequest { group_id: "g".to_owned(), topics, ..Default::default() };
+    let committing = async || {
+        let node = coordinator(cluster, 1).await?;
+        (cluster.client(node).await.call(&request, 8).await.unwrap().topics[0].partitions[0].error_code == 0).then_some(node)
+    };
+    cluster.wait_for("a commit", committing).await
+}
+
 #[test]
 fn committed_offsets_move_with_the_coordinator() {
     simulate(11, async {
         let (mut cluster, _) = replicated(&[("offsets.topic.num.partitions", "2")], &[]).await;
-        let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
-        let partitions = vec![OffsetCommitRequestPartition { committed_offset: 42, ..Default::default() }];
-        let topics = vec![OffsetCommitRequestTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
-        let commit = OffsetCommitRequest { group_id: "g".to_owned(), topics, ..Default::default() };
-        let coordinator = async |cluster: &TestCluster, asked| {
-            let found = cluster.client(asked).await.call(&find, 3).await.unwrap();
-            (found.error_code == 0).then_some(found.node_id)
-        };
-        let committing = async || {
-            let node = coordinator(&cluster, 1).await?;
-            (cluster.client(node).await.call(&commit, 8).await.unwrap().topics[0].partitions[0].error_code == 0).then_some(node)
-        };
-        let first = cluster.wait_for("a commit", committing).await;
+        let first = commit(&cluster, 42).await;
         cluster.kill(first).await;
         let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.to_owned(), partition_indexes: vec![0], ..Default::default() }]);
         let request = OffsetFetchRequest { group_id: "g".to_owned(), topics, ..Default::default() };
@@ -305,5 +313,51 @@ fn committed_offsets_move_with_the_coordinator() {
             Some(cluster.client(node).await.call(&request, 7).await.unwrap()).filter(|response| response.error_code == 0)
         };
         assert_eq!(cluster.wait_for("the next coordinator", fetching).await.topics[0].partitions[0].committed_offset, 42);
+    });
+}
+
+#[test]
+fn group_lag_covers_partitions_on_other_brokers() {
+    simulate(12, async {
+        let (cluster, [leader, ..]) = replicated(&[("offsets.topic.num.partitions", "1"), ("metrics.listener", "0.0.0.0:9404")], &[]).await;
+        produce(&cluster, leader, -1, &[b"a", b"b", b"c"]).await;
+        let node = commit(&cluster, 1).await;
+        reassign(&cluster, &[node % 3 + 1]).await;
+        cluster.wait_for("the replica to be removed", async || ends(&cluster, node).is_none().then_some(())).await;
+        committed(&cluster, node % 3 + 1, (0, 3)).await;
+        let stream = cluster.os().net.connect((cluster.address(node).ip(), 9404).into()).await.unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
+        let (mut text, mut piece) = (Vec::new(), [0; 4096]);
+        while let Ok(read @ 1..) = stream.read(&mut piece).await {
+            text.extend_from_slice(&piece[..read]);
+        }
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains("milena_group_lag_records{group=\"g\",topic=\"orders\"} 2\n"), "{text}");
+        assert!(text.contains("milena_group_lag_seconds{group=\"g\",topic=\"orders\"} "), "{text}");
+    });
+}
+
+/// The successor has the record but has not heard that it is committed, and cannot commit it with the ISR that is left.
+#[test]
+fn a_new_leader_never_reports_a_lower_latest_offset() {
+    simulate(13, async {
+        let mut cluster = TestCluster::builder().controllers(1).brokers(2).start().await;
+        cluster.create_topic(TOPIC, 1, 2, &[("min.insync.replicas", "2")]).await;
+        let leader = cluster.wait_for_leader(TOPIC, 0).await;
+        produce(&cluster, leader, -1, &[b"a"]).await;
+        cluster.kill(leader).await;
+        let successor = new_leader(&cluster, leader).await;
+        let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let mut client = cluster.client(successor).await;
+        let mut latest = async || {
+            let found = client.call(&request, 7).await.unwrap().topics.remove(0).partitions.remove(0);
+            (found.error_code, found.offset)
+        };
+        assert_eq!(latest().await, (ErrorCode::OffsetNotAvailable.code(), -1));
+        cluster.restart(leader).await;
+        cluster.wait_for_isr(TOPIC, 0, &[2, 3]).await;
+        assert_eq!(latest().await, (0, 1));
     });
 }

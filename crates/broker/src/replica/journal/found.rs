@@ -67,10 +67,10 @@ impl Found {
         self.pieces.len() < before
     }
 
-    /// The partitions that were left.
-    pub(super) fn take_all(&mut self) -> Vec<Key> {
-        let left: Vec<Key> = std::mem::take(&mut self.pieces).into_keys().collect();
-        self.repairs.note_if(!left.is_empty(), Repair::JournalOfNobody);
+    /// How many partitions were left.
+    pub(super) fn take_all(&mut self) -> usize {
+        let left = std::mem::take(&mut self.pieces).len();
+        self.repairs.note_if(left > 0, Repair::JournalOfNobody);
         left
     }
 }

@@ -39,7 +39,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use milena_engine::journal::fences::Fences;
 use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
 use milena_engine::log::Log;
-use milena_engine::metadata::Image;
 use milena_engine::repairs::Repairs;
 use milena_engine::types::{Now, Offset, Waiter};
 use milena_os::Os;
@@ -345,21 +344,9 @@ impl Journal {
     /// Every partition that there is has been opened: what the journal holds of others belongs to nobody.
     pub(crate) fn forget_rest(&self) {
         let gone = lock(&self.found).take_all();
-        if gone.is_empty() {
-            return;
+        if gone > 0 {
+            tracing::info!(directory = %self.directory.display(), partitions = gone, "journal_of_deleted_partitions");
         }
-        tracing::info!(directory = %self.directory.display(), partitions = gone.len(), "journal_of_deleted_partitions");
-        // A reassignment may bring one of them back, as an empty log.
-        let image = self.broker().map(|broker| broker.image());
-        let is_elsewhere = |key: &Key| image.as_ref().is_some_and(|image| self.is_assigned_elsewhere(image, *key));
-        if let Err(error) = self.fence(&gone.into_iter().filter(is_elsewhere).collect::<Vec<_>>()) {
-            self.fail(&error, &[]);
-        }
-    }
-
-    fn is_assigned_elsewhere(&self, image: &Image, key: Key) -> bool {
-        let published = image.topic_by_id(key.topic).and_then(|topic| topic.partitions.get(&key.partition));
-        published.zip(self.broker()).is_some_and(|(published, broker)| !published.replicas.contains(&broker.cluster.node))
     }
 
     /// Stages batches of `partition` that are in its segment, each with its end. In offset order: the caller holds the append turn (J2). Who has
@@ -367,7 +354,8 @@ impl Journal {
     pub(crate) fn submit<'a>(self: &Arc<Self>, partition: &Arc<Partition>, batches: impl Iterator<Item = (Offset, &'a [u8])> + Clone) {
         {
             let mut staging = lock(&self.staging);
-            if staging.failed {
+            // Checked under the lock: an append that was in flight when its replica was removed must not land behind the fence.
+            if staging.failed || partition.out_of_service() == Some(OutOfService::Deleted) {
                 return;
             }
             let mut rest = batches;

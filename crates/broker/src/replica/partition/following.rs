@@ -17,7 +17,9 @@ use crate::replica::Replicas;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) end: Offset,
+    end: Offset,
+    /// Usually `end`. An empty log may start at the base of the batch that contains the leader's log start, and fetches from the latter.
+    pub(crate) fetch_offset: Offset,
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
 }
@@ -28,9 +30,7 @@ pub(crate) enum Readiness {
     Ready(Position),
     /// The last append is not durable yet. Fetching would acknowledge it.
     Flushing,
-    /// Its replacement will be queued for fetching.
-    Truncating,
-    /// It has another leader or none, or is out of service.
+    /// It has another leader or none, is out of service, or is being replaced by a truncated copy.
     Gone,
 }
 
@@ -47,15 +47,13 @@ pub(crate) struct Response<'a> {
 impl Partition {
     /// Whether it can fetch from `leader`, whose log start it adopts. If it is flushing, `by` is woken when that ends.
     pub(crate) fn readiness(&self, broker: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
-        let Ok(mut state) = self.lock() else { return if self.is_truncated() { Readiness::Truncating } else { Readiness::Gone } };
-        if state.truncation.is_some() {
-            return Readiness::Truncating;
-        }
-        if state.replica.following() != Some(leader) {
+        let Ok(mut state) = self.lock() else { return Readiness::Gone };
+        if state.truncation.is_some() || state.replica.following() != Some(leader) {
             return Readiness::Gone;
         }
         // Here rather than with the response, because the high watermark may reach it only after the flush.
-        let start = state.leader_start.min(state.replica.high_watermark());
+        let (leader_epoch, (reported_in, leader_start)) = (state.replica.epoch(), state.leader_start);
+        let start = leader_start.min(state.replica.high_watermark());
         if start > state.start_on_disk() {
             state.start_to_come = start;
             broker.replication.log_start_moved.notify_one();
@@ -67,7 +65,8 @@ impl Partition {
             return Readiness::Flushing;
         }
         let last_epoch = if Planted::SkipTruncation.is_on() { LeaderEpoch::NONE } else { follower::last_epoch(log) };
-        Readiness::Ready(Position { leader_epoch: state.replica.epoch(), end: stored, last_epoch, log_start: log.start() })
+        let fetch_offset = if log.start() == stored && reported_in == leader_epoch { stored.max(leader_start) } else { stored };
+        Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: log.start() })
     }
 
     /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.
@@ -81,6 +80,7 @@ impl Partition {
         turns: &mut Turns,
     ) -> io::Result<()> {
         let Some(mut state) = self.lock_at(sent) else { return Ok(()) };
+        state.leader_start = (sent.leader_epoch, response.log_start);
         let mut effects = log::Effects::default();
         if let Some(records) = response.records {
             if records.first < sent.end {
@@ -94,7 +94,6 @@ impl Partition {
         state.replica.on_leader_high_watermark(response.high_watermark);
         let mut woken = Vec::new();
         self.on_ends(&mut state, &mut woken);
-        state.leader_start = response.log_start;
         drop(state);
         broker.waiters.wake(&woken);
         if effects.aborted.is_empty() { Ok(()) } else { self.perform(&effects).map(drop) }
@@ -129,8 +128,14 @@ impl Partition {
     /// Queues the truncation that `decide` derives from the log, unless the response to `sent` is outdated.
     ///
     /// Returns `false` if the truncation would change nothing, which means that the leader's response is inconsistent.
-    pub(crate) fn truncate(self: &Arc<Self>, broker: &Replicas, sent: Position, decide: impl FnOnce(&Log) -> Truncation) -> bool {
-        let Some(state) = self.lock_at(sent) else { return true };
+    pub(crate) fn truncate(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        (sent, leader_start): (Position, Offset),
+        decide: impl FnOnce(&Log) -> Truncation,
+    ) -> bool {
+        let Some(mut state) = self.lock_at(sent) else { return true };
+        state.leader_start = (sent.leader_epoch, leader_start);
         let truncation = decide(&state.log);
         let has_effect = match truncation {
             Truncation::From(offset) => offset < sent.end,

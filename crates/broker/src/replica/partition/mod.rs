@@ -119,8 +119,8 @@ struct State {
     log: Log,
     /// The log start once it is on disk; at or below the present one, nothing is to come.
     start_to_come: Offset,
-    /// The log start that a leader last reported to this follower.
-    leader_start: Offset,
+    /// The log start that a leader last reported to this follower, and that leader's epoch.
+    leader_start: (LeaderEpoch, Offset),
     replica: Replica,
     /// A truncation that is queued or in progress. The partition neither fetches nor changes its role any more.
     truncation: Option<Truncation>,
@@ -251,7 +251,7 @@ impl Partition {
             state: Mutex::new(State {
                 log,
                 start_to_come: Offset::ZERO,
-                leader_start: Offset::ZERO,
+                leader_start: (LeaderEpoch::NONE, Offset::ZERO),
                 replica,
                 truncation: None,
                 awaits_flush: None,

@@ -148,3 +148,15 @@ async fn segments_that_take_their_space_leave_some_to_others() {
         server.shutdown(Duration::from_secs(10)).await;
     }
 }
+
+/// The replica may come back as an empty log, and the entry would be replayed into it.
+#[tokio::test]
+async fn an_append_in_flight_at_removal_is_not_journaled() {
+    let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
+    let broker = server.broker();
+    let mut turns = Turns::of_client(broker);
+    append(broker, &partition, Waiter(1), 5, &mut turns);
+    partition.take_out_of_service(OutOfService::Deleted, &mut Vec::new());
+    turns.perform(&[], broker);
+    assert_eq!(broker.metrics.journal_bytes.get(), 0);
+}

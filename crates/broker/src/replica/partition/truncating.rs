@@ -74,9 +74,9 @@ impl Truncating<'_> {
     pub(crate) fn reopen(&self, broker: &Replicas) -> io::Result<Partition> {
         let partition = self.partition;
         let standing = partition.standings().into_iter().next().expect("a truncated partition keeps its checkpoint entries");
-        let (log, high_watermark) = {
+        let (log, high_watermark, leader_start) = {
             let state = partition.state.lock().unwrap_or_else(PoisonError::into_inner);
-            (state.log.clone(), state.replica.high_watermark())
+            (state.log.clone(), state.replica.high_watermark(), state.leader_start)
         };
         truncate::cut(&partition.site().files, &log, self.truncation)?;
         let Standing { folder, recovery_point, log_start, cleaned_to, resume, .. } = standing;
@@ -89,7 +89,9 @@ impl Truncating<'_> {
         } else {
             tracing::info!(topic, partition = index, from, to, "log_truncated");
         }
-        Ok(Partition::unassigned(Arc::clone(&partition.topic), partition.topic_id, partition.index, opened, high_watermark))
+        let replacement = Partition::unassigned(Arc::clone(&partition.topic), partition.topic_id, partition.index, opened, high_watermark);
+        replacement.lock().map_err(io::Error::other)?.leader_start = leader_start;
+        Ok(replacement)
     }
 }
 

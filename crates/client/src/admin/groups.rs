@@ -9,6 +9,7 @@ use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberId
 use milena_protocol::messages::list_groups_request::ListGroupsRequest;
 use milena_protocol::records::consumer_protocol::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use milena_protocol::{Cursor, ErrorCode};
+use tokio::time::Instant;
 
 use super::Admin;
 use super::routing::{check, failure, missing};
@@ -62,13 +63,17 @@ pub struct GroupMember {
 impl Admin {
     /// Lists the groups of all brokers, ordered by id. Fails if one broker does, because the list would be incomplete.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>> {
-        let metadata = self.cluster.metadata(Topics::None, self.cluster.deadline()).await?;
+        // Each attempt starts from fresh metadata, so that a dead broker is not waited for once it has been fenced.
+        let deadline = self.cluster.deadline();
+        self.cluster.retry(deadline, || self.list_groups_once(deadline)).await
+    }
+
+    async fn list_groups_once(&self, deadline: Instant) -> Result<Vec<GroupListing>> {
         let mut groups = Vec::new();
-        for id in metadata.nodes.keys() {
-            let target = Target::Node(*id);
-            let listed =
-                self.call(&target, ListGroupsRequest::default(), |response| check(response.error_code, None).map(|()| response.groups));
-            groups.extend(listed.await?.into_iter().map(|group| GroupListing {
+        for id in self.cluster.metadata(Topics::None, deadline).await?.nodes.keys() {
+            let listed = self.call_once(*id, deadline, |_| Ok(ListGroupsRequest::default())).await?;
+            check(listed.error_code, None)?;
+            groups.extend(listed.groups.into_iter().map(|group| GroupListing {
                 id: group.group_id,
                 group_type: group_type(&group.group_type),
                 protocol_type: group.protocol_type,

@@ -5,12 +5,13 @@
 //!
 //! ACLs, delegation tokens, transactions, share groups and streams groups are not covered.
 //!
-//! ```no_run
+//! ```
 //! use milena_client::ClientConfig;
 //! use milena_client::admin::{Admin, NewTopic};
 //!
-//! # async fn example() -> milena_client::Result<()> {
-//! let admin = Admin::new(ClientConfig::new("localhost:9092"))?;
+//! # #[tokio::main] async fn main() -> milena_client::Result<()> {
+//! # let bootstrap = milena_testkit::loopback_broker();
+//! let admin = Admin::new(ClientConfig::new(bootstrap))?;
 //! for (name, created) in admin.create_topics(&[NewTopic::new("orders").partitions(6)]).await? {
 //!     println!("{name} has the id {}", created?);
 //! }

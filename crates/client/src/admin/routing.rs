@@ -87,7 +87,12 @@ impl Admin {
         Ok(results)
     }
 
-    async fn call_once<R: Request>(&self, node: i32, deadline: Instant, build: impl Fn(i16) -> Result<R>) -> Result<R::Response> {
+    pub(super) async fn call_once<R: Request>(
+        &self,
+        node: i32,
+        deadline: Instant,
+        build: impl Fn(i16) -> Result<R>,
+    ) -> Result<R::Response> {
         let attempt = async {
             let connection = self.cluster.connection(&Target::Node(node)).await?;
             let version = connection.version::<R>()?;

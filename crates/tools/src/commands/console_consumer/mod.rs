@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, SeekTo, TopicPartition};
+use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, SeekTo, TopicPartition};
 
 use self::formatter::Formatter;
 use crate::arguments::{pair, renamed};
@@ -21,6 +21,7 @@ use crate::signals::Signals;
 
 /// After this long without a record, the tool checks that the cluster is still there. The consumer itself retries silently.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Print the records of topics.
 #[derive(Debug, clap::Parser)]
@@ -117,6 +118,9 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let formatter = formatter(&mut arguments.formatting, context)?;
     let settings = settings(&mut arguments, context)?;
     let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;
+    if let Some(topic) = &arguments.topic {
+        warn_if_missing(&consumer, topic, arguments.partition, context).await;
+    }
     match (&arguments.topic, arguments.partition, &arguments.include) {
         (Some(topic), Some(index), _) => {
             let partition = TopicPartition::new(topic, index);
@@ -140,6 +144,18 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
             closed.err().into_iter().for_each(|error| context.error(context.explain(&error)));
             failed
         }
+    }
+}
+
+/// The consumer waits silently for a topic or partition to appear, which would hide a typo.
+async fn warn_if_missing(consumer: &Consumer, topic: &str, partition: Option<i32>, context: &mut Context) {
+    match (tokio::time::timeout(LOOKUP_TIMEOUT, consumer.partition_count(topic)).await, partition) {
+        (Ok(Ok(count)), Some(index)) if index >= count => context.warn(format!("topic {topic} has no partition {index} yet")),
+        (Ok(Err(error)), _) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            context.warn(format!("topic {topic} does not exist yet"))
+        }
+        // The consumer itself reports or retries any other failure.
+        _ => {}
     }
 }
 

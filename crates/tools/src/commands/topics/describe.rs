@@ -1,10 +1,10 @@
 //! `topics --describe`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, ConfigEntry, ConfigResource, ConfigSource, PartitionDescription, Reassignment, TopicDescription};
-use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::Arguments;
@@ -12,6 +12,7 @@ use crate::arguments::join;
 use crate::context::Context;
 use crate::failure::Result;
 
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITION_FILTERS: [&str; 4] =
     ["under_replicated_partitions", "unavailable_partitions", "under_min_isr_partitions", "at_min_isr_partitions"];
 
@@ -72,11 +73,7 @@ struct Shown<'a> {
 pub(super) async fn run(arguments: &Arguments, admin: &Admin, names: &[String], context: &mut Context) -> Result<()> {
     let topics = admin.describe_topics_in_pages(names, arguments.partition_size_limit_per_response).await?;
     let mut configs = admin.describe_configs(&names.iter().map(ConfigResource::topic).collect::<Vec<_>>()).await?;
-    let reassignments = match admin.list_reassignments().await {
-        // Describing topics needs fewer permissions than listing reassignments.
-        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
-        listed => listed?,
-    };
+    let reassignments = reassignments(admin, context).await;
     let mut documents = Vec::new();
     for (name, topic) in topics {
         let (topic, config) = (topic?, configs.remove(&ConfigResource::topic(name)).transpose()?.unwrap_or_default());
@@ -90,6 +87,17 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, names: &[String], 
         context.json(&documents.into());
     }
     Ok(())
+}
+
+/// Only the controller knows reassignments, but topics are often described because the controllers are down.
+async fn reassignments(admin: &Admin, context: &mut Context) -> BTreeMap<TopicPartition, Reassignment> {
+    let reason = match tokio::time::timeout(CONTROLLER_TIMEOUT, admin.list_reassignments()).await {
+        Ok(Ok(reassignments)) => return reassignments,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no controller responded within {} s", CONTROLLER_TIMEOUT.as_secs()),
+    };
+    context.warn(format!("reassignments in progress are not shown: {reason}"));
+    BTreeMap::new()
 }
 
 fn select<'a>(

@@ -1,0 +1,79 @@
+//! The tools that need several brokers, against three processes.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::{Broker, DEADLINE, MILENA, command, run, signal, wait};
+
+fn start_cluster() -> Vec<Broker> {
+    // The voters must know each other's ports in advance.
+    let reserved = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let ports = reserved.map(|listener| listener.local_addr().unwrap());
+    let voters = format!("1@{},2@{},3@{}", ports[3], ports[4], ports[5]);
+    let start = |id: usize| {
+        let directory = tempfile::tempdir().unwrap();
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={voters}\ncontroller.listener.names=CONTROLLER\n\
+             listeners=PLAINTEXT://{},CONTROLLER://{}\nlog.dirs=data\n",
+            ports[id - 1],
+            ports[id + 2]
+        );
+        std::fs::write(directory.path().join("server.properties"), properties).unwrap();
+        run(command(MILENA, "storage format -c server.properties -t MkU3OEVBNTcwNTJENDM2Qg").current_dir(&directory), b"").succeeded();
+        let mut server = command(MILENA, "server server.properties");
+        let process = server.current_dir(&directory).stderr(std::process::Stdio::null()).spawn().unwrap();
+        Broker { process, address: ports[id - 1].to_string(), directory }
+    };
+    (1..=3).map(start).collect()
+}
+
+/// Repeats a command until its JSON has `expected` at `pointer`.
+#[track_caller]
+fn await_json(broker: &Broker, line: &str, pointer: &str, expected: Value) {
+    let start = Instant::now();
+    loop {
+        let ended = broker.tool(&format!("{line} --output json"));
+        if ended.code == Some(0) && ended.json().pointer(pointer) == Some(&expected) {
+            return;
+        }
+        assert!(start.elapsed() < DEADLINE, "{line}: {ended:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_partition_is_throttled_moved_verified_and_given_its_preferred_leader() {
+    let cluster = start_cluster();
+    let broker = &cluster[0];
+    await_json(broker, "cluster list-endpoints", "/2/id", json!(3));
+    broker.tool("topics --create --topic t --replica-assignment 1:2").succeeded();
+    broker.tool("producer-perf --topic t --num-records 3000 --record-size 1000 --throughput -1").succeeded();
+
+    broker.write("plan.json", r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [3, 1]}]}"#);
+    let reassign = |flags: &str| broker.tool(&format!("reassign --reassignment-json-file plan.json {flags}"));
+    reassign("--execute --throttle 100").succeeded();
+    await_json(broker, "reassign --list", "/0/adding", json!([3]));
+    await_json(broker, "topics --describe --topic t", "/0/configs/follower.replication.throttled.replicas", json!("0:3"));
+    assert!(reassign("--verify").succeeded().stdout.contains("t-0 is still in progress"));
+    reassign("--execute").failed(1, "--additional");
+    assert!(reassign("--cancel").succeeded().stdout.starts_with("Successfully cancelled partition reassignment for: t-0\n"));
+    reassign("--verify").failed(1, "not where the plan puts them");
+
+    reassign("--execute").succeeded();
+    await_json(broker, "topics --describe --topic t", "/0/partitions/0/replicas", json!([3, 1]));
+    assert!(reassign("--verify").succeeded().stdout.contains("t-0 is completed"));
+    await_json(broker, "configs --describe --broker 3", "/0/configs", json!({}));
+    broker.tool("elect --election-type preferred --topic t --partition 0").succeeded();
+    await_json(broker, "topics --describe --topic t", "/0/partitions/0/leader", json!(3));
+    await_json(broker, "offsets --topic t", "/0/offset", json!(3000));
+
+    let mut verification = broker.command("replica-verification --time earliest --report-interval-ms 0 --max-wait-ms 10").spawn().unwrap();
+    let lines = BufReader::new(verification.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let compared = lines.take(1000).any(|line| line.ends_with("max lag is 0 for partition t-0 at offset 3000 among 1 partitions"));
+    signal(verification.id(), "TERM");
+    let ended = wait(verification);
+    assert!(compared, "{}", ended.stderr);
+}

@@ -27,6 +27,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
         ("clients", |root| outside::compat(root, &[])),
         ("Kafka's tools", |root| outside::tools(root, &[])),
+        ("our tools", |root| outside::tools(root, &["--own-tools"])),
         ("Kafka's storage", |root| outside::storage(root, &[])),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
         ("Rust client", |root| client(root, &["mixed", "outside"])),

@@ -17,6 +17,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 
+use super::broker_registration::LISTED_MAX;
 use crate::api::context::Context;
 use crate::cluster::positions;
 use crate::runtime::refusal::Refusal;
@@ -31,6 +32,9 @@ pub(super) async fn handle(context: &Context<'_>, request: BrokerHeartbeatReques
 }
 
 async fn heartbeat(context: &Context<'_>, request: BrokerHeartbeatRequest) -> Result<BrokerStatus, Refusal> {
+    if request.offline_log_dirs.len().max(request.cordoned_log_dirs.as_ref().map_or(0, Vec::len)) > LISTED_MAX {
+        return Err(Refusal::of(ErrorCode::InvalidRequest));
+    }
     let wanted = match (request.want_shut_down, request.want_fence) {
         (true, _) => WantedState::ShutDown,
         (false, true) => WantedState::Fenced,

@@ -3,7 +3,8 @@
 //! Behaviour
 //! - Another cluster's id: INCONSISTENT_CLUSTER_ID. A feature level that the broker lacks: UNSUPPORTED_VERSION.
 //! - The id of a running broker, or of this controller's node: DUPLICATE_BROKER_REGISTRATION.
-//! - A listener without a host, no listener or a negative id: INVALID_REGISTRATION. A ZooKeeper broker: BROKER_ID_NOT_REGISTERED.
+//! - A listener without a host, no listener, a negative id or more than 1,024 listeners, features or directories:
+//!   INVALID_REGISTRATION. A ZooKeeper broker: BROKER_ID_NOT_REGISTERED.
 //! - BROKER_NOT_AVAILABLE asks for a retry: a new controller is still finding out which brokers survived.
 //! - A repeated request returns the same epoch.
 //!
@@ -20,6 +21,9 @@ use milena_protocol::messages::broker_registration_response::BrokerRegistrationR
 
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
+
+/// Listeners, features or log directories that a broker may list. The controller compares these lists with each other.
+pub(super) const LISTED_MAX: usize = 1024;
 
 pub(super) async fn handle(context: &Context<'_>, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {
     let broker = request.broker_id;
@@ -40,6 +44,10 @@ async fn register(context: &Context<'_>, request: BrokerRegistrationRequest) -> 
     if request.cluster_id != cluster.id {
         let why = format!("the broker belongs to cluster {:.64}, and this is cluster {}", request.cluster_id, cluster.id);
         return Err(Refusal::because(ErrorCode::InconsistentClusterId, &why));
+    }
+    if request.listeners.len().max(request.features.len()).max(request.log_dirs.len()) > LISTED_MAX {
+        let why = format!("a broker has at most {LISTED_MAX} listeners, features and log directories");
+        return Err(Refusal::because(ErrorCode::InvalidRegistration, &why));
     }
     if request.is_migrating_zk_broker {
         return Err(Refusal::of(ErrorCode::BrokerIdNotRegistered));

@@ -51,9 +51,12 @@ pub(super) async fn route<'a, R: Request>(context: &Context<'a>, request: &R, pa
     };
     loop {
         let location = cluster.link.locate();
-        // A client of a controller listener finds the active controller itself, so a request is never forwarded twice.
-        if location == Location::Local || context.listener_kind() == ListenerKind::Controller {
+        if location == Location::Local {
             return Route::Local(Ok(&cluster.forward));
+        }
+        // A client of a controller listener finds the active controller itself, so a request is never forwarded twice.
+        if context.listener_kind() == ListenerKind::Controller {
+            return Route::Local(Err(ControllerError::NotController));
         }
         match attempt(context, &location, request, deadline).await {
             Ok(response) => return Route::Answered(response),

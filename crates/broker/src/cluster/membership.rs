@@ -140,21 +140,22 @@ impl Cluster {
 
     /// Sends heartbeats for the registration with `epoch`, and returns when that is lost.
     ///
-    /// A broker in the active controller's process has no session to renew, so it sends a heartbeat only when it has something to say.
+    /// The only broker, in the active controller's process, has no session to renew. It sends a heartbeat only when the brokers change.
     pub(crate) async fn send_heartbeats(&self, epoch: i64, positions: impl Fn() -> Vec<LogPosition>) -> MembershipError {
-        let interval = self.config.quorum.broker_heartbeat_interval;
+        let interval = self.config.quorum.broker_heartbeat_interval.max(RETRY_PAUSE / 5);
         let mut active = self.controller.active();
         let mut retry_pause = RETRY_PAUSE / 5;
         loop {
             active.mark_unchanged();
             let location = self.link.locate();
+            let is_only_broker = self.image().brokers().all(|broker| broker.id == self.node);
             let ask = self.next_heartbeat(epoch, positions());
             let pause = match self.try_heartbeat(&location, &ask).await {
                 Ok(Err(lost)) => return lost,
                 Ok(Ok(status)) if status.is_fenced != (ask.wanted == WantedState::Serving) => {
                     retry_pause = RETRY_PAUSE / 5;
                     self.standing.acknowledged.send_replace(ask.offline_directories);
-                    (location != Location::Local || !ask.positions.is_empty()).then_some(interval)
+                    (location != Location::Local || !is_only_broker).then_some(interval)
                 }
                 Ok(Ok(_)) | Err(_) => {
                     retry_pause = (retry_pause * 2).min(interval / 4);

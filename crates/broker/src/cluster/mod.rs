@@ -18,7 +18,7 @@ mod remote;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use milena_config::{BrokerConfig, listener};
+use milena_config::{BrokerConfig, broker, listener};
 use milena_engine::metadata::{
     AlterConfigsError, BrokerFeature, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, Options, RegisterBroker,
     RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol, is_internal,
@@ -182,7 +182,13 @@ impl Cluster {
             ),
             // Share groups bring their options with them.
             _ if is_internal(name) => (-1, -1, vec![("cleanup.policy", "compact".to_owned())]),
-            _ => (-1, -1, vec![]),
+            // This broker's defaults if its file sets them, else the controller's.
+            _ => {
+                let (settings, topics) = (&self.config.settings, &self.config.topics);
+                let count = if settings.is_given(broker::NUM_PARTITIONS) { topics.num_partitions } else { -1 };
+                let factor = if settings.is_given(broker::DEFAULT_REPLICATION_FACTOR) { topics.default_replication_factor } else { -1 };
+                (count, factor, vec![])
+            }
         };
         CreateTopic {
             name: name.to_owned(),

@@ -38,6 +38,7 @@ impl Membership {
             membership.tasks.spawn(async move { broker.cluster.watch_brokers().await });
         }
         if !roles.broker {
+            follow_options(broker);
             cluster_events::log_from_now(&cluster.published);
         }
         if !roles.broker || cluster.is_lone() {
@@ -107,11 +108,21 @@ impl Membership {
             let has_news = track_leaderless(&mut leaderless.lock().unwrap_or_else(PoisonError::into_inner), node, image, delta);
             // The broker's options say whether it is cordoned.
             let options_changed = delta.configs.iter().any(|resource| resource.kind == ConfigKind::Broker);
-            if has_news || options_changed || delta.brokers.contains(&node) {
+            if has_news || options_changed || !delta.brokers.is_empty() {
                 broker.cluster.heartbeat_now();
             }
         }));
     }
+}
+
+/// On a broker, `hosting` does this. A controller needs the cluster's dynamic defaults to describe configs and new topics.
+fn follow_options(broker: &Arc<Broker>) {
+    let weak = Arc::downgrade(broker);
+    broker.cluster.published.subscribe(Box::new(move |image, delta| {
+        if let Some(broker) = weak.upgrade() {
+            broker.options.follow(image, delta);
+        }
+    }));
 }
 
 /// Returns whether a partition lost its leader.

@@ -1,10 +1,12 @@
 //! Brokers join and leave a cluster, and any of them takes admin requests. The clusters run in virtual time.
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_engine::metadata::ConfigResource;
+use milena_engine::metadata::{ConfigResource, DirectoryId, Partition};
 use milena_engine::types::BrokerId;
 use milena_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -16,6 +18,8 @@ use milena_protocol::messages::envelope_request::EnvelopeRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
+use milena_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_testkit::cluster::{CLUSTER_ID, Status};
@@ -197,6 +201,12 @@ fn the_controller_refuses_strangers_duplicates_and_malformed_envelopes() {
         }
         let stale = BrokerHeartbeatRequest { broker_id: 2, broker_epoch: 0, want_shut_down: true, ..Default::default() };
         assert_eq!(client.call(&stale, 1).await.unwrap().error_code, ErrorCode::StaleBrokerEpoch.code());
+        let too_many = vec![Uuid([1; 16]); 1025];
+        let oversized = BrokerHeartbeatRequest { offline_log_dirs: too_many.clone(), ..stale.clone() };
+        assert_eq!(client.call(&oversized, 1).await.unwrap().error_code, ErrorCode::InvalidRequest.code());
+        let oversized =
+            BrokerRegistrationRequest { broker_id: 1, cluster_id: CLUSTER_ID.to_owned(), log_dirs: too_many, ..Default::default() };
+        assert_eq!(client.call(&oversized, 4).await.unwrap().error_code, ErrorCode::InvalidRegistration.code());
         let anonymous = b"\0\0\x05User\x0aANONYMOUS\0\0";
         for (principal, data, expected) in [
             (&b"\0"[..], &b"\0\x13\0\x07"[..], ErrorCode::PrincipalDeserializationFailure),
@@ -262,5 +272,57 @@ fn a_reassignment_moves_a_partition_to_a_new_broker() {
         assert_eq!(cluster.client(leader).await.call(&request, 1).await.unwrap().responses[0].partitions[0].error_code, 0);
         cluster.wait_for_isr("t", 0, &[added]).await;
         wait_for_records(&cluster, 1).await;
+    });
+}
+
+#[test]
+fn a_topic_created_on_first_use_has_the_defaults_of_the_broker_that_was_asked() {
+    simulate(12, async {
+        let defaults = [("num.partitions", "5"), ("default.replication.factor", "2")];
+        let cluster = TestCluster::builder().controllers(1).brokers(2).node_options(2, &defaults).start().await;
+        for (id, name, expected) in [(2, "by-the-broker", (5, 2)), (3, "by-the-controller", (1, 1))] {
+            let topics = Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]);
+            let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+            let mut client = cluster.client(id).await;
+            client.call(&request, 12).await.unwrap();
+            let partitions = client.call(&request, 12).await.unwrap().topics.remove(0).partitions;
+            assert_eq!((partitions.len(), partitions[0].replica_nodes.len()), expected);
+        }
+    });
+}
+
+#[test]
+fn a_standby_controller_sends_its_clients_to_the_active_one() {
+    simulate(13, async {
+        let cluster = TestCluster::start(3).await;
+        let active = active_controller(&cluster, 1).await;
+        for id in 1..=3 {
+            let listed = controller_client(&cluster, id).await.call(&ListPartitionReassignmentsRequest::default(), 0).await.unwrap();
+            assert_eq!(listed.error_code, if id == active { 0 } else { ErrorCode::NotController.code() });
+        }
+        sleep(3 * SESSION_TIMEOUT).await;
+        let offset = || cluster.inspect(active, |server| server.broker().image().offset());
+        let before = offset();
+        sleep(3 * SESSION_TIMEOUT).await;
+        assert_eq!(offset(), before, "an idle cluster fences no broker, including the active controller's");
+    });
+}
+
+#[test]
+fn a_failed_log_directory_moves_only_its_own_leaderships() {
+    simulate(14, async {
+        let cluster = TestCluster::builder().controllers(1).brokers(2).options(&[("log.dirs", "/data,/second")]).start().await;
+        cluster.create_topic("t", 8, 2, &[]).await;
+        let image = || cluster.inspect(1, |server| server.broker().image()).unwrap();
+        let is_placed = |partition: &Arc<Partition>| !partition.directories.contains(&DirectoryId::UNASSIGNED);
+        cluster.wait_for("directories", async || image().topic("t")?.partitions.values().all(is_placed).then_some(())).await;
+        cluster.disk(2).break_below(Path::new("/second"));
+        // The broker notices when it writes there.
+        cluster.create_topic("u", 2, 2, &[]).await;
+        cluster.wait_for("the report", async || (image().broker(BrokerId(2))?.directories.len() == 1).then_some(())).await;
+        let image = image();
+        let partitions: Vec<_> = image.topic("t").unwrap().partitions.values().collect();
+        assert_eq!(partitions.iter().filter(|partition| partition.isr == [BrokerId(3)]).count(), 4);
+        assert!(image.is_live(BrokerId(2)) && partitions.iter().all(|partition| partition.leader.is_some()));
     });
 }

@@ -65,7 +65,7 @@ impl Metadata {
             ended.retain(|broker| *broker != id);
         }
         let entry = self.image.offset().plus(1);
-        self.sessions.on_heartbeat(now, id);
+        self.sessions.on_heartbeat(now, &self.image, id);
         self.sessions.note_fenced(id, entry);
         // An adopted log begins anew at 0, and what the broker registered with before is larger.
         let epoch = entry.get().max(before.as_ref().map_or(0, |known| known.epoch.saturating_add(1)));

@@ -217,6 +217,12 @@ fn a_lone_node_has_no_deadline() {
     assert_eq!(metadata.next_deadline(), None);
     super::brokers::tests::step(&mut metadata, Request::RegisterBroker(start(1, 2)));
     assert_eq!((metadata.next_deadline(), metadata.image().is_live(BrokerId(1))), (None, true));
+
+    let at = |seconds| Now { monotonic: Monotonic(Duration::from_secs(seconds)), ..Now::default() };
+    metadata.decide(at(100), Waiter(0), Request::RegisterBroker(start(2, 1))).records.iter().for_each(|record| metadata.replay(record));
+    assert_eq!(metadata.on_timer(at(108)), []);
+    metadata.on_timer(at(109)).iter().for_each(|record| metadata.replay(record));
+    assert!(!metadata.image().is_live(BrokerId(1)), "it needs heartbeats once a second broker has joined");
 }
 
 #[test]

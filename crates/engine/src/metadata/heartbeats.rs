@@ -76,7 +76,7 @@ impl Metadata {
         if should_shut_down {
             self.sessions.remove(broker.id);
         } else {
-            self.sessions.on_heartbeat(now, broker.id);
+            self.sessions.on_heartbeat(now, &self.image, broker.id);
         }
         if is_fenced && !broker.fenced {
             self.sessions.note_fenced(broker.id, self.image.offset().plus(1));
@@ -92,7 +92,7 @@ impl Metadata {
         } else {
             self.cordoned.remove(&broker.id);
         }
-        self.positions.replace(now, &broker, ask.positions);
+        self.positions.replace(now, &self.image, &broker, ask.positions);
         let mut draft = self.draft();
         if change != unchanged(&broker) {
             draft.push(Record::BrokerChange(change));

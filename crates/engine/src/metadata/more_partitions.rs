@@ -101,7 +101,7 @@ impl Metadata {
             return Err(GrowTopicError::FolderName { last, length });
         }
         let added = ask.count - present;
-        let factor = topic.partitions.values().next().map_or(1, |first| first.replicas.len());
+        let factor = topic.partitions.values().next().map_or(1, |first| first.replicas.len() - first.removing.len());
         if let Some(assigned) = ask.assignments.as_ref().map(Vec::len).filter(|assigned| usize::try_from(added) != Ok(*assigned)) {
             return Err(GrowTopicError::AssignmentCount { added, assigned });
         }

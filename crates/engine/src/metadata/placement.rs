@@ -43,7 +43,9 @@ pub(super) fn place(image: &Image, wanted: Wanted, is_cordoned: impl Fn(BrokerId
     if wanted > brokers {
         return Err(PlacementError::TooFewBrokers { asked: factor, brokers });
     }
-    let start = usize::try_from(start % live.len() as u64).unwrap_or(0);
+    // The start also selects the followers' shift, so the small topics of one leader do not all fail over to the same broker.
+    let turns = live.len() * (live.len() - 1).max(1);
+    let start = usize::try_from(start % turns as u64).unwrap_or(0);
     let count = usize::try_from(count).unwrap_or(0);
     Ok((0..count).map(|partition| replicas(&live, &fenced, wanted, start + partition)).collect())
 }

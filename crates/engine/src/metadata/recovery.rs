@@ -44,9 +44,11 @@ struct Report {
 pub(super) struct Positions(BTreeMap<BrokerId, BTreeMap<(TopicId, PartitionIndex), Report>>);
 
 impl Positions {
-    pub(super) fn replace(&mut self, now: Monotonic, broker: &Broker, positions: Vec<LogPosition>) {
+    pub(super) fn replace(&mut self, now: Monotonic, image: &Image, broker: &Broker, positions: Vec<LogPosition>) {
         let earlier = self.0.remove(&broker.id).unwrap_or_default();
-        let reports = positions.into_iter().map(|position| {
+        let exists =
+            |position: &LogPosition| image.topic_by_id(position.topic_id).is_some_and(|it| it.partitions.contains_key(&position.index));
+        let reports = positions.into_iter().filter(exists).map(|position| {
             let key = (position.topic_id, position.index);
             let repeated = earlier.get(&key).filter(|report| report.position == position && report.broker_epoch == broker.epoch);
             (key, Report { position, broker_epoch: broker.epoch, since: repeated.map_or(now, |report| report.since) })

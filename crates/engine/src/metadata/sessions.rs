@@ -31,7 +31,7 @@ pub(super) enum Contact {
 #[derive(Debug, Clone)]
 struct Session {
     contact: Contact,
-    /// `None` for the broker in the controller's own process, which lives as long as the controller.
+    /// `None` for the only broker, if it runs in the controller's process: there is nobody to fail over to.
     expires: Option<Monotonic>,
 }
 
@@ -55,7 +55,7 @@ impl Sessions {
                 // In an adopted cluster an epoch can be larger than every offset.
                 sessions.note_fenced(broker.id, Offset(broker.epoch).min(image.offset()));
             } else {
-                sessions.renew(now, broker.id, Contact::Unconfirmed);
+                sessions.renew(now, image, broker.id, Contact::Unconfirmed);
             }
         }
         sessions
@@ -75,13 +75,17 @@ impl Sessions {
         self.sessions.get(&broker).map(|session| session.contact)
     }
 
-    pub(super) fn on_heartbeat(&mut self, now: Monotonic, broker: BrokerId) {
-        self.renew(now, broker, Contact::Heartbeating);
+    /// Also starts the session of a broker that is registering.
+    pub(super) fn on_heartbeat(&mut self, now: Monotonic, image: &Image, broker: BrokerId) {
+        self.renew(now, image, broker, Contact::Heartbeating);
     }
 
-    fn renew(&mut self, now: Monotonic, broker: BrokerId, contact: Contact) {
-        if let Some(timeout) = self.timeout {
-            self.sessions.insert(broker, Session { contact, expires: (!self.is_local(broker)).then(|| now + timeout) });
+    fn renew(&mut self, now: Monotonic, image: &Image, broker: BrokerId, contact: Contact) {
+        let Some(timeout) = self.timeout else { return };
+        let is_alone = self.is_local(broker) && image.brokers().all(|other| other.id == broker);
+        self.sessions.insert(broker, Session { contact, expires: (!is_alone).then(|| now + timeout) });
+        if let Some(local) = self.local.filter(|local| *local != broker).and_then(|local| self.sessions.get_mut(&local)) {
+            local.expires.get_or_insert(now + timeout);
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) struct Schedule {
 impl Metadata {
     /// Starts sessions and timers. Call it once, when this state machine becomes the active controller's.
     ///
-    /// `local_broker` is the broker in the controller's own process. Its session never expires, so it needs only one heartbeat.
+    /// `local_broker` is the broker in the controller's own process. While it is the only broker, it needs no heartbeats.
     pub fn on_activate(&mut self, now: Now, local_broker: Option<BrokerId>) {
         self.sessions = Sessions::new(now.monotonic, &self.image, self.session_timeout(), local_broker);
         let rebalances = self.options.settings.get(broker::AUTO_LEADER_REBALANCE_ENABLE);

@@ -201,7 +201,9 @@ impl Metadata {
                 }
                 continue;
             }
-            let result = self.create_topic(&ahead, topic, &settings, ask.placement_start, left).map(|(mut created, records)| {
+            // Each topic continues the round where the last one ended, so many small topics spread like one large one.
+            let start = ask.placement_start.wrapping_add((MAX_PARTITIONS - left).unsigned_abs());
+            let result = self.create_topic(&ahead, topic, &settings, start, left).map(|(mut created, records)| {
                 left -= i64::from(created.num_partitions);
                 records.iter().for_each(|record| ahead.apply(record));
                 if ask.validate_only {

@@ -40,6 +40,17 @@ fn manual(assignments: Vec<ManualAssignment>) -> CreateTopic {
 }
 
 #[test]
+fn small_topics_of_one_request_spread_their_leaders_and_followers() {
+    for placement_start in 0..6 {
+        let mut metadata = with_brokers(&[1, 2, 3]);
+        let topics = (1..=6).map(|id| CreateTopic { replication_factor: 2, ..topic(&format!("t{id}"), TopicId([id; 16])) }).collect();
+        step(&mut metadata, Request::CreateTopics(CreateTopics { topics, validate_only: false, placement_start }));
+        let partitions = metadata.image().topics().flat_map(|topic| topic.partitions.values());
+        assert_eq!(partitions.map(|partition| &partition.replicas).collect::<BTreeSet<_>>().len(), 6);
+    }
+}
+
+#[test]
 fn refusals() {
     let named = |name: &str| topic(name, NEW);
     let counts = |num_partitions, replication_factor| CreateTopic { num_partitions, replication_factor, ..topic("new", NEW) };

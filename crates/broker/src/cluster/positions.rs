@@ -1,7 +1,7 @@
 //! The encoding of log positions in a BrokerHeartbeat request. Kafka has no field for them, so they travel as a tagged field.
 //!
 //! ```text
-//! repeated: topic id (16) | partition (i32) | leader epoch (i32) | last epoch (i32) | end offset (i64) | durable (bool)
+//! repeated: topic id (16) | partition (i32) | leader epoch (i32) | last epoch (i32) | end offset (i64) | high watermark (i64) | durable (bool)
 //! ```
 
 use milena_engine::metadata::LogPosition;
@@ -10,7 +10,7 @@ use milena_protocol::{Cursor, Encoder, RawTaggedField, Uuid};
 
 use crate::cluster::link::{extension, extension_of};
 
-const POSITION_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 1;
+const POSITION_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 8 + 1;
 
 pub(super) fn encode(positions: &[LogPosition]) -> Vec<RawTaggedField> {
     let mut out = Encoder::new();
@@ -20,6 +20,7 @@ pub(super) fn encode(positions: &[LogPosition]) -> Vec<RawTaggedField> {
         out.i32(position.leader_epoch.get());
         out.i32(position.last_epoch.get());
         out.i64(position.end_offset.get());
+        out.i64(position.high_watermark.get());
         out.bool(position.is_durable);
     }
     if positions.is_empty() { vec![] } else { extension(out.buf) }
@@ -35,6 +36,7 @@ pub(crate) fn decode(fields: &[RawTaggedField]) -> Option<Vec<LogPosition>> {
             leader_epoch: LeaderEpoch(cursor.i32()),
             last_epoch: LeaderEpoch(cursor.i32()),
             end_offset: Offset(cursor.i64()),
+            high_watermark: Offset(cursor.i64()),
             is_durable: cursor.bool(),
         };
         cursor.check().ok().map(|()| position)
@@ -54,6 +56,7 @@ mod tests {
             leader_epoch: LeaderEpoch(5),
             last_epoch: LeaderEpoch::NONE,
             end_offset: Offset(1 << 40),
+            high_watermark: Offset(3),
             is_durable: index == 0,
         };
         let positions = [position(0), position(1)];

@@ -150,9 +150,11 @@ fn positions(broker: &Broker, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition
     let hosted = broker.partitions.hosted();
     let position = |((topic_id, index), leader_epoch)| {
         let topic = hosted.by_id(topic_id)?;
-        let (last_epoch, end_offset) = topic.partition(index)?.log_position()?;
+        let partition = topic.partition(index)?;
+        let (last_epoch, end_offset) = partition.log_position()?;
+        let high_watermark = partition.high_watermark();
         let is_durable = topic.config().durability == Durability::PowerSafe;
-        Some(LogPosition { topic_id, index, leader_epoch, last_epoch, end_offset, is_durable })
+        Some(LogPosition { topic_id, index, leader_epoch, last_epoch, end_offset, high_watermark, is_durable })
     };
     leaderless.into_iter().filter_map(position).collect()
 }

@@ -17,8 +17,8 @@ pub(super) const SESSION: Duration = Duration::from_secs(9);
 pub(super) struct Fixture {
     pub metadata: Metadata,
     pub now: Now,
-    /// What each broker reports while the partition has no leader: last epoch, end offset, durability.
-    pub logs: BTreeMap<i32, (i32, i64, bool)>,
+    /// What each broker reports while the partition has no leader: last epoch, end offset, high watermark, durability.
+    pub logs: BTreeMap<i32, (i32, i64, i64, bool)>,
     lives: u8,
 }
 
@@ -109,12 +109,13 @@ impl Fixture {
     }
 
     fn heartbeat_of(&self, id: i32, wanted: WantedState) -> Heartbeat {
-        let position = self.logs.get(&id).map(|&(last_epoch, end, is_durable)| LogPosition {
+        let position = self.logs.get(&id).map(|&(last_epoch, end, high_watermark, is_durable)| LogPosition {
             topic_id: TOPIC,
             index: INDEX,
             leader_epoch: self.partition().leader_epoch,
             last_epoch: LeaderEpoch(last_epoch),
             end_offset: Offset(end),
+            high_watermark: Offset(high_watermark),
             is_durable,
         });
         Heartbeat {
@@ -358,7 +359,7 @@ fn isr_changes_are_checked() {
 #[test]
 fn after_a_power_failure_the_longest_log_leads() {
     let mut fixture = Fixture::new(&[1, 2, 3], 1);
-    fixture.logs = [(1, (0, 5, false)), (2, (0, 9, false)), (3, (0, 7, false))].into();
+    fixture.logs = [(1, (0, 5, 0, false)), (2, (0, 9, 0, false)), (3, (0, 7, 0, false))].into();
     let returning = [1, 3].map(|id| fixture.process(id, None));
     fixture.power_failure(returning.into());
     fixture.pass_with(10 * SESSION, &[1, 3]);
@@ -373,7 +374,7 @@ fn after_a_power_failure_the_longest_log_leads() {
 fn a_majority_with_a_durable_log_recovers_without_the_rest() {
     let mut fixture = Fixture::new(&[1, 2, 3], 1);
     // Broker 1 was restored from a backup that was taken while it ran.
-    fixture.logs = [(1, (0, 2, true)), (2, (0, 9, true))].into();
+    fixture.logs = [(1, (0, 2, 0, true)), (2, (0, 9, 0, true))].into();
     let first = fixture.process(1, None);
     fixture.power_failure(vec![first]);
     fixture.pass_with(10 * SESSION, &[1]);
@@ -386,7 +387,7 @@ fn a_majority_with_a_durable_log_recovers_without_the_rest() {
 fn a_wiped_or_restored_last_leader_is_not_elected() {
     for is_wiped in [true, false] {
         let mut fixture = Fixture::new(&[1, 2, 3], 1);
-        fixture.logs = [(1, (0, 8, true)), (2, (0, 9, true)), (3, (0, 1, true))].into();
+        fixture.logs = [(1, (0, 8, 0, true)), (2, (0, 9, 0, true)), (3, (0, 1, 0, true))].into();
         (1..=3).for_each(|id| fixture.kill(id));
         let directory = DirectoryId([if is_wiped { 30 } else { 3 }; 16]);
         let ask = RegisterBroker { directories: vec![directory], ..fixture.process(3, (!is_wiped).then_some(0)) };
@@ -397,6 +398,26 @@ fn a_wiped_or_restored_last_leader_is_not_elected() {
         assert_eq!(fixture.state(), "-1 [] [] []");
         fixture.restart(2, None);
         assert_eq!(fixture.state(), "2 [2] [] []");
+    }
+}
+
+#[test]
+fn a_later_epoch_beats_the_last_leader_only_if_that_has_lost_committed_records() {
+    for is_durable in [true, false] {
+        let cases = [
+            ("an abandoned branch", (1, 110, 100), (2, 101, 100), 1),
+            ("a longer abandoned branch", (1, 110, 100), (2, 200, 100), 1),
+            ("the leader was restored from a backup", (1, 110, 100), (2, 200, 150), 2),
+            ("records that an unclean election discarded", (3, 110, 0), (2, 200, 150), 1),
+            ("retention has emptied the leader's log", (-1, 300, 300), (2, 200, 150), 1),
+        ];
+        for (name, leader, other, elected) in cases {
+            let mut fixture = Fixture::new(&[1, 2], 1);
+            fixture.logs = [(1, leader), (2, other)].map(|(id, (epoch, end, committed))| (id, (epoch, end, committed, is_durable))).into();
+            [2, 1].into_iter().for_each(|id| fixture.kill(id));
+            [2, 1].into_iter().for_each(|id| fixture.restart(id, None));
+            assert_eq!(fixture.partition().leader, Some(BrokerId(elected)), "{name}");
+        }
     }
 }
 

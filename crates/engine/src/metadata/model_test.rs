@@ -164,7 +164,11 @@ impl World {
                 let assignment = AssignDirectories { broker: BrokerId(id), replicas: vec![(TOPIC, INDEX, directory)] };
                 self.fixture.ask(Request::AssignDirectoriesInEpoch { broker_epoch: self.fixture.epoch(id), assignment });
                 let log = &self.nodes[&id].log;
-                let position = (log.last().map_or(-1, |(epoch, _)| *epoch), i64::try_from(log.len()).expect("small"), self.is_durable);
+                let committed = log.iter().zip(&self.committed).take_while(|(ours, theirs)| ours == theirs).count();
+                let [end, high_watermark] = [log.len(), committed].map(|offset| i64::try_from(offset).expect("small"));
+                // Only a disk that has lost data may depend on a current high watermark checkpoint.
+                let checkpointed = if self.has_lost_data { high_watermark } else { 0 };
+                let position = (log.last().map_or(-1, |(epoch, _)| *epoch), end, checkpointed, self.is_durable);
                 self.fixture.logs.insert(id, position);
                 self.fixture.heartbeat(id, WantedState::Serving).expect("registered");
             }

@@ -1,12 +1,15 @@
 //! Elects a leader by comparing logs, when no ISR or ELR member is left to elect.
 //!
 //! Brokers report where their logs end for every partition without a leader. The *holders* of a partition are its ISR, ELR and last known
-//! ELR: each had all committed records, and a holder with a durable log still has them. The controller elects the log with the highest
-//! leader epoch and end offset as soon as one of these holds:
+//! ELR: each had all committed records. A holder is *intact* unless another replica's high watermark proves that it has lost some.
+//!
+//! The controller elects the intact holder with the highest leader epoch and end offset, or a replica whose log extends that holder's. Any
+//! other replica may end in a later epoch and still lack committed records, so it is elected only if no holder is intact. The election
+//! takes place as soon as one of these holds:
 //!
 //! 1. Every registered replica has reported.
-//! 2. A session timeout has passed and every holder has reported.
-//! 3. A session timeout has passed and a majority of the replicas has reported, a holder with a durable log among them.
+//! 2. A session timeout has passed, every holder has reported, and one is intact.
+//! 3. A session timeout has passed and a majority of the replicas has reported, an intact holder with a durable log among them.
 //!
 //! One durable holder would do if disks never went back in time. The wait and the majority let a replica that has the data outvote a
 //! directory restored from a backup, which nothing else can detect.
@@ -28,6 +31,8 @@ pub struct LogPosition {
     /// The latest leader epoch in the log.
     pub last_epoch: LeaderEpoch,
     pub end_offset: Offset,
+    /// The last high watermark that the replica knows. After a restart it is the checkpointed one.
+    pub high_watermark: Offset,
     /// Whether this replica acknowledges records only when they are on disk.
     pub is_durable: bool,
 }
@@ -84,24 +89,26 @@ impl Metadata {
 
 fn choose(now: Monotonic, wait: Duration, image: &Image, partition: &Partition, reports: &[(BrokerId, Report)]) -> Option<BrokerId> {
     let holders = || partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
-    let is_holder = |id: BrokerId| holders().any(|holder| *holder == id);
     let has_reported = |id: &BrokerId| reports.iter().any(|(reporter, _)| reporter == id);
-    // Another replica can end in a later epoch and still lack committed records, so it competes only against a single durable holder.
-    let trusts_holders = reports.iter().filter(|(id, report)| is_holder(*id) && report.position.is_durable).count() > 1;
-    // Reversed, so that the earliest replica wins a tie.
-    let candidates = reports.iter().rev().filter(|(id, _)| is_holder(*id) || !trusts_holders);
-    let (best, best_report) = candidates.max_by_key(|(_, report)| (report.position.last_epoch, report.position.end_offset))?;
+    let logs = || reports.iter().map(|(id, report)| (*id, report.position));
+    // A high watermark in an earlier epoch may belong to records that an unclean election has discarded.
+    let has_lost_records =
+        |log: &LogPosition| logs().any(|(_, other)| other.last_epoch >= log.last_epoch && other.high_watermark > log.end_offset);
+    let intact = || logs().filter(|(id, log)| holders().any(|holder| holder == id) && !has_lost_records(log));
+    let best_holder = longest(intact());
+    // Logs that end in the same leader epoch are prefixes of that leader's log.
+    let (best, _) = longest(logs().filter(|(_, log)| best_holder.is_none_or(|(_, holder)| log.last_epoch == holder.last_epoch)))?;
+
     let all_holders = holders().all(has_reported);
     if all_holders && partition.replicas.iter().all(|id| has_reported(id) || image.broker(*id).is_none()) {
-        return Some(*best);
+        return Some(best);
     }
-    if holders().next().is_none() || reports.iter().all(|(_, report)| now < report.since + wait) {
-        return None;
-    }
-    // Another replica's log contains a holder's only if both end in the same leader epoch. A later epoch may be a branch that the missing
-    // leader has since abandoned.
-    let is_vouched_for = reports.iter().any(|(id, Report { position, .. })| {
-        is_holder(*id) && position.is_durable && (is_holder(*best) || position.last_epoch == best_report.position.last_epoch)
-    });
-    (all_holders || (is_vouched_for && 2 * reports.len() > partition.replicas.len())).then_some(*best)
+    let has_waited = reports.iter().any(|(_, report)| now >= report.since + wait);
+    let is_durable_majority = 2 * reports.len() > partition.replicas.len() && intact().any(|(_, log)| log.is_durable);
+    (has_waited && best_holder.is_some() && (all_holders || is_durable_majority)).then_some(best)
+}
+
+/// The earliest replica wins a tie.
+fn longest(logs: impl DoubleEndedIterator<Item = (BrokerId, LogPosition)>) -> Option<(BrokerId, LogPosition)> {
+    logs.rev().max_by_key(|(_, log)| (log.last_epoch, log.end_offset))
 }

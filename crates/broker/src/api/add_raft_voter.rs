@@ -6,6 +6,7 @@
 //!   timeout for it to catch up. Otherwise: REQUEST_TIMED_OUT.
 //! - An id that is a voter already, even with another directory: DUPLICATE_VOTER.
 //! - An id that `controller.quorum.voters` does not name, if that option is set: UNSUPPORTED_VERSION.
+//! - A leader whose options name no other controller: INVALID_REQUEST.
 //!
 //! Versions
 //! - 1: the client may ask not to wait for the commit. The response waits for it anyway.

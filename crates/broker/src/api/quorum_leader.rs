@@ -60,7 +60,9 @@ pub(super) fn failure(error: &VoterError) -> Failure {
         VoterError::Static { .. } => ErrorCode::UnsupportedVersion,
         VoterError::Duplicate { .. } => ErrorCode::DuplicateVoter,
         VoterError::NotFound { .. } => ErrorCode::VoterNotFound,
-        VoterError::OtherNode { .. } | VoterError::NoMajority | VoterError::NoOwnAddress => ErrorCode::InvalidRequest,
+        VoterError::OtherNode { .. } | VoterError::NoMajority | VoterError::NoOwnAddress | VoterError::Standalone => {
+            ErrorCode::InvalidRequest
+        }
         VoterError::Unreachable { .. } | VoterError::Lagging { .. } | VoterError::Unknown => ErrorCode::RequestTimedOut,
     };
     (code, error.to_string())

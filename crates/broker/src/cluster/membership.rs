@@ -19,6 +19,7 @@ use crate::cluster::link::{Location, RETRY_PAUSE};
 use crate::cluster::remote::{Remote, RemoteError};
 use crate::controller::ControllerError;
 use crate::runtime::watch;
+use crate::startup::lifecycle::forget_clean_stop;
 
 /// How often a node that waits during startup logs why.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -59,6 +60,8 @@ impl Standing {
 /// Why a broker is not, or is no longer, a member of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MembershipError {
+    #[error("{0}")]
+    Storage(String),
     #[error(transparent)]
     Refused(#[from] RegisterBrokerError),
     #[error("the log directories belong to cluster {cluster_id}, and the controller to another; check the quorum options and log.dirs")]
@@ -85,6 +88,9 @@ impl Cluster {
         let mut duplicate_since = None;
         loop {
             let location = self.link.locate();
+            if location != Location::Unknown {
+                forget_clean_stop(&self.os, &self.config).map_err(|error| MembershipError::Storage(error.to_string()))?;
+            }
             let error = match self.try_register(&location, &ask).await {
                 Ok(epoch) => return Ok(self.on_registered(epoch)),
                 Err(error) => error,

@@ -159,10 +159,13 @@ impl Cluster {
     /// The topic as it is made when it is first needed: an internal one by its own options, any other by the defaults (rules 95, 96).
     pub fn topic_on_first_use(&self, name: &str) -> CreateTopic {
         let (offsets, transactions) = (&self.config.groups.offsets, &self.config.transactions);
+        // The options alone do not always show that their one bootstrap server is this node.
+        let is_default = !self.config.settings.is_given(milena_config::broker::OFFSETS_TOPIC_REPLICATION_FACTOR);
+        let is_single_node = is_default && self.controller.is_unshared() && self.is_lone();
         let (num_partitions, replication_factor, configs) = match name {
             "__consumer_offsets" => (
                 offsets.num_partitions,
-                offsets.replication_factor,
+                if is_single_node { 1 } else { offsets.replication_factor },
                 vec![
                     ("cleanup.policy", "compact".to_owned()),
                     ("compression.type", "producer".to_owned()),

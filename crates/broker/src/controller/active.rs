@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waiter};
-use openraft::{Instant, ReadPolicy, ServerState};
+use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
 
 use super::quorum::{Quorum, QuorumStopped, stopped};
-use super::types::{Ballot, Facts, Types, broker_id, end_of, epoch_of, offset_of, term_of};
+use super::types::{Ballot, Facts, broker_id, end_of, epoch_of, offset_of, term_of};
 use super::voters::{self, Change, VoterError};
 use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, election, entry};
 use crate::runtime::caught::caught;
@@ -96,14 +96,18 @@ async fn is_confirmed(quorum: &Quorum, term: u64) -> bool {
     read.is_ok_and(|read| term_of(read.read_log_id().log_id()) == term)
 }
 
-/// Returns when another term has begun, this node is no voter, or no majority has answered within the fetch timeout.
+/// Returns when another term has begun, this node was removed from the voters, or `watchdog` has ended its service.
 async fn until_deposed(quorum: &Quorum, term: u64) -> Result<(), QuorumStopped> {
-    let deposed = |metrics: &openraft::RaftMetrics<Types>| {
-        let has_peers = metrics.membership_config.membership().nodes().count() > 1;
-        let is_isolated = has_peers && metrics.last_quorum_acked.is_some_and(|at| at.elapsed() > quorum.fetch_timeout());
-        metrics.current_term > term || is_isolated || !quorum.is_voter_of(&metrics.committed_membership_config) && !quorum.is_voter()
-    };
-    quorum.wait_for_progress(deposed).await
+    let mut active = quorum.active.subscribe();
+    let deposed = quorum.wait_for(|server| {
+        let is_removed = !quorum.is_voter_of(&server.committed_membership_config) && !quorum.is_voter();
+        (server.state != ServerState::Leader || server.vote.leader_id.term > term || is_removed).then_some(())
+    });
+    tokio::select! {
+        biased;
+        deposed = deposed => deposed,
+        () = async { drop(active.wait_for(|active| active.as_ref().is_none_or(|active| active.epoch != epoch_of(term))).await) } => Ok(()),
+    }
 }
 
 /// The active controller during one term.

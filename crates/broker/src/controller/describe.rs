@@ -39,7 +39,11 @@ impl Controller {
     /// The voters, as far as this node's log knows them.
     pub(crate) fn voters(&self) -> Vec<(BrokerId, Option<Address>)> {
         let ids: Vec<u64> = self.quorum.membership().membership().voter_ids().collect();
-        ids.into_iter().map(|id| (broker_id(id), self.endpoint_of(id).map(|endpoint| endpoint.address))).collect()
+        let active = self.quorum.active.borrow().clone();
+        // The membership has no address for a sole voter, but its observers know where they fetch from.
+        let of_leader = |id| active.as_ref().filter(|active| active.node == broker_id(id))?.address.clone();
+        let address = |id| self.endpoint_of(id).map(|endpoint| endpoint.address).or_else(|| of_leader(id));
+        ids.into_iter().map(|id| (broker_id(id), address(id))).collect()
     }
 
     /// `None` unless this node is the active controller.

@@ -7,9 +7,9 @@
 //!         of a term's start    control record LeaderChange (2): who leads
 //! ```
 //!
-//! A node of a membership has two tagged fields of Milena's. Tag 10000 is its token (16 bytes), if that differs from its directory id.
+//! A node of a membership has three tagged fields of Milena's. Tag 10000 is its token (16 bytes), if that differs from its directory id.
 //! Tag 10001 is one byte whose bit `n` says that it belongs to voter set `n`, if that is not 1: 0 for a learner, 2 or 3 in a joint
-//! configuration.
+//! configuration. Tag 10002 is the lineage of the log (16 bytes).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,6 +27,7 @@ use crate::runtime::peer::Address;
 
 const TOKEN_TAG: u32 = 10_000;
 const SETS_TAG: u32 = 10_001;
+const LINEAGE_TAG: u32 = 10_002;
 /// A joint configuration has two voter sets.
 const MAX_SETS: usize = 2;
 
@@ -99,10 +100,11 @@ pub(super) fn check(facts: &[Record], limit: usize) -> Result<(), EntryFormatErr
 fn voters(membership: &Membership) -> Result<VotersRecord, EntryFormatError> {
     let sets = Some(membership.get_joint_config()).filter(|sets| sets.len() <= MAX_SETS).ok_or(EntryFormatError::Membership)?;
     let mut voters = vec![];
-    for (id, Voter { identity, endpoint }) in membership.nodes() {
+    for (id, Voter { identity, endpoint, lineage }) in membership.nodes() {
         let in_sets: u8 = sets.iter().enumerate().map(|(at, set)| u8::from(set.contains(id)) << at).sum();
         let token = (identity.token != identity.directory).then(|| RawTaggedField { tag: TOKEN_TAG, data: identity.token.to_vec().into() });
         let in_sets = (in_sets != 1).then(|| RawTaggedField { tag: SETS_TAG, data: vec![in_sets].into() });
+        let lineage = lineage.map(|lineage| RawTaggedField { tag: LINEAGE_TAG, data: lineage.to_vec().into() });
         let endpoint = endpoint.clone().map(|VoterEndpoint { listener, address }| Endpoint {
             name: listener,
             host: address.host,
@@ -113,7 +115,7 @@ fn voters(membership: &Membership) -> Result<VotersRecord, EntryFormatError> {
             voter_id: i32::try_from(*id).map_err(io::Error::other)?,
             voter_directory_id: Uuid(identity.directory),
             endpoints: endpoint.into_iter().collect(),
-            unknown_tagged_fields: token.into_iter().chain(in_sets).collect(),
+            unknown_tagged_fields: token.into_iter().chain(in_sets).chain(lineage).collect(),
             ..WireVoter::default()
         });
     }
@@ -178,6 +180,7 @@ fn membership(index: i64, record: &VotersRecord) -> Result<EntryPayload<Facts, u
         let directory = voter.voter_directory_id.0;
         let token = tagged(TOKEN_TAG).map_or(Ok(directory), <[u8; 16]>::try_from).map_err(|_| EntryFormatError::Membership)?;
         let [in_sets] = tagged(SETS_TAG).map_or(Ok([1]), <[u8; 1]>::try_from).map_err(|_| EntryFormatError::Membership)?;
+        let lineage = tagged(LINEAGE_TAG).map(<[u8; 16]>::try_from).transpose().map_err(|_| EntryFormatError::Membership)?;
         for (_, set) in sets.iter_mut().enumerate().filter(|(at, _)| in_sets >> at & 1 == 1) {
             set.insert(id);
         }
@@ -185,7 +188,7 @@ fn membership(index: i64, record: &VotersRecord) -> Result<EntryPayload<Facts, u
             listener: endpoint.name.clone(),
             address: Address { host: endpoint.host.clone(), port: endpoint.port },
         });
-        nodes.insert(id, Voter { identity: Identity { directory, token }, endpoint });
+        nodes.insert(id, Voter { identity: Identity { directory, token }, endpoint, lineage });
     }
     sets.retain(|set| !set.is_empty());
     let membership = Membership::new(sets, nodes).map_err(|_| EntryFormatError::Membership)?;
@@ -203,14 +206,14 @@ mod tests {
     fn lone(id: u64) -> Membership {
         Membership::new(
             vec![BTreeSet::from([id])],
-            BTreeMap::from([(id, Voter { identity: Identity::of_directory([5; 16]), endpoint: None })]),
+            BTreeMap::from([(id, Voter { identity: Identity::of_directory([5; 16]), ..Voter::default() })]),
         )
         .expect("one voter")
     }
 
     fn joint_with_learner() -> Membership {
         let endpoint = VoterEndpoint { listener: "CONTROLLER".to_owned(), address: Address { host: "h".to_owned(), port: 9093 } };
-        let voter = Voter { identity: Identity { directory: [5; 16], token: [6; 16] }, endpoint: Some(endpoint) };
+        let voter = Voter { identity: Identity { directory: [5; 16], token: [6; 16] }, endpoint: Some(endpoint), lineage: Some([7; 16]) };
         let nodes: BTreeMap<u64, Voter> = (1..=4).map(|id| (id, voter.clone())).collect();
         Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes).expect("legal")
     }

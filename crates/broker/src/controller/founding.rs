@@ -1,4 +1,4 @@
-//! Founds a quorum of several voters.
+//! Founds a quorum of several voters, and keeps a sole voter from running beside one.
 //!
 //! A formatted voter has an empty log, and cannot tell a new cluster from one in which it lost its disk. So the initial voter with
 //! the lowest id writes the first entry only when every initial voter reports an empty log. A majority would not do: two nodes that
@@ -6,6 +6,7 @@
 //! formatted again has another, so it neither votes nor counts as that voter.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use openraft::errors::RaftError;
@@ -13,6 +14,7 @@ use openraft::errors::RaftError;
 use super::network::Link;
 use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::types::{Voter, VoterEndpoint};
+use super::voters::own_endpoint;
 use crate::runtime::peer::Address;
 
 /// Nodes that are started together need this long to come up; missing ones are logged only afterwards.
@@ -32,7 +34,7 @@ pub(super) async fn try_found(quorum: &Quorum) -> Result<(), QuorumStopped> {
     let initial = initial_voters(quorum);
     let founders: Vec<u64> = initial.keys().copied().collect();
     let listener = quorum.config.controller_listener().map(|listener| listener.name.clone()).unwrap_or_default();
-    let (mut voters, mut missing) = (BTreeMap::new(), vec![]);
+    let (mut voters, mut missing, lineage) = (BTreeMap::new(), vec![], Some(quorum.origin.identity.token));
     for (id, address) in initial {
         let identity = if id == quorum.node() {
             Ok(quorum.origin.identity)
@@ -47,7 +49,7 @@ pub(super) async fn try_found(quorum: &Quorum) -> Result<(), QuorumStopped> {
         };
         match identity {
             Ok(identity) => {
-                drop(voters.insert(id, Voter { identity, endpoint: Some(VoterEndpoint { listener: listener.clone(), address }) }))
+                drop(voters.insert(id, Voter { identity, endpoint: Some(VoterEndpoint { listener: listener.clone(), address }), lineage }))
             }
             Err(reason) => missing.push(format!("{id}@{address}: {reason}")),
         }
@@ -66,4 +68,35 @@ pub(super) async fn try_found(quorum: &Quorum) -> Result<(), QuorumStopped> {
         }
     }
     Ok(())
+}
+
+/// Before a log that was never shared leads, checks that no configured controller is a voter. Otherwise this directory is a copy from
+/// before the quorum grew, or was formatted as a second sole voter.
+pub(super) async fn check_alone(quorum: &Quorum) -> Result<(), QuorumStopped> {
+    if quorum.store.is_shared() || quorum.config.is_standalone() {
+        return Ok(());
+    }
+    let own = own_endpoint(quorum).map(|endpoint| endpoint.address);
+    for address in quorum.configured_addresses().into_iter().filter(|address| Some(address) != own.as_ref()) {
+        if let Ok(status) = Link::new(&quorum.origin, address, None).status().await
+            && status.is_voter
+            && status.identity != quorum.origin.identity
+        {
+            return Err(not_alone(status.node));
+        }
+    }
+    Ok(())
+}
+
+/// As [`check_alone`], for voters that were down at the start: they contact this node when they return.
+pub(super) async fn watch_for_rival(quorum: &Quorum) -> Result<Infallible, QuorumStopped> {
+    quorum.rival.subscribe().wait_for(Option::is_some).await.map_err(stopped)?;
+    Err(not_alone(quorum.rival.borrow().unwrap_or_default()))
+}
+
+fn not_alone(voter: u64) -> QuorumStopped {
+    stopped(format!(
+        "this node's metadata log names it as the only voter, but the cluster has other voters, such as node {voter}; the directory is \
+         an old copy or was formatted with --standalone again: format it anew so that the node joins"
+    ))
 }

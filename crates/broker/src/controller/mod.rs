@@ -13,7 +13,7 @@
 //! - K3: a node votes and counts towards a majority only with the disk that the membership names.
 //! - K4: no task of the quorum waits for a data disk.
 //!
-//! Reading order: this file, `active`, `quorum` with `types`; `election`, `observer`, `founding`, `voters`, `trimming`; `rpc` with
+//! Reading order: this file, `active`, `quorum` with `types`; `election`, `watchdog`, `observer`, `founding`, `voters`, `trimming`; `rpc` with
 //! `network` and `service`; `machine` with `publisher`; `store` with its formats `entry`, `log_file`, `state_files` and `snapshot`.
 
 mod active;
@@ -39,6 +39,7 @@ mod trimming;
 mod types;
 mod voters;
 mod warnings;
+mod watchdog;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -172,17 +173,17 @@ impl Controller {
         let Node { config, cluster_id, directory } = node;
         let id = u64::try_from(config.node_id).map_err(|_| StartError::NodeId { id: BrokerId(config.node_id) })?;
         let store = Store::open(os, &directory, store_limits(&config))?;
-        let must_be_sole = !store.log_state().shared;
+        let must_be_sole = !store.is_shared();
         let (runtime, thread) = quorum_runtime(os, &config).await?;
         let mailbox = Arc::new(Mailbox::default());
         let (requests, asked) = mpsc::channel(MAX_QUEUED);
         let (send_quorum, started) = oneshot::channel();
         let mut task = JoinSet::new();
-        let (task_os, task_mailbox) = (os.clone(), Arc::clone(&mailbox));
+        let (task_os, task_mailbox, broker_runtime) = (os.clone(), Arc::clone(&mailbox), Handle::current());
         let serve = async move {
             let quorum = Arc::new(Quorum::start(&task_os, config, cluster_id, id, store, task_mailbox).await?);
             drop(send_quorum.send(Arc::clone(&quorum)));
-            Box::pin(run(&quorum, &options, asked)).await
+            Box::pin(run(&quorum, &options, asked, &broker_runtime)).await
         };
         task.spawn_on(serve, &runtime);
         let mut running = tokio::spawn(supervise(task, thread, mailbox, Arc::clone(published)));
@@ -211,11 +212,12 @@ impl Controller {
         let (answer, answered) = oneshot::channel();
         self.requests.send(Ask::Decide(request, answer)).await.map_err(|_| ControllerError::NotController)?;
         let (reply, offset) = answered.await.unwrap_or(Err(ControllerError::Unknown))?;
+        let is_in_cluster = !self.is_sole_member() || !self.quorum.config.is_standalone();
         tokio::select! {
             biased;
             () = self.published.reached(offset) => {}
             () = self.requests.closed() => {}
-            () = self.quorum.sleep(PUBLICATION_TIMEOUT), if !self.quorum.config.is_standalone() => {}
+            () = self.quorum.sleep(PUBLICATION_TIMEOUT), if is_in_cluster => {}
         }
         Ok(reply)
     }
@@ -236,6 +238,11 @@ impl Controller {
     /// Whether the quorum consists of this node alone.
     pub(crate) fn is_sole_member(&self) -> bool {
         self.quorum.is_sole_member()
+    }
+
+    /// Whether this node has always been the only voter, and its options name at most one controller.
+    pub(crate) fn is_unshared(&self) -> bool {
+        !self.quorum.store.is_shared() && self.quorum.configured_addresses().len() <= 1
     }
 
     /// The runtime for controller listeners (K4). It may stop once [`Running`] has ended.
@@ -270,14 +277,20 @@ async fn quorum_runtime(os: &Os, config: &BrokerConfig) -> Result<(Handle, Optio
 }
 
 /// Runs the quorum's tasks until the controller loop ends or one of them fails.
-async fn run(quorum: &Quorum, options: &Options, asked: mpsc::Receiver<Ask>) -> Result<(), QuorumStopped> {
+async fn run(quorum: &Quorum, options: &Options, asked: mpsc::Receiver<Ask>, broker_runtime: &Handle) -> Result<(), QuorumStopped> {
+    let control = async {
+        founding::check_alone(quorum).await?;
+        active::run(quorum, options, asked).await
+    };
     let result = tokio::select! {
         biased;
+        Err(error) = founding::watch_for_rival(quorum) => Err(error),
         Err(error) = election::run(quorum) => Err(error),
+        Err(error) = watchdog::run(quorum, broker_runtime) => Err(error),
         Err(error) = observer::run(quorum) => Err(error),
         Err(error) = voters::keep_joined(quorum) => Err(error),
         Err(error) = trimming::run(quorum) => Err(error),
-        result = active::run(quorum, options, asked) => result,
+        result = control => result,
     };
     quorum.shutdown().await;
     if result.is_ok() {

@@ -4,23 +4,26 @@
 //! index is sent at once, without waiting for a heartbeat.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milena_os::Os;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::metrics::RaftServerMetrics;
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::type_config::alias::SnapshotOf;
+use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 
 use super::rpc::{self, Header, Request, Response, Status};
 use super::snapshot::Snapshot;
-use super::types::{Ballot, Identity, Types, Voter};
+use super::types::{Ballot, Identity, LogId, Types, Voter, lineage_of};
 use super::warnings::Warnings;
 use crate::runtime::peer::{Address, Peer, PeerError};
 
@@ -28,7 +31,6 @@ use crate::runtime::peer::{Address, Peer, PeerError};
 const SNAPSHOT_TIMEOUT_FACTOR: u32 = 30;
 
 /// What this node puts into every request, and what it needs to send one.
-#[derive(Debug)]
 pub(super) struct Origin {
     pub(super) os: Os,
     pub(super) cluster_id: String,
@@ -36,14 +38,28 @@ pub(super) struct Origin {
     pub(super) identity: Identity,
     /// `controller.quorum.voters`. These addresses take precedence over those in the membership.
     pub(super) static_voters: BTreeMap<u64, Address>,
+    /// The current membership, once the Raft instance runs.
+    pub(super) server: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
     pub(super) request_timeout: Duration,
     pub(super) snapshot_chunk_bytes: usize,
     pub(super) warnings: Warnings,
 }
 
 impl Origin {
-    pub(super) fn address_of(&self, node: u64, voter: Option<&Voter>) -> Option<Address> {
-        self.static_voters.get(&node).or_else(|| Some(&voter?.endpoint.as_ref()?.address)).cloned()
+    pub(super) fn address_of(&self, node: u64) -> Option<Address> {
+        let recorded =
+            || Some(self.server.get()?.borrow_watched().membership_config.membership().get_node(&node)?.endpoint.clone()?.address);
+        self.static_voters.get(&node).cloned().or_else(recorded)
+    }
+
+    pub(super) fn lineage(&self) -> Option<[u8; 16]> {
+        lineage_of(self.server.get()?.borrow_watched().membership_config.membership())
+    }
+}
+
+impl fmt::Debug for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Origin").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
@@ -57,6 +73,8 @@ pub(super) enum CallError {
     Refused(String),
     #[error("the node belongs to cluster {theirs}, and this node to cluster {ours}")]
     OtherCluster { theirs: String, ours: String },
+    #[error("the node has this node's cluster id, but its quorum was founded by another format, so the metadata logs are unrelated")]
+    OtherLineage,
     #[error("unexpected response")]
     Unexpected,
     #[error("the voter has no known address")]
@@ -75,7 +93,8 @@ impl Link {
     /// With `receiver`, only the node with that identity accepts the requests.
     pub(super) fn new(origin: &Arc<Origin>, address: Address, receiver: Option<Identity>) -> Self {
         let receiver = receiver.map(|identity| identity.token);
-        let header = Header { cluster_id: origin.cluster_id.clone(), sender: origin.node, identity: origin.identity, receiver };
+        let header =
+            Header { cluster_id: origin.cluster_id.clone(), sender: origin.node, identity: origin.identity, lineage: None, receiver };
         Self { origin: Arc::clone(origin), header, peer: Peer::new(origin.os.clone(), address, "") }
     }
 
@@ -85,11 +104,13 @@ impl Link {
 
     /// `extra`: how long the receiver may take beyond the request timeout.
     pub(super) async fn call(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
+        self.header.lineage = self.origin.lineage();
         let (header, timeout) = (&self.header, self.origin.request_timeout + extra);
         let body = self.peer.call_encoded(|out, correlation_id| rpc::encode_request(out, correlation_id, header, request), timeout).await?;
         let error = match rpc::decode_response(&body)? {
             Response::Refused(reason) => CallError::Refused(reason),
             Response::OtherCluster(theirs) => CallError::OtherCluster { theirs, ours: self.origin.cluster_id.clone() },
+            Response::OtherLineage => CallError::OtherLineage,
             response => return Ok(response),
         };
         if self.origin.warnings.is_due(&self.origin.os, &self.address().to_string()) {
@@ -118,17 +139,37 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = VoterLink;
 
     async fn new_client(&mut self, target: u64, voter: &Voter) -> VoterLink {
-        VoterLink(self.0.address_of(target, Some(voter)).map(|address| Link::new(&self.0, address, Some(voter.identity))))
+        VoterLink { origin: Arc::clone(&self.0), target, voter: voter.clone(), link: None, matched: None }
     }
 }
 
+/// openraft's connection to one voter. A leader keeps it for the whole term.
 #[derive(Debug)]
-pub(super) struct VoterLink(Option<Link>);
+pub(super) struct VoterLink {
+    origin: Arc<Origin>,
+    target: u64,
+    voter: Voter,
+    link: Option<Link>,
+    /// The last entry that the voter has acknowledged.
+    matched: Option<LogId>,
+}
 
 impl VoterLink {
     async fn call(&mut self, request: Request, extra: Duration) -> Result<Response, Unreachable<Types>> {
-        let link = self.0.as_mut().ok_or_else(|| Unreachable::new(&CallError::NoAddress))?;
-        link.call(&request, extra).await.map_err(|error| Unreachable::new(&error))
+        let (origin, target) = (&self.origin, self.target);
+        // The voter may have moved since openraft created this link.
+        let address = origin.address_of(target).or_else(|| Some(self.voter.endpoint.clone()?.address));
+        let address = address.ok_or_else(|| Unreachable::new(&CallError::NoAddress))?;
+        self.link.take_if(|link| *link.address() != address);
+        let link = self.link.get_or_insert_with(|| Link::new(origin, address, Some(self.voter.identity)));
+        link.call(&request, extra).await.map_err(|error| {
+            // A call that fails on an old connection says nothing about the voter's state now.
+            let is_unreachable = matches!(error, CallError::Peer(PeerError::Connect(_) | PeerError::TimedOut(_)));
+            if is_unreachable && origin.warnings.is_due(&origin.os, &format!("unreachable voter {target}")) {
+                tracing::warn!(voter = target, address = %link.address(), reason = %error, "quorum_voter_unreachable");
+            }
+            Unreachable::new(&error)
+        })
     }
 
     async fn call_vote(&mut self, request: Request) -> Result<VoteResponse<Types>, RPCError<Types>> {
@@ -139,8 +180,11 @@ impl VoterLink {
     }
 
     async fn send_snapshot(&mut self, vote: Ballot, snapshot: &Snapshot) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
-        let origin = &self.0.as_ref().ok_or_else(|| Unreachable::new(&CallError::NoAddress))?.origin;
-        let (chunk_bytes, timeout) = (origin.snapshot_chunk_bytes, origin.request_timeout);
+        let (chunk_bytes, timeout) = (self.origin.snapshot_chunk_bytes, self.origin.request_timeout);
+        // openraft logs an error for each failed attempt, so a voter that is down is awaited here.
+        while self.call(Request::Status, Duration::ZERO).await.is_err() {
+            self.origin.os.clock.sleep(timeout / 8).await;
+        }
         for position in (0..snapshot.bytes.len()).step_by(chunk_bytes) {
             let is_last = snapshot.bytes.len() - position <= chunk_bytes;
             let extra = if is_last { timeout * SNAPSHOT_TIMEOUT_FACTOR } else { Duration::ZERO };
@@ -166,11 +210,21 @@ impl RaftNetworkV2<Types> for VoterLink {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let can_conflict = request.prev_log_id.is_some();
-        match self.call(Request::Append(request), Duration::ZERO).await? {
-            Response::Append(response) if can_conflict || !response.is_conflict() => Ok(response),
-            _ => Err(unexpected().into()),
+        let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id));
+        let Response::Append(response) = self.call(Request::Append(request), Duration::ZERO).await? else {
+            return Err(unexpected().into());
+        };
+        match (&response, previous) {
+            (AppendEntriesResponse::Conflict, None) => return Err(unexpected().into()),
+            (AppendEntriesResponse::Conflict, Some(_)) if previous <= self.matched => {
+                let hint = "its metadata directory is an older copy; it is replicated again";
+                tracing::warn!(voter = self.target, hint, "quorum_voter_lost_entries");
+                self.matched = None;
+            }
+            (AppendEntriesResponse::Success, _) => self.matched = last.or(previous),
+            _ => {}
         }
+        Ok(response)
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {

@@ -13,7 +13,7 @@ use openraft::raft::AppendEntriesResponse;
 
 use super::founding;
 use super::network::{CallError, Link};
-use super::quorum::{Quorum, QuorumStopped, address, stopped};
+use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::rpc::{Request, Response};
 use super::service::{fetch_wait, install_snapshot};
 use super::snapshot::{Chunk, Download};
@@ -46,7 +46,9 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, QuorumStopped> {
                 Ended::NotNeeded => break,
                 Ended::Stopped(error) => return Err(error),
                 Ended::NotLeader(Some(leader)) => candidates.push_front(leader),
-                Ended::Failed(error @ CallError::OtherCluster { .. }) => drop(other_clusters.insert(address.clone(), error)),
+                Ended::Failed(error @ (CallError::OtherCluster { .. } | CallError::OtherLineage)) => {
+                    drop(other_clusters.insert(address.clone(), error))
+                }
                 Ended::NotLeader(None) => {}
                 Ended::Failed(error) => tracing::debug!(%address, %error, "metadata_fetch_failed"),
             }
@@ -55,6 +57,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, QuorumStopped> {
                     quorum.clear_active(epoch);
                 }
                 (attempt, last_leader) = (0, Some(address));
+                other_clusters.clear();
                 break;
             }
         }
@@ -81,16 +84,11 @@ async fn until_needed(quorum: &Quorum) -> Result<(), QuorumStopped> {
     Ok(())
 }
 
-fn configured(quorum: &Quorum) -> Vec<Address> {
-    let servers = quorum.options.bootstrap_servers.iter().map(address);
-    quorum.origin.static_voters.values().cloned().chain(servers).collect()
-}
-
 /// The addresses at which the leader may be. The last leader comes last, since it has just failed.
 fn candidates(quorum: &Quorum, last_leader: Option<&Address>) -> VecDeque<Address> {
     let voters = quorum.membership().membership().voter_ids().filter_map(|id| quorum.address_of(id)).collect::<Vec<_>>();
     let founders = founding::initial_voters(quorum).into_values();
-    let mut addresses: Vec<Address> = configured(quorum).into_iter().chain(voters).chain(founders).collect();
+    let mut addresses: Vec<Address> = quorum.configured_addresses().into_iter().chain(voters).chain(founders).collect();
     addresses.sort_by_key(|address| (Some(address) == last_leader, address.clone()));
     addresses.dedup();
     addresses.into()
@@ -98,7 +96,7 @@ fn candidates(quorum: &Quorum, last_leader: Option<&Address>) -> VecDeque<Addres
 
 /// Stops a node that has not found its cluster, if most of the configured controllers belong to another one.
 fn refuse_other_cluster(quorum: &Quorum, other_clusters: &BTreeMap<Address, CallError>) -> Result<(), QuorumStopped> {
-    let configured = configured(quorum);
+    let configured = quorum.configured_addresses();
     let foreign: Vec<_> = configured.iter().filter_map(|address| other_clusters.get_key_value(address)).collect();
     match foreign.first() {
         Some((address, error)) if 2 * foreign.len() > configured.len() && quorum.state().known_epoch.is_none() => Err(stopped(format!(

@@ -58,6 +58,10 @@ pub(super) struct Quorum {
     pub(super) store: Store,
     pub(super) applied: watch::Receiver<Applied>,
     pub(super) active: watch::Sender<Option<ActiveController>>,
+    /// Another voter that has contacted this node although its log was never shared.
+    pub(super) rival: watch::Sender<Option<u64>>,
+    /// Set before the Raft instance shuts down, which logs an error for every request that it can no longer answer.
+    pub(super) stopping: watch::Sender<bool>,
     /// The port of the controller listener, once it is bound.
     pub(super) port: OnceLock<u16>,
     /// Since the last scrape.
@@ -104,6 +108,7 @@ impl Quorum {
             node,
             identity: log.identity,
             static_voters: options.voters.iter().map(|voter| (voter.id.unsigned_abs().into(), address(&voter.address))).collect(),
+            server: OnceLock::new(),
             request_timeout: options.request_timeout.max(MIN_TIMEOUT),
             snapshot_chunk_bytes: options.fetch_snapshot_max_bytes.min(MAX_FETCH_BYTES),
             warnings: Warnings::default(),
@@ -113,12 +118,14 @@ impl Quorum {
         let starting = Box::pin(Raft::new(node, raft_config, Network(Arc::clone(&origin)), store.clone(), machine));
         // With ticks off, openraft's random numbers decide nothing; they only have to repeat.
         let raft = Runtime::scope(node, starting).await.map_err(stopped)?;
+        origin.server.get_or_init(|| raft.server_metrics());
         // The metrics are valid once the instance has handled a request.
         raft.with_raft_state(|_| ()).await.map_err(stopped)?;
         let state = Mutex::new(State { last_push: os.clock.monotonic(), ..State::default() });
         let (active, is_controller) = (watch::Sender::new(None), config.roles().controller);
-        let (port, leader_changes) = (OnceLock::new(), AtomicU64::new(0));
-        Ok(Self { origin, config, options, is_controller, raft, store, applied, active, port, leader_changes, state })
+        let stopping = watch::Sender::new(false);
+        let (rival, port, leader_changes) = (watch::Sender::new(None), OnceLock::new(), AtomicU64::new(0));
+        Ok(Self { origin, config, options, is_controller, raft, store, applied, active, rival, stopping, port, leader_changes, state })
     }
 
     pub(super) fn node(&self) -> u64 {
@@ -186,7 +193,12 @@ impl Quorum {
     }
 
     pub(super) fn address_of(&self, node: u64) -> Option<Address> {
-        self.origin.address_of(node, self.membership().membership().get_node(&node))
+        self.origin.address_of(node)
+    }
+
+    /// The controller addresses in this node's options.
+    pub(super) fn configured_addresses(&self) -> Vec<Address> {
+        self.origin.static_voters.values().cloned().chain(self.options.bootstrap_servers.iter().map(address)).collect()
     }
 
     pub(super) fn applied_log_id(&self) -> Option<LogId> {
@@ -273,6 +285,7 @@ impl Quorum {
     }
 
     pub(super) async fn shutdown(&self) {
+        self.stopping.send_replace(true);
         self.active.send_replace(None);
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "metadata_quorum_ended_badly");

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request    size i32, key i16, version i16 (0), correlation id i32, client id (null), header, body of the key
-//! header     cluster id, sender's node id, directory id and token, token of the intended receiver (optional)
+//! header     cluster id, sender's node id, directory id, token and lineage (optional), token of the intended receiver (optional)
 //! response   size i32, correlation id i32, kind i8, body of the kind
 //! ```
 //!
@@ -33,6 +33,8 @@ pub(super) struct Header {
     pub(super) cluster_id: String,
     pub(super) sender: u64,
     pub(super) identity: Identity,
+    /// Of the sender's log, unless that is empty.
+    pub(super) lineage: Option<[u8; 16]>,
     /// The receiver refuses the request unless it has this token.
     pub(super) receiver: Option<[u8; 16]>,
 }
@@ -65,6 +67,8 @@ pub(super) enum Response {
     Refused(String),
     /// The receiver belongs to the cluster with this id.
     OtherCluster(String),
+    /// The receiver has the same cluster id, but a log of another lineage.
+    OtherLineage,
     /// With the leader's address, if it is known.
     NotLeader(Option<Address>),
     Status(Status),
@@ -82,6 +86,7 @@ pub(super) enum Response {
 pub(super) struct Status {
     pub(super) node: u64,
     pub(super) identity: Identity,
+    pub(super) is_voter: bool,
     pub(super) is_leader: bool,
     /// The voters with which the node would found a quorum; empty once its log has an entry.
     pub(super) founders: Vec<u64>,
@@ -159,6 +164,7 @@ pub(super) fn encode_response(out: &mut Encoder, response: &Response) -> io::Res
         Response::Entries(entries) => kind(out, 11, entries),
         Response::Snapshot(vote, chunk) => kind(out, 12, &(*vote, chunk.clone())),
         Response::Diverged => kind(out, 13, &()),
+        Response::OtherLineage => kind(out, 14, &()),
     }
 }
 
@@ -179,6 +185,7 @@ pub(super) fn decode_response(body: &[u8]) -> io::Result<Response> {
         11 => Response::Entries(Field::take(input)?),
         12 => Response::Snapshot(Field::take(input)?, Field::take(input)?),
         13 => Response::Diverged,
+        14 => Response::OtherLineage,
         kind => return Err(invalid(format!("unknown response kind {kind}"))),
     };
     finish(input, response)
@@ -236,10 +243,10 @@ macro_rules! fields {
     };
 }
 
-fields!(Header: cluster_id, sender, identity, receiver);
+fields!(Header: cluster_id, sender, identity, lineage, receiver);
 fields!(Identity: directory, token);
 fields!(Address: host, port);
-fields!(Status: node, identity, is_leader, founders);
+fields!(Status: node, identity, is_voter, is_leader, founders);
 fields!(Chunk: last, size, position, bytes);
 
 impl Field for () {
@@ -409,7 +416,13 @@ mod tests {
     }
 
     fn frame(request: &Request) -> Vec<u8> {
-        let header = Header { cluster_id: "c".to_owned(), sender: 2, identity: Identity::of_directory([1; 16]), receiver: Some([2; 16]) };
+        let header = Header {
+            cluster_id: "c".to_owned(),
+            sender: 2,
+            identity: Identity::of_directory([1; 16]),
+            lineage: Some([3; 16]),
+            receiver: Some([2; 16]),
+        };
         let mut out = Encoder::new();
         encode_request(&mut out, 9, &header, request).expect("encodable");
         out.buf
@@ -440,7 +453,7 @@ mod tests {
             Response::Refused("why".to_owned()),
             Response::OtherCluster("id".to_owned()),
             Response::NotLeader(Some(address)),
-            Response::Status(Status { node: 1, identity: Identity::default(), is_leader: true, founders: vec![1, 2] }),
+            Response::Status(Status { node: 1, identity: Identity::default(), is_voter: true, is_leader: true, founders: vec![1, 2] }),
             Response::Append(AppendEntriesResponse::Success),
             Response::Append(AppendEntriesResponse::PartialSuccess(log_id(2))),
             Response::Append(AppendEntriesResponse::Conflict),
@@ -450,6 +463,7 @@ mod tests {
             Response::Entries(append(7)),
             Response::Snapshot(vote, chunk),
             Response::Diverged,
+            Response::OtherLineage,
         ];
         (requests, responses)
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_protocol::{Encoder, Uuid};
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 
 use super::quorum::{Observer, Quorum};
 use super::rpc::{self, Header, Request, Response, Status};
 use super::snapshot::Chunk;
-use super::types::{Ballot, LogId, Types, Voter, broker_id, end_of, term_of};
+use super::types::{Ballot, LogId, Types, broker_id, end_of, term_of};
 use super::{Controller, founding};
 
 /// Observers that DescribeQuorum lists; further ones are served without being listed.
@@ -25,9 +26,16 @@ impl Controller {
     /// Errors: the Raft instance has stopped or cannot read its log; the connection must be closed.
     pub(crate) async fn serve_quorum_request(&self, frame: &[u8], out: &mut Encoder) -> io::Result<()> {
         let response = match rpc::decode_request(frame) {
-            Ok((header, request)) => match refusal(&self.quorum, &header) {
+            Ok((header, request)) => match refusal(&self.quorum, &header, &request) {
                 Some(refusal) => refusal,
-                None => Box::pin(self.answer(&header, request)).await?,
+                None => {
+                    let mut stopping = self.quorum.stopping.subscribe();
+                    tokio::select! {
+                        biased;
+                        () = async { drop(stopping.wait_for(|stopping| *stopping).await) } => return Err(io::ErrorKind::NotConnected.into()),
+                        response = Box::pin(self.answer(&header, request)) => response?,
+                    }
+                }
             },
             Err(error) => Response::Refused(format!("invalid quorum request: {error}")),
         };
@@ -42,12 +50,7 @@ impl Controller {
             Request::Status => Response::Status(status(quorum).await?),
             Request::Append(request) if is_addressed(&request.vote) => Response::Append(append(quorum, request).await?),
             Request::Vote(request) if is_addressed(&request.vote) => Response::Vote(raft.vote(request).await.map_err(io::Error::other)?),
-            Request::PreVote(request) if is_addressed(&request.vote) => {
-                // A restarted voter asks for pre-votes at once, so this ends the leader's pause between attempts to reach it.
-                raft.trigger().reset_backoff([header.sender]).await.map_err(io::Error::other)?;
-                raft.trigger().heartbeat().await.map_err(io::Error::other)?;
-                Response::Vote(raft.pre_vote(request).await.map_err(io::Error::other)?)
-            }
+            Request::PreVote(request) if is_addressed(&request.vote) => Response::Vote(pre_vote(quorum, request).await?),
             Request::TransferLeader(request) if is_addressed(request.from_leader()) => {
                 let transferred = raft.handle_transfer_leader(request).await.map_err(io::Error::other)?;
                 transferred.map_or_else(|error| Response::Refused(error.to_string()), |()| Response::Done)
@@ -61,7 +64,7 @@ impl Controller {
             Request::Fetch { position, wait } => fetch(quorum, header, position, wait).await?,
             Request::FetchSnapshot { last, position } => snapshot_chunk(quorum, Some((last, position))),
             Request::Join(endpoint) => {
-                let joined = self.join(header.sender, Voter { identity: header.identity, endpoint: Some(endpoint) }).await;
+                let joined = self.join(header.sender, header.identity.directory, endpoint).await;
                 joined.map_or_else(|error| Response::Refused(error.to_string()), |()| Response::Done)
             }
         })
@@ -69,13 +72,22 @@ impl Controller {
 }
 
 /// Refuses a request from another cluster, or one that is meant for the disk that this node had before.
-fn refusal(quorum: &Quorum, header: &Header) -> Option<Response> {
+fn refusal(quorum: &Quorum, header: &Header, request: &Request) -> Option<Response> {
     let origin = &quorum.origin;
     if header.cluster_id != origin.cluster_id {
         if origin.warnings.is_due(&origin.os, &format!("node {} of another cluster", header.sender)) {
             tracing::warn!(node = header.sender, its_cluster = %header.cluster_id, own_cluster = %origin.cluster_id, "quorum_cluster_id_mismatch");
         }
         return Some(Response::OtherCluster(origin.cluster_id.clone()));
+    }
+    // Only voters name a receiver.
+    if header.receiver.is_some() && !quorum.store.is_shared() {
+        quorum.rival.send_replace(Some(header.sender));
+        return Some(Response::Refused(format!("node {} runs alone, from an old copy of its directory or a second format", origin.node)));
+    }
+    let differs = header.lineage.zip(origin.lineage()).is_some_and(|(theirs, ours)| theirs != ours);
+    if differs && !matches!(request, Request::Status) {
+        return Some(Response::OtherLineage);
     }
     header.receiver.filter(|token| *token != origin.identity.token).map(|_| {
         let directory = Uuid(origin.identity.directory);
@@ -86,7 +98,22 @@ fn refusal(quorum: &Quorum, header: &Header) -> Option<Response> {
 async fn status(quorum: &Quorum) -> io::Result<Status> {
     let is_leader = quorum.raft.with_raft_state(|state| state.server_state == ServerState::Leader).await.map_err(io::Error::other)?;
     let founders = founding::initial_voters(quorum).into_keys().collect();
-    Ok(Status { node: quorum.node(), identity: quorum.origin.identity, is_leader, founders })
+    Ok(Status { node: quorum.node(), identity: quorum.origin.identity, is_voter: quorum.is_voter(), is_leader, founders })
+}
+
+async fn pre_vote(quorum: &Quorum, request: VoteRequest<Types>) -> io::Result<VoteResponse<Types>> {
+    let (raft, candidate) = (&quorum.raft, request.vote.leader_id.voted_for);
+    // After one wrong suspicion, openraft's own lease stays off for the rest of the term.
+    let leader = quorum.active.borrow().as_ref().map(|active| active.node);
+    let hears_leader = leader.is_some_and(|leader| leader != broker_id(candidate) && leader != broker_id(quorum.node()));
+    if hears_leader && quorum.now() < quorum.state().last_contact + quorum.fetch_timeout() {
+        let vote = raft.server_metrics().borrow_watched().vote;
+        return Ok(VoteResponse::new(vote, quorum.store.last_log_id(), false));
+    }
+    // A restarted voter asks for pre-votes at once, so this ends the leader's pause between attempts to reach it.
+    raft.trigger().reset_backoff([candidate]).await.map_err(io::Error::other)?;
+    raft.trigger().heartbeat().await.map_err(io::Error::other)?;
+    raft.pre_vote(request).await.map_err(io::Error::other)
 }
 
 async fn append(quorum: &Quorum, request: AppendEntriesRequest<Types>) -> io::Result<AppendEntriesResponse<Types>> {
@@ -179,6 +206,10 @@ fn note_observer(quorum: &Quorum, header: &Header, position: Option<LogId>) {
     let before = observers.get(&header.sender).copied();
     if before.is_none() {
         observers.retain(|_, observer| now < observer.fetched_at + OBSERVER_EXPIRY);
+        if observers.is_empty() && quorum.config.is_standalone() {
+            let hint = "after a disk replacement this node would found a new cluster; list other controllers in its options";
+            tracing::warn!(observer = header.sender, hint, "standalone_node_has_observers");
+        }
     }
     if before.is_some() || observers.len() < MAX_OBSERVERS {
         let caught_up_at = is_caught_up.then_some(now).or(before.and_then(|before| before.caught_up_at));

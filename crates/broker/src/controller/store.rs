@@ -138,6 +138,11 @@ impl Store {
         self.shared.state().log.clone()
     }
 
+    /// See [`LogState::shared`].
+    pub(super) fn is_shared(&self) -> bool {
+        self.shared.state().log.shared
+    }
+
     pub(super) fn last_log_id(&self) -> Option<LogId> {
         self.shared.state().last
     }

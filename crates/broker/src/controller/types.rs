@@ -88,6 +88,14 @@ pub(super) struct Voter {
     pub(super) identity: Identity,
     /// `None` until the quorum of a sole voter first grows.
     pub(super) endpoint: Option<VoterEndpoint>,
+    /// See [`lineage_of`]. `None` until the quorum of a sole voter first grows.
+    pub(super) lineage: Option<[u8; 16]>,
+}
+
+/// Identifies the history of a log: the token of the voter that founded it. Two clusters that were formatted with the same cluster id
+/// reuse terms and indexes for different entries, so Raft alone would take one log for the other. `None` for an empty log.
+pub(super) fn lineage_of(membership: &Membership) -> Option<[u8; 16]> {
+    membership.nodes().next().map(|(_, voter)| voter.lineage.unwrap_or(voter.identity.token))
 }
 
 pub(super) fn term_of(log_id: &LogId) -> u64 {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::network::Link;
 use super::quorum::{Quorum, QuorumStopped, address};
 use super::rpc::{Request, Response};
-use super::types::{Membership, Voter, VoterEndpoint, broker_id, end_of};
+use super::types::{Identity, Membership, Voter, VoterEndpoint, broker_id, end_of};
 use super::{Ask, Controller};
 
 /// How often the leader checks whether a new voter has caught up.
@@ -44,6 +44,10 @@ pub(crate) enum VoterError {
     NoMajority,
     #[error("the active controller has no address for other voters; add its controller listener to advertised.listeners")]
     NoOwnAddress,
+    #[error(
+        "the active controller's options name no other controller, so it would found a new cluster after a disk replacement; list all controllers in its controller.quorum.bootstrap.servers and restart it"
+    )]
+    Standalone,
     #[error("the change was not committed in time; it may still take effect")]
     Unknown,
 }
@@ -85,10 +89,10 @@ impl Controller {
     }
 
     /// Handles a controller's own request to be a voter, which may replace its earlier disk or address.
-    pub(super) async fn join(&self, id: u64, asked: Voter) -> Result<(), VoterError> {
+    pub(super) async fn join(&self, id: u64, directory: [u8; 16], endpoint: VoterEndpoint) -> Result<(), VoterError> {
         let quorum = &*self.quorum;
         check_leader(quorum, id, true)?;
-        let voter = probe(quorum, id, asked.identity.directory, asked.endpoint.ok_or(VoterError::Lagging { id })?).await?;
+        let voter = probe(quorum, id, directory, endpoint).await?;
         let existing = quorum.membership().membership().get_node(&id).cloned();
         if let Some(existing) = &existing {
             if existing.identity == voter.identity {
@@ -121,7 +125,10 @@ fn check_leader(quorum: &Quorum, id: u64, wanted: bool) -> Result<(), VoterError
     quorum.active_term().ok_or(VoterError::NotLeader)?;
     let configured = &quorum.origin.static_voters;
     let listed = configured.contains_key(&id);
-    if configured.is_empty() || listed == wanted { Ok(()) } else { Err(VoterError::Static { id, listed }) }
+    if !configured.is_empty() && listed != wanted {
+        return Err(VoterError::Static { id, listed });
+    }
+    if wanted && quorum.config.is_standalone() { Err(VoterError::Standalone) } else { Ok(()) }
 }
 
 /// Checks that the named node answers at the address that the leader would replicate to, and learns its full identity.
@@ -131,12 +138,14 @@ async fn probe(quorum: &Quorum, id: u64, directory: [u8; 16], mut endpoint: Vote
     }
     let address = endpoint.address.to_string();
     match Link::new(&quorum.origin, endpoint.address.clone(), None).status().await {
-        Ok(status) if (status.node, status.identity.directory) == (id, directory) => {
-            Ok(Voter { identity: status.identity, endpoint: Some(endpoint) })
-        }
+        Ok(status) if (status.node, status.identity.directory) == (id, directory) => Ok(voter(quorum, status.identity, endpoint)),
         Ok(status) => Err(VoterError::OtherNode { address, id: status.node, directory: Uuid(status.identity.directory) }),
         Err(error) => Err(VoterError::Unreachable { id, address, reason: error.to_string() }),
     }
+}
+
+fn voter(quorum: &Quorum, identity: Identity, endpoint: VoterEndpoint) -> Voter {
+    Voter { identity, endpoint: Some(endpoint), lineage: quorum.origin.lineage() }
 }
 
 async fn until_caught_up(quorum: &Quorum, id: u64, voter: &Voter, timeout: Duration) -> Result<(), VoterError> {
@@ -161,7 +170,7 @@ pub(super) async fn apply(quorum: &Quorum, change: Change) -> Result<(), VoterEr
         Change::Add(id, voter) => {
             let own = own_endpoint(quorum).ok_or(VoterError::NoOwnAddress)?;
             if current(quorum).get(&quorum.node()).is_some_and(|own| own.endpoint.is_none()) {
-                move_voter(quorum, quorum.node(), Voter { identity: quorum.origin.identity, endpoint: Some(own) }).await?;
+                move_voter(quorum, quorum.node(), self::voter(quorum, quorum.origin.identity, own)).await?;
             }
             let mut voters = current(quorum);
             if let Some(existing) = voters.insert(id, voter) {
@@ -234,7 +243,7 @@ pub(super) fn moved(quorum: &Quorum) -> Option<Voter> {
     let is_explicit = listener.host.is_some() || advertised.iter().any(|text| text.trim().to_ascii_uppercase().starts_with(&prefix));
     let recorded = quorum.membership().membership().get_node(&quorum.node())?.endpoint.clone()?;
     let endpoint = own_endpoint(quorum).filter(|own| is_explicit && own.address != recorded.address)?;
-    Some(Voter { identity: quorum.origin.identity, endpoint: Some(endpoint) })
+    Some(voter(quorum, quorum.origin.identity, endpoint))
 }
 
 /// Asks the leader to make this controller a voter, or to record its new address, whenever its options call for that.

@@ -22,8 +22,9 @@ const OFF: &str = "OFF";
 /// Where `log.level` names none.
 const ROOT_LEVEL: (&str, &str) = ("", "INFO");
 
-/// The library of the quorum tells its inner life at `info`: where `log.level` does not name it, only its trouble is told.
-const QUORUM: (&str, &str) = ("openraft", "WARN");
+/// openraft warns about every failed request to a voter that is down, which the controller reports once instead. This is its level unless
+/// `log.level` names it.
+const QUORUM: (&str, &str) = ("openraft", "ERROR");
 
 /// Name and target, by name.
 const LOGGERS: &[(&str, &str)] = &[
@@ -241,22 +242,22 @@ mod tests {
         loggers.connect(move |directives| sink.lock().expect("whole").push(directives.to_owned()));
         assert_eq!((level(&loggers, "root"), level(&loggers, "kafka.server.KafkaApis")), ("WARN".to_owned(), "INFO".to_owned()));
         assert_eq!(loggers.alter(&[set("kafka.server.KafkaApis", "DEBUG"), set("root", "FATAL")], false), Ok(()));
-        assert_eq!((level(&loggers, "milena_broker::api"), level(&loggers, "openraft")), ("DEBUG".to_owned(), "WARN".to_owned()));
+        assert_eq!((level(&loggers, "milena_broker::api"), level(&loggers, "openraft")), ("DEBUG".to_owned(), "ERROR".to_owned()));
         assert_eq!(loggers.alter(&[change("milena_broker::api", Operation::Delete)], false), Ok(()));
         assert_eq!(level(&loggers, "kafka.server.KafkaApis"), "INFO");
-        let all = ["error,milena_broker=info,milena_broker::api=debug,openraft=warn", "error,milena_broker=info,openraft=warn"];
+        let all = ["error,milena_broker=info,milena_broker::api=debug,openraft=error", "error,milena_broker=info,openraft=error"];
         assert_eq!(*seen.lock().expect("whole"), all);
     }
 
     #[test]
     fn values_of_log_level() {
         let cases = [
-            ("info", Ok("info,openraft=warn")),
-            (" Warn ,", Ok("warn,openraft=warn")),
+            ("info", Ok("info,openraft=error")),
+            (" Warn ,", Ok("warn,openraft=error")),
             ("FATAL", Ok("error,openraft=error")),
             ("off", Ok("off,openraft=off")),
             ("debug,openraft=INFO", Ok("debug,openraft=info")),
-            ("milena_broker=debug", Ok("info,milena_broker=debug,openraft=warn")),
+            ("milena_broker=debug", Ok("info,milena_broker=debug,openraft=error")),
             ("warning", Err("warning")),
             ("milena_broker", Err("milena_broker")),
             ("info=x", Err("info=x")),
@@ -281,10 +282,10 @@ mod tests {
         ];
         for (bad, error) in cases {
             assert_eq!(loggers.alter(&[set("openraft", "TRACE"), bad], false), Err(error));
-            assert_eq!(level(&loggers, "openraft"), "WARN");
+            assert_eq!(level(&loggers, "openraft"), "ERROR");
         }
         assert_eq!(loggers.alter(&[set("openraft", "TRACE")], true), Ok(()));
-        assert_eq!(level(&loggers, "openraft"), "WARN", "only looked at");
+        assert_eq!(level(&loggers, "openraft"), "ERROR", "only looked at");
     }
 
     #[test]

@@ -57,7 +57,7 @@ use crate::runtime::waiters::Waiters;
 use crate::server::controller_listeners::ControllerListeners;
 use crate::server::membership::Membership;
 use crate::server::scrape::Scraper;
-use crate::startup::lifecycle::{Claimed, Home, HomeError};
+use crate::startup::lifecycle::{self, Claimed, Home, HomeError};
 
 /// What a start waits for its resume points at most: a disk may hang.
 const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);
@@ -125,6 +125,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
     let ports = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
     let mut membership = Membership::join(&broker, ports).await?;
+    lifecycle::forget_clean_stop(&broker.os, &broker.config)?;
     let is_broker = broker.config.roles().broker;
     if is_broker {
         open_partitions(&broker)?;

@@ -181,6 +181,9 @@ pub fn format_with_quorum(os: &Os, config: &BrokerConfig, ask: &Format, quorum: 
     let mut report = Report { ignored: failed.into_iter().map(|(path, _)| path).collect(), ..Report::default() };
     for directory in found {
         let holds_metadata = directory.path == config.metadata_log_dir;
+        if !config.is_standalone() {
+            lifecycle::note_new_disk(os, &directory.path)?;
+        }
         lifecycle::format(os, &directory.path, &ask.cluster_id, node, holds_metadata.then(|| new_log(config, &ask.levels, quorum)))?;
         report.formatted.push(Formatted { path: directory.path, holds_metadata });
     }

@@ -7,6 +7,8 @@
 //! - `.kafka_cleanshutdown`: `{"version":0,"brokerEpoch":N}`, written as the last thing of an orderly stop, and gone before anything is
 //!   written by the next life: without it every log is recovered and leadership is in doubt (rules 83, 110). Kafka before 3.7 leaves it empty:
 //!   that it is there says that the logs are whole, and the epoch is for the registration only.
+//! - `.milena_unregistered`: that file, renamed, while a broker of a cluster has not sent its registration. A start that finds no quorum
+//!   has changed no partition, so the next one may still report the orderly stop.
 //!
 //! An empty directory is formatted, and the log says so, unless that would found a cluster although the options name other nodes;
 //! one that a Kafka has left is taken over (`adoption`). Nothing is ever overwritten: a
@@ -32,6 +34,7 @@ use crate::startup::adoption::{self, AdoptError, Place, Whose};
 
 pub(crate) const META: &str = "meta.properties";
 const CLEAN_STOP: &str = ".kafka_cleanshutdown";
+const UNREGISTERED: &str = ".milena_unregistered";
 /// What an empty directory may hold: our lock, what `mkfs` leaves, and what a format that was cut short leaves.
 const OF_NOBODY: [&str; 5] = [".lock", "lost+found", "meta.properties.tmp", ".DS_Store", METADATA_FOLDER];
 
@@ -88,7 +91,7 @@ pub enum HomeError {
     MetadataLogMissing { path: PathBuf, cluster: String },
     #[error("{} is empty, and a directory in which this node has partitions is missing: is its disk mounted? If it is lost, and this is a new one: milena storage format --ignore-formatted --cluster-id {cluster} --config FILE", path.display())]
     NotMounted { path: PathBuf, cluster: String },
-    #[error("{} is not formatted, and the options name other nodes: run `milena storage format --cluster-id ID --config FILE` with the id of the cluster", path.display())]
+    #[error("{} is not formatted, and the options name other nodes: run `milena storage format --cluster-id ID --config FILE` with the id of the cluster; add --standalone only if this node founds it", path.display())]
     NotFormatted { path: PathBuf },
     #[error("{} holds Kafka's metadata log, and the options name other nodes: only the directories of a single-node Kafka can be taken over", path.display())]
     KafkaCluster { path: PathBuf },
@@ -198,7 +201,7 @@ impl Claimed {
         let mut epochs = BTreeSet::new();
         for found in found {
             let (path, holds_metadata) = (found.path.clone(), found.path == config.metadata_log_dir);
-            match enter(os, found, &cluster_id, node, holds_metadata) {
+            match enter(os, config, found, &cluster_id) {
                 Err(error) if error.is_of_the_disk() && !holds_metadata => offline.push((path, error)),
                 entered => {
                     let (directory, clean_stop_of) = entered?;
@@ -252,8 +255,9 @@ fn misses_directory(os: &Os, config: &BrokerConfig, found: &[Found]) -> bool {
 
 /// Takes note of how a directory was left, and formats it if it is empty. Returns with it the broker epoch that it was stopped with in order,
 /// as far as that was noted.
-fn enter(os: &Os, found: Found, cluster_id: &str, node: BrokerId, holds_metadata: bool) -> Result<(Directory, Option<i64>), HomeError> {
-    let clean_stop = take_clean_stop(os, &found.path)?;
+fn enter(os: &Os, config: &BrokerConfig, found: Found, cluster_id: &str) -> Result<(Directory, Option<i64>), HomeError> {
+    let (node, holds_metadata) = (BrokerId(config.node_id), found.path == config.metadata_log_dir);
+    let clean_stop = take_clean_stop(os, config, &found.path)?;
     if clean_stop.is_none() {
         settle_names(os, &found.path).map_err(failed(&found.path))?;
     }
@@ -263,7 +267,9 @@ fn enter(os: &Os, found: Found, cluster_id: &str, node: BrokerId, holds_metadata
         None => format(os, &found.path, cluster_id, node, holds_metadata.then(|| NewLog::SoleVoter(vec![])))?,
     };
     let directory = Directory { path: found.path, id, clean: clean_stop.is_some(), _lock: found.lock };
-    Ok((directory, clean_stop.and_then(|stop| stop.broker_epoch)))
+    let unregistered = || read_clean_stop(os, &directory.path.join(UNREGISTERED)).ok().flatten();
+    let broker_epoch = clean_stop.or_else(unregistered).and_then(|stop| stop.broker_epoch);
+    Ok((directory, broker_epoch))
 }
 
 /// If the metadata log is a Kafka's, it becomes ours, with everything that is in the directories.
@@ -462,17 +468,40 @@ struct CleanStop {
 }
 
 /// Reads and removes the note of an orderly stop; `None`: there is none.
-fn take_clean_stop(os: &Os, directory: &Path) -> Result<Option<CleanStop>, HomeError> {
+fn take_clean_stop(os: &Os, config: &BrokerConfig, directory: &Path) -> Result<Option<CleanStop>, HomeError> {
     let path = directory.join(CLEAN_STOP);
-    let bytes = match os.disk.read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed(&path)(error)),
-    };
+    let Some(note) = read_clean_stop(os, &path)? else { return Ok(None) };
+    let taken = if config.is_standalone() { os.disk.remove_file(&path) } else { os.disk.rename(&path, &directory.join(UNREGISTERED)) };
     // Durably, or a crash of this life would look like an orderly stop.
-    os.disk.remove_file(&path).and_then(|()| os.disk.sync_dir(directory)).map_err(failed(&path))?;
-    let note: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
+    taken.and_then(|()| os.disk.sync_dir(directory)).map_err(failed(&path))?;
+    Ok(Some(note))
+}
+
+fn read_clean_stop(os: &Os, path: &Path) -> Result<Option<CleanStop>, HomeError> {
+    let note: Option<serde_json::Value> = match os.disk.read(path) {
+        Ok(bytes) => serde_json::from_slice(&bytes).ok(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(failed(path)(error)),
+    };
     Ok(Some(CleanStop { broker_epoch: note.and_then(|note| note.get("brokerEpoch")?.as_i64()) }))
+}
+
+/// Makes the first registration from a new disk report an epoch that no broker has, which tells the controller that its data is lost. The
+/// directory id does not show that if `--initial-controllers` prescribes it.
+pub(crate) fn note_new_disk(os: &Os, directory: &Path) -> Result<(), HomeError> {
+    let path = directory.join(UNREGISTERED);
+    os.disk.write_atomically(&path, br#"{"version":0,"brokerEpoch":0}"#).map_err(failed(&path))
+}
+
+/// Keeps later starts from reporting the last orderly stop. Call it before registering and before opening a partition.
+///
+/// A stop counts only if all directories agree, so removing the note from the metadata directory is enough.
+pub(crate) fn forget_clean_stop(os: &Os, config: &BrokerConfig) -> Result<(), HomeError> {
+    let path = config.metadata_log_dir.join(UNREGISTERED);
+    match os.disk.remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| os.disk.sync_dir(&config.metadata_log_dir)).map_err(failed(&path)),
+    }
 }
 
 #[cfg(test)]

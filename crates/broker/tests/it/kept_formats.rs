@@ -133,7 +133,7 @@ async fn what_does_not_fit_is_refused_or_passed_over() {
     }
 }
 
-fn folder() -> PathBuf {
+pub(crate) fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/formats")
 }
 
@@ -247,7 +247,7 @@ fn end_of(told: &str, topic: &str) -> i64 {
 }
 
 /// Every file below `folder`, with its bytes.
-fn tree(disk: &Disk, folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(crate) fn tree(disk: &Disk, folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for name in disk.read_dir(folder).expect("readable") {
         let path = folder.join(name);
@@ -262,7 +262,7 @@ fn tree(disk: &Disk, folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// An archive as [`files`] reads it: names below `/data`.
-fn tar(files: &[(PathBuf, Vec<u8>)]) -> Vec<u8> {
+pub(crate) fn tar(files: &[(PathBuf, Vec<u8>)]) -> Vec<u8> {
     let mut archive = Vec::new();
     for (path, bytes) in files {
         let mut header = [0; 512];

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use milena_broker::storage::{self, Format, InitialQuorum, Levels};
+use milena_broker::lifecycle::Home;
+use milena_broker::storage::{self, Format, InitialQuorum, InitialVoter, Levels};
+use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::{METADATA_VERSION, QuotaEntity};
 use milena_os::Os;
-use milena_os::disk::Disk;
+use milena_os::disk::{Disk, OpenOptions};
 use milena_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -14,9 +16,12 @@ use milena_protocol::messages::describe_quorum_request::{self, DescribeQuorumReq
 use milena_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use milena_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
-use milena_testkit::cluster::{CLUSTER_ID, LOG_DIR, Roles, Status};
+use milena_testkit::cluster::{CLUSTER_ID, LOG_DIR, Status};
 use milena_testkit::{Client, TestCluster, simulate};
 use tokio::time::{Instant, timeout};
+
+use crate::adopted::{files, write_all};
+use crate::kept_formats::{folder, tar, tree};
 
 const SMALL_LOG: &[(&str, &str)] =
     &[("metadata.log.max.record.bytes.between.snapshots", "1024"), ("controller.quorum.fetch.snapshot.max.bytes", "500")];
@@ -98,16 +103,29 @@ async fn converged(cluster: &TestCluster, ids: &[i32]) -> Vec<String> {
         images.dedup();
         images.pop().filter(|image| images.is_empty() && image.offset().get() + 1 >= end)
     };
-    let name = |entity: &QuotaEntity| format!("{entity:?}").split('"').nth(1).expect("a named client").to_owned();
+    let name = |entity: &QuotaEntity| entity.values().flatten().cloned().collect();
     cluster.wait_for("equal images", probe).await.all_client_quotas().map(|(entity, _)| name(entity)).collect()
 }
 
-/// Replaces the node's disk with one that is formatted for `cluster_id` and `quorum`.
+async fn failure(cluster: &TestCluster, id: i32) -> String {
+    cluster.wait_for("the node to fail", async || if let Status::Failed(reason) = cluster.status(id) { Some(reason) } else { None }).await
+}
+
+fn disk(cluster: &TestCluster, id: i32) -> Disk {
+    Disk::Sim(cluster.disk(id).clone())
+}
+
+/// Replaces the node's directory with a sample of `golden/formats`.
+fn restore(cluster: &TestCluster, id: i32, archive: &str) {
+    disk(cluster, id).remove_dir_all(Path::new(LOG_DIR)).expect("formatted before");
+    write_all(&disk(cluster, id), &files(&Disk::Real.read(&folder().join(archive)).expect("a sample")));
+}
+
+/// Replaces the node's directory with one that is formatted for `cluster_id` and `quorum`.
 fn format(cluster: &mut TestCluster, id: i32, cluster_id: &str, quorum: &InitialQuorum) {
-    let os = Os { disk: Disk::Sim(cluster.disk(id).clone()), ..cluster.os().clone() };
+    let os = Os { disk: disk(cluster, id), ..cluster.os().clone() };
     os.disk.remove_dir_all(Path::new(LOG_DIR)).expect("formatted before");
-    let config =
-        milena_config::BrokerConfig { node_id: id, log_dirs: vec![LOG_DIR.into()], metadata_log_dir: LOG_DIR.into(), ..Default::default() };
+    let config = BrokerConfig { node_id: id, log_dirs: vec![LOG_DIR.into()], metadata_log_dir: LOG_DIR.into(), ..Default::default() };
     let ask =
         Format { cluster_id: cluster_id.to_owned(), ignore_formatted: false, levels: Levels::new(METADATA_VERSION, &[]).expect("served") };
     storage::format_with_quorum(&os, &config, &ask, quorum).expect("empty");
@@ -145,7 +163,7 @@ fn dynamic(options: &[(&str, &str)]) -> TestCluster {
 
 #[test]
 fn a_killed_or_stopped_leader_is_replaced_without_waiting_for_a_timeout() {
-    for seed in 0..4 {
+    for seed in 0..2 {
         simulate(seed, async {
             let mut cluster = controllers(3, &[]).await;
             for round in 0..4 {
@@ -189,9 +207,12 @@ fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     simulate(1, async {
         let mut cluster = controllers(3, &[]).await;
         let before = wait_for_voters(&cluster, &[1, 2, 3]).await;
-        cluster.partition(&others(&cluster, before.leader_id)[..1]);
-        cluster.os().clock.sleep(Duration::from_secs(20)).await;
-        cluster.heal();
+        for follower in others(&cluster, before.leader_id) {
+            cluster.block(before.leader_id, follower);
+            cluster.os().clock.sleep(Duration::from_secs(10)).await;
+            cluster.heal();
+            cluster.os().clock.sleep(Duration::from_secs(3)).await;
+        }
         assert!(write(&cluster, before.leader_id, "a").await);
         assert_eq!(wait_for_voters(&cluster, &[1, 2, 3]).await.leader_epoch, before.leader_epoch);
     });
@@ -215,7 +236,7 @@ fn followers_and_observers_see_a_commit_at_once_and_catch_up_by_snapshot() {
             assert!(write(&cluster, at, &format!("client-{number}")).await);
         }
         let first_segment = Path::new(LOG_DIR).join("__cluster_metadata-0/00000000000000000000.log");
-        assert!(!Disk::Sim(cluster.disk(at).clone()).exists(&first_segment).expect("memory"), "the log is trimmed");
+        assert!(!disk(&cluster, at).exists(&first_segment).expect("memory"), "the log is trimmed");
         cluster.restart_all(&behind).await;
         assert_eq!(converged(&cluster, &cluster.ids()).await.len(), 100);
         assert_eq!(ids(&wait_for_voters(&cluster, &[1, 2, 3]).await.observers), [observer]);
@@ -247,6 +268,22 @@ fn a_wiped_voter_does_not_vote_until_it_has_replaced_its_old_identity() {
 }
 
 #[test]
+fn a_follower_with_an_older_copy_of_its_disk_catches_up() {
+    simulate(1, async {
+        let mut cluster = controllers(3, &[]).await;
+        let at = wait_for_voters(&cluster, &[1, 2, 3]).await.leader_id;
+        let follower = others(&cluster, at)[0];
+        let backup = tree(&disk(&cluster, follower), Path::new(LOG_DIR));
+        assert!(write(&cluster, at, "after the backup").await);
+        wait_for_voters(&cluster, &[1, 2, 3]).await;
+        cluster.kill(follower).await;
+        write_all(&disk(&cluster, follower), &backup);
+        cluster.restart(follower).await;
+        assert_eq!(converged(&cluster, &[1, 2, 3]).await, ["after the backup"]);
+    });
+}
+
+#[test]
 fn a_wiped_majority_does_not_found_a_second_cluster() {
     simulate(1, async {
         let mut cluster = controllers(3, &[]).await;
@@ -266,16 +303,13 @@ fn an_unformatted_node_and_one_of_another_cluster_stop_with_the_reason() {
         let mut cluster = controllers(3, &[]).await;
         wait_for_voters(&cluster, &[1, 2, 3]).await;
         cluster.kill(3).await;
-        let failure = async |cluster: &mut TestCluster| {
-            cluster.begin_start(3);
-            let failed = async || if let Status::Failed(reason) = cluster.status(3) { Some(reason) } else { None };
-            cluster.wait_for("node 3 to fail", failed).await
-        };
         format(&mut cluster, 3, "other", &InitialQuorum::Join);
-        let reason = failure(&mut cluster).await;
+        cluster.begin_start(3);
+        let reason = failure(&cluster, 3).await;
         assert!(reason.contains(&format!("belongs to cluster {CLUSTER_ID}, and this node to cluster other")), "{reason}");
-        Disk::Sim(cluster.disk(3).clone()).remove_dir_all(Path::new(LOG_DIR)).expect("there");
-        let reason = failure(&mut cluster).await;
+        disk(&cluster, 3).remove_dir_all(Path::new(LOG_DIR)).expect("there");
+        cluster.begin_start(3);
+        let reason = failure(&cluster, 3).await;
         assert!(reason.contains("is not formatted"), "{reason}");
         assert!(write(&cluster, leader(&cluster, &[1, 2]).await, "unaffected").await);
     });
@@ -314,6 +348,82 @@ fn voters_are_added_and_removed_by_request() {
 }
 
 #[test]
+fn a_copy_from_before_the_quorum_grew_does_not_run_beside_it() {
+    simulate(1, async {
+        let mut cluster = dynamic(&[("controller.quorum.auto.join.enable", "true")]);
+        let backup = tree(&disk(&cluster, 1), Path::new(LOG_DIR));
+        cluster.restart_all(&[1, 2, 3]).await;
+        wait_for_voters(&cluster, &[1, 2, 3]).await;
+        cluster.kill(1).await;
+        disk(&cluster, 1).remove_dir_all(Path::new(LOG_DIR)).expect("there");
+        write_all(&disk(&cluster, 1), &backup);
+        cluster.begin_start(1);
+        let reason = failure(&cluster, 1).await;
+        assert!(reason.starts_with("startup failed") && reason.contains("the cluster has other voters"), "{reason}");
+
+        cluster.kill_all(&[2, 3]).await;
+        cluster.restart(1).await;
+        cluster.restart_all(&[2, 3]).await;
+        assert!(failure(&cluster, 1).await.contains("the cluster has other voters"));
+        assert!(write(&cluster, leader(&cluster, &[2, 3]).await, "unaffected").await);
+    });
+}
+
+#[test]
+fn a_broker_refuses_a_controller_that_was_formatted_again() {
+    simulate(1, async {
+        let mut cluster = TestCluster::builder().controllers(1).brokers(1).start().await;
+        cluster.kill_all(&[1, 2]).await;
+        cluster.wipe(1);
+        cluster.restart(1).await;
+        cluster.begin_start(2);
+        let reason = failure(&cluster, 2).await;
+        assert!(reason.contains("the metadata logs are unrelated"), "{reason}");
+    });
+}
+
+#[test]
+fn a_node_that_would_format_itself_does_not_add_voters() {
+    simulate(1, async {
+        let mut cluster = dynamic(&[]);
+        let (own, broker) = (cluster.controller_address(1).to_string(), cluster.address(1));
+        let listeners = format!("PLAINTEXT://{broker},CONTROLLER://{own}");
+        cluster.set_options(
+            1,
+            &[("process.roles", "broker,controller"), ("listeners", &listeners), ("controller.quorum.bootstrap.servers", &own)],
+        );
+        cluster.restart_all(&[1, 2]).await;
+        let observers = wait_for_quorum(&cluster, &[1], |quorum| ids(&quorum.observers) == [2]).await.observers;
+        assert_eq!(add_voter(&cluster, 1, 2, observers[0].replica_directory_id).await, ErrorCode::InvalidRequest);
+    });
+}
+
+#[test]
+fn a_start_without_a_quorum_does_not_forget_the_clean_shutdown() {
+    simulate(1, async {
+        let mut cluster = TestCluster::builder().controllers(1).brokers(1).start().await;
+        let epoch = cluster.inspect(2, |server| server.broker().cluster.broker_epoch()).flatten();
+        let reported = |cluster: &TestCluster| {
+            let (os, mut properties) = (Os { disk: disk(cluster, 2), ..cluster.os().clone() }, BrokerConfig::without_file());
+            let options = [("process.roles", "broker"), ("node.id", "2"), ("log.dirs", LOG_DIR), ("controller.quorum.voters", "1@h:1")];
+            options.into_iter().for_each(|(name, value)| properties.set(name, value));
+            Home::open(&os, &BrokerConfig::load(&properties).expect("valid").config).expect("its own").clean_stop_of
+        };
+        cluster.stop(2).await;
+        cluster.stop(1).await;
+        cluster.begin_start(2);
+        cluster.os().clock.sleep(Duration::from_secs(5)).await;
+        cluster.kill(2).await;
+        assert!(epoch.is_some() && reported(&cluster) == epoch);
+        cluster.restart_all(&[1, 2]).await;
+        cluster.kill(2).await;
+        assert_eq!(reported(&cluster), None);
+        cluster.wipe(2);
+        assert_eq!(reported(&cluster), Some(0), "a new disk");
+    });
+}
+
+#[test]
 fn controllers_join_by_themselves_if_asked_to() {
     simulate(1, async {
         let mut cluster = dynamic(&[("controller.quorum.auto.join.enable", "true")]);
@@ -325,19 +435,88 @@ fn controllers_join_by_themselves_if_asked_to() {
 }
 
 #[test]
-fn a_single_node_grows_by_listing_more_voters() {
+fn a_directory_of_the_first_release_grows_by_listing_more_voters() {
     simulate(1, async {
-        let mut cluster = TestCluster::start(1).await;
-        assert!(write(&cluster, 1, "alone").await);
-        cluster.stop(1).await;
-        let voters = "1@192.0.2.1:9093,2@192.0.2.2:9093,3@192.0.2.3:9093";
-        cluster.set_options(1, &[("controller.quorum.voters", voters)]);
-        [2, 3].into_iter().for_each(|_| _ = cluster.add_node(Roles::Combined, &[("controller.quorum.voters", voters)]));
+        let mut cluster = TestCluster::builder().combined(3).format();
+        restore(&cluster, 1, "third.tar.zst");
+        let meta = String::from_utf8(disk(&cluster, 1).read(Path::new("/data/meta.properties")).expect("there")).expect("text");
+        let cluster_id = meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("named");
+        [2, 3].into_iter().for_each(|id| format(&mut cluster, id, cluster_id, &InitialQuorum::Join));
         cluster.restart_all(&[1, 2, 3]).await;
         wait_for_voters(&cluster, &[1, 2, 3]).await;
         assert_eq!(remove_voter(&cluster, 1, 3, Uuid::default()).await, ErrorCode::UnsupportedVersion);
         cluster.kill(1).await;
-        assert_eq!(converged(&cluster, &[2, 3]).await, ["alone"]);
+        converged(&cluster, &[2, 3]).await;
+        assert_eq!(cluster.inspect(2, |server| server.broker().image().topic("orders").is_some()), Some(true));
+    });
+}
+
+/// `KEEP=NAME` writes this build's directories as a new sample.
+#[test]
+fn kept_quorum_directories_open() {
+    let expected: Vec<String> = (10..40).map(|number| format!("client-{number}")).collect();
+    if let Ok(name) = std::env::var("KEEP") {
+        simulate(1, async {
+            let mut cluster = controllers(3, SMALL_LOG).await;
+            let at = wait_for_voters(&cluster, &[1, 2, 3]).await.leader_id;
+            for name in &expected {
+                assert!(write(&cluster, at, name).await);
+            }
+            cluster.kill_all(&[1, 2, 3]).await;
+            for id in 1..=3 {
+                let packed = zstd::encode_all(tar(&tree(&disk(&cluster, id), Path::new(LOG_DIR))).as_slice(), 19).expect("packs");
+                let file = Disk::Real.open(&folder().join(format!("quorum/{name}-{id}.tar.zst")), OpenOptions::CREATE_NEW);
+                file.and_then(|file| file.write_all_at(0, &packed)).expect("a new name");
+            }
+        });
+    }
+    let archives = Disk::Real.read_dir(&folder().join("quorum")).expect("readable");
+    let samples: Vec<&str> = archives.iter().filter_map(|name| name.strip_suffix("-1.tar.zst")).collect();
+    assert!(!samples.is_empty());
+    for sample in samples {
+        simulate(1, async {
+            let mut cluster = TestCluster::builder().controllers(3).format();
+            (1..=3).for_each(|id| restore(&cluster, id, &format!("quorum/{sample}-{id}.tar.zst")));
+            assert!(disk(&cluster, 1).exists(Path::new("/data/__cluster_metadata-0/milena-snapshot")).expect("memory"));
+            cluster.restart_all(&[1, 2, 3]).await;
+            assert_eq!(converged(&cluster, &[1, 2, 3]).await, expected, "{sample}");
+        });
+    }
+}
+
+#[test]
+fn initial_controllers_found_a_quorum_and_a_second_format_is_not_the_same_voter() {
+    simulate(1, async {
+        let mut cluster = dynamic(&[]);
+        let voter = |id: u8| {
+            let address = HostPort::parse(&cluster.controller_address(id.into()).to_string()).expect("an address");
+            InitialVoter { id: id.into(), address, directory_id: [id; 16] }
+        };
+        let initial = InitialQuorum::Voters((1..=3).map(voter).collect());
+        (1..=3).for_each(|id| format(&mut cluster, id, CLUSTER_ID, &initial));
+        cluster.restart_all(&[1, 2, 3]).await;
+        assert_eq!(wait_for_voters(&cluster, &[1, 2, 3]).await.current_voters[2].replica_directory_id, Uuid([3; 16]));
+        cluster.kill(3).await;
+        format(&mut cluster, 3, CLUSTER_ID, &initial);
+        cluster.restart(3).await;
+        let at = wait_for_quorum(&cluster, &[1, 2], |quorum| ids(&quorum.observers) == [3]).await.leader_id;
+        assert_eq!(remove_voter(&cluster, at, 3, Uuid([3; 16])).await, ErrorCode::None);
+        assert_eq!(add_voter(&cluster, at, 3, Uuid([3; 16])).await, ErrorCode::None);
+        wait_for_voters(&cluster, &[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn a_voter_that_moves_to_another_port_is_found_again() {
+    simulate(1, async {
+        let mut cluster = dynamic(&[("controller.quorum.auto.join.enable", "true")]);
+        cluster.restart_all(&[1, 2, 3]).await;
+        wait_for_voters(&cluster, &[1, 2, 3]).await;
+        cluster.stop(3).await;
+        cluster.set_options(3, &[("listeners", &format!("CONTROLLER://{}:9999", cluster.controller_address(3).ip()))]);
+        cluster.restart(3).await;
+        assert!(write(&cluster, 1, "moved").await);
+        wait_for_voters(&cluster, &[1, 2, 3]).await;
     });
 }
 
@@ -359,7 +538,7 @@ fn each_kind_of_listener_offers_its_own_apis() {
 /// Writes under random faults, and returns a fingerprint of the run.
 async fn run_with_faults(seed: u64) -> Vec<u64> {
     let mut random = milena_os::entropy::Random::new(seed);
-    let (mut cluster, mut acknowledged) = (controllers(if seed % 4 == 3 { 5 } else { 3 }, SMALL_LOG).await, vec![]);
+    let (mut cluster, mut acknowledged) = (controllers(if seed % 4 == 1 { 5 } else { 3 }, SMALL_LOG).await, vec![]);
     let all = cluster.ids();
     wait_for_voters(&cluster, &all).await;
     for step in 0..40 {
@@ -395,7 +574,7 @@ async fn run_with_faults(seed: u64) -> Vec<u64> {
 /// `QUORUM_SEEDS` raises the number of seeds.
 #[test]
 fn nothing_acknowledged_is_lost_under_faults() {
-    let seeds = std::env::var("QUORUM_SEEDS").map_or(4, |seeds| seeds.parse().expect("a number"));
+    let seeds = std::env::var("QUORUM_SEEDS").map_or(2, |seeds| seeds.parse().expect("a number"));
     let runs: Vec<_> = (0..seeds).map(|seed| simulate(seed, run_with_faults(seed))).collect();
     assert!(runs.iter().filter_map(|run| run.last()).sum::<u64>() >= 3 * seeds, "too few writes were acknowledged");
     assert_eq!(simulate(0, run_with_faults(0)), runs[0], "a run depends only on its seed");

@@ -34,6 +34,17 @@ fn words_of_one_kind_of_quorum_do_not_fit_the_other() {
     assert!(code == Some(1) && error.contains("controller.quorum.voters defines a static quorum"), "{error}");
     let (code, _, error) = format(servers, &[]);
     assert!(code == Some(1) && error.contains("or pass --standalone"), "{error}");
+    const OWN: &str = "1@127.0.0.1:2:AAAAAAAAAAAAAAAAAAAAAg";
+    for (line, rest, why) in [
+        (voters, &["--initial-controllers", OWN][..], "controller.quorum.voters defines a static quorum"),
+        (servers, &["--initial-controllers", "1@127.0.0.1:2"], "is not ID@HOST:PORT:DIRECTORY_ID"),
+        (servers, &["--initial-controllers", &format!("{OWN},{OWN}")], "repeats the id, address or directory id"),
+        (servers, &["--initial-controllers", "2@127.0.0.1:3:AAAAAAAAAAAAAAAAAAAAAg"], "does not name node.id=1"),
+        ("", &["--no-initial-controllers"], "the node has no quorum to join"),
+    ] {
+        let (code, _, error) = format(line, rest);
+        assert!(code == Some(1) && error.contains(why), "{rest:?}: {error}");
+    }
     let (code, out, error) = format(servers, &["--standalone"]);
     assert!(code == Some(0) && out.contains("Formatting dynamic metadata voter directory"), "{out}{error}");
 }

@@ -36,7 +36,7 @@ pub(crate) fn write_new(
     decisions: &[impl AsRef<[Record]>],
 ) -> Result<(), StoreError> {
     let write = || {
-        let nodes = BTreeMap::from([(node, Voter { identity: Identity::of_directory(directory_id), endpoint: None })]);
+        let nodes = BTreeMap::from([(node, Voter { identity: Identity::of_directory(directory_id), ..Voter::default() })]);
         let membership = Membership::new(vec![[node].into()], nodes).map_err(|error| io::Error::other(error.to_string()))?;
         let facts = decisions.iter().map(AsRef::as_ref).filter(|facts| !facts.is_empty());
         let payloads =

@@ -93,9 +93,9 @@ async fn truncation_and_purge_survive_a_restart() {
 async fn a_second_voter_ends_leader_restore_for_good() {
     let os = formatted(&[]);
     let mut store = open(&os).expect("formatted");
-    assert!(!store.log_state().shared);
+    assert!(!store.is_shared());
     let payload = EntryPayload::Membership(Membership::new_with_defaults(vec![[1, 2].into()], []));
     store.append([RaftEntry { log_id: LogId::new(1.into(), 1), payload }], IOFlushed::noop()).await.expect("taken");
     store.truncate_after(Some(LogId::new(1.into(), 0))).await.expect("truncated");
-    assert!(open(&os).expect("intact").log_state().shared);
+    assert!(open(&os).expect("intact").is_shared());
 }

@@ -2,7 +2,7 @@
 //!
 //! Fault model: two-way and one-way partitions, slow links, connection resets, slow disks, pauses, wall-clock jumps, controlled
 //! shutdowns, and kills and power loss of one node, several or all. A node may come back with a wiped disk, and can be hit
-//! while it starts or stops.
+//! while it starts or stops. A disk may fill up, or fail between two operations of a job shortly before its node crashes.
 //!
 //! `min.insync.replicas=2` tolerates one replica that loses acknowledged data (by a wipe, or by power loss under `page-cache`), so a
 //! second such fault waits until the cluster is healthy again. [`Mode::Lossy`] lifts this rule.
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use milena_os::disk::sim::Operation;
 use milena_os::entropy::Random;
 use milena_testkit::TestCluster;
 use milena_testkit::cluster::{CLIENT_IP, Roles, Status};
@@ -31,6 +32,8 @@ pub(super) struct Faults<'a> {
     /// A node has lost data at some time.
     data_lost: bool,
     voter_wiped: bool,
+    /// The crash that ends each node with a failing disk, and its latest time.
+    broken_disks: BTreeMap<i32, (Crash, Duration)>,
     pub(super) crashes: u64,
 }
 
@@ -57,6 +60,7 @@ impl<'a> Faults<'a> {
             shared: Rc::clone(shared),
             random,
             repairs: BTreeMap::new(),
+            broken_disks: BTreeMap::new(),
             data_lost: false,
             voter_wiped: false,
             crashes: 0,
@@ -77,8 +81,9 @@ impl<'a> Faults<'a> {
 
     /// Repairs everything, and waits until the cluster is healthy or `deadline` passes.
     pub(super) async fn recover(&mut self, deadline: Duration) -> Result<(), String> {
-        self.repairs.values_mut().for_each(|due| *due = Duration::ZERO);
+        self.broken_disks.values_mut().for_each(|(_, deadline)| *deadline = Duration::ZERO);
         loop {
+            self.repairs.values_mut().for_each(|due| *due = Duration::ZERO);
             self.tick().await;
             let health =
                 if self.repairs.is_empty() { inspect::health(self.cluster) } else { Err(format!("waiting for {:?}", self.repairs)) };
@@ -92,7 +97,14 @@ impl<'a> Faults<'a> {
     async fn tick(&mut self) {
         self.shared.os.clock.sleep(TICK).await;
         for id in self.cluster.ids() {
-            if let Status::Failed(reason) = self.cluster.status(id) {
+            let status = self.cluster.status(id);
+            if let Some(&(crash, deadline)) = self.broken_disks.get(&id) {
+                if self.cluster.disk(id).is_off() || matches!(status, Status::Failed(_)) || self.shared.now() >= deadline {
+                    self.broken_disks.remove(&id);
+                    self.take_down(&[id], crash).await;
+                    self.cluster.disk(id).set_free(1 << 40);
+                }
+            } else if let Status::Failed(reason) = status {
                 self.shared.history.borrow_mut().node_failures.push((id, format!("{reason} (at {:.3?})", self.shared.now())));
                 self.cluster.kill(id).await;
                 self.schedule(Repair::Start(id));
@@ -118,7 +130,7 @@ impl<'a> Faults<'a> {
         let node = self.target();
         let mut several = shuffled(&mut self.random, self.cluster.ids());
         several.truncate(if self.random.chance(600) { several.len() } else { 2 });
-        match self.random.below(100) {
+        match self.random.below(112) {
             0..14 => self.partition(node),
             14..24 => self.degrade_links(node),
             24..30 => self.reset_connections(node),
@@ -130,6 +142,7 @@ impl<'a> Faults<'a> {
             72..83 => self.crash(&[node], Crash::PowerLoss).await,
             83..86 => self.crash(&several, Crash::Kill).await,
             86..93 => self.crash(&several, Crash::PowerLoss).await,
+            93..105 => self.break_disk(node),
             _ if self.may_wipe(node) => self.crash(&[node], Crash::Wipe).await,
             _ => {}
         }
@@ -207,14 +220,41 @@ impl<'a> Faults<'a> {
         }
     }
 
-    async fn crash(&mut self, nodes: &[i32], crash: Crash) {
-        let loses_data = crash == Crash::Wipe || (crash == Crash::PowerLoss && self.plan.mode == Mode::PageCache);
-        if loses_data && self.plan.mode != Mode::Lossy {
-            if nodes.len() > 1 || (self.data_lost && inspect::health(self.cluster).is_err()) {
-                return;
-            }
-            self.data_lost = true;
+    /// Makes the disk fail in the middle of a job, often one that truncates, renames or removes files, or fills it up.
+    fn break_disk(&mut self, node: i32) {
+        let crash = if self.random.chance(600) { Crash::PowerLoss } else { Crash::Kill };
+        if !self.admit(&[node], crash) {
+            return;
         }
+        let operations = [None, Some(Operation::SetLength), Some(Operation::Rename), Some(Operation::Remove), Some(Operation::Write)];
+        let (disk, trigger) = (self.cluster.disk(node), *pick(&mut self.random, &operations));
+        tracing::info!(node, ?crash, ?trigger, "fault_disk");
+        match trigger {
+            None => disk.set_free(0),
+            Some(operation) => disk.power_off_behind(operation, self.random.between(1, 15)),
+        }
+        self.broken_disks.insert(node, (crash, self.shared.now() + Duration::from_secs(3)));
+    }
+
+    async fn crash(&mut self, nodes: &[i32], crash: Crash) {
+        if self.admit(nodes, crash) {
+            self.take_down(nodes, crash).await;
+        }
+    }
+
+    /// Whether the crash stays within the promise of the durability mode.
+    fn admit(&mut self, nodes: &[i32], crash: Crash) -> bool {
+        let loses_data = crash == Crash::Wipe || (crash == Crash::PowerLoss && self.plan.mode == Mode::PageCache);
+        if !loses_data || self.plan.mode == Mode::Lossy {
+            return true;
+        }
+        let has_recovered = !self.data_lost || (self.broken_disks.is_empty() && inspect::health(self.cluster).is_ok());
+        let admitted = nodes.len() == 1 && has_recovered;
+        self.data_lost |= admitted;
+        admitted
+    }
+
+    async fn take_down(&mut self, nodes: &[i32], crash: Crash) {
         self.voter_wiped |= crash == Crash::Wipe && self.cluster.roles(nodes[0]) != Roles::Broker;
         tracing::info!(?nodes, ?crash, "fault_crash");
         self.crashes += 1;

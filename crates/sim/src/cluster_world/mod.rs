@@ -3,7 +3,7 @@
 //! A run starts the cluster, injects faults for [`FAULT_TIME`] while the clients work, repairs everything, waits for the cluster to
 //! recover, reads the logs back and applies the [checks](crate::check::cluster).
 //!
-//! Not modelled: group membership, transactions, changes of the voter set, disk errors, and races between threads of one node.
+//! Not modelled: group membership, transactions, changes of the voter set, several log directories, and races between threads of one node.
 //!
 //! Reading order: `plan`, `faults`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `operator`).
 

@@ -23,6 +23,8 @@ pub(super) struct Plan {
     pub(super) fault_interval: Duration,
     /// A full index rolls the segment, so a small one gives segments of a few batches.
     pub(super) index_bytes: u64,
+    /// A small interval trims the metadata log, so lagging nodes need a snapshot.
+    snapshot_bytes: u64,
 }
 
 /// The durability setting, and which faults stay within its promise.
@@ -63,6 +65,7 @@ impl Plan {
             replica_lag_ms: pick(&[1000, 2000, 5000]),
             fault_interval: ms(pick(&[800, 2000, 4000])),
             index_bytes: pick(&[96, 240, 1 << 20]),
+            snapshot_bytes: pick(&[1000, 1 << 20]),
         }
     }
 
@@ -75,6 +78,8 @@ impl Plan {
             ("replica.lag.time.max.ms", &self.replica_lag_ms.to_string()),
             ("replica.high.watermark.checkpoint.interval.ms", "2000"),
             ("leader.imbalance.check.interval.seconds", "5"),
+            ("metadata.log.max.record.bytes.between.snapshots", &self.snapshot_bytes.to_string()),
+            ("controller.quorum.fetch.snapshot.max.bytes", "1000"),
             ("offsets.topic.num.partitions", "2"),
             ("log.index.interval.bytes", "200"),
             ("log.roll.ms", "4000"),

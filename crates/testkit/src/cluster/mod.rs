@@ -49,16 +49,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// use milena_testkit::{TestCluster, batches, requests, simulate};
 ///
 /// simulate(1, async {
-///     let mut cluster = TestCluster::start(1).await;
-///     cluster.create_topic("orders", 1, 1, &[]).await;
+///     let mut cluster = TestCluster::start(3).await;
+///     cluster.create_topic("orders", 1, 3, &[]).await;
 ///     let leader = cluster.wait_for_leader("orders", 0).await;
 ///     let produce = requests::produce("orders", batches::of_values(0, &[b"first"]));
 ///     cluster.client(leader).await.call(&produce, 9).await.unwrap();
 ///
 ///     cluster.power_off(&[leader]).await;
+///     let successor = cluster.wait_for_leader("orders", 0).await;
 ///     cluster.restart(leader).await;
-///     let leader = cluster.wait_for_leader("orders", 0).await;
-///     let fetched = cluster.client(leader).await.call(&requests::fetch("orders", 0, 1024), 12).await.unwrap();
+///     cluster.wait_for_isr("orders", 0, &[1, 2, 3]).await;
+///     let fetched = cluster.client(successor).await.call(&requests::fetch("orders", 0, 1024), 12).await.unwrap();
 ///     assert_eq!(fetched.responses[0].partitions[0].high_watermark, 1);
 /// });
 /// ```

@@ -130,7 +130,7 @@ impl<'a> Faults<'a> {
         let node = self.target();
         let mut several = shuffled(&mut self.random, self.cluster.ids());
         several.truncate(if self.random.chance(600) { several.len() } else { 2 });
-        match self.random.below(112) {
+        match self.random.below(122) {
             0..14 => self.partition(node),
             14..24 => self.degrade_links(node),
             24..30 => self.reset_connections(node),
@@ -143,6 +143,8 @@ impl<'a> Faults<'a> {
             83..86 => self.crash(&several, Crash::Kill).await,
             86..93 => self.crash(&several, Crash::PowerLoss).await,
             93..105 => self.break_disk(node),
+            105..110 => self.lose_power_with_slow_followers(node).await,
+            110..115 => self.depose_and_crash(node).await,
             _ if self.may_wipe(node) => self.crash(&[node], Crash::Wipe).await,
             _ => {}
         }
@@ -234,6 +236,38 @@ impl<'a> Faults<'a> {
             Some(operation) => disk.power_off_behind(operation, self.random.between(1, 15)),
         }
         self.broken_disks.insert(node, (crash, self.shared.now() + Duration::from_secs(3)));
+    }
+
+    /// All nodes lose power while all but `leader` have slow disks. The others come back first, with only what they had made durable.
+    async fn lose_power_with_slow_followers(&mut self, leader: i32) {
+        if self.plan.mode != Mode::PowerSafe {
+            return;
+        }
+        let nodes = self.cluster.ids();
+        nodes.iter().filter(|id| **id != leader).for_each(|id| self.slow_disk(*id));
+        self.wait(Duration::from_millis(400)).await;
+        self.take_down(&nodes, Crash::PowerLoss).await;
+        let now = self.shared.now();
+        self.repairs.values_mut().for_each(|due| *due = now);
+        self.repairs.insert(Repair::Start(leader), now + Duration::from_secs(6));
+        self.wait(Duration::from_secs(3)).await;
+    }
+
+    /// Isolates a leader until it is replaced, and cuts its power soon after it has truncated what it accepted meanwhile.
+    async fn depose_and_crash(&mut self, leader: i32) {
+        self.partition(leader);
+        let isolation = Duration::from_millis(self.plan.session_timeout_ms + 1000);
+        self.repairs.insert(Repair::Network, self.shared.now() + isolation);
+        let rejoining = self.random.duration(&(TICK..=Duration::from_millis(1500)));
+        self.wait(isolation + rejoining).await;
+        self.crash(&[leader], Crash::PowerLoss).await;
+    }
+
+    async fn wait(&mut self, length: Duration) {
+        let end = self.shared.now() + length;
+        while self.shared.now() < end {
+            self.tick().await;
+        }
     }
 
     async fn crash(&mut self, nodes: &[i32], crash: Crash) {

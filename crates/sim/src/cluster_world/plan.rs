@@ -17,7 +17,7 @@ pub(super) struct Plan {
     pub(super) step: Duration,
     pub(super) network_delay: RangeInclusive<Duration>,
     pub(super) disk_latency: RangeInclusive<Duration>,
-    session_timeout_ms: u64,
+    pub(super) session_timeout_ms: u64,
     replica_lag_ms: u64,
     /// The longest time between two faults.
     pub(super) fault_interval: Duration,

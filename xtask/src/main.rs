@@ -23,8 +23,8 @@ const USAGE: &str = "usage: cargo xtask <command>
   system [ARGS]       kill -9, power cuts, failing disks, crowds (tests/system)
   system cluster [ARGS]
                       faults on three nodes under load (tests/system/cluster/run)
-  simulate [SEEDS]    crashes of a simulated disk: seeds that are always the same, 400 or so many new ones, and every bug on purpose
-  simulate --quick    the sample that CI runs: 60 seeds, no injected bugs
+  simulate [SEEDS]    the crash and cluster simulations: fixed seeds, SEEDS (400) new ones, and every injected bug
+  simulate --quick    the sample that CI runs: 60 single-node and 14 cluster seeds, no injected bugs
   bench [ARGS]        what it costs beside a bare loop (bench)
   bench cluster [ARGS]
                       CPU, stalls and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)

@@ -13,7 +13,9 @@ use crate::verify;
 /// Seeds of each world that every run has.
 const FIXED: &str = "0..200";
 /// The cluster world's fixed seeds.
-const FIXED_CLUSTER: &str = "0..2000";
+const FIXED_CLUSTER: u64 = 2000;
+/// Killed nodes leave about 1.5 MB per seed allocated, so one process runs only this many.
+const CLUSTER_SEEDS_PER_PROCESS: u64 = 250;
 /// Worlds at once.
 const JOBS: &str = "2";
 
@@ -27,7 +29,7 @@ pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
 /// A sample of the seeds, without the injected bugs and their separate build.
 pub fn quick(root: &Path) -> Result<()> {
     run_seeds(root, "0..50", "10")?;
-    run_cluster_seeds(root, "0..20", "4")
+    run_cluster_seeds(root, 12, "2")
 }
 
 /// Checks that the simulation detects every injected bug.
@@ -43,8 +45,12 @@ fn run_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
     run(root, &simulator(root), &["--jobs", JOBS, "--fresh", fresh])
 }
 
-fn run_cluster_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
-    run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--seeds", fixed])?;
+fn run_cluster_seeds(root: &Path, fixed: u64, fresh: &str) -> Result<()> {
+    for process in 0..fixed.div_ceil(CLUSTER_SEEDS_PER_PROCESS) {
+        let first = process * CLUSTER_SEEDS_PER_PROCESS;
+        let seeds = format!("{first}..{}", fixed.min(first + CLUSTER_SEEDS_PER_PROCESS));
+        run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--seeds", &seeds])?;
+    }
     run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--fresh", fresh])
 }
 

@@ -24,7 +24,7 @@ PROMPT_RETENTION = {
     "log.initial.task.delay.ms": "0",
 }
 PARTITIONS_PER_TOPIC = 250
-# For a cluster with thousands of partitions to settle.
+# For three JVMs to start on a busy machine, or thousands of partitions to settle.
 LONG_SECONDS = 600
 
 
@@ -32,7 +32,7 @@ LONG_SECONDS = 600
 def running(program: Program, options: dict[str, str]) -> Iterator[tuple[Cluster, Clients]]:
     with tempfile.TemporaryDirectory(prefix="milena-bench-") as path, Cluster(program, Path(path), Loopback(), options) as cluster:
         cluster.create_voters()
-        cluster.format_and_start()
+        cluster.format_and_start(LONG_SECONDS)
         with Clients(cluster, {}) as clients:
             yield cluster, clients
 
@@ -71,7 +71,7 @@ def cpu(program: Program, arguments: argparse.Namespace) -> None:
 def measure_cpu(program: Program, arguments: argparse.Namespace, subject: str, options: dict[str, str], warm_up: int) -> None:
     with running(program, PROMPT_RETENTION | options) as (cluster, clients):
         clients.create_topic(TOPIC, PARTITIONS, 3)
-        cluster.wait_until_healthy()
+        cluster.wait_until_healthy(LONG_SECONDS)
         time.sleep(3)
         report(subject, "idle memory per node, MiB", [resident_mib(node) for node in cluster.running()])
 
@@ -102,8 +102,8 @@ def stall(program: Program, arguments: argparse.Namespace) -> None:
         producer = NumberProducer(clients, TOPIC, PARTITIONS, {})
 
         def settle() -> None:
-            cluster.wait_until_healthy()
-            cluster.restore_preferred_leaders()
+            cluster.wait_until_healthy(LONG_SECONDS)
+            cluster.restore_preferred_leaders(LONG_SECONDS)
             time.sleep(1)
 
         def kill(node: Node) -> float:
@@ -119,7 +119,7 @@ def stall(program: Program, arguments: argparse.Namespace) -> None:
             for node in cluster.nodes.values():
                 node.stop()
                 node.start()
-                cluster.wait_until_healthy()
+                cluster.wait_until_healthy(LONG_SECONDS)
             seconds = producer.take_longest_stall()
             settle()
             return seconds

@@ -174,12 +174,12 @@ class Cluster:
         voters = ",".join(f"{node.id}@{node.controller_endpoint}" for node in self.nodes.values())
         self.quorum_options = {"controller.quorum.voters": voters}
 
-    def format_and_start(self) -> None:
+    def format_and_start(self, seconds: float = TIMEOUT_SECONDS) -> None:
         for node in self.nodes.values():
             node.format(self.id)
         for node in self.nodes.values():
             node.start()
-        self.wait_until_healthy()
+        self.wait_until_healthy(seconds)
 
     def add_broker(self, node_id: int) -> Node:
         node = self.nodes[node_id] = self.create_node(node_id)

@@ -24,7 +24,7 @@ use milena_protocol::messages::unregister_broker_request::UnregisterBrokerReques
 use milena_protocol::{ErrorCode, Uuid};
 use milena_testkit::cluster::{CLUSTER_ID, Status};
 use milena_testkit::{Client, TestCluster, batches, requests, simulate};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
 
@@ -94,9 +94,9 @@ fn a_paused_broker_is_fenced_by_its_session_and_unfenced_when_it_resumes() {
         let (cluster, leader) = with_separate_controller().await;
         let is_live = || cluster.inspect(1, |server| server.broker().image().is_live(BrokerId(leader))).unwrap();
         cluster.pause(leader);
-        sleep(SESSION_TIMEOUT / 2).await;
+        cluster.os().clock.sleep(SESSION_TIMEOUT / 2).await;
         assert!(is_live());
-        sleep(SESSION_TIMEOUT).await;
+        cluster.os().clock.sleep(SESSION_TIMEOUT).await;
         assert!(!is_live());
         cluster.resume(leader);
         cluster.wait_for_isr("t", 0, &[2, 3, 4]).await;
@@ -108,7 +108,7 @@ fn an_unregistered_broker_stops_and_says_why() {
     simulate(4, async {
         let (cluster, _) = with_separate_controller().await;
         cluster.pause(4);
-        sleep(2 * SESSION_TIMEOUT).await;
+        cluster.os().clock.sleep(2 * SESSION_TIMEOUT).await;
         let request = UnregisterBrokerRequest { broker_id: 4, ..Default::default() };
         assert_eq!(cluster.client(2).await.call(&request, 0).await.unwrap().error_code, 0);
         cluster.resume(4);
@@ -252,7 +252,7 @@ fn the_last_leader_is_not_elected_with_an_empty_disk() {
         cluster.kill(leader).await;
         cluster.wipe(leader);
         cluster.restart(leader).await;
-        sleep(3 * SESSION_TIMEOUT).await;
+        cluster.os().clock.sleep(3 * SESSION_TIMEOUT).await;
         assert_eq!(cluster.metadata(leader, &["t"]).await.unwrap().topics[0].partitions[0].leader_id, -1);
         cluster.restart_all(&followers).await;
         wait_for_records(&cluster, 1).await;
@@ -300,10 +300,10 @@ fn a_standby_controller_sends_its_clients_to_the_active_one() {
             let listed = controller_client(&cluster, id).await.call(&ListPartitionReassignmentsRequest::default(), 0).await.unwrap();
             assert_eq!(listed.error_code, if id == active { 0 } else { ErrorCode::NotController.code() });
         }
-        sleep(3 * SESSION_TIMEOUT).await;
+        cluster.os().clock.sleep(3 * SESSION_TIMEOUT).await;
         let offset = || cluster.inspect(active, |server| server.broker().image().offset());
         let before = offset();
-        sleep(3 * SESSION_TIMEOUT).await;
+        cluster.os().clock.sleep(3 * SESSION_TIMEOUT).await;
         assert_eq!(offset(), before, "an idle cluster fences no broker, including the active controller's");
     });
 }

@@ -207,7 +207,8 @@ impl Accumulator {
         let mut drained = Drained::default();
         self.expire(now, &mut drained.wake_at);
         // For each node, the partitions that could send, oldest data first so that none starves, and whether each is due.
-        let mut candidates: BTreeMap<i32, Vec<(Option<Instant>, &TopicPartition, bool)>> = BTreeMap::new();
+        type Candidate<'a> = (Option<Instant>, &'a TopicPartition, bool);
+        let mut candidates: BTreeMap<i32, Vec<Candidate<'_>>> = BTreeMap::new();
         for partition in &self.active {
             let Some(queue) = queue_of(&mut self.topics, partition) else { continue };
             let leader = match metadata.leader(partition) {

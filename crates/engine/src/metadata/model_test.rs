@@ -66,7 +66,7 @@ impl World {
             fixture.metadata.replay(&Record::FeatureLevel { name: features::ELR.to_owned(), level: 0 });
         }
         let node = |id: u8| (i32::from(id), Node { process: Process::Running, directory: DirectoryId([id; 16]), log: vec![] });
-        let (nodes, is_durable) = ((1..=4).map(node).collect(), seed / 6 % 2 == 0);
+        let (nodes, is_durable) = ((1..=4).map(node).collect(), (seed / 6).is_multiple_of(2));
         Self { seed, random: seed, fixture, nodes, committed: vec![], is_durable, has_lost_data: false, history: vec![] }
     }
 

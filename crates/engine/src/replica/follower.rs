@@ -2,7 +2,7 @@
 //!
 //! Source: KIP-101, KIP-279, KIP-595; semantics rules 32, 35. Invariant: R6.
 
-#![deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
+#![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
 use milena_protocol::batch::{RawBatch, SplitError, batches};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use milena_os::disk::sim::Operation;
+use milena_os::disk::{self, sim::Operation};
 use milena_os::entropy::Random;
 use milena_testkit::TestCluster;
 use milena_testkit::cluster::{CLIENT_IP, Roles, Status};
@@ -102,6 +102,8 @@ impl<'a> Faults<'a> {
                 if self.cluster.disk(id).is_off() || matches!(status, Status::Failed(_)) || self.shared.now() >= deadline {
                     self.broken_disks.remove(&id);
                     self.take_down(&[id], crash).await;
+                    // Cancels a pending failure, which a kill does not do if the node was already down.
+                    self.cluster.disk(id).crash(disk::sim::Crash::Process);
                     self.cluster.disk(id).set_free(1 << 40);
                 }
             } else if let Status::Failed(reason) = status {

@@ -58,6 +58,8 @@ impl Membership {
         let cluster = &broker.cluster;
         if cluster.broker_epoch().is_none() {
             let epoch = cluster.register(&self.ports, broker.log_directories.ids().0).await?;
+            // Before the first heartbeat, which would otherwise ask the controller to fence the broker again.
+            cluster.want(WantedState::Serving);
             self.start_heartbeats(broker, epoch);
         }
         self.follow_metadata(broker);

@@ -242,7 +242,10 @@ impl Turns {
             return;
         }
         // The batches of a partition keep their order; an unstable sort needs no memory.
-        self.staged.sort_unstable_by_key(|staged| (Arc::as_ptr(&staged.partition).addr(), staged.place.counts_at));
+        // The address only separates two objects for one partition. Ordering by it alone would make simulations irreproducible.
+        self.staged.sort_unstable_by_key(|Staged { partition, place, .. }| {
+            (partition.topic_id, partition.index, Arc::as_ptr(partition).addr(), place.counts_at)
+        });
         let mut rest = &self.staged[..];
         while let Some(first) = rest.first() {
             let partition = &first.partition;

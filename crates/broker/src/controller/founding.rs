@@ -97,6 +97,6 @@ pub(super) async fn watch_for_rival(quorum: &Quorum) -> Result<Infallible, Quoru
 fn not_alone(voter: u64) -> QuorumStopped {
     stopped(format!(
         "this node's metadata log names it as the only voter, but the cluster has other voters, such as node {voter}; the directory is \
-         an old copy or was formatted with --standalone again: format it anew so that the node joins"
+         an old copy or was formatted with --standalone again; reformat it without --standalone to rejoin"
     ))
 }

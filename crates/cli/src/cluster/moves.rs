@@ -143,7 +143,7 @@ async fn wait_for_batch(admin: &Admin, snapshot: &Snapshot, batch: &[Move], prog
     }
 }
 
-/// A move also disappears from the list of reassignments if somebody else cancels it.
+/// A move also disappears from the list of reassignments if another client cancels it.
 async fn wait_until_visible(admin: &Admin, moves: &[Move]) -> anyhow::Result<()> {
     let deadline = Clock::Real.monotonic() + PROPAGATION_TIMEOUT;
     let mut missing: BTreeMap<TopicPartition, &Vec<i32>> = moves.iter().map(|change| (partition_of(change), &change.to)).collect();

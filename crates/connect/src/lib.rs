@@ -1,0 +1,1 @@
+//! The Connect runtime, its built-in connectors, and mirroring.

@@ -1,0 +1,1 @@
+//! TLS and SASL for the broker and the client.

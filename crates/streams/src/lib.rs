@@ -1,0 +1,1 @@
+//! Stream processing for Milena and Apache Kafka.

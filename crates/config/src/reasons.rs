@@ -1,11 +1,9 @@
 //! Why an option has no effect, once for all rows that share the reason. Each follows "has no effect yet:" or "has no effect:".
 
 // What a later release brings.
-pub(crate) const ACCESS: &str = "access control comes in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
 pub(crate) const OAUTH: &str = "login by token comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
-pub(crate) const QUOTAS: &str = "quotas come in a later release";
 pub(crate) const SASL: &str = "SASL comes in a later release";
 pub(crate) const SHARE: &str = "share groups come in a later release";
 pub(crate) const STREAMS: &str = "streams groups come in a later release";
@@ -34,4 +32,5 @@ pub(crate) const SNAPSHOTS: &str =
     "the metadata log keeps metadata.log.max.record.bytes.between.snapshots of the entries before its snapshot";
 pub(crate) const STABLE: &str = "only finished versions exist here";
 pub(crate) const THREADS: &str = "all work is done by the threads of num.io.threads";
+pub(crate) const THROTTLE_WINDOWS: &str = "throttles of replication and of moves between directories do not use windows";
 pub(crate) const WITH_RETENTION: &str = "idle producers are forgotten when retention is looked at";

@@ -1,11 +1,11 @@
 //! Options: access control and delegation tokens.
 
 use crate::option::options;
-use crate::reasons::{ACCESS, SASL, TOKENS};
+use crate::reasons::{SASL, TOKENS};
 
 options! { ACCESS_ROWS:
-    /// Who decides what a principal may do; Kafka's StandardAuthorizer is known by its name. Empty: everybody may do everything.
-    AUTHORIZER_CLASS_NAME: string "authorizer.class.name" = "", NotNull, Low, ReadOnly, Later(ACCESS);
+    /// `org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces ACLs. If empty, every principal may do everything.
+    AUTHORIZER_CLASS_NAME: string "authorizer.class.name" = "", NotNull, Low, ReadOnly, Works;
     /// Secret with which delegation tokens are signed; none given means no tokens.
     DELEGATION_TOKEN_SECRET_KEY: password "delegation.token.secret.key" = null, Any, Medium, ReadOnly, Later(TOKENS);
     /// Longest life of a delegation token, however often it is renewed.

@@ -18,12 +18,14 @@ use crate::settings::{BadValue, Settings, nearest};
 use crate::topic_config::{Overrides, TopicConfig};
 use crate::value::Value;
 
+mod access;
 mod check;
 mod cluster;
 mod network;
 #[cfg(test)]
 mod tests;
 
+pub use access::{AuthorizerConfig, QuotaConfig};
 pub use cluster::{LeadershipConfig, RaftConfig, ReplicationConfig, Roles, StaticVoter};
 
 /// Everything that a broker is told at start.

@@ -182,7 +182,6 @@ fn one_rule_one_fault() {
             "is not in advertised.listeners",
         ),
         ("inter.broker.listener.name=X", "is no listener of this broker"),
-        ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "access control does not exist yet"),
         ("authorizer.class.name=a.B", "Java class"),
         ("group.share.assignors=a.B", "the built-in one is simple"),
         ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name=a.B is a Java class"),

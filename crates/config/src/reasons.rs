@@ -10,7 +10,7 @@ pub(crate) const STREAMS: &str = "streams groups come in a later release";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
 pub(crate) const TLS: &str = "TLS comes in a later release";
 pub(crate) const TOKENS: &str = "delegation tokens come in a later release";
-pub(crate) const TRANSACTIONS: &str = "transactions come in a later release";
+pub(crate) const TWO_PHASE_COMMIT: &str = "two-phase commit comes in a later release";
 
 // What works differently here, and has nothing to adjust.
 pub(crate) const ADMISSION: &str = "requests are admitted by the memory that they take, not by their number";

@@ -123,7 +123,8 @@ fn not_yet(settings: &Settings, faults: &mut Vec<Fault>) {
 pub(super) fn from_elsewhere(properties: &Properties, providers: &[String]) -> Vec<Fault> {
     let refers = |value: &str| providers.iter().any(|provider| value.contains(&format!("${{{provider}:")));
     let given = properties.iter().filter_map(|(name, value)| Some((broker::row(name)?, value)));
-    let obeyed = given.filter(|(row, value)| row.effect == Effect::Works && refers(value));
+    // Security options are checked by the listeners that use them, which do not print their values.
+    let obeyed = given.filter(|(row, value)| row.effect == Effect::Works && !crate::security::is_known(row.name) && refers(value));
     obeyed.map(|(row, value)| Fault::Refused { option: row.name, value: value.to_owned(), why: PROVIDERS }).collect()
 }
 

@@ -84,10 +84,14 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Drops the tasks, then releases the files, locks and sockets that outlived them.
+    /// Closes the sockets, drops the tasks, then releases the files and locks that outlived them.
     pub(crate) fn end_process(&self, runtime: Runtime, main: Pin<Box<dyn Future<Output = ()>>>) {
         // A killed process runs no destructors, so they must not reach the disk.
         self.os.sim_disk().inspect(|disk| disk.power_off_after(1));
+        // tokio drops tasks in an order that depends on process-wide task IDs. Each close draws a network delay, so it must not follow that order.
+        if let Net::Memory(net) = &self.os.net {
+            net.close_sockets(self.ip);
+        }
         logs::muted(|| {
             let entered = runtime.enter();
             drop(main);
@@ -95,9 +99,6 @@ impl Host {
             runtime.shutdown_background();
         });
         self.os.sim_disk().map(|disk| disk.crash(Crash::Process));
-        if let Net::Memory(net) = &self.os.net {
-            net.close_sockets(self.ip);
-        }
     }
 }
 

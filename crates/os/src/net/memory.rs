@@ -287,6 +287,8 @@ struct PipeState {
     last_due: Duration,
     /// The writer has ended its side.
     shut_down: bool,
+    /// The writer's socket is closed.
+    closed: bool,
     /// The end of the stream has reached the reader.
     ended: bool,
     reader_gone: bool,
@@ -312,6 +314,7 @@ impl Pipe {
             arrived: 0,
             last_due: Duration::ZERO,
             shut_down: false,
+            closed: false,
             ended: false,
             reader_gone: false,
             reset: false,
@@ -471,8 +474,11 @@ impl Drop for MemoryStream {
 }
 
 fn close(outgoing: &Arc<Pipe>, incoming: &Arc<Pipe>) {
-    outgoing.change(|state| state.shut_down = true);
-    outgoing.send(Signal::Close(Arc::clone(incoming)));
+    let mut was_closed = false;
+    outgoing.change(|state| (state.shut_down, was_closed) = (true, std::mem::replace(&mut state.closed, true)));
+    if !was_closed {
+        outgoing.send(Signal::Close(Arc::clone(incoming)));
+    }
 }
 
 /// Keeps each waiting task once.

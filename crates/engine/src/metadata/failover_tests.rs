@@ -384,6 +384,32 @@ fn a_majority_with_a_durable_log_recovers_without_the_rest() {
 }
 
 #[test]
+fn a_recovered_leader_that_loses_power_before_its_followers_rejoin_is_not_elected_again() {
+    let mut fixture = Fixture::new(&[1, 2, 3], 2);
+    fixture.logs = [1, 2, 3].map(|id| (id, (0, 9, 0, false))).into();
+    let returning = [1, 2, 3].map(|id| fixture.process(id, None));
+    fixture.power_failure(returning.into());
+    assert_eq!(fixture.state(), "1 [1] [] [2, 3]");
+    fixture.kill(1);
+    fixture.logs.insert(1, (-1, 0, 0, false));
+    fixture.restart(1, None);
+    fixture.pass_with(Duration::from_secs(1), &[1, 2, 3]);
+    assert_eq!(fixture.partition().leader, Some(BrokerId(2)));
+    fixture.set_isr(&[2]).expect("accepted");
+    fixture.set_isr(&[2, 3]).expect("accepted");
+    assert_eq!(fixture.state(), "2 [2, 3] [] []");
+}
+
+#[test]
+fn a_replica_that_is_known_to_have_lost_records_stops_being_a_holder() {
+    let mut fixture = Fixture::new(&[1, 2, 3], 2);
+    fixture.logs = [(1, (0, 2, 0, true)), (2, (0, 9, 5, true)), (3, (0, 8, 0, true))].into();
+    let returning = [1, 2, 3].map(|id| fixture.process(id, None));
+    fixture.power_failure(returning.into());
+    assert_eq!(fixture.state(), "2 [2] [] [3]");
+}
+
+#[test]
 fn a_wiped_or_restored_last_leader_is_not_elected() {
     for is_wiped in [true, false] {
         let mut fixture = Fixture::new(&[1, 2, 3], 1);

@@ -6,6 +6,7 @@
 //! - Every ISR and ELR member holds all committed records. The leader does not advance the high watermark while the ISR is below the
 //!   minimum, so replicas that leave then stay eligible until the ISR reaches the minimum again (KIP-966).
 //! - A member that restarts uncleanly moves to the last known ELR. Only `recovery` or an unclean election makes it leader.
+//!   After a recovery, the other members stay in that list until the ISR reaches the minimum: the new leader may yet lose its log.
 
 use milena_config::option::Key;
 use milena_config::settings::Settings;
@@ -86,7 +87,8 @@ impl<'a> TopicRules<'a> {
     }
 
     pub(super) fn change(self, index: PartitionIndex, partition: &'a Partition) -> ChangeBuilder<'a> {
-        ChangeBuilder { rules: self, index, before: partition, next: partition.clone(), election: Election::IfNeeded, restarted: None }
+        let (before, next) = (partition, partition.clone());
+        ChangeBuilder { rules: self, index, before, next, election: Election::IfNeeded, restarted: None, incomplete: vec![] }
     }
 }
 
@@ -99,6 +101,7 @@ pub(super) struct ChangeBuilder<'a> {
     next: Partition,
     election: Election,
     restarted: Option<(BrokerId, Restart)>,
+    incomplete: Vec<BrokerId>,
 }
 
 impl ChangeBuilder<'_> {
@@ -117,6 +120,11 @@ impl ChangeBuilder<'_> {
 
     pub(super) fn election(self, election: Election) -> Self {
         Self { election, ..self }
+    }
+
+    /// Removes replicas that are known to lack committed records from both lists of eligible replicas.
+    pub(super) fn without_holders(self, incomplete: Vec<BrokerId>) -> Self {
+        Self { incomplete, ..self }
     }
 
     /// Takes `broker` out of the ISR. If it is elected again, it leads in a new leader epoch.
@@ -162,7 +170,7 @@ impl ChangeBuilder<'_> {
     /// Makes every replica that leaves the ISR eligible; `trim_eligible` drops those that the leader can move past.
     fn collect_eligible(&mut self) {
         let (before, next) = (self.before, &mut self.next);
-        let is_outside = |id: &BrokerId| next.replicas.contains(id) && !next.isr.contains(id);
+        let is_outside = |id: &BrokerId| next.replicas.contains(id) && !next.isr.contains(id) && !self.incomplete.contains(id);
         next.elr = before.elr.iter().chain(&before.isr).copied().filter(is_outside).collect();
         next.last_known_elr = before.last_known_elr.iter().copied().filter(is_outside).collect();
         match self.restarted {
@@ -202,7 +210,11 @@ impl ChangeBuilder<'_> {
         if let Some(leader) = leader.filter(|id| !self.next.isr.contains(id)) {
             self.next.isr = vec![leader];
             if clean.is_none() {
-                (self.next.elr, self.next.last_known_elr, self.next.recovery) = (vec![], vec![], RecoveryState::Recovering);
+                let next = &mut self.next;
+                let is_holder = |id: &BrokerId| next.elr.contains(id) || next.last_known_elr.contains(id);
+                let is_recovery = matches!(self.election, Election::Recovered(_));
+                let holders = next.replicas.iter().copied().filter(|id| is_recovery && is_holder(id)).collect();
+                (next.elr, next.last_known_elr, next.recovery) = (vec![], holders, RecoveryState::Recovering);
             }
         }
     }

@@ -81,7 +81,8 @@ impl Metadata {
             let Some(partition) = partition.filter(|partition| partition.leader.is_none()) else { continue };
             let reports = self.positions.of(&draft.image, (topic_id, index), partition);
             if let Some(leader) = choose(now, wait, &draft.image, partition, &reports) {
-                draft.change(topic_id, index, |change| change.election(Election::Recovered(leader)));
+                let incomplete = reports.iter().filter(|(_, it)| has_lost_records(&it.position, &reports)).map(|(id, _)| *id).collect();
+                draft.change(topic_id, index, |change| change.without_holders(incomplete).election(Election::Recovered(leader)));
             }
         }
     }
@@ -91,10 +92,7 @@ fn choose(now: Monotonic, wait: Duration, image: &Image, partition: &Partition, 
     let holders = || partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     let has_reported = |id: &BrokerId| reports.iter().any(|(reporter, _)| reporter == id);
     let logs = || reports.iter().map(|(id, report)| (*id, report.position));
-    // A high watermark in an earlier epoch may belong to records that an unclean election has discarded.
-    let has_lost_records =
-        |log: &LogPosition| logs().any(|(_, other)| other.last_epoch >= log.last_epoch && other.high_watermark > log.end_offset);
-    let intact = || logs().filter(|(id, log)| holders().any(|holder| holder == id) && !has_lost_records(log));
+    let intact = || logs().filter(|(id, log)| holders().any(|holder| holder == id) && !has_lost_records(log, reports));
     let best_holder = longest(intact());
     // Logs that end in the same leader epoch are prefixes of that leader's log.
     let (best, _) = longest(logs().filter(|(_, log)| best_holder.is_none_or(|(_, holder)| log.last_epoch == holder.last_epoch)))?;
@@ -106,6 +104,11 @@ fn choose(now: Monotonic, wait: Duration, image: &Image, partition: &Partition, 
     let has_waited = reports.iter().any(|(_, report)| now >= report.since + wait);
     let is_durable_majority = 2 * reports.len() > partition.replicas.len() && intact().any(|(_, log)| log.is_durable);
     (has_waited && best_holder.is_some() && (all_holders || is_durable_majority)).then_some(best)
+}
+
+/// A high watermark in an earlier epoch proves nothing: it may belong to records that an unclean election has discarded.
+fn has_lost_records(log: &LogPosition, reports: &[(BrokerId, Report)]) -> bool {
+    reports.iter().any(|(_, Report { position: other, .. })| other.last_epoch >= log.last_epoch && other.high_watermark > log.end_offset)
 }
 
 /// The earliest replica wins a tie.

@@ -7,4 +7,5 @@ pub mod planted;
 pub mod repairs;
 pub mod replica;
 pub mod telemetry;
+pub mod transaction;
 pub mod types;

@@ -5,6 +5,8 @@
 //!
 //! To add an API: its file, its row here. Nothing else.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod add_raft_voter;
 mod allocate_producer_ids;
 mod alter_client_quotas;
@@ -36,7 +38,9 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod elect_leaders;
+mod end_txn;
 mod envelope;
 mod errors;
 pub mod fetch;
@@ -54,6 +58,7 @@ mod list_config_resources;
 mod list_groups;
 pub mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -69,13 +74,17 @@ mod repeats;
 pub mod reply;
 mod spare;
 mod sync_group;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 use std::future::Future;
 use std::pin::Pin;
 
 use milena_protocol::api::ApiKey;
+use milena_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
+use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use milena_protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use milena_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
@@ -101,7 +110,9 @@ use milena_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest
 use milena_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use milena_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use milena_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
+use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use milena_protocol::messages::end_txn_request::EndTxnRequest;
 use milena_protocol::messages::envelope_request::EnvelopeRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -114,6 +125,7 @@ use milena_protocol::messages::list_config_resources_request::ListConfigResource
 use milena_protocol::messages::list_groups_request::ListGroupsRequest;
 use milena_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use milena_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use milena_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_protocol::messages::offset_commit_request::OffsetCommitRequest;
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
@@ -122,8 +134,10 @@ use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderE
 use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use milena_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
+use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
+use milena_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
 use crate::api::context::{Context, ListenerKind};
@@ -196,6 +210,11 @@ static TABLE: &[Row] = &[
     single!(DeleteRecords, delete_records, DeleteRecordsRequest),
     single!(InitProducerId, init_producer_id, InitProducerIdRequest),
     single!(OffsetForLeaderEpoch, offset_for_leader_epoch, OffsetForLeaderEpochRequest),
+    single!(AddPartitionsToTxn, add_partitions_to_txn, AddPartitionsToTxnRequest),
+    single!(AddOffsetsToTxn, add_offsets_to_txn, AddOffsetsToTxnRequest),
+    single!(EndTxn, end_txn, EndTxnRequest),
+    single!(WriteTxnMarkers, write_txn_markers, WriteTxnMarkersRequest),
+    single!(TxnOffsetCommit, txn_offset_commit, TxnOffsetCommitRequest),
     single!(DescribeConfigs, describe_configs, DescribeConfigsRequest),
     single!(AlterConfigs, alter_configs, AlterConfigsRequest),
     single!(AlterReplicaLogDirs, alter_replica_log_dirs, AlterReplicaLogDirsRequest),
@@ -218,6 +237,8 @@ static TABLE: &[Row] = &[
     single!(BrokerRegistration, broker_registration, BrokerRegistrationRequest),
     single!(BrokerHeartbeat, broker_heartbeat, BrokerHeartbeatRequest),
     single!(UnregisterBroker, unregister_broker, UnregisterBrokerRequest),
+    single!(DescribeTransactions, describe_transactions, DescribeTransactionsRequest),
+    single!(ListTransactions, list_transactions, ListTransactionsRequest),
     single!(AllocateProducerIds, allocate_producer_ids, AllocateProducerIdsRequest),
     single!(ConsumerGroupHeartbeat, consumer_group_heartbeat, ConsumerGroupHeartbeatRequest),
     single!(ConsumerGroupDescribe, consumer_group_describe, ConsumerGroupDescribeRequest),

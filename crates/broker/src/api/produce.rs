@@ -12,8 +12,9 @@
 //! - It also ends if leadership is lost (NOT_LEADER_OR_FOLLOWER, with the new leader from version 10) or the ISR falls below its minimum
 //!   (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
 //! - Clients do not write internal topics (INVALID_TOPIC_EXCEPTION), except with the client id `__admin_client`.
-//! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Transactions are not
-//!   served yet: with one, COORDINATOR_NOT_AVAILABLE, and nothing is appended.
+//! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+//! - A batch that opens a transaction is verified with the coordinator first (`verify`). A non-transactional batch of a producer whose
+//!   transaction is open: INVALID_TXN_STATE.
 //!
 //! Versions
 //! - 3: magic 2, transactional id. 4: KAFKA_STORAGE_ERROR. 5: log_start_offset. 7: zstd (KIP-110). 8: the records at fault, a
@@ -21,7 +22,9 @@
 //!
 //! Budget of a warm request: no allocation; per partition one checksum, one walk over the records, two short locks.
 //!
-//! Source: semantics rules 6, 10-18, 76-80, 141; observed 6-11.
+//! Source: semantics rules 6, 10-18, 76-80, 128, 141; observed 6-11.
+
+mod verify;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -30,6 +33,7 @@ use std::time::Duration;
 
 use milena_config::TopicConfig;
 use milena_config::topic_config::{CompressionType, TimestampType};
+use milena_engine::log::transactions::Verification;
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::batch::compression::check_portable;
@@ -41,6 +45,7 @@ use milena_protocol::messages::produce_response::{
 };
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
+pub(crate) use self::verify::{Plan, Verified, Verifier};
 use super::leader_hint::LeaderHint;
 use super::limits;
 use super::refused_batches::RefusedBatches;
@@ -50,6 +55,7 @@ use crate::api::reply::{Output, ReplyHead};
 use crate::observability::metrics::Metrics;
 use crate::replica::partition::role::{Tenure, Unacknowledged};
 use crate::replica::partition::table::HostedTopic;
+use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, Incoming, Partition};
 use crate::runtime::admission::Charge;
@@ -75,6 +81,7 @@ pub(crate) struct Request<'a> {
     pub at: usize,
     pub by: Waiter,
     pub peer: &'a SocketAddr,
+    pub verified: Verified,
 }
 
 /// Most bytes that one batch, or all of an ordinary request, may inflate to: far above what any client sends, and little for a broker.
@@ -272,7 +279,7 @@ pub(crate) fn begin(
     let mut pending = scratch.idle.take();
     read(&mut pending, broker, &request)?;
     let version = request.reply.version;
-    let Request { now, frame, at, by, admin, number, peer, .. } = request;
+    let Request { now, frame, at, by, admin, number, peer, verified, .. } = request;
     scratch.validation.begin(frame.len());
     let PendingProduce { topics, items, names, acks, transactional, .. } = &mut *pending;
     let hosted = broker.partitions.hosted();
@@ -286,7 +293,7 @@ pub(crate) fn begin(
                 now,
                 version,
                 acks: *acks,
-                transactional: *transactional,
+                verified: transactional.then_some(&verified),
                 admin,
                 by,
                 check_compressed_records,
@@ -350,7 +357,8 @@ struct Ask<'a> {
     now: Now,
     version: i16,
     acks: i16,
-    transactional: bool,
+    /// `None` if the request has no transactional ID.
+    verified: Option<&'a Verified>,
     admin: bool,
     by: Waiter,
     /// Whether `milena.compressed.records.check` wants it.
@@ -388,11 +396,11 @@ fn append(
         scratch.misdescribed = true;
         ask.refused.log(ask.now.monotonic, ask.peer, &hosted.name, index, refusal);
     })?;
-    if checked.header.is_transactional() {
-        // Until there are transactions a transactional batch has no coordinator that could ever end it.
-        let error = if ask.transactional { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::TransactionalIdAuthorizationFailed };
-        return Err(Refusal::of(error));
-    }
+    let origin = Origin::Client(match ask.verified {
+        _ if !checked.header.is_transactional() => Verification::None,
+        Some(verified) => verified.of(partition, &checked.header)?,
+        None => return Err(Refusal::of(ErrorCode::TransactionalIdAuthorizationFailed)),
+    });
     let acks = match ask.acks {
         0 => Acks::None,
         1 => Acks::Leader,
@@ -402,11 +410,11 @@ fn append(
     let appended = match repack(&config, &checks, &checked, &batch[..length], scratch)? {
         None => {
             let at = Some(at.start..at.start + length);
-            partition.append(ask.now, Incoming { bytes: &mut batch[..length], at, checked: &checked, acks, by: ask.by }, turns)?
+            partition.append(ask.now, Incoming { bytes: &mut batch[..length], at, checked: &checked, acks, by: ask.by }, origin, turns)?
         }
         Some(repacked) => {
             let bytes = &mut scratch.repacked[..];
-            partition.append(ask.now, Incoming { bytes, at: None, checked: &repacked, acks, by: ask.by }, turns)?
+            partition.append(ask.now, Incoming { bytes, at: None, checked: &repacked, acks, by: ask.by }, origin, turns)?
         }
     };
     ask.metrics.produce_bytes.add(u64::try_from(length).unwrap_or(0));

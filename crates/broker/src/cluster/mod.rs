@@ -160,12 +160,11 @@ impl Cluster {
     pub fn topic_on_first_use(&self, name: &str) -> CreateTopic {
         let (offsets, transactions) = (&self.config.groups.offsets, &self.config.transactions);
         // The options alone do not always show that their one bootstrap server is this node.
-        let is_default = !self.config.settings.is_given(milena_config::broker::OFFSETS_TOPIC_REPLICATION_FACTOR);
-        let is_single_node = is_default && self.controller.is_unshared() && self.is_lone();
+        let is_single_node = |factor| !self.config.settings.is_given(factor) && self.controller.is_unshared() && self.is_lone();
         let (num_partitions, replication_factor, configs) = match name {
             "__consumer_offsets" => (
                 offsets.num_partitions,
-                if is_single_node { 1 } else { offsets.replication_factor },
+                if is_single_node(broker::OFFSETS_TOPIC_REPLICATION_FACTOR) { 1 } else { offsets.replication_factor },
                 vec![
                     ("cleanup.policy", "compact".to_owned()),
                     ("compression.type", "producer".to_owned()),
@@ -174,7 +173,11 @@ impl Cluster {
             ),
             "__transaction_state" => (
                 transactions.state_log_num_partitions,
-                transactions.state_log_replication_factor,
+                if is_single_node(broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR) {
+                    1
+                } else {
+                    transactions.state_log_replication_factor
+                },
                 vec![
                     ("cleanup.policy", "compact".to_owned()),
                     ("compression.type", "uncompressed".to_owned()),

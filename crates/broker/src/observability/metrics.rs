@@ -24,7 +24,8 @@ use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
 use self::series::{
-    ByDirectory, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, Counts, Numbers, Series,
+    ByDirectory, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, ByTransaction, Counts,
+    Numbers, Series,
 };
 use self::versions::ByVersion;
 use crate::observability::pushed::Pushed;
@@ -224,6 +225,19 @@ metrics! {
     group_lag_left_out: Gauge = "milena_group_lag_left_out_partitions";
     /// Offsets that groups committed.
     offset_commits: Counter = "milena_offset_commits_total", kafka "kafka.server:type=group-coordinator-metrics,name=offset-commit-count";
+
+    /// Transactional IDs that this broker coordinates.
+    transactional_ids: Gauge = "milena_transactional_ids";
+    /// Transactions of this coordinator that have begun and are not decided yet.
+    transactions_ongoing: Gauge = "milena_transactions_ongoing";
+    /// Transactions that this coordinator committed.
+    transactions_committed: Counter = "milena_transactions_committed_total";
+    /// Transactions that this coordinator aborted, for any reason.
+    transactions_aborted: Counter = "milena_transactions_aborted_total";
+    /// Transactions that this coordinator aborted because they exceeded their timeout.
+    transactions_timed_out: Counter = "milena_transactions_timed_out_total";
+    /// Age of the oldest open transaction of a partition, which holds back its `read_committed` consumers. Reported by the leader, from one second on.
+    blocking_transaction_age: Series<Numbers, ByTransaction> = "milena_partition_blocking_transaction_age_seconds", kafka "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount";
 
     /// Registered brokers that are not fenced.
     cluster_brokers_active: Gauge = "milena_cluster_brokers_active", kafka "kafka.controller:type=KafkaController,name=ActiveBrokerCount";

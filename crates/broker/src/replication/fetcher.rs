@@ -260,9 +260,7 @@ impl Fetcher {
             broker.throttles.charge(Side::Follower, bytes.len() as u64);
         }
         let response = Response { records, frame, high_watermark, log_start };
-        if let Err(error) = slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns) {
-            broker.on_disk_error(&slot.partition, &error);
-        }
+        slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns);
         Ok(())
     }
 }

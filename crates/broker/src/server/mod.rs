@@ -187,6 +187,8 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
     }
     let coordinating = Arc::clone(broker);
     replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
+    let delivering = Arc::clone(broker);
+    tasks.spawn(async move { delivering.coordinator.deliver_markers(&delivering).await });
     tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;

@@ -31,3 +31,4 @@ mod replication;
 mod request_limits;
 mod telemetry;
 mod topics;
+mod transactions;

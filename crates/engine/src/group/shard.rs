@@ -15,7 +15,7 @@ use super::consumer::sessions::Sessions;
 use super::consumer::{ConsumerGroup, ConsumerState, Draft};
 use super::delete::Deletions;
 use super::names::NAME_MAX;
-use super::offsets::{Offsets, OpenTransactions};
+use super::offsets::{Committer, Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
@@ -204,7 +204,7 @@ impl GroupShard {
             Request::Heartbeat(ask) => self.heartbeat(now, &ask, &mut decision),
             Request::Leave(ask) => self.leave(now, ask, &mut decision),
             Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, &mut decision),
-            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, &mut decision),
+            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, Committer::Consumer, &mut decision),
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),

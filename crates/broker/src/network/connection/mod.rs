@@ -126,6 +126,8 @@ enum Stopped {
     Here,
     /// This frame's request is handled alone.
     AtSingle(Range<usize>),
+    /// The next frame is a Produce request that cannot begin until the transaction coordinator has responded.
+    AtVerification(Box<produce::Plan>),
 }
 
 pub(crate) struct Connection {
@@ -139,6 +141,7 @@ pub(crate) struct Connection {
     output: Output,
     ring: VecDeque<Pending>,
     turns: Turns,
+    verifier: produce::Verifier,
     /// What was read last began a Produce: before more is read, the journals must have room.
     produced: bool,
     /// How many Produce requests have begun; `None`: a batch was refused or corrected, which ends sampling.
@@ -174,6 +177,7 @@ impl Connection {
             output: Output::default(),
             ring: VecDeque::new(),
             turns,
+            verifier: produce::Verifier::default(),
             produced: false,
             produce_requests: Some(0),
             last_heard,
@@ -230,6 +234,10 @@ impl Connection {
             tokio::task::coop::consume_budget().await;
             match self.begin_frames()? {
                 Stopped::Here => {}
+                Stopped::AtVerification(plan) => {
+                    self.verify_transaction(*plan).await?;
+                    continue;
+                }
                 Stopped::AtSingle(frame) => {
                     self.handle_single(frame).await?;
                     if self.output.len() < OUTPUT_MAX {
@@ -293,8 +301,12 @@ impl Connection {
             let by = self.registration.waiter();
             if key == ApiKey::Produce && !matches!(self.ring.back(), Some(Pending::Fetch(_))) {
                 let admin = head.client_id == produce::ADMIN_CLIENT;
-                let number = self.produce_requests.unwrap_or(0);
-                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer: &self.facts.peer };
+                if let Some(plan) = self.verifier.plan(&self.broker, version, &frame[body..]) {
+                    self.receive.untake(&range);
+                    return Ok(Stopped::AtVerification(plan));
+                }
+                let (number, peer, verified) = (self.produce_requests.unwrap_or(0), &self.facts.peer, self.verifier.take());
+                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer, verified };
                 let pending = produce::begin(&self.broker, request, &mut scratch.produce, &mut self.turns)
                     .map_err(|error| End::Decode { key, version, error })?;
                 self.broker.metrics.requests.count(key, version);
@@ -317,6 +329,17 @@ impl Connection {
             }
         }
         Ok(Stopped::Here)
+    }
+
+    async fn verify_transaction(&mut self, plan: produce::Plan) -> Result<(), End> {
+        self.receive.rest();
+        self.answer_ready()?;
+        self.send().await?;
+        tokio::select! {
+            biased;
+            () = self.verifier.verify(&self.broker, plan) => Ok(()),
+            _ = self.broker.stopping.begun() => Err(End::Stopping),
+        }
     }
 
     /// Handles a request that is alone: everything before it is answered, nothing after it has begun.

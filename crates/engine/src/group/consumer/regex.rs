@@ -42,7 +42,7 @@ pub struct Resolved {
 /// The pattern, to be held against whole names.
 ///
 /// Errors: in words, what is wrong with it.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     let pattern = &without_quotes(pattern);
     foreign_syntax(pattern)?;
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(SIZE_LIMIT).dfa_size_limit(SIZE_LIMIT).nest_limit(NEST_LIMIT).build();

@@ -48,10 +48,8 @@ pub enum Obstacle {
     Replicas { first: String, replicas: Vec<BrokerId>, partitions: usize },
     #[error("{partitions} partitions lie in a directory that log.dirs does not name, {first} in the one with directory.id={}; name all of Kafka's directories", Uuid(directory.0))]
     Directory { first: String, directory: DirectoryId, partitions: usize },
-    #[error(
-        "transactions of {} are open, and this release cannot end them; start Kafka again until they have ended, or abort them with kafka-transactions.sh",
-        list(transactional_ids)
-    )]
+    /// No longer reported: open transactions are adopted.
+    #[error("transactions of {} are open", list(transactional_ids))]
     Transactions { transactional_ids: Vec<String> },
     #[error(
         "a transaction that no coordinator knows of is open in {}, and readers of committed records would wait for its end for ever; start Kafka again, find it with kafka-transactions.sh find-hanging, and end it with kafka-transactions.sh abort",

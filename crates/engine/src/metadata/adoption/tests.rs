@@ -97,6 +97,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     records.extend([
         feature("group.version", 1),
         feature("transaction.version", 2),
+        feature("share.version", 1),
         config(ConfigKind::Topic, "orders", "retention.ms", "-1"),
         config(ConfigKind::Broker, "", "min.insync.replicas", "1"),
         config(ConfigKind::Group, "g", "consumer.session.timeout.ms", "50000"),
@@ -130,7 +131,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     let adopted = adopted(records).unwrap();
     let image = image(&adopted);
     let levels: Vec<_> = image.features().collect();
-    assert_eq!(levels, [("group.version", 1), (METADATA, 30)]);
+    assert_eq!(levels, [("group.version", 1), (METADATA, 30), ("transaction.version", 2)]);
     assert_eq!(image.topic("orders").map(|topic| topic.id), Some(TopicId(ORDERS)));
     assert_eq!(image.topic_configs("orders").map(|settings| settings["retention.ms"].as_str()), Some("-1"));
     assert_eq!(image.configs(&ConfigResource::cluster()).map(|settings| settings.len()), Some(1));
@@ -148,7 +149,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
         credentials: 1,
         metadata_version: 30,
         next_producer_id: NOW.get() << 10,
-        lowered: vec![Lowered { feature: "transaction.version".to_owned(), from: 2, to: 0 }],
+        lowered: vec![Lowered { feature: "share.version".to_owned(), from: 1, to: 0 }],
         left_out: BTreeMap::new(),
         without_folder: vec![],
     };
@@ -373,7 +374,7 @@ fn partitions_without_a_folder_are_named() {
 }
 
 #[test]
-fn open_transactions_are_found() {
+fn only_hanging_transactions_are_obstacles() {
     let mut transactions = Transactions::default();
     let mut write = |id: &str, producer_id, status: Option<i8>| {
         let mut key = Encoder::new();
@@ -399,7 +400,7 @@ fn open_transactions_are_found() {
     assert_eq!(transactions.on_record(&[0, 9], None), Ok(()), "of another kind");
     assert!(transactions.on_record(&[0, 0, 0], None).is_err());
 
-    for (partition, producer) in [("a-0", 4), ("b-1", 1), ("b-0", 9)] {
+    for (partition, producer) in [("a-0", 4), ("a-1", 5), ("a-2", 6), ("b-1", 1), ("b-0", 9)] {
         let mut producers = Producers::default();
         for (producer_id, transactional) in [(producer, true), (100, false)] {
             let mut batch = BatchBuilder::new(BatchOptions {
@@ -417,10 +418,7 @@ fn open_transactions_are_found() {
         transactions.on_partition(partition, &producers);
     }
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-    let expected = [
-        Obstacle::Transactions { transactional_ids: names(&["decided", "fencing", "ongoing"]) },
-        Obstacle::HangingTransactions { partitions: names(&["b-0", "b-1"]) },
-    ];
+    let expected = [Obstacle::HangingTransactions { partitions: names(&["b-0", "b-1"]) }];
     assert_eq!(transactions.obstacles(), expected, "what its coordinator knows of does not hang");
     assert_eq!(Transactions::default().obstacles(), []);
 }

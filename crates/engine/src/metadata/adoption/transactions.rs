@@ -44,14 +44,12 @@ impl Transactions {
         self.unended.extend(open.map(|(id, _)| (name.to_owned(), id)));
     }
 
-    /// What has to end in Kafka first.
+    /// The hanging transactions, which have to be aborted in Kafka first. The transaction coordinator ends all others.
     pub fn obstacles(self) -> Vec<Obstacle> {
         let known = |id: &ProducerId| self.open.values().any(|open| open == id);
         let mut hanging: Vec<String> = self.unended.into_iter().filter(|(_, id)| !known(id)).map(|(name, _)| name).collect();
         hanging.sort();
         hanging.dedup();
-        let open: Vec<String> = self.open.into_keys().collect();
-        let open = (!open.is_empty()).then_some(Obstacle::Transactions { transactional_ids: open });
-        open.into_iter().chain((!hanging.is_empty()).then_some(Obstacle::HangingTransactions { partitions: hanging })).collect()
+        (!hanging.is_empty()).then_some(Obstacle::HangingTransactions { partitions: hanging }).into_iter().collect()
     }
 }

@@ -12,9 +12,12 @@ pub(crate) fn now_ms() -> i64 {
 /// Milliseconds since the epoch of an ISO 8601 date and time. Without an offset it is UTC, as in Kafka.
 pub(crate) fn datetime_ms(text: &str) -> Result<i64> {
     let zoned = DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f%#z").map(|time| time.timestamp_millis());
-    zoned.or_else(|_| NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f").map(|time| time.and_utc().timestamp_millis())).map_err(
-        |_| Failure::Rejected(format!("'{text}' is not a date and time such as 2025-03-01T12:00:00.000 or 2025-03-01T12:00:00+01:00")),
-    )
+    let parsed =
+        zoned.or_else(|_| NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f").map(|time| time.and_utc().timestamp_millis()));
+    // chrono would read `26-12-25` as a day in the year 26.
+    parsed.ok().filter(|_| text.find('-') == Some(4)).ok_or_else(|| {
+        Failure::Rejected(format!("'{text}' is not a date and time such as 2025-03-01T12:00:00.000 or 2025-03-01T12:00:00+01:00"))
+    })
 }
 
 /// Milliseconds of an ISO 8601 duration in days, hours, minutes and seconds.

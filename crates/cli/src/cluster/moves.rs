@@ -1,6 +1,6 @@
 //! Runs planned moves in batches, and shows their progress.
 //!
-//! However a batch ends, short of SIGKILL, its unfinished moves are cancelled and its throttle is removed.
+//! If a batch ends with an error, SIGINT or SIGTERM, its unfinished moves are cancelled and its throttle is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -48,11 +48,10 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     if servers.is_empty() {
         return rejected(format!("no matching server runs {}", binary.display()));
     }
-    for Server { pid, .. } in servers {
-        kill_process(pid, Signal::TERM)
-            .map_err(|error| Failure::Rejected(format!("cannot stop process {}: {error}", pid.as_raw_nonzero())))?;
-    }
-    Ok(())
+    let stop =
+        |Server { pid, .. }| Some(format!("cannot stop process {}: {}", pid.as_raw_nonzero(), kill_process(pid, Signal::TERM).err()?));
+    let failures: Vec<String> = servers.into_iter().filter_map(stop).collect();
+    if failures.is_empty() { Ok(()) } else { rejected(failures.join("; ")) }
 }
 
 impl Server {
@@ -61,6 +60,11 @@ impl Server {
         let executable = fs::read_link(directory.join("exe")).ok()?.into_os_string();
         // The kernel adds the suffix once an upgrade has replaced the file.
         if executable.as_bytes().strip_suffix(b" (deleted)").unwrap_or(executable.as_bytes()) != binary.as_os_str().as_bytes() {
+            return None;
+        }
+        // A container may have its own binary at the same path.
+        let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
+        if namespace(&directory) != namespace(Path::new("/proc/self")) {
             return None;
         }
         let mut words = nul_separated(&directory.join("cmdline"));

@@ -59,6 +59,10 @@ fn a_partition_is_throttled_moved_verified_and_given_its_preferred_leader() {
     await_json(broker, "topics --describe --topic t", "/0/configs/follower.replication.throttled.replicas", json!("0:3"));
     assert!(reassign("--verify").succeeded().stdout.contains("t-0 is still in progress"));
     reassign("--execute").failed(1, "--additional");
+    broker.tool("topics --create --topic u --replica-assignment 2").succeeded();
+    broker.write("other.json", r#"{"partitions": [{"topic": "u", "partition": 0, "replicas": [2], "log_dirs": ["/data"]}]}"#);
+    let cancel_other = || broker.tool("reassign --reassignment-json-file other.json --cancel").succeeded();
+    assert!(!cancel_other().stdout.contains("Clearing"), "the throttle of t-0 must stay");
     assert!(reassign("--cancel").succeeded().stdout.starts_with("Successfully cancelled partition reassignment for: t-0\n"));
     reassign("--verify").failed(1, "not where the plan puts them");
 
@@ -70,10 +74,16 @@ fn a_partition_is_throttled_moved_verified_and_given_its_preferred_leader() {
     await_json(broker, "topics --describe --topic t", "/0/partitions/0/leader", json!(3));
     await_json(broker, "offsets --topic t", "/0/offset", json!(3000));
 
-    let mut verification = broker.command("replica-verification --time earliest --report-interval-ms 0 --max-wait-ms 10").spawn().unwrap();
+    let mut verification =
+        broker.command("replica-verification --topics-include t --time earliest --report-interval-ms 0 --max-wait-ms 10").spawn().unwrap();
     let lines = BufReader::new(verification.stdout.take().unwrap()).lines().map_while(Result::ok);
     let compared = lines.take(1000).any(|line| line.ends_with("max lag is 0 for partition t-0 at offset 3000 among 1 partitions"));
     signal(verification.id(), "TERM");
     let ended = wait(verification);
     assert!(compared, "{}", ended.stderr);
+
+    signal(cluster[1].process.id(), "TERM");
+    await_json(broker, "cluster list-endpoints", "/1/id", json!(3));
+    let cancelled = cancel_other();
+    assert!(cancelled.stderr.contains("broker 2 is offline") && cancelled.stdout.contains("Clearing"), "{cancelled:?}");
 }

@@ -5,6 +5,7 @@
 mod bad_servers;
 mod cluster;
 mod files;
+mod interruptions;
 mod json;
 mod links;
 mod records;

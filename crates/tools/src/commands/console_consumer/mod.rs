@@ -115,6 +115,9 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     if arguments.offset.is_some() && arguments.partition.is_none() {
         return usage("--offset requires --partition");
     }
+    // The consumer only logs it when it skips records or fails to commit.
+    let warnings = tracing_subscriber::fmt().with_env_filter("milena_client::consumer=warn").with_writer(std::io::stderr);
+    warnings.log_internal_errors(false).without_time().with_target(false).with_ansi(false).init();
     let formatter = formatter(&mut arguments.formatting, context)?;
     let settings = settings(&mut arguments, context)?;
     let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;

@@ -141,6 +141,9 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let mut sender =
         Sender { producer, topic: arguments.topic, format, sync: arguments.sync, pending: VecDeque::new(), lines: 0, failed: 0 };
     let result = Signals::install()?.unless_stopped(sender.send_input(Splitter::new(limit), context)).await.flatten();
+    if matches!(result, Err(Failure::Signal(_))) && !io::stdin().is_terminal() {
+        context.error(sender.stopped());
+    }
     sender.finish(result, context).await
 }
 

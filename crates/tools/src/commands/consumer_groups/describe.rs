@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupDescription, GroupMember, OffsetSpec};
+use milena_client::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
 use super::Arguments;
 use crate::arguments::join;
 use crate::context::Context;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::table::{Table, or_dash};
 
 /// A partition that the group has an offset for or is assigned, or a member without any.
@@ -29,9 +29,16 @@ impl OffsetRow<'_> {
 }
 
 pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<String>, context: &mut Context) -> Result<()> {
-    let mut documents = Vec::new();
+    let (mut documents, mut missing) = (Vec::new(), 0);
     for id in groups {
-        let group = admin.describe_group(id).await?;
+        let group = match admin.describe_group(id).await {
+            Err(error) if groups.len() > 1 && error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                context.problem(format!("\nError: cannot describe group '{id}': {}", context.explain(&error)));
+                missing += 1;
+                continue;
+            }
+            group => group?,
+        };
         let offsets = if arguments.members || arguments.state.is_some() { None } else { Some(offset_rows(admin, &group).await?) };
         if arguments.output.is_json() {
             documents.push(document(&group, offsets.as_deref()));
@@ -54,7 +61,7 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     if arguments.output.is_json() {
         context.json(&documents.into());
     }
-    Ok(())
+    if missing == 0 { Ok(()) } else { Err(Failure::Partial(format!("{missing} of {} groups do not exist", groups.len()))) }
 }
 
 async fn offset_rows<'a>(admin: &Admin, group: &'a GroupDescription) -> Result<Vec<OffsetRow<'a>>> {

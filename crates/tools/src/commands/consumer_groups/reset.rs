@@ -89,8 +89,9 @@ pub(super) async fn run(
         context.warn("this is a dry run; add --execute to commit the offsets, or --dry-run to silence this warning");
     }
     let from_file = options.scenario.from_file.as_deref().map(|path| read_plan(path, groups)).transpose()?;
-    if from_file.is_some() && (!topics.is_empty() || arguments.all_topics) {
-        context.warn("--from-file chooses the partitions; --topic and --all-topics have no effect with it");
+    let mut listed = from_file.iter().flatten().filter(|(group, _)| groups.contains(*group)).flat_map(|(_, offsets)| offsets.keys());
+    if let Some(outside) = listed.find(|partition| !is_chosen(topics, partition)) {
+        return rejected(format!("the file has an offset for {outside}, which --topic excludes; remove that row or the flag"));
     }
     let mut plans = BTreeMap::new();
     for group in groups {
@@ -104,17 +105,37 @@ pub(super) async fn run(
             None => drop(plans.insert(group, plan(&options.scenario, admin, group, topics, context).await?)),
         }
     }
+    let mut failed = Vec::new();
     for (group, offsets) in plans.iter().filter(|(_, offsets)| options.execute && !offsets.is_empty()) {
-        for (partition, committed) in admin.alter_group_offsets(group, offsets).await? {
-            committed
-                .map_err(|error| Failure::Rejected(format!("cannot reset {partition} of group '{group}': {}", context.explain(&error))))?;
+        match commit(admin, group, offsets, context).await {
+            // The table must show the groups that were reset, or a second run would shift them again.
+            Err(failure) if plans.len() > 1 => {
+                context.problem(format!("\nError: {failure}"));
+                failed.push(*group);
+            }
+            committed => committed?,
         }
     }
+    plans.retain(|group, _| !failed.contains(group));
     print(arguments, &plans, context);
     match groups.len() - plans.len() {
         0 => Ok(()),
         skipped => Err(Failure::Partial(format!("{skipped} of {} groups were not reset", groups.len()))),
     }
+}
+
+/// No `topics` means all.
+fn is_chosen(topics: &[TopicChoice], partition: &TopicPartition) -> bool {
+    let has_index = |indexes: &Vec<i32>| indexes.contains(&partition.partition());
+    topics.is_empty() || topics.iter().any(|(topic, indexes)| topic == partition.topic() && indexes.as_ref().is_none_or(has_index))
+}
+
+async fn commit(admin: &Admin, group: &str, offsets: &Offsets, context: &Context) -> Result<()> {
+    let failure = |what: &str, error| Failure::Rejected(format!("cannot reset {what}group '{group}': {}", context.explain(&error)));
+    for (partition, committed) in admin.alter_group_offsets(group, offsets).await.map_err(|error| failure("", error))? {
+        committed.map_err(|error| failure(&format!("{partition} of "), error))?;
+    }
+    Ok(())
 }
 
 async fn active_state(admin: &Admin, group: &str) -> Result<Option<String>> {

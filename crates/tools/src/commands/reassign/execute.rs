@@ -9,7 +9,7 @@ use super::plan::{self, Moves, Plan};
 use super::{Arguments, throttle};
 use crate::arguments::{join, plural};
 use crate::context::Context;
-use crate::failure::{Result, rejected};
+use crate::failure::{Failure, Result, rejected};
 
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,7 +27,7 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, plan: &Plan, conte
     outln!(context, "Current partition replica assignment\n\n{}\n", plan::format(&plan::with_directories(admin, current.clone()).await?));
     outln!(context, "Save this to use as the --reassignment-json-file option during rollback");
     // Nothing changes unless the operator has received the way back.
-    context.flush()?;
+    context.flush().map_err(|failure| Failure::Setup(format!("nothing was changed: {failure}")))?;
 
     let moves = plan::moves(plan);
     // As in Kafka, -1 means no throttle.

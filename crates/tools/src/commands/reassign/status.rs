@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use milena_client::ErrorCode;
 use milena_client::admin::{Admin, ReplicationFactorChange};
+use milena_client::{ErrorCode, TopicPartition};
 
 use super::plan::{self, Location, Moves, Plan, Replicas};
 use super::{Arguments, execute, throttle};
@@ -50,11 +50,22 @@ pub(super) async fn verify(arguments: &Arguments, admin: &Admin, plan: &Plan, co
     }
 }
 
+/// An offline broker must not keep the throttles of the others in place.
+async fn locations_if_online(admin: &Admin, broker: i32, context: &mut Context) -> Result<BTreeMap<TopicPartition, Location>> {
+    match plan::locations(admin, broker).await {
+        Err(Failure::Client(error)) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
+            context.warn(format!("broker {broker} is offline, so its log directories are unknown"));
+            Ok(BTreeMap::new())
+        }
+        locations => locations,
+    }
+}
+
 /// Returns whether a replica is still being copied.
 async fn print_moves(admin: &Admin, moves: &Moves, context: &mut Context) -> Result<bool> {
     let mut moving = false;
     for (broker, targets) in moves {
-        let mut locations = plan::locations(admin, *broker).await?;
+        let mut locations = locations_if_online(admin, *broker, context).await?;
         for (partition, target) in targets {
             let Location { current, future } = locations.remove(partition).unwrap_or_default();
             moving |= future.is_some();
@@ -86,6 +97,7 @@ pub(super) async fn cancel(arguments: &Arguments, admin: &Admin, plan: &Plan, co
         );
     }
     let ongoing = admin.list_reassignments().await?;
+    let others_remain = ongoing.keys().any(|partition| !plan.contains_key(partition));
     let active: BTreeMap<_, _> =
         ongoing.into_keys().filter(|partition| plan.contains_key(partition)).map(|partition| (partition, None)).collect();
     if active.is_empty() {
@@ -101,7 +113,7 @@ pub(super) async fn cancel(arguments: &Arguments, admin: &Admin, plan: &Plan, co
     // A move is cancelled by moving the replica to the directory that it is in.
     let mut back = Moves::new();
     for (broker, targets) in &moves {
-        for (partition, location) in plan::locations(admin, *broker).await? {
+        for (partition, location) in locations_if_online(admin, *broker, context).await? {
             if let (Some(current), Some(_), true) = (location.current, location.future, targets.contains_key(&partition)) {
                 back.entry(*broker).or_default().insert(partition, current);
             }
@@ -111,5 +123,8 @@ pub(super) async fn cancel(arguments: &Arguments, admin: &Admin, plan: &Plan, co
         outln!(context, "None of the specified partition moves are active.");
     }
     execute::start_moves(admin, back, arguments.timeout, context).await?;
-    if arguments.preserve_throttles { Ok(()) } else { throttle::clear(admin, plan, context).await }
+    if others_remain && !arguments.preserve_throttles {
+        context.warn("other reassignments are in progress, so the throttles stay; run --verify when they have completed");
+    }
+    if others_remain || arguments.preserve_throttles { Ok(()) } else { throttle::clear(admin, plan, context).await }
 }

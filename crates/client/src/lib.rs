@@ -1,6 +1,6 @@
 //! An async client for Milena and Apache Kafka, on tokio.
 //!
-//! - [`Producer`] sends records, in batches and by default idempotently.
+//! - [`Producer`] sends records, in batches, by default idempotently, and optionally in transactions.
 //! - [`Consumer`] reads them, alone or in a group.
 //! - Their configurations have typed methods, and take Kafka's property names through `set`.
 //! - Transient failures are retried. An [`Error`] says whether trying again later can help.
@@ -35,8 +35,8 @@ pub mod wire;
 pub use cluster::Node;
 pub use config::ClientConfig;
 pub use consumer::{
-    Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, IsolationLevel, OffsetReset, Rebalance,
-    RebalanceKind, SeekTo, TimestampOffset, TimestampType,
+    Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupMetadata, GroupProtocol, IsolationLevel, OffsetReset,
+    Rebalance, RebalanceKind, SeekTo, TimestampOffset, TimestampType,
 };
 pub use error::{Error, ErrorKind, Result};
 pub use milena_protocol::{ErrorCode, Uuid};

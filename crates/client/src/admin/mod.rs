@@ -1,9 +1,9 @@
-//! Cluster administration: topics, configurations, groups, offsets, replicas, quotas and the metadata quorum.
+//! Cluster administration: topics, configurations, groups, offsets, replicas, quotas, transactions and the metadata quorum.
 //!
 //! Every call finds the node that serves it and retries transient failures until `default.api.timeout.ms` has passed. A call about
 //! several items returns [`Each`]: the outer `Result` is that of the request, the inner ones are those of the items.
 //!
-//! ACLs, delegation tokens, transactions, share groups and streams groups are not covered.
+//! ACLs, delegation tokens, share groups and streams groups are not covered.
 //!
 //! ```
 //! use milena_client::ClientConfig;
@@ -29,6 +29,7 @@ mod quotas;
 mod replicas;
 mod routing;
 mod topics;
+mod transactions;
 
 use std::collections::BTreeMap;
 
@@ -42,6 +43,7 @@ pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::{QuotaEntity, QuotaMatch, ScramCredential};
 pub use replicas::{LogDir, Reassignment, ReplicaLog, ReplicationFactorChange};
 pub use topics::{NewTopic, PartitionDescription, TopicDescription, TopicListing};
+pub use transactions::{OpenTransaction, TransactionDescription, TransactionFilter, TransactionListing};
 
 use crate::cluster::Cluster;
 use crate::{ClientConfig, Result};

@@ -13,6 +13,7 @@ mod config;
 mod fetched;
 mod fetcher;
 mod group;
+mod group_metadata;
 mod lookup;
 mod plan;
 mod reader;
@@ -37,6 +38,7 @@ pub use self::commit::CommittedOffset;
 pub use self::config::{Assignor, ConsumerConfig, GroupProtocol, IsolationLevel, OffsetReset};
 use self::fetcher::Fetcher;
 use self::group::Subscription;
+pub use self::group_metadata::GroupMetadata;
 pub use self::lookup::TimestampOffset;
 use self::reader::Reader;
 pub use self::rebalance::{Rebalance, RebalanceKind};
@@ -132,7 +134,7 @@ impl Consumer {
         };
         let mut state = lock(&self.shared.state);
         state.retain(|_| false);
-        state.membership = Membership::Standalone;
+        (state.membership, state.last_member) = (Membership::Standalone, None);
         result
     }
 

@@ -211,7 +211,9 @@ impl Group {
     }
 
     fn set_member(&self, id: &str, generation: i32) {
-        lock(&self.shared.state).membership = Membership::Member { id: id.to_owned(), generation };
+        let mut state = lock(&self.shared.state);
+        state.membership = Membership::Member { id: id.to_owned(), generation };
+        state.last_member = Some((id.to_owned(), generation));
     }
 
     /// Adds `partitions`, and starts reading them after the application's callback.
@@ -271,6 +273,7 @@ impl Group {
     fn lose_all(&self) -> Vec<TopicPartition> {
         let mut state = lock(&self.shared.state);
         let lost = state.partitions.keys().cloned().collect();
+        state.lost_positions = state.positions(|_, _| true);
         state.retain(|_| false);
         (state.membership, state.notice) = (Membership::Lost, None);
         lost

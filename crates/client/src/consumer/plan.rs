@@ -139,9 +139,13 @@ impl<F: Fn(i32) -> Readiness> Planner<'_, F> {
             }
             *validated = leader_epoch;
         }
-        partition
-            .read_replica
-            .take_if(|(node, until)| *until <= self.now || !known.replicas.contains(node) || !self.metadata.nodes.contains_key(node));
+        partition.read_replica.take_if(|(_, until)| *until <= self.now);
+        if partition.read_replica.take_if(|(node, _)| !known.replicas.contains(node) || !self.metadata.nodes.contains_key(node)).is_some() {
+            // The leader would name the same replica again, at once and without records, until the metadata has caught up.
+            plan.needs_metadata = true;
+            plan.wake_at.include(*partition.retry_at.insert(later(self.now, self.config.client.retry_backoff)));
+            return true;
+        }
         let node = partition.read_replica.map_or(leader, |(node, _)| node);
         plan.sources.insert(node);
         let readiness = (self.readiness)(node);

@@ -28,6 +28,7 @@ mod config;
 mod connection;
 mod consumer;
 mod error;
+mod membership;
 mod producer;
 mod topic_partition;
 pub mod wire;
@@ -39,6 +40,7 @@ pub use consumer::{
     Rebalance, RebalanceKind, SeekTo, TimestampOffset, TimestampType,
 };
 pub use error::{Error, ErrorKind, Result};
+pub use membership::{Membership, MembershipConfig};
 pub use milena_protocol::{ErrorCode, Uuid};
 pub use producer::{Acks, Compression, Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use topic_partition::TopicPartition;

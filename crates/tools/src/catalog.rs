@@ -11,6 +11,8 @@ use crate::failure::{Failure, Report, Result};
 /// Kafka's scripts that the binary's own `server` and `storage` commands implement.
 pub(crate) const SERVER_START: &str = "kafka-server-start";
 pub(crate) const STORAGE: &str = "kafka-storage";
+/// Kafka's scripts that are subcommands of the binary under the same names.
+pub(crate) const CONNECT: [&str; 3] = ["connect-standalone", "connect-distributed", "connect-mirror-maker"];
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
@@ -108,7 +110,7 @@ impl Tool {
 
 /// Every name that `install-links` creates.
 pub(crate) fn kafka_names() -> impl Iterator<Item = &'static str> {
-    [SERVER_START, STORAGE].into_iter().chain(TOOLS.iter().filter_map(|tool| tool.kafka_name))
+    [SERVER_START, STORAGE].into_iter().chain(CONNECT).chain(TOOLS.iter().filter_map(|tool| tool.kafka_name))
 }
 
 /// The binary's own commands together with the tools, for help and completions. A tool that has the name of a command (`cluster`)

@@ -86,7 +86,10 @@ impl Consumer {
         self.shared.group_metadata()
     }
 
-    /// The offsets that cover every record returned so far, for the partitions that have a position.
+    /// The offsets that cover the records returned so far from the consumer's current partitions.
+    ///
+    /// A poll can give partitions away, after which they are not included. A transaction that spans polls must therefore be committed
+    /// in the `Revoked` [callback](Self::on_rebalance) and aborted in the `Lost` one, or their records are processed twice.
     ///
     /// Partitions that were lost since the last poll are included. The coordinator then refuses the offsets, and the transaction cannot
     /// commit the output of records that another member will read again.

@@ -12,3 +12,4 @@ mod groups;
 mod produce_faults;
 mod producing;
 mod proxy;
+mod transactions;

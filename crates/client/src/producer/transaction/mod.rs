@@ -64,6 +64,7 @@ impl Producer {
     /// Commits `offsets` for `group` if and when the open transaction commits. Each is the offset of the next record to read.
     ///
     /// The group's coordinator refuses the offsets of a member that has been replaced (KIP-447); the transaction must then be aborted.
+    /// See [`Consumer::positions`](crate::Consumer::positions) for what a transaction that spans several polls must do.
     pub async fn send_offsets_to_transaction(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,

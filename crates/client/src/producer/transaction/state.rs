@@ -3,7 +3,7 @@
 //! Invariants
 //! - T1: at most one coordinator request is in flight.
 //! - T2: EndTxn is sent only when no batch is queued or in flight, and commits only if no record or offset has failed.
-//! - T3: once a commit may have reached the coordinator, only the coordinator's refusal allows an abort.
+//! - T3: once a commit may have reached the coordinator, only a refusal of every attempt allows an abort.
 //! - T4: a request that may still be in the network never shares its epoch with a later transaction. Protocol v2 bumps the epoch in
 //!   every EndTxn (KIP-890). Under v1, the producer bumps it after an abort or an unanswered coordinator request (KIP-360).
 //! - T5: the epoch is bumped only after the coordinator has accepted it in EndTxn. InitProducerId aborts an open transaction whatever
@@ -345,8 +345,8 @@ impl Transaction {
             (Step::CommitOffsets(..), _) => self.fail(error),
             (_, Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)) => self.set_fatal(error),
             (Step::AddPartitions(..) | Step::AddGroup(..), _) => self.fail(error),
-            // An earlier attempt may have committed, before a delayed epoch bump made the coordinator forget it.
-            (Step::Commit(Session { protocol: Protocol::V1, .. }), _) if self.progress.unanswered => self.set_fatal(error),
+            // An earlier attempt may have committed. A deposed coordinator does not know that, nor one reset by a delayed epoch bump.
+            (Step::Commit(_), _) if self.progress.unanswered => self.set_fatal(error),
             (Step::Commit(_), Some(ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable)) => self.fail(error),
             // The coordinator never opened this transaction.
             (Step::Abort(Session { protocol: Protocol::V1, .. }), Some(ErrorCode::InvalidTxnState)) if nothing_added => {

@@ -28,5 +28,6 @@ pub(crate) mod replica_verification;
 pub(crate) mod server_start;
 pub(crate) mod server_stop;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod verifiable_consumer;
 pub(crate) mod verifiable_producer;

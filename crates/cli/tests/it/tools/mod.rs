@@ -9,6 +9,7 @@ mod interruptions;
 mod json;
 mod links;
 mod records;
+mod transactions;
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};

@@ -25,6 +25,9 @@ pub(super) async fn handle(context: &Context<'_>, request: AddOffsetsToTxnReques
 }
 
 async fn add(context: &Context<'_>, request: AddOffsetsToTxnRequest) -> ErrorCode {
+    if let Err(refusal) = context.authorize_offsets_in_transaction(&request.transactional_id, &request.group_id) {
+        return refusal.error;
+    }
     find_coordinator::create_if_missing(context, OFFSETS_TOPIC).await;
     let Some(index) = context.broker.image().topic(OFFSETS_TOPIC).map(|topic| partition_of(topic, &request.group_id)) else {
         return ErrorCode::CoordinatorNotAvailable;

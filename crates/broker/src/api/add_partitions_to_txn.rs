@@ -6,6 +6,7 @@
 //! - An unknown transactional or producer ID: INVALID_PRODUCER_ID_MAPPING. Another epoch: PRODUCER_FENCED.
 //! - While the previous transaction completes, the request waits for up to `add.partitions.to.txn.retry.backoff.max.ms`, and then gets
 //!   CONCURRENT_TRANSACTIONS.
+//! - A client needs Write on the transactional ID and on each topic; a denied topic fails like an unknown one. A broker needs ClusterAction.
 //!
 //! Versions
 //! - 0 to 3 are for clients. 2: PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH. 3: flexible encoding.
@@ -16,11 +17,13 @@
 use futures_util::{StreamExt, stream};
 use milena_engine::transaction::{Identity, Partitions};
 use milena_engine::types::PartitionIndex;
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTransaction};
 use milena_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 
+use super::access::{Operation, Resource};
 use super::errors::transaction::{abortable_as, fenced_as};
 use crate::api::context::Context;
 use crate::coordinator::verification::Enlistment;
@@ -30,6 +33,10 @@ const CONCURRENCY: usize = 128;
 
 pub(super) async fn handle(context: &Context<'_>, request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnResponse {
     if context.version >= 4 {
+        if let Err(refusal) = context.authorize(Operation::ClusterAction, Resource::CLUSTER) {
+            return AddPartitionsToTxnResponse { error_code: refusal.error.code(), ..AddPartitionsToTxnResponse::default() };
+        }
+        context.exempt_from_quotas();
         let results = stream::iter(request.transactions).map(|transaction| enlist(context, transaction)).buffered(CONCURRENCY);
         return AddPartitionsToTxnResponse { results_by_transaction: results.collect().await, ..AddPartitionsToTxnResponse::default() };
     }
@@ -40,8 +47,29 @@ pub(super) async fn handle(context: &Context<'_>, request: AddPartitionsToTxnReq
         topics: request.v3_and_below_topics,
         ..AddPartitionsToTxnTransaction::default()
     };
-    let results_by_topic_v3_and_below = enlist(context, transaction).await.topic_results;
+    let results_by_topic_v3_and_below = match denied(context, &transaction) {
+        Some(results) => results,
+        None => enlist(context, transaction).await.topic_results,
+    };
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..AddPartitionsToTxnResponse::default() }
+}
+
+/// The results for a client that lacks a permission.
+fn denied(context: &Context<'_>, transaction: &AddPartitionsToTxnTransaction) -> Option<Vec<AddPartitionsToTxnTopicResult>> {
+    let of_id = context.authorize(Operation::Write, Resource::transactional_id(&transaction.transactional_id)).err().map(|it| it.error);
+    let denial = |name: &str| of_id.or_else(|| Some(context.authorize(Operation::Write, Resource::topic(name)).err()?.error));
+    let denials: Vec<Option<ErrorCode>> = transaction.topics.iter().map(|topic| denial(&topic.name)).collect();
+    if of_id.is_none() && denials.iter().all(Option::is_none) {
+        return None;
+    }
+    let results = transaction.topics.iter().zip(denials).map(|(topic, denial)| {
+        let partition_error_code = denial.unwrap_or(ErrorCode::OperationNotAttempted).code();
+        let result =
+            |index: &i32| AddPartitionsToTxnPartitionResult { partition_index: *index, partition_error_code, ..Default::default() };
+        let results_by_partition = topic.partitions.iter().map(result).collect();
+        AddPartitionsToTxnTopicResult { name: topic.name.clone(), results_by_partition, ..Default::default() }
+    });
+    Some(results.collect())
 }
 
 async fn enlist(context: &Context<'_>, transaction: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult {

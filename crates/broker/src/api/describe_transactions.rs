@@ -4,6 +4,7 @@
 //! - Each ID succeeds or fails alone: NOT_COORDINATOR, TRANSACTIONAL_ID_NOT_FOUND, or INVALID_REQUEST for the empty ID.
 //! - An ID that is named more than once is answered once.
 //! - While markers are being written, all partitions of the transaction are listed. (Kafka lists those that still lack one.)
+//! - Topics that the client may not describe are left out.
 //!
 //! Source: KIP-664.
 
@@ -14,6 +15,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use milena_protocol::messages::describe_transactions_response::{DescribeTransactionsResponse, TopicData, TransactionState};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -22,7 +24,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeTransactionsR
     for id in &request.transactional_ids {
         if seen.insert(id) {
             let state = match find(context, id).await {
-                Ok(transaction) => described(&transaction),
+                Ok(transaction) => described(context, &transaction),
                 Err(refusal) => TransactionState { error_code: refusal.error.code(), ..TransactionState::default() },
             };
             transaction_states.push(TransactionState { transactional_id: id.clone(), ..state });
@@ -32,6 +34,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeTransactionsR
 }
 
 async fn find(context: &Context<'_>, id: &str) -> Result<Transaction, Refusal> {
+    context.authorize(Operation::Describe, Resource::transactional_id(id))?;
     if id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidRequest));
     }
@@ -39,8 +42,9 @@ async fn find(context: &Context<'_>, id: &str) -> Result<Transaction, Refusal> {
     shard.read(|machine| machine.get(id).cloned()).await?.ok_or(Refusal::of(ErrorCode::TransactionalIdNotFound))
 }
 
-fn described(transaction: &Transaction) -> TransactionState {
-    let topics = transaction.partitions.iter().map(|(topic, indexes)| TopicData {
+fn described(context: &Context<'_>, transaction: &Transaction) -> TransactionState {
+    let visible = transaction.partitions.iter().filter(|(topic, _)| context.allows_silently(Operation::Describe, Resource::topic(topic)));
+    let topics = visible.map(|(topic, indexes)| TopicData {
         topic: topic.to_string(),
         partitions: indexes.iter().map(|index| index.get()).collect(),
         ..TopicData::default()

@@ -16,6 +16,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::end_txn_request::EndTxnRequest;
 use milena_protocol::messages::end_txn_response::EndTxnResponse;
 
+use super::access::{self, Resource};
 use super::errors::transaction::fenced_as;
 use crate::api::context::Context;
 
@@ -26,6 +27,9 @@ pub(super) async fn handle(context: &Context<'_>, request: EndTxnRequest) -> End
         protocol: if context.version >= 5 { Protocol::V2 } else { Protocol::V1 },
     };
     let ended = match request.transactional_id.as_str() {
+        id if !context.allows(access::Operation::Write, Resource::transactional_id(id)) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
         "" => Err(ErrorCode::InvalidRequest),
         id => context.broker.coordinator.transact(context.broker, id, operation).await,
     };

@@ -16,9 +16,11 @@
 
 use milena_engine::metadata::Image;
 use milena_protocol::ErrorCode;
+use milena_protocol::enums::AclResourceType;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use super::access::{Operation, Resource};
 use super::create_topics;
 use crate::api::context::Context;
 use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of};
@@ -28,10 +30,11 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    let has_keys = context.version < 4 || !request.coordinator_keys.is_empty();
+    let keys = if context.version < 4 { std::slice::from_ref(&request.key) } else { &request.coordinator_keys };
+    let allows_any = |kind| keys.iter().any(|name| context.allows_silently(Operation::Describe, Resource { kind, name }));
     match request.key_type {
-        GROUP if has_keys => create_if_missing(context, OFFSETS_TOPIC).await,
-        TRANSACTION if has_keys => create_if_missing(context, TRANSACTIONS_TOPIC).await,
+        GROUP if allows_any(AclResourceType::Group) => create_if_missing(context, OFFSETS_TOPIC).await,
+        TRANSACTION if allows_any(AclResourceType::TransactionalId) => create_if_missing(context, TRANSACTIONS_TOPIC).await,
         _ => {}
     }
     if context.version >= 4 {
@@ -64,6 +67,10 @@ pub(super) async fn create_if_missing(context: &Context<'_>, name: &str) {
 
 async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
     let found = match kind {
+        GROUP if !context.allows(Operation::Describe, Resource::group(&key)) => Err(ErrorCode::GroupAuthorizationFailed),
+        TRANSACTION if !context.allows(Operation::Describe, Resource::transactional_id(&key)) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
         GROUP => find_in(context, OFFSETS_TOPIC, &key).await,
         TRANSACTION => find_in(context, TRANSACTIONS_TOPIC, &key).await,
         SHARE if context.version >= 6 => Err(ErrorCode::UnsupportedVersion),

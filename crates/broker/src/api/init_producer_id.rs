@@ -8,6 +8,7 @@
 //! - An empty transactional ID, or only one of producer ID and epoch: INVALID_REQUEST. A timeout that is not positive or is above
 //!   `transaction.max.timeout.ms`: INVALID_TRANSACTION_TIMEOUT.
 //! - While the controller cannot allocate producer IDs: COORDINATOR_LOAD_IN_PROGRESS.
+//! - Needs Write on the transactional ID; without one, Write on any topic or IdempotentWrite on the cluster.
 //!
 //! Versions
 //! - 1: throttling. 2: flexible encoding. 3: the ID and epoch to continue from (KIP-360). 4: PRODUCER_FENCED. 5: TRANSACTION_ABORTABLE.
@@ -21,6 +22,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use milena_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
+use super::access::{self, Resource};
 use super::errors::transaction::fenced_as;
 use crate::api::context::Context;
 use crate::coordinator::transactions::fresh_producer_id;
@@ -34,6 +36,11 @@ pub(super) async fn handle(context: &Context<'_>, request: InitProducerIdRequest
 }
 
 async fn init(context: &Context<'_>, request: &InitProducerIdRequest) -> Result<Identity, ErrorCode> {
+    let allowed = match &request.transactional_id {
+        Some(id) => context.authorize(access::Operation::Write, Resource::transactional_id(id)),
+        None => context.authorize_idempotence(),
+    };
+    allowed.map_err(|refusal| refusal.error)?;
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return Err(ErrorCode::InvalidRequest);
     }

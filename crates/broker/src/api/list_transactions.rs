@@ -3,6 +3,7 @@
 //! Behaviour
 //! - An ID must pass every filter that is given. Unknown state names match nothing and are returned.
 //! - While any shard is loading: COORDINATOR_LOAD_IN_PROGRESS.
+//! - IDs that the client may not describe are left out.
 //!
 //! Versions
 //! - 1: only IDs whose latest transaction began more than a duration ago (KIP-994).
@@ -16,13 +17,15 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use milena_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ListTransactionsRequest) -> ListTransactionsResponse {
     match list(context, &request).await {
-        Ok(transaction_states) => {
+        Ok(mut transaction_states) => {
+            transaction_states.retain(|it| context.allows_silently(Operation::Describe, Resource::transactional_id(&it.transactional_id)));
             let unknown_state_filters = request.state_filters.into_iter().filter(|name| !ListFilter::is_state_name(name)).collect();
             ListTransactionsResponse { transaction_states, unknown_state_filters, ..ListTransactionsResponse::default() }
         }

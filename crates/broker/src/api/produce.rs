@@ -11,6 +11,7 @@
 //!   and at least `WRITE_PATIENCE` otherwise.
 //! - It also ends if leadership is lost (NOT_LEADER_OR_FOLLOWER, with the new leader from version 10) or the ISR falls below its minimum
 //!   (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
+//! - Needs Write on each topic, and on the transactional id if there is one. The whole frame counts against `producer_byte_rate`.
 //! - Clients do not write internal topics (INVALID_TOPIC_EXCEPTION), except with the client id `__admin_client`.
 //! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 //! - A batch that opens a transaction is verified with the coordinator first (`verify`). A non-transactional batch of a producer whose
@@ -34,6 +35,7 @@ use std::time::Duration;
 use milena_config::TopicConfig;
 use milena_config::topic_config::{CompressionType, TimestampType};
 use milena_engine::log::transactions::Verification;
+use milena_engine::quota::QuotaKind;
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::batch::compression::check_portable;
@@ -46,6 +48,7 @@ use milena_protocol::messages::produce_response::{
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
 pub(crate) use self::verify::{Plan, Verified, Verifier};
+use super::access::{Caller, Operation, Resource};
 use super::leader_hint::LeaderHint;
 use super::limits;
 use super::refused_batches::RefusedBatches;
@@ -130,6 +133,7 @@ pub(crate) struct PendingProduce {
     reply: Option<ReplyHead>,
     acks: i16,
     transactional: bool,
+    throttle_time_ms: i32,
     /// A batch failed validation, or a compressed one had to be corrected. Ends sampling for the connection.
     misdescribed: bool,
     deadline: Monotonic,
@@ -272,12 +276,16 @@ impl PendingProduce {
 /// Errors: the body is not a Produce request; nothing has changed.
 pub(crate) fn begin(
     broker: &Broker,
+    caller: &mut Caller,
     request: Request<'_>,
     scratch: &mut Scratch,
     turns: &mut Turns,
 ) -> Result<Box<PendingProduce>, DecodeError> {
     let mut pending = scratch.idle.take();
-    read(&mut pending, broker, &request)?;
+    let transactional_id = read(&mut pending, broker, &request)?;
+    let is_id_denied = transactional_id.is_some_and(|id| !caller.allows_transactional_id(broker, request.peer, id));
+    let delay = caller.meters().charge(broker, QuotaKind::Produce, request.frame.len());
+    pending.throttle_time_ms = caller.meters().throttle(broker, delay);
     let version = request.reply.version;
     let Request { now, frame, at, by, admin, number, peer, verified, .. } = request;
     scratch.validation.begin(frame.len());
@@ -285,6 +293,9 @@ pub(crate) fn begin(
     let hosted = broker.partitions.hosted();
     for topic in topics.iter() {
         let there = if version >= 13 { hosted.by_id(topic.id) } else { hosted.by_name(&names[topic.name.clone()]) };
+        let name = (version < 13).then(|| &names[topic.name.clone()]);
+        let denied =
+            if is_id_denied { Some(ErrorCode::TransactionalIdAuthorizationFailed) } else { denial(broker, caller, peer, there, name) };
         for item in &mut items[topic.items.clone()] {
             let bytes = item.records.clone().map(|records| (&mut frame[records.clone()], at + records.start..at + records.end));
             let number = if scratch.validation.misdescribed { 0 } else { number };
@@ -301,7 +312,8 @@ pub(crate) fn begin(
                 peer,
                 refused: &broker.refused_batches,
             };
-            item.outcome = match append(there, item.index, bytes, &ask, &mut scratch.validation, turns) {
+            let allowed = denied.map_or(Ok(()), |error| Err(Refusal::of(error)));
+            item.outcome = match allowed.and_then(|()| append(there, item.index, bytes, &ask, &mut scratch.validation, turns)) {
                 Ok(appended) => appended,
                 Err(mut refusal) => {
                     refusal.records.truncate(scratch.validation.faults_left);
@@ -323,8 +335,23 @@ pub(crate) fn begin(
     Ok(pending)
 }
 
-/// Takes the request apart: names, ids, and where the records lie.
-fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) -> Result<(), DecodeError> {
+/// A topic that is named and does not exist is denied like one that does. `name` is `None` if the request has ids.
+fn denial(
+    broker: &Broker,
+    caller: &mut Caller,
+    peer: &SocketAddr,
+    topic: Option<&Arc<HostedTopic>>,
+    name: Option<&str>,
+) -> Option<ErrorCode> {
+    let is_allowed = match topic {
+        Some(topic) => caller.allows_topic(broker, peer, Operation::Write, topic),
+        None => name.is_none_or(|name| caller.allows(broker, peer, Operation::Write, Resource::topic(name))),
+    };
+    (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
+}
+
+/// Takes the request apart: names, ids, and where the records lie. Returns the transactional id.
+fn read<'a>(pending: &mut PendingProduce, broker: &Broker, request: &'a Request<'_>) -> Result<Option<&'a str>, DecodeError> {
     let frame = &request.frame[..];
     let body = &frame[request.body..];
     let view = ProduceRequestView::decode(&mut limits::cursor(broker, body), request.reply.version)?;
@@ -349,7 +376,7 @@ fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) ->
     }
     let bytes = pending.room() + pending.answer_room();
     pending.charge = (bytes > KEEP_BYTES).then(|| broker.admission.enter(bytes));
-    Ok(())
+    Ok(view.transactional_id)
 }
 
 /// What holds for the whole request.
@@ -504,6 +531,7 @@ pub(crate) fn finish(
         return if failed { Err(NoReply::OnlyClosingTells) } else { Ok(()) };
     }
     fill(&broker.metrics, &mut pending, scratch);
+    scratch.response.throttle_time_ms = pending.throttle_time_ms;
     let hinted = reply.version >= 10 && add_leader_hints(broker, facts, &mut scratch.response);
     let encoder = output.begin_frame(reply.correlation_id, wire::response_header_version(ApiKey::Produce, reply.version));
     let encoded = scratch.response.encode(encoder, reply.version);

@@ -24,6 +24,7 @@ use milena_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
+use super::access::{Operation, Resource};
 use super::errors::transaction::of_verification;
 use crate::api::context::Context;
 use crate::coordinator::OFFSETS_TOPIC;
@@ -32,9 +33,10 @@ use crate::replica::partition::Partition;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    let denial = context.authorize_offsets_in_transaction(&request.transactional_id, &request.group_id).err().map(|refusal| refusal.error);
     let mut offsets = Vec::new();
     // The partitions that have no error yet are those in `offsets`, in the same order.
-    let mut topics: Vec<_> = request.topics.iter().map(|topic| check_topic(context, topic, &mut offsets)).collect();
+    let mut topics: Vec<_> = request.topics.iter().map(|topic| check_topic(context, denial, topic, &mut offsets)).collect();
     if !offsets.is_empty() {
         let count = offsets.len();
         let codes = commit(context, &request, offsets).await.unwrap_or_else(|refusal| vec![refusal.error; count]);
@@ -46,11 +48,13 @@ pub(super) async fn handle(context: &Context<'_>, request: TxnOffsetCommitReques
 
 fn check_topic(
     context: &Context<'_>,
+    denial: Option<ErrorCode>,
     topic: &TxnOffsetCommitRequestTopic,
     offsets: &mut Vec<CommitPartition>,
 ) -> TxnOffsetCommitResponseTopic {
     let image = context.broker.image();
-    let (known, name) = (image.topic(&topic.name), TopicName::from(&*topic.name));
+    let denial = denial.or_else(|| Some(context.authorize(Operation::Read, Resource::topic(&topic.name)).err()?.error));
+    let (known, name) = (image.topic(&topic.name).filter(|_| denial.is_none()), TopicName::from(&*topic.name));
     let partitions = topic.partitions.iter().map(|partition| {
         let index = PartitionIndex(partition.partition_index);
         let known = known.filter(|known| known.partitions.contains_key(&index));
@@ -62,7 +66,7 @@ fn check_topic(
             leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
             metadata: partition.committed_metadata.clone(),
         }));
-        let code = if known.is_some() { ErrorCode::None } else { ErrorCode::UnknownTopicOrPartition };
+        let code = if known.is_some() { ErrorCode::None } else { denial.unwrap_or(ErrorCode::UnknownTopicOrPartition) };
         TxnOffsetCommitResponsePartition { partition_index: index.get(), error_code: code.code(), ..Default::default() }
     });
     TxnOffsetCommitResponseTopic { name: topic.name.clone(), partitions: partitions.collect(), ..Default::default() }

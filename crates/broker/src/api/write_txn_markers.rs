@@ -5,6 +5,7 @@
 //! - A producer epoch below the partition's: INVALID_PRODUCER_EPOCH. A coordinator epoch below it: TRANSACTION_COORDINATOR_FENCED.
 //! - A repeated marker is appended again and ends nothing.
 //! - A negative producer ID or epoch: INVALID_REQUEST.
+//! - Needs ClusterAction, or Alter on the cluster.
 //!
 //! Versions
 //! - 1: flexible encoding. 2: the transaction version; from 2, a marker ends only a transaction of a lower epoch (KIP-1228).
@@ -19,6 +20,7 @@ use milena_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
 };
 
+use super::access::{Operation, Resource};
 use crate::api::context::{Broker, Context};
 use crate::coordinator::markers::{AppendedMarker, Marker, wait_for_markers};
 use crate::replica::partition::turn::Turns;
@@ -31,6 +33,11 @@ const APPENDS_MAX: usize = 4096;
 type Target<'a> = (&'a WritableTxnMarker, &'a str, PartitionIndex);
 
 pub(super) async fn handle(context: &Context<'_>, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    if !context.allows_silently(Operation::Alter, Resource::CLUSTER) && !context.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        let mut codes = std::iter::repeat(ErrorCode::ClusterAuthorizationFailed);
+        let markers = request.markers.into_iter().map(|marker| result_of(marker, &mut codes)).collect();
+        return WriteTxnMarkersResponse { markers, ..WriteTxnMarkersResponse::default() };
+    }
     let mut targets: Vec<Target<'_>> = Vec::new();
     for marker in &request.markers {
         for topic in &marker.topics {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use milena_engine::metadata::{
-    AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError, AssignDirectories,
-    AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics, CreateTopicsResult,
-    DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, Heartbeat, LoseDirectories,
-    ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker, RegisterBrokerError, Registered, Reply, Request, TopicRef,
-    UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
+    Acl, AclError, AclFilter, AclId, AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError,
+    AssignDirectories, AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics,
+    CreateTopicsResult, DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, Heartbeat,
+    LoseDirectories, ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker, RegisterBrokerError, Registered, Reply, Request,
+    TopicRef, UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
 };
 use milena_engine::types::{BrokerId, Monotonic, TopicId};
 use milena_os::Os;
@@ -91,6 +91,17 @@ impl Forward {
     ) -> Result<Vec<GrowTopicResult>, ControllerError> {
         let ask = CreatePartitions { topics, validate_only, placement_start: self.os.entropy.next_u64() };
         reply!(self.ask(Request::CreatePartitions(ask), patience).await?, Reply::CreatePartitions)
+    }
+
+    /// Returns one result per ACL, in the order asked.
+    pub(crate) async fn create_acls(&self, acls: Vec<Acl>) -> Result<Vec<Result<(), AclError>>, ControllerError> {
+        let acls = acls.into_iter().map(|acl| (AclId(self.os.entropy.uuid()), acl)).collect();
+        reply!(self.ask(Request::CreateAcls(acls), Patience::Endless).await?, Reply::CreateAcls)
+    }
+
+    /// Returns the ACLs that each filter deleted, in the order asked.
+    pub(crate) async fn delete_acls(&self, filters: Vec<AclFilter>) -> Result<Vec<Result<Vec<Arc<Acl>>, AclError>>, ControllerError> {
+        reply!(self.ask(Request::DeleteAcls(filters), Patience::Endless).await?, Reply::DeleteAcls)
     }
 
     /// Returns one result per resource, in the order asked.

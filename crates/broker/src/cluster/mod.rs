@@ -104,6 +104,12 @@ impl Cluster {
         Ok(self.on_registered(registered.epoch))
     }
 
+    /// Whether the published image includes everything that was committed when this process started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        let has_registration = |epoch| self.image().broker(self.node).is_some_and(|own| own.epoch >= epoch);
+        self.broker_epoch().is_some_and(has_registration) || self.controller.has_published_committed()
+    }
+
     /// Whether this node is the only voter and no other broker is registered.
     pub(crate) fn is_lone(&self) -> bool {
         self.controller.is_sole_member() && self.image().brokers().all(|broker| broker.id == self.node)

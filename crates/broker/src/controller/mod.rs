@@ -235,6 +235,12 @@ impl Controller {
         self.quorum.active.subscribe()
     }
 
+    /// Whether the published image includes everything that the current leader has reported as committed.
+    pub(crate) fn has_published_committed(&self) -> bool {
+        let has_applied = self.is_sole_member() || self.quorum.has_applied_committed();
+        has_applied && self.published.image().offset() >= self.quorum.applied.borrow().image.offset()
+    }
+
     /// Whether the quorum consists of this node alone.
     pub(crate) fn is_sole_member(&self) -> bool {
         self.quorum.is_sole_member()

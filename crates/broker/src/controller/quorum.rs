@@ -230,6 +230,17 @@ impl Quorum {
         Ok(())
     }
 
+    /// A new leader's commit index is only complete once it includes an entry of its own term.
+    pub(super) fn has_applied_committed(&self) -> bool {
+        let (committed, term) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.cluster_committed, metrics.current_term)
+        };
+        let has_leader = self.active.borrow().is_some();
+        has_leader && committed.is_some_and(|committed| super::types::term_of(&committed) == term) && self.applied_log_id() >= committed
+    }
+
     pub(super) fn is_raft_leader(&self) -> bool {
         self.raft.server_metrics().borrow_watched().state == ServerState::Leader
     }

@@ -4,7 +4,7 @@
 //! Prometheus and the page `docs/reference/metrics.md` follow from the rows.
 //!
 //! Not here: serving them (`metrics_listener`); what is looked up when somebody asks, topics and groups among it (`scrape`); any decision.
-//! Names are `milena_<subject>_<what>_<unit>` in base units. No label is without a bound: `api`, `version`, `error`, `cause` and `state` have
+//! Names are `milena_<subject>_<what>_<unit>` in base units. No label is without a bound: `api`, `version`, `error`, `cause`, `quota` and `state` have
 //! Kafka's lists, topics, groups and directories those of `scrape`, what clients push that of `telemetry/pushed`. Series that never moved
 //! are left out of the text.
 //!
@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use milena_engine::group::Cause;
+use milena_engine::quota::QuotaKind;
 use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
@@ -87,6 +88,13 @@ metrics! {
     request_memory_limit: Gauge = "milena_request_memory_limit_bytes";
     /// Times that a connection had to wait for memory before it could read on.
     request_memory_waits: Counter = "milena_request_memory_waits_total", kafka "kafka.network:type=SocketServer,name=MemoryPoolDepletedTimeTotal";
+
+    /// Operations that the authorizer denied. Topics and groups that are only left out of a list do not count.
+    authorization_denials: Counter = "milena_authorization_denials_total";
+    /// ACLs in the metadata of the cluster.
+    acls: Gauge = "milena_acls";
+    /// Throttle times above zero that clients were given, by the quota that they exceeded.
+    quota_throttle_time: ByQuota<Seconds> = "milena_quota_throttle_seconds", kafka "kafka.server:type={Produce,Fetch,Request,ControllerMutation},name=throttle-time";
 
     /// Bytes of record batches that producers appended.
     produce_bytes: Counter = "milena_produce_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec";
@@ -359,6 +367,10 @@ pub struct ByError(Vec<Counter>);
 #[derive(Debug, Default)]
 pub struct ByCause([Counter; Cause::ALL.len()]);
 
+/// One for each kind of client quota.
+#[derive(Debug, Default)]
+pub struct ByQuota<T>([T; QuotaKind::ALL.len()]);
+
 /// Names the version.
 #[derive(Debug, Default)]
 pub struct Build;
@@ -421,6 +433,13 @@ impl<T> ByApi<T> {
     pub fn of(&self, key: ApiKey) -> &T {
         let place = usize::try_from(key.code()).ok().and_then(|code| self.0.get(code));
         place.expect("there is one for each key")
+    }
+}
+
+impl<T> ByQuota<T> {
+    /// The series of one kind.
+    pub fn of(&self, kind: QuotaKind) -> &T {
+        &self.0[kind as usize]
     }
 }
 
@@ -565,6 +584,17 @@ impl<T: Metric + Moved> Metric for ByApi<T> {
             if series.moved() {
                 series.write(name, &format!("api=\"{}\"", key.name()), out);
             }
+        }
+    }
+}
+
+impl<T: Metric + Moved> Metric for ByQuota<T> {
+    const KIND: MetricKind = T::KIND;
+    const LABEL: Option<&'static str> = Some("quota");
+
+    fn write(&self, name: &str, _labels: &str, out: &mut String) {
+        for kind in QuotaKind::ALL.into_iter().filter(|kind| self.of(*kind).moved()) {
+            self.of(kind).write(name, &format!("quota=\"{}\"", kind.key()), out);
         }
     }
 }

@@ -26,8 +26,10 @@ use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener};
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::api::access::Access;
 use crate::api::client_telemetry::Telemetry;
 use crate::api::context::Broker;
+use crate::api::quotas::Quotas;
 use crate::api::refused_batches::RefusedBatches;
 use crate::cluster::{Cluster, RegisterError};
 use crate::controller;
@@ -384,6 +386,8 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),
+        access: Access::new(&config),
+        quotas: Quotas::new(&config),
         coordinator: Coordinator::default(),
         loggers: Loggers::new(&config.settings.get(LOG_LEVEL)).map_err(|error| StartError::Failed(error.to_string()))?,
     })

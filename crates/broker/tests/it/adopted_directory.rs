@@ -32,6 +32,7 @@ use milena_protocol::{Encoder, ErrorCode, Uuid};
 use milena_testkit::{Client, batches, broker::config, requests, transactions};
 
 use crate::adopted::{CLEAN, DUMP, KILLED, files, unpack_onto, write_all};
+use crate::authorization::{AUTHORIZER, errors};
 use crate::door::{connect, produce};
 
 const LOG: &str = "/data/__cluster_metadata-0/00000000000000000000.log";
@@ -102,6 +103,16 @@ async fn open_transactions_are_ended_after_adoption() {
     let (records, _) = transactions::read_committed(&data).expect("valid batches");
     assert_eq!(records.into_iter().map(|record| record.value).collect::<Vec<_>>(), [Some("decided".into())]);
     assert_eq!(data.last_stable_offset, 4);
+}
+
+#[tokio::test]
+async fn acls_are_carried_and_enforced_from_the_first_request() {
+    let os = Os::in_memory();
+    unpack_onto(&os.disk, CLEAN);
+    append(&os.disk, LOG, 268, &deny_reading_orders());
+    let (_server, mut client) = crate::door::broker(&os, &[OPTIONS[0], AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]).await;
+    assert_eq!(errors(&client.call(&requests::fetch("orders", 0, 1000), 12).await.unwrap()), [ErrorCode::TopicAuthorizationFailed]);
+    assert_eq!(errors(&client.call(&requests::fetch("payments", 0, 1000), 12).await.unwrap()), []);
 }
 
 /// A group that was there before Kafka 0.11, in messages of magic 1, which nothing has written anew since.
@@ -279,13 +290,28 @@ fn a_preview_changes_nothing() {
     assert!(preview(&os, &home()).is_none(), "it is ours");
 }
 
+fn deny_reading_orders() -> Wire {
+    let (resource_name, principal, host) = ("orders".to_owned(), "User:*".to_owned(), "*".to_owned());
+    Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord {
+        id: Uuid([9; 16]),
+        resource_type: 2,
+        resource_name,
+        pattern_type: 3,
+        principal,
+        host,
+        operation: 3,
+        permission_type: 2,
+        ..Default::default()
+    })
+}
+
 /// What is in the way, how it comes there, and words of the reason.
 type Case = (&'static str, fn(&Disk), &'static str);
 
 const SNAPSHOT: &str = "/data/__cluster_metadata-0/00000000000000000244-0000000003.checkpoint";
 
 const IN_THE_METADATA: [Case; 8] = [
-    ("access control", |disk| append(disk, LOG, 268, &Wire::AccessControlEntry(Default::default())), "1 access control entries"),
+    ("access control", |disk| append(disk, LOG, 268, &deny_reading_orders()), "1 access control entries"),
     ("two brokers", |disk| append(disk, LOG, 268, &broker(2)), "broker 2 is registered too"),
     ("a later Kafka", |disk| append_bytes(disk, LOG, &batch(268, None, &[1, 99, 0])), "is of a kind that Kafka 4.3 does not have"),
     ("a gap", |disk| append(disk, LOG, 300, &Wire::NoOp(Default::default())), "is damaged: record 268"),

@@ -12,7 +12,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::metadata::record::{
     BrokerChange, BrokerRegistration, DirectoryId, PartitionChange, PartitionRegistration, Record, RecoveryState,
 };
-use crate::metadata::{ConfigKind, ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
+use crate::metadata::{Acls, ConfigKind, ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 /// A registered broker.
@@ -29,6 +29,7 @@ pub struct Image {
     topic_ids: RedBlackTreeMapSync<Arc<str>, TopicId>,
     /// Names behind their likeness, so that a new one is held against all others by one look-up.
     topic_likes: RedBlackTreeSetSync<(String, Arc<str>)>,
+    acls: Acls,
     configs: RedBlackTreeMapSync<ConfigResource, Arc<BTreeMap<String, String>>>,
     client_quotas: RedBlackTreeMapSync<QuotaEntity, Arc<BTreeMap<String, QuotaValue>>>,
     scram: RedBlackTreeMapSync<ScramUser, Arc<ScramCredential>>,
@@ -85,6 +86,7 @@ impl Default for Image {
             topics: RedBlackTreeMapSync::new_sync(),
             topic_ids: RedBlackTreeMapSync::new_sync(),
             topic_likes: RedBlackTreeSetSync::new_sync(),
+            acls: Acls::default(),
             configs: RedBlackTreeMapSync::new_sync(),
             client_quotas: RedBlackTreeMapSync::new_sync(),
             scram: RedBlackTreeMapSync::new_sync(),
@@ -153,6 +155,11 @@ impl Image {
         directories.is_empty() || partition.directory(id).is_none_or(has)
     }
 
+    /// The access control lists.
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
     /// Settings made for `resource`; `None`: none were.
     pub fn configs(&self, resource: &ConfigResource) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(resource)
@@ -171,6 +178,11 @@ impl Image {
     /// Limits of `entity` itself; `None`: it has none.
     pub fn client_quotas(&self, entity: &QuotaEntity) -> Option<&Arc<BTreeMap<String, QuotaValue>>> {
         self.client_quotas.get(entity)
+    }
+
+    /// Whether any entity has a limit.
+    pub fn has_client_quotas(&self) -> bool {
+        !self.client_quotas.is_empty()
     }
 
     /// Every entity with limits of its own.
@@ -216,6 +228,7 @@ impl Image {
             Record::Partition(partition) => self.add_partition(partition),
             Record::PartitionChange(change) => self.change_partition(change),
             Record::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
+            Record::Acl { id, acl } => self.acls.set(*id, acl.as_ref()),
             Record::Config { resource, name, value } => self.set_config(resource, name, value.as_deref()),
             Record::ClientQuota { entity, key, value } => self.set_quota(entity, key, *value),
             Record::Scram { user, credential: Some(credential) } => self.scram.insert_mut(user.clone(), Arc::new(credential.clone())),
@@ -397,6 +410,8 @@ impl Delta {
                     self.removed.insert(*topic_id, Arc::clone(topic));
                 }
             }
+            // The authorizer reads the image.
+            Record::Acl { .. } => {}
             Record::Config { resource, .. } => {
                 self.configs.insert(resource.clone());
             }

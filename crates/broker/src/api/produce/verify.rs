@@ -6,6 +6,7 @@
 //! Source: KIP-890; semantics rules 61, 128.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use milena_engine::log::transactions::{Verification, VerificationGuard};
@@ -15,6 +16,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::batch::BatchHeader;
 use milena_protocol::messages::produce_request::ProduceRequestView;
 
+use crate::api::access::{Caller, Operation};
 use crate::api::context::Broker;
 use crate::api::errors::transaction::of_verification;
 use crate::api::limits;
@@ -61,18 +63,23 @@ impl Verified {
 }
 
 impl Verifier {
-    /// What to pass to [`Verifier::verify`] before the request can begin. A malformed request needs nothing: `begin` rejects it.
-    pub(crate) fn plan(&self, broker: &Broker, version: i16, body: &[u8]) -> Option<Box<Plan>> {
+    /// What to pass to [`Verifier::verify`] before the request can begin. What is malformed or denied needs nothing: `begin` rejects it.
+    pub(crate) fn plan(&self, broker: &Broker, caller: &mut Caller, peer: &SocketAddr, version: i16, body: &[u8]) -> Option<Box<Plan>> {
         let null_id: &[u8] = if version >= 9 { &[0] } else { &[0xff, 0xff] };
         if body.starts_with(null_id) || self.ready.is_some() {
             return None;
         }
         let request = ProduceRequestView::decode(&mut limits::cursor(broker, body), version).ok()?;
+        if !caller.allows_transactional_id(broker, peer, request.transactional_id?) {
+            return None;
+        }
         let (mut producer, mut batches) = (None, Vec::new());
         let hosted = broker.partitions.hosted();
         for topic in &request.topic_data {
             let found = if version >= 13 { hosted.by_id(TopicId(topic.topic_id.0)) } else { hosted.by_name(topic.name) };
-            let Some(found) = found.filter(|found| !found.internal) else { continue };
+            let Some(found) = found.filter(|found| !found.internal && caller.allows_topic(broker, peer, Operation::Write, found)) else {
+                continue;
+            };
             for data in &topic.partition_data {
                 let header = data.records.and_then(|records| BatchHeader::parse(records).ok()).filter(BatchHeader::is_transactional);
                 let (Some(header), Ok(partition)) = (header, found.led(PartitionIndex(data.index))) else { continue };

@@ -141,6 +141,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     metrics.request_memory_limit.set(broker.admission.total());
     metrics.fetch_sessions.set_count(broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).len());
     let image = broker.image();
+    metrics.acls.set_count(image.acls().len());
     metrics.metadata_topics.set_count(image.topics().count());
     metrics.metadata_applied_offset.set(image.offset().get());
     broker.cluster.controller.report(metrics);

@@ -29,7 +29,7 @@ pub enum Obstacle {
     )]
     Brokers { others: Vec<BrokerId> },
     #[error(
-        "there are {count} access control entries, which this release cannot enforce: what they closed would be open; remove them with kafka-acls.sh first, if that is meant"
+        "there are {count} access control entries, and without an authorizer what they protect would be open; set authorizer.class.name, or remove them with kafka-acls.sh first"
     )]
     Acls { count: usize },
     #[error("there are {count} delegation tokens, which this release does not have; expire them with kafka-delegation-tokens.sh first")]

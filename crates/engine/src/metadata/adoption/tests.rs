@@ -235,7 +235,7 @@ fn what_is_taken_back_is_not_in_the_way() {
     let mut records = small();
     let id = Uuid([9; 16]);
     records.extend([
-        Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord { id, ..Default::default() }),
+        access_control_entry(id),
         Wire::RemoveAccessControlEntry(wire::remove_access_control_entry_record::RemoveAccessControlEntryRecord {
             id,
             ..Default::default()
@@ -245,6 +245,11 @@ fn what_is_taken_back_is_not_in_the_way() {
         Wire::ZkMigrationState(wire::zk_migration_state_record::ZkMigrationStateRecord { zk_migration_state: 3, ..Default::default() }),
     ]);
     assert!(adopted(records).is_ok());
+}
+
+fn access_control_entry(id: Uuid) -> Wire {
+    use wire::access_control_entry_record::AccessControlEntryRecord as Entry;
+    Wire::AccessControlEntry(Entry { id, resource_type: 2, pattern_type: 3, operation: 3, permission_type: 2, ..Default::default() })
 }
 
 #[test]
@@ -257,10 +262,7 @@ fn every_obstacle_is_told_with_what_to_do() {
         (with(vec![feature(METADATA, 31)]), "of a Kafka after 4.3"),
         (with(vec![feature("time.travel.version", 1)]), "feature time.travel.version is at level 1"),
         (with(vec![broker(2), broker(3)]), "broker 2, 3 is registered too"),
-        (
-            with(vec![Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord { id, ..Default::default() })]),
-            "1 access control entries",
-        ),
+        (with(vec![access_control_entry(id)]), "1 access control entries"),
         (
             with(vec![Wire::DelegationToken(wire::delegation_token_record::DelegationTokenRecord {
                 token_id: "t".to_owned(),

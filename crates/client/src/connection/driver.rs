@@ -16,7 +16,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
 use super::frames::Frames;
-use crate::backoff::deadline_after;
+use crate::backoff::{deadline_after, later};
 use crate::{Error, ErrorKind, Result};
 
 /// The most buffers in one vectored write.
@@ -27,6 +27,8 @@ pub(super) type Callback = Box<dyn FnOnce(Result<Bytes>) + Send>;
 
 pub(super) enum Command {
     Send(Outgoing),
+    /// Holds back new requests until then.
+    Throttle(Instant),
     Close,
 }
 
@@ -51,6 +53,9 @@ struct Queues {
     pending: VecDeque<(Pending, u64)>,
     queued_bytes: u64,
     written_bytes: u64,
+    throttled_until: Option<Instant>,
+    /// Requests that wait for `throttled_until`.
+    held: Vec<Outgoing>,
 }
 
 pub(super) async fn run(
@@ -66,6 +71,7 @@ pub(super) async fn run(
     tracing::debug!(%error, "connection_closed");
     drop(stream);
     commands.close();
+    queues.end_throttle();
     while let Some(command) = commands.recv().await {
         if let Command::Send(outgoing) = command {
             queues.push(outgoing);
@@ -91,12 +97,15 @@ async fn serve(
         tokio::select! {
             biased;
             command = commands.recv() => {
-                let Some(Command::Send(outgoing)) = command else { return Err(Error::new(ErrorKind::Connection, "closed by the client")) };
-                if outgoing.request.deadline < timer.deadline() {
-                    timer.as_mut().reset(outgoing.request.deadline);
+                let wake_at = match command {
+                    Some(Command::Send(outgoing)) => queues.on_send(outgoing),
+                    Some(Command::Throttle(until)) => queues.on_throttle(until),
+                    Some(Command::Close) | None => return Err(Error::new(ErrorKind::Connection, "closed by the client")),
+                };
+                if wake_at < timer.deadline() {
+                    timer.as_mut().reset(wake_at);
                 }
                 idle_at = deadline_after(max_idle);
-                queues.push(outgoing);
             }
             written = write(&mut writer, &queues.unwritten), if !queues.unwritten.is_empty() => queues.on_written(written?),
             frame = frames.read(&mut reader) => queues.on_frame(frame?)?,
@@ -116,6 +125,29 @@ async fn write(writer: &mut (impl AsyncWrite + Unpin), parts: &VecDeque<Bytes>) 
 }
 
 impl Queues {
+    /// Returns when the timer has to fire at the latest.
+    fn on_send(&mut self, outgoing: Outgoing) -> Instant {
+        if let Some(until) = self.throttled_until {
+            self.held.push(outgoing);
+            return until;
+        }
+        let deadline = outgoing.request.deadline;
+        self.push(outgoing);
+        deadline
+    }
+
+    /// Returns when the timer has to fire at the latest.
+    fn on_throttle(&mut self, until: Instant) -> Instant {
+        *self.throttled_until.insert(self.throttled_until.map_or(until, |earlier| earlier.max(until)))
+    }
+
+    /// The broker has not read anything while the connection was throttled, so every timeout starts again.
+    fn end_throttle(&mut self) {
+        let Some(until) = self.throttled_until.take() else { return };
+        std::mem::take(&mut self.held).into_iter().for_each(|outgoing| self.push(outgoing));
+        self.pending.iter_mut().for_each(|(request, _)| request.deadline = request.deadline.max(later(until, request.timeout)));
+    }
+
     fn push(&mut self, Outgoing { parts, request }: Outgoing) {
         self.queued_bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         self.unwritten.extend(parts.into_iter().filter(|part| !part.is_empty()));
@@ -151,8 +183,12 @@ impl Queues {
     }
 
     /// When to check again, or the reason to close the connection now.
-    fn next_deadline(&self, idle_at: Instant) -> Result<Instant> {
+    fn next_deadline(&mut self, idle_at: Instant) -> Result<Instant> {
         let now = Instant::now();
+        if let Some(until) = self.throttled_until.filter(|until| *until > now) {
+            return Ok(until);
+        }
+        self.end_throttle();
         match self.pending.iter().map(|(request, _)| request).min_by_key(|request| request.deadline) {
             Some(request) if request.deadline > now => Ok(request.deadline),
             Some(Pending { api, timeout, .. }) => {

@@ -71,6 +71,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(groups, "groups", Some("kafka-groups"), Fails, stdout("Error while executing groups command : ", 1)),
     tool!(transactions, "transactions", Some("kafka-transactions"), Succeeds),
     tool!(configs, "configs", Some("kafka-configs"), Fails),
+    tool!(acls, "acls", Some("kafka-acls"), Fails, stdout("Error while executing ACL command: ", 1)),
     tool!(get_offsets, "offsets", Some("kafka-get-offsets"), Fails),
     tool!(delete_records, "delete-records", Some("kafka-delete-records"), Fails),
     tool!(reassign, "reassign", Some("kafka-reassign-partitions"), Fails, stdout("Error: ", 1)),

@@ -2,6 +2,7 @@
 //!
 //! Lines that scripts parse (tables, `Created topic t.`) are Kafka's, character for character. Help, warnings and explanations are not.
 
+pub(crate) mod acls;
 pub(crate) mod api_versions;
 pub(crate) mod client_metrics;
 pub(crate) mod cluster;

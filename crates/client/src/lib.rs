@@ -39,6 +39,7 @@ pub use consumer::{
     Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupMetadata, GroupProtocol, IsolationLevel, OffsetReset,
     Rebalance, RebalanceKind, SeekTo, TimestampOffset, TimestampType,
 };
+pub use consumer::{AssignorMember, CustomAssignor, MemberAssignment};
 pub use error::{Error, ErrorKind, Result};
 pub use membership::{Membership, MembershipConfig};
 pub use milena_protocol::{ErrorCode, Uuid};

@@ -104,6 +104,8 @@ pub(super) struct Partition {
     /// The revocation callback has started, so only it and the revocation itself may still commit the position.
     pub(super) released: bool,
     pub(super) topic_id: Uuid,
+    /// The end of the readable records, as of the last fetch.
+    pub(super) end_offset: Option<i64>,
     /// An offset lookup for this token is in flight.
     pub(super) looking_up: bool,
     /// The replica that the leader told this consumer to read from, and until when (KIP-392).
@@ -165,6 +167,7 @@ impl State {
             active: false,
             released: false,
             topic_id: Uuid::ZERO,
+            end_offset: None,
             looking_up: false,
             read_replica: None,
             retry_at: None,

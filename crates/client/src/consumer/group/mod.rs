@@ -3,10 +3,11 @@
 //! A protocol's `participate` runs for one membership and returns why it ended. The task then reports the partitions as lost and joins
 //! again after the application's next poll.
 //!
-//! Reading order: this file, `classic` with `assignor` and `sticky`, `incremental` (KIP-848).
+//! Reading order: this file, `classic` with `assignor`, `sticky` and `custom`, `incremental` (KIP-848).
 
 mod assignor;
 mod classic;
+mod custom;
 mod incremental;
 mod sticky;
 
@@ -20,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::classic::Classic;
+pub use self::custom::{AssignorMember, CustomAssignor, MemberAssignment};
 use self::incremental::Incremental;
 use super::rebalance::Notice;
 use super::state::Membership;

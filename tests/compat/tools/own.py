@@ -106,6 +106,7 @@ def in_order(out: str) -> str:
     """Sorts topics, their options, quotas, lists of partitions, and the rows of an offset reset."""
     out = re.sub(r"(?<=\tConfigs: ).*", lambda found: ",".join(sorted(found[0].split(","))), out)
     out = re.sub(r"(?<=elected for partitions ).*", lambda found: ", ".join(sorted(found[0].split(", "))), out)
+    out = re.sub(r"(?m)(?:^Topic: \S+ Partition: \d+ Offset: \d+\n)+", lambda found: "".join(sorted(found[0].splitlines(True))), out)
     if re.match(r"\t?Topic: ", out):
         # Stable, so the order within a topic is still compared.
         return "\n".join(sorted(out.split("\n"), key=lambda line: line.split()[1]))

@@ -174,7 +174,9 @@ impl Store {
         }
         self.bytes += entry.bytes();
         if !std::mem::replace(&mut entry.dirty, true) {
-            self.sorted.get_mut().map(|sorted| sorted.insert(key.clone()));
+            if let Some(sorted) = self.sorted.get_mut() {
+                sorted.insert(key.clone());
+            }
             self.dirty.push(key);
         }
         Ok(true)
@@ -209,7 +211,7 @@ impl Store {
             return Ok(());
         }
         self.checkpoint.offsets.extend(logged);
-        self.sorted.get_mut().map(BTreeSet::clear);
+        self.sorted.take();
         let take = |key: Slice| {
             let entry = self.cache.get_mut(&key).expect("a dirty key is cached");
             entry.dirty = false;

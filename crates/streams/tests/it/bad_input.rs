@@ -16,7 +16,9 @@ fn fragile(handler: &ErrorHandler) -> TestDriver {
     TestDriver::with_config(&builder.build().unwrap(), config).unwrap()
 }
 
-fn bad_records() -> [(Record<String, Option<Vec<u8>>>, ErrorKind, &'static str); 7] {
+type Raw = Record<String, Option<Vec<u8>>>;
+
+fn bad_records() -> [(Raw, ErrorKind, &'static str); 7] {
     let text = |key: &str, value: &[u8], timestamp| record(key, Some(value.to_vec()), timestamp);
     [
         (text("a", b"\xff", 0), ErrorKind::Deserialization, "value: cannot decode"),
@@ -29,7 +31,7 @@ fn bad_records() -> [(Record<String, Option<Vec<u8>>>, ErrorKind, &'static str);
     ]
 }
 
-fn good(key: &str) -> Record<String, Option<Vec<u8>>> {
+fn good(key: &str) -> Raw {
     record(key, Some(b"1".to_vec()), 0)
 }
 

@@ -89,6 +89,23 @@ impl ServerTls {
         self.identity.expires_at
     }
 
+    /// Whether a handshake with `client`, run in memory, succeeds. The client should not check host names.
+    pub fn accepts(&self, client: &ClientTls) -> bool {
+        let handshake = || -> io::Result<bool> {
+            let mut ends = [client.connect("localhost")?, self.accept()?];
+            while let Some(from) = ends.iter().position(|end| end.wants_write()) {
+                let mut bytes = Vec::new();
+                ends[from].write_tls(&mut bytes)?;
+                let mut rest = &bytes[..];
+                while !rest.is_empty() && ends[1 - from].read_tls(&mut rest)? > 0 {
+                    ends[1 - from].process_new_packets().map_err(io::Error::other)?;
+                }
+            }
+            Ok(ends.iter().all(|end| !end.is_handshaking()))
+        };
+        handshake().unwrap_or(false)
+    }
+
     /// Checks that this certificate may replace that of `old` without a restart: ACLs and clients rely on its names (KIP-978).
     pub fn check_replaces(&self, old: &Self, options: &Options) -> Result<(), ConfigError> {
         let (old, new) = (&old.identity, &self.identity);

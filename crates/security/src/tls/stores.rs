@@ -143,15 +143,40 @@ fn open_pem(text: &str, passwords: &Passwords<'_>, purpose: Purpose) -> Result<C
             "RSA PRIVATE KEY" => contents.key = Some(PrivateKeyDer::Pkcs1(der()?.into())),
             "EC PRIVATE KEY" => contents.key = Some(PrivateKeyDer::Sec1(der()?.into())),
             "ENCRYPTED PRIVATE KEY" => {
-                let (der, password) = (der()?, passwords.key.ok_or(StoreError::KeyPassword)?);
-                let key = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der.as_slice()).and_then(|key| key.decrypt(password));
-                contents.key = Some(PrivateKeyDer::Pkcs8(key.map_err(|_| StoreError::KeyPassword)?.as_bytes().to_vec().into()));
+                let der = der()?;
+                contents.key = Some(passwords.key.and_then(|password| decrypt_key(&der, password)).ok_or(StoreError::KeyPassword)?);
             }
             _ => {}
         }
     }
     contents.trusted.clone_from(&contents.chain);
     Ok(contents)
+}
+
+fn decrypt_key(encrypted: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
+    match pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted).and_then(|key| key.decrypt(password)) {
+        Ok(key) => Some(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())),
+        // Older Java versions read no other scheme than PBE-SHA1-3DES, which only the PKCS12 library has.
+        Err(_) => open_pkcs12(&archive_of(encrypted), &Passwords { store: Some(password), key: None }).ok()?.key,
+    }
+}
+
+/// A PKCS12 file that holds nothing but this encrypted PKCS #8 key (RFC 7292, section 4).
+fn archive_of(encrypted: &[u8]) -> Vec<u8> {
+    const VERSION_3: &[u8] = b"\x02\x01\x03";
+    const DATA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
+    const SHROUDED_KEY_BAG_OID: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
+    const OCTET_STRING: u8 = 0x04;
+    const EXPLICIT_0: u8 = 0xa0;
+    let tagged = |tag: u8, value: &[u8]| {
+        let length: Vec<u8> = value.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+        let long_form = u8::try_from(0x80 + length.len()).ok().filter(|_| value.len() >= 0x80);
+        [&[tag], long_form.as_slice(), &length, value].concat()
+    };
+    let typed = |oid: &[u8], value: &[u8]| tagged(DER_SEQUENCE, &[oid, &tagged(EXPLICIT_0, value)].concat());
+    let list_of = |item: &[u8]| typed(DATA_OID, &tagged(OCTET_STRING, &tagged(DER_SEQUENCE, item)));
+    let safes = list_of(&list_of(&typed(SHROUDED_KEY_BAG_OID, encrypted)));
+    tagged(DER_SEQUENCE, &[VERSION_3, &safes].concat())
 }
 
 fn open_pkcs12(bytes: &[u8], passwords: &Passwords<'_>) -> Result<Contents, StoreError> {

@@ -224,7 +224,7 @@ fn check_class(name: &str, row: &'static OptionRow, text: &str) -> Result<(), Dy
 
 fn check_names(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigError> {
     let named = |holds: &dyn Fn(&str) -> bool| -> Vec<String> { new.keys().filter(|name| holds(name)).cloned().collect() };
-    let names = named(&|name| broker::row(name).is_some_and(|row| row.update == Update::ReadOnly));
+    let names = named(&|name| broker::row(name).is_some_and(|row| row.update == Update::ReadOnly) || crate::security::is_read_only(name));
     if !names.is_empty() {
         return Err(DynamicConfigError::ReadOnly { names });
     }

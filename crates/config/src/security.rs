@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::broker;
 use crate::dynamic::{LISTENER_PREFIX, Level, Levels, base_row};
+use crate::option::Update;
 use crate::value::Value;
 
 /// The Java system property that names a JAAS file. It is accepted as an option too.
@@ -19,6 +20,12 @@ const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";
 /// Whether `name` is a TLS, SASL or delegation token option, with or without a listener prefix.
 pub fn is_known(name: &str) -> bool {
     name == JAAS_FILE || name.ends_with(URL_ENCODE) || base_row(name).is_some_and(|row| is_security(row.name))
+}
+
+/// Whether `name`, with or without a listener prefix, is a security option that only the file may set.
+pub(crate) fn is_read_only(name: &str) -> bool {
+    let is_fixed = base_row(name).is_some_and(|row| is_security(row.name) && row.update == Update::ReadOnly);
+    is_fixed || name.ends_with(JAAS_FILE) || name.ends_with(URL_ENCODE)
 }
 
 /// The JAAS file that the JVM flags `flags` name.
@@ -39,7 +46,7 @@ impl Levels {
                 Some(Value::Password(secret)) => Some(secret.reveal().to_owned()),
                 _ => self.at(Level::File, name),
             };
-            let value = self.broker.get(name).or(self.cluster.get(name)).cloned().or_else(in_file);
+            let value = self.broker.get(name).or(self.cluster.get(name)).filter(|_| !is_read_only(name)).cloned().or_else(in_file);
             options.extend(value.map(|value| (name.to_owned(), value)));
         }
         options.extend(self.prefixed_options(listener));
@@ -51,8 +58,10 @@ impl Levels {
     pub fn prefixed_options(&self, scope: &str) -> BTreeMap<String, String> {
         let prefix = format!("{LISTENER_PREFIX}{scope}.");
         let mut options = BTreeMap::new();
-        for (name, value) in self.file.others().iter().chain(self.cluster.iter()).chain(self.broker.iter()) {
-            if let Some((_, option)) = name.split_at_checked(prefix.len()).filter(|(start, _)| start.eq_ignore_ascii_case(&prefix)) {
+        let dynamic = self.cluster.iter().chain(self.broker.iter()).map(|entry| (entry, true));
+        for ((name, value), is_dynamic) in self.file.others().iter().map(|entry| (entry, false)).chain(dynamic) {
+            let split = name.split_at_checked(prefix.len()).filter(|(start, _)| start.eq_ignore_ascii_case(&prefix));
+            if let Some((_, option)) = split.filter(|(_, option)| !(is_dynamic && is_read_only(option))) {
                 options.insert(option.to_owned(), value.clone());
             }
         }

@@ -439,7 +439,9 @@ fn take_over(properties: &mut Properties) -> Vec<Warning> {
 
 /// `None`: retired (already told) or of a plug-in.
 fn about_unknown(name: String) -> Option<Warning> {
-    if security::is_known(&name) {
+    // A line of an inline PEM key that lacks its backslash must not reach the log. The key itself is refused as incomplete.
+    let is_base64 = name.len() >= 32 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
+    if is_base64 || security::is_known(&name) {
         return None;
     }
     if crate::dynamic::is_for_one_listener(&name) {

@@ -40,6 +40,8 @@ pub enum ErrorKind {
     LogTruncated,
     /// The client, or the runtime it was created on, has shut down.
     Closed,
+    /// The TLS handshake or the SASL login was refused, by the server or by this client.
+    Authentication,
 }
 
 /// A failed client operation. Cloning does not allocate.

@@ -21,6 +21,7 @@
 
 mod acls;
 mod configs;
+mod credentials;
 mod group_offsets;
 mod groups;
 mod nodes;
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 
 pub use acls::{Acl, AclFilter, AclResource};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
+pub use credentials::DelegationToken;
 pub use group_offsets::GroupOffset;
 pub use groups::{GroupDescription, GroupListing, GroupMember};
 pub use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};

@@ -73,14 +73,14 @@ struct Shared {
 }
 
 impl Cluster {
-    /// Validates `config`, without any I/O.
+    /// Validates `config` and reads its key stores, without connecting.
     pub(crate) fn new(config: ClientConfig) -> Result<Self> {
         let bootstrap = config.bootstrap_addresses()?;
         for warning in config.warnings() {
             tracing::warn!(warning, "property_ignored");
         }
         let config = Arc::new(config);
-        let pool = Pool::new(config.clone());
+        let pool = Pool::new(config.clone(), config.load_security()?);
         let (metadata, coordinators, failing_since) = Default::default();
         Ok(Self(Arc::new(Shared { config, bootstrap, pool, metadata, coordinators, failing_since })))
     }

@@ -8,11 +8,13 @@
 //! - C3: a timeout or an invalid frame closes the connection and fails every outstanding request.
 //! - C4: after a response with a throttle time, later requests wait until it is over, and no request times out meanwhile (KIP-219).
 //!
-//! Reading order: this file, `connect` (socket and version negotiation), `driver` (the I/O task), `frames`.
+//! Reading order: this file, `connect` (socket and version negotiation), `driver` (the I/O task), `frames`, `login`, `renewal`.
 
 mod connect;
 mod driver;
 mod frames;
+mod login;
+mod renewal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};

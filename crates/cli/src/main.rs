@@ -11,6 +11,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 #[macro_use]
 mod output;
 
+mod add_scram;
 mod cluster;
 mod configuration;
 mod connect;

@@ -59,6 +59,28 @@ impl Denied for alter_client_quotas_request::AlterClientQuotasRequest {
     }
 }
 
+impl Denied for alter_user_scram_credentials_request::AlterUserScramCredentialsRequest {
+    fn denied(self, _version: i16, refusal: Refusal) -> Self::Response {
+        use alter_user_scram_credentials_response::{AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult};
+        let users = self.deletions.into_iter().map(|asked| asked.name).chain(self.upsertions.into_iter().map(|asked| asked.name));
+        let (users, error_code) = (users.collect::<std::collections::BTreeSet<_>>(), refusal.error.code());
+        let result =
+            |user| AlterUserScramCredentialsResult { user, error_code, error_message: refusal.message.clone(), ..Default::default() };
+        AlterUserScramCredentialsResponse { results: users.into_iter().map(result).collect(), ..Default::default() }
+    }
+}
+
+impl Denied for describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest {
+    fn denied(self, _version: i16, refusal: Refusal) -> Self::Response {
+        use describe_user_scram_credentials_response::{DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult};
+        let (error_code, error_message) = (refusal.error.code(), refusal.message);
+        let result =
+            |user| DescribeUserScramCredentialsResult { user, error_code, error_message: error_message.clone(), ..Default::default() };
+        let results = self.users.into_iter().flatten().map(|user| result(user.name)).collect();
+        DescribeUserScramCredentialsResponse { error_code, error_message, results, ..Default::default() }
+    }
+}
+
 impl Denied for alter_replica_log_dirs_request::AlterReplicaLogDirsRequest {
     fn denied(self, _version: i16, refusal: Refusal) -> Self::Response {
         use alter_replica_log_dirs_response::{

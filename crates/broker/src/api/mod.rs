@@ -16,6 +16,7 @@ mod alter_configs;
 mod alter_partition;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_versions;
 mod as_java;
 mod assign_replicas_to_dirs;
@@ -28,8 +29,10 @@ mod consumer_group_describe;
 mod consumer_group_heartbeat;
 pub(crate) mod context;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -39,16 +42,19 @@ mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
+mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
 mod envelope;
 mod errors;
+mod expire_delegation_token;
 pub mod fetch;
 mod find_coordinator;
 mod forwarding;
@@ -78,8 +84,11 @@ pub(crate) mod quotas;
 pub(crate) mod refused_batches;
 mod released;
 mod remove_raft_voter;
+mod renew_delegation_token;
 mod repeats;
 pub mod reply;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod spare;
 mod sync_group;
 mod txn_offset_commit;
@@ -101,12 +110,14 @@ use milena_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use milena_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use milena_protocol::messages::alter_partition_request::AlterPartitionRequest;
 use milena_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
+use milena_protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 use milena_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use milena_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use milena_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::create_acls_request::CreateAclsRequest;
+use milena_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use milena_protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use milena_protocol::messages::create_topics_request::CreateTopicsRequest;
 use milena_protocol::messages::delete_acls_request::DeleteAclsRequest;
@@ -117,15 +128,18 @@ use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use milena_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::describe_configs_request::DescribeConfigsRequest;
+use milena_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenRequest;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use milena_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use milena_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use milena_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use milena_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use milena_protocol::messages::end_txn_request::EndTxnRequest;
 use milena_protocol::messages::envelope_request::EnvelopeRequest;
+use milena_protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -145,6 +159,9 @@ use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use milena_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
+use milena_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
+use milena_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
+use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
@@ -262,6 +279,7 @@ static TABLE: &[Entry] = &[
     single!(SyncGroup, sync_group, SyncGroupRequest, each(Read Group)),
     single!(DescribeGroups, describe_groups, DescribeGroupsRequest, each(Describe Group)),
     single!(ListGroups, list_groups, ListGroupsRequest, each(Describe Group)),
+    single!(SaslHandshake, sasl_handshake, SaslHandshakeRequest, open(), exempt),
     Entry {
         key: ApiKey::ApiVersions,
         permission: permission!(open()),
@@ -285,7 +303,12 @@ static TABLE: &[Entry] = &[
     single!(AlterConfigs, alter_configs, AlterConfigsRequest, each(AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster)),
     single!(AlterReplicaLogDirs, alter_replica_log_dirs, AlterReplicaLogDirsRequest, cluster(Alter)),
     single!(DescribeLogDirs, describe_log_dirs, DescribeLogDirsRequest, cluster(Describe)),
+    single!(SaslAuthenticate, sasl_authenticate, SaslAuthenticateRequest, open(), exempt),
     single!(CreatePartitions, create_partitions, CreatePartitionsRequest, each(Alter Topic)),
+    single!(CreateDelegationToken, create_delegation_token, CreateDelegationTokenRequest, each(CreateTokens User)),
+    single!(RenewDelegationToken, renew_delegation_token, RenewDelegationTokenRequest, open()),
+    single!(ExpireDelegationToken, expire_delegation_token, ExpireDelegationTokenRequest, open()),
+    single!(DescribeDelegationToken, describe_delegation_token, DescribeDelegationTokenRequest, each(Describe DelegationToken, DescribeTokens User)),
     single!(DeleteGroups, delete_groups, DeleteGroupsRequest, each(Delete Group)),
     single!(ElectLeaders, elect_leaders, ElectLeadersRequest, cluster(Alter)),
     single!(IncrementalAlterConfigs, incremental_alter_configs, IncrementalAlterConfigsRequest, each(AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster)),
@@ -294,6 +317,8 @@ static TABLE: &[Entry] = &[
     single!(OffsetDelete, offset_delete, OffsetDeleteRequest, each(Delete Group, Read Topic)),
     single!(DescribeClientQuotas, describe_client_quotas, DescribeClientQuotasRequest, cluster(DescribeConfigs)),
     single!(AlterClientQuotas, alter_client_quotas, AlterClientQuotasRequest, cluster(AlterConfigs)),
+    single!(DescribeUserScramCredentials, describe_user_scram_credentials, DescribeUserScramCredentialsRequest, cluster(Describe)),
+    single!(AlterUserScramCredentials, alter_user_scram_credentials, AlterUserScramCredentialsRequest, cluster(Alter)),
     single!(DescribeQuorum, describe_quorum, DescribeQuorumRequest, cluster(Describe), exempt),
     single!(AlterPartition, alter_partition, AlterPartitionRequest, cluster(ClusterAction), exempt),
     single!(UpdateFeatures, update_features, UpdateFeaturesRequest, cluster(Alter)),

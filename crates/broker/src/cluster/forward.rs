@@ -8,9 +8,10 @@ use std::sync::Arc;
 use milena_engine::metadata::{
     Acl, AclError, AclFilter, AclId, AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError,
     AssignDirectories, AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics,
-    CreateTopicsResult, DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, Heartbeat,
-    LoseDirectories, ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker, RegisterBrokerError, Registered, Reply, Request,
-    TopicRef, UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
+    CreateTopicsResult, DelegationToken, DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic,
+    GrowTopicResult, Heartbeat, LoseDirectories, NoSuchCredential, ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker,
+    RegisterBrokerError, Registered, Reply, Request, ScramCredential, ScramUser, TokenError, TokenRequest, TopicRef, UnregisterBrokerError,
+    UpdateFeatures, UpdateFeaturesError,
 };
 use milena_engine::types::{BrokerId, Monotonic, TopicId};
 use milena_os::Os;
@@ -112,6 +113,18 @@ impl Forward {
     /// Returns one result per entity, in the order asked.
     pub async fn alter_client_quotas(&self, ask: AlterClientQuotas) -> Result<Vec<Result<(), AlterQuotasError>>, ControllerError> {
         reply!(self.ask(Request::AlterClientQuotas(ask), Patience::Endless).await?, Reply::AlterClientQuotas)
+    }
+
+    /// Sets credentials, or deletes them for `None`. Returns one result per change, in the order asked.
+    pub(crate) async fn alter_scram(
+        &self,
+        changes: Vec<(ScramUser, Option<ScramCredential>)>,
+    ) -> Result<Vec<Result<(), NoSuchCredential>>, ControllerError> {
+        reply!(self.ask(Request::AlterScram(changes), Patience::Endless).await?, Reply::AlterScram)
+    }
+
+    pub(crate) async fn delegation_token(&self, ask: TokenRequest) -> Result<Result<DelegationToken, TokenError>, ControllerError> {
+        reply!(self.ask(Request::DelegationToken(ask), Patience::Endless).await?, Reply::DelegationToken)
     }
 
     pub async fn allocate_producer_ids(

@@ -6,6 +6,7 @@
 //! Reading order: `link` finds the active controller, `forward` and `remote` send it requests, `membership`, `liveness`, `peers`.
 
 mod alter_partition;
+mod credentials;
 pub mod forward;
 pub(crate) mod link;
 mod liveness;
@@ -27,12 +28,14 @@ use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
 
 pub(crate) use crate::cluster::alter_partition::ControllerRequest;
+use crate::cluster::credentials::Credentials;
 use crate::cluster::forward::Forward;
 use crate::cluster::link::Link;
 use crate::cluster::membership::Standing;
 use crate::cluster::producer_ids::ProducerIds;
-use crate::controller::{Controller, ControllerError, Node, Running, StartError};
+use crate::controller::{Controller, ControllerError, Node, Running, StartError, stopped};
 use crate::runtime::image::Published;
+use crate::runtime::security::Security;
 use crate::startup::lifecycle::Home;
 
 /// What `segment.bytes` of a topic takes at least; the options for the cluster's own topics take less, as Kafka's do.
@@ -47,6 +50,8 @@ pub struct Cluster {
     pub forward: Forward,
     pub(crate) controller: Controller,
     pub(crate) link: Arc<Link>,
+    pub(crate) security: Security,
+    pub(crate) credentials: Credentials,
     os: Os,
     config: Arc<BrokerConfig>,
     incarnation: [u8; 16],
@@ -67,6 +72,16 @@ pub enum RegisterError {
 impl Cluster {
     /// Starts this node's part of the quorum. Only for a sole voter is everything committed in `published` when it returns.
     pub async fn start(os: &Os, config: &Arc<BrokerConfig>, home: &Home) -> Result<(Self, Running), StartError> {
+        let security = Security::load(os, config).await.map_err(|error| StartError::Quorum(stopped(error)))?;
+        Self::start_secured(os, config, home, security).await
+    }
+
+    pub(crate) async fn start_secured(
+        os: &Os,
+        config: &Arc<BrokerConfig>,
+        home: &Home,
+        security: Security,
+    ) -> Result<(Self, Running), StartError> {
         let published = Arc::new(Published::default());
         let options = Options {
             num_partitions: config.topics.num_partitions,
@@ -74,7 +89,10 @@ impl Cluster {
             delete_topic_enable: config.topics.delete_enable,
             settings: Arc::clone(&config.settings),
         };
-        let node = Node { config: Arc::clone(config), cluster_id: home.cluster_id.clone(), directory: home.metadata_directory.clone() };
+        let (cluster_id, directory) = (home.cluster_id.clone(), home.metadata_directory.clone());
+        let credentials = Credentials::load(os, config, &security, &directory, &published)?;
+        security.follow(home.node, &published);
+        let node = Node { config: Arc::clone(config), cluster_id, directory, dialer: security.to_controllers() };
         let (controller, running) = Controller::start_node(os, node, options, &published).await?;
         let link = Arc::new(Link::new(os.clone(), controller.clone(), home.node));
         let standing = Arc::new(Standing::default());
@@ -85,6 +103,8 @@ impl Cluster {
             forward: Forward::new(os.clone(), controller.clone()).of_member(Arc::clone(&link), Arc::clone(&standing)),
             controller,
             link,
+            security,
+            credentials,
             os: os.clone(),
             config: Arc::clone(config),
             incarnation: os.entropy.uuid(),

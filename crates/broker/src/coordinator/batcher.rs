@@ -99,7 +99,7 @@ impl<C: Call> Lane<C> {
         };
         let Some(address) = broker.cluster.peer_address(&broker.image(), to) else { return };
         let idle = idle.filter(|peer| *peer.address() == address);
-        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.os.clone(), address, "transaction-coordinator"));
+        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, "transaction-coordinator"));
         let request = C::request(calls);
         let response = tokio::select! {
             biased;

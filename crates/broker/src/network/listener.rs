@@ -293,6 +293,9 @@ pub(super) fn report_end(broker: &Broker, peer: SocketAddr, end: &End) {
     if let End::Encode { .. } = end {
         // A reply that its version cannot carry is our own fault.
         tracing::error!(%peer, reason = %end, "reply_not_encoded");
+    } else if let End::Authentication(reason) = end {
+        broker.metrics.authentications_failed.increment();
+        tracing::info!(%peer, %reason, "authentication_failed");
     } else if end.is_clients_fault() {
         broker.metrics.connections_failed.increment();
         tracing::info!(%peer, reason = %end, "connection_closed");

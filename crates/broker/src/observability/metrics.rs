@@ -74,6 +74,10 @@ metrics! {
     connections_delayed: Counter = "milena_connections_delayed_total", kafka "kafka.server:type=socket-server-metrics,name=connection-accept-throttle-time";
     /// Connections that were ended because of what came over them: a frame that is too large, unknown or broken.
     connections_failed: Counter = "milena_connections_failed_total";
+    /// TLS handshakes and SASL logins that established a principal, including re-authentications.
+    authentications: Counter = "milena_authentications_total", kafka "kafka.server:type=socket-server-metrics,name=successful-authentication-total";
+    /// Connections that were closed because their TLS handshake or SASL login failed or stalled, or their session had ended.
+    authentications_failed: Counter = "milena_authentications_failed_total", kafka "kafka.server:type=socket-server-metrics,name=failed-authentication-total";
 
     /// Requests that were read whole, by API and version.
     requests: ByVersion = "milena_requests_total", kafka "kafka.network:type=RequestMetrics,name=RequestsPerSec";

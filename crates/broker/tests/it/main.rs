@@ -4,6 +4,7 @@ mod administration;
 mod adopted;
 mod adopted_directory;
 mod allocations;
+mod authentication;
 mod authorization;
 mod believed_records;
 mod cleaner;

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! carried    topics with their ids and epochs, configs of topics, brokers, groups and client metrics, client quotas, ACLs,
-//!            SCRAM credentials, the next producer id, the broker's registration, feature levels
+//!            SCRAM credentials, delegation tokens, the next producer id, the broker's registration, feature levels
 //! lowered    feature levels to what this build serves
 //! dropped    settings that this release does not take (`message.format.version`), each by name; registrations of controllers, eligible leader replicas (the one replica is in sync), unfinished metadata transactions
 //! ```
@@ -63,7 +63,6 @@ pub struct Adoption {
 #[derive(Debug, Clone, Default)]
 struct State {
     image: Image,
-    tokens: BTreeSet<String>,
     /// Kafka's number of the state of a migration from ZooKeeper.
     migration: i8,
 }
@@ -204,12 +203,6 @@ impl Adoption {
             Wire::BeginTransaction(_) => self.before = Some(Box::new(self.state.clone())),
             Wire::EndTransaction(_) => self.before = None,
             Wire::AbortTransaction(_) => self.undo(),
-            Wire::DelegationToken(token) => {
-                self.state.tokens.insert(token.token_id);
-            }
-            Wire::RemoveDelegationToken(token) => {
-                self.state.tokens.remove(&token.token_id);
-            }
             Wire::ZkMigrationState(state) => self.state.migration = state.zk_migration_state,
             // What controllers there are is said by the voters; what may lead is the one replica.
             Wire::RegisterController(_) | Wire::ClearElr(_) => {}
@@ -317,6 +310,7 @@ impl Adoption {
                 value: Some(*value),
             }));
         }
+        facts.extend(image.delegation_tokens().cloned().map(Record::DelegationToken));
         for (user, credential) in image.scram_credentials() {
             carried.credentials += 1;
             facts.push(Record::Scram { user: user.clone(), credential: Some(credential.as_ref().clone()) });
@@ -330,7 +324,7 @@ impl Adoption {
     }
 
     fn obstacles(&self, layout: &Layout) -> Vec<Obstacle> {
-        let State { image, tokens, migration } = &self.state;
+        let State { image, migration } = &self.state;
         let brokers: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != self.node).collect();
         let others = |voters: &BTreeSet<BrokerId>| voters.iter().copied().filter(|id| *id != self.node).collect::<Vec<_>>();
         let voters = self.voters.as_ref().map(others).unwrap_or_default();
@@ -342,7 +336,6 @@ impl Adoption {
         found.extend((!voters.is_empty()).then_some(Obstacle::Voters { others: voters }));
         found.extend((!brokers.is_empty()).then_some(Obstacle::Brokers { others: brokers }));
         found.extend((!self.has_authorizer && !image.acls().is_empty()).then_some(Obstacle::Acls { count: image.acls().len() }));
-        found.extend((!tokens.is_empty()).then_some(Obstacle::DelegationTokens { count: tokens.len() }));
         found.extend(tiered(image));
         found.extend(image.topics().find_map(|topic| gap(topic)));
         found.extend(self.replicas_elsewhere());

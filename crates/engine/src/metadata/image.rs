@@ -12,7 +12,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::metadata::record::{
     BrokerChange, BrokerRegistration, DirectoryId, PartitionChange, PartitionRegistration, Record, RecoveryState,
 };
-use crate::metadata::{Acls, ConfigKind, ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
+use crate::metadata::{Acls, ConfigKind, ConfigResource, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 /// A registered broker.
@@ -33,6 +33,7 @@ pub struct Image {
     configs: RedBlackTreeMapSync<ConfigResource, Arc<BTreeMap<String, String>>>,
     client_quotas: RedBlackTreeMapSync<QuotaEntity, Arc<BTreeMap<String, QuotaValue>>>,
     scram: RedBlackTreeMapSync<ScramUser, Arc<ScramCredential>>,
+    tokens: RedBlackTreeMapSync<String, DelegationToken>,
     next_producer_id: ProducerId,
 }
 
@@ -90,6 +91,7 @@ impl Default for Image {
             configs: RedBlackTreeMapSync::new_sync(),
             client_quotas: RedBlackTreeMapSync::new_sync(),
             scram: RedBlackTreeMapSync::new_sync(),
+            tokens: RedBlackTreeMapSync::new_sync(),
             next_producer_id: ProducerId(0),
         }
     }
@@ -195,6 +197,24 @@ impl Image {
         self.scram.iter()
     }
 
+    pub fn scram_credential(&self, user: &ScramUser) -> Option<&Arc<ScramCredential>> {
+        self.scram.get(user)
+    }
+
+    /// An expired token stays until the controller removes it.
+    pub fn delegation_token(&self, id: &str) -> Option<&DelegationToken> {
+        self.tokens.get(id)
+    }
+
+    /// In the order of their ids.
+    pub fn delegation_tokens(&self) -> impl Iterator<Item = &DelegationToken> {
+        self.tokens.values()
+    }
+
+    pub(super) fn delegation_token_count(&self) -> usize {
+        self.tokens.size()
+    }
+
     /// Level in force; 0: none.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
@@ -234,6 +254,10 @@ impl Image {
             Record::Scram { user, credential: Some(credential) } => self.scram.insert_mut(user.clone(), Arc::new(credential.clone())),
             Record::Scram { user, credential: None } => {
                 self.scram.remove_mut(user);
+            }
+            Record::DelegationToken(token) => self.tokens.insert_mut(token.id.clone(), token.clone()),
+            Record::RemoveDelegationToken { id } => {
+                self.tokens.remove_mut(id);
             }
             Record::FeatureLevel { name, level: 0 } => {
                 self.features.remove_mut(name);
@@ -416,6 +440,7 @@ impl Delta {
                 self.configs.insert(resource.clone());
             }
             Record::FeatureLevel { .. } => self.features = true,
+            Record::DelegationToken(_) | Record::RemoveDelegationToken { .. } => {}
             Record::ClientQuota { .. } | Record::Scram { .. } | Record::ProducerIds { .. } | Record::NoOp => {}
         }
         image.apply(record);

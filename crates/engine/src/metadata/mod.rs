@@ -16,7 +16,7 @@
 //! - M6: every ISR and ELR member holds all committed records, and no replica is in both.
 //!
 //! Reading order: `record`, `image`, `topics`, `placement`, `more_partitions`, `partitions`, `isr`, `elections`, `reassignments`,
-//! `brokers`, `sessions`, `heartbeats`, `recovery`, `timers`, `directories`, `configs`, `acls`, `quotas`, `scram`, `features`, `producer_ids`;
+//! `brokers`, `sessions`, `heartbeats`, `recovery`, `timers`, `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `producer_ids`;
 //! apart from all: `adoption`.
 
 mod acls;
@@ -42,6 +42,7 @@ mod scram;
 mod sessions;
 mod snapshot;
 mod timers;
+mod tokens;
 mod topics;
 
 #[cfg(test)]
@@ -78,7 +79,8 @@ pub use record::{
     RecoveryState, SecurityProtocol, decode_entry, encode_entry,
 };
 pub use recovery::LogPosition;
-pub use scram::{ScramCredential, ScramMechanism, ScramUser};
+pub use scram::{NoSuchCredential, ScramCredential, ScramMechanism, ScramUser};
+pub use tokens::{DelegationToken, TokenError, TokenRequest};
 pub(crate) use topics::TOPIC_NAME_MAX;
 pub use topics::{
     AssignmentError, ConfigSetting, CreateTopic, CreateTopicError, CreateTopics, CreateTopicsResult, CreatedTopic, DeleteTopicError,
@@ -124,6 +126,9 @@ pub enum Request {
         broker_epoch: i64,
         loss: ConnectionLoss,
     },
+    /// Sets credentials, or deletes them for `None`.
+    AlterScram(Vec<(ScramUser, Option<ScramCredential>)>),
+    DelegationToken(TokenRequest),
 }
 
 /// What a waiter is told when the decision's records are committed.
@@ -161,6 +166,9 @@ pub enum Reply {
     /// One result per replica, in the order asked.
     AssignDirectoriesInEpoch(Result<Vec<Result<(), AssignDirectoryError>>, BrokerEpochError>),
     ConnectionLost,
+    /// One result per change, in the order asked.
+    AlterScram(Vec<Result<(), NoSuchCredential>>),
+    DelegationToken(Result<DelegationToken, TokenError>),
 }
 
 /// Facts to append as one entry, and who is to be told what once it is committed.
@@ -232,6 +240,8 @@ impl Metadata {
             Request::DeleteAcls(filters) => self.delete_acls(&filters),
             Request::AlterConfigs(ask) => self.alter_configs(&ask),
             Request::AlterClientQuotas(ask) => self.alter_client_quotas(&ask),
+            Request::AlterScram(changes) => self.alter_scram(changes),
+            Request::DelegationToken(ask) => self.delegation_token(now.wall, ask),
             Request::AllocateProducerIds { broker, broker_epoch } => self.allocate_producer_ids(broker, broker_epoch),
             Request::ElectLeaders(ask) => self.elect_leaders(&ask),
             Request::ReassignPartitions(ask) => self.reassign_partitions(&ask),

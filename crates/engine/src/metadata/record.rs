@@ -6,7 +6,7 @@
 
 mod codec;
 
-use crate::metadata::{Acl, AclId, ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
+use crate::metadata::{Acl, AclId, ConfigResource, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 pub use codec::{EntryError, decode_entry, encode_entry};
@@ -63,6 +63,11 @@ pub enum Record {
         next: ProducerId,
     },
     NoOp,
+    /// Creates a token, or replaces the one with its id.
+    DelegationToken(DelegationToken),
+    RemoveDelegationToken {
+        id: String,
+    },
 }
 
 /// Identity of a log directory (`directory.id` of its meta.properties).

@@ -29,6 +29,7 @@ impl Image {
         let credentials = self
             .scram_credentials()
             .map(|(user, credential)| Record::Scram { user: user.clone(), credential: Some(credential.as_ref().clone()) });
+        let credentials = credentials.chain(self.delegation_tokens().cloned().map(Record::DelegationToken));
         let producer_ids = Record::ProducerIds { broker: BrokerId(-1), broker_epoch: -1, next: self.next_producer_id() };
         features.chain(brokers).chain(topics).chain(acls).chain(configs).chain(quotas).chain(credentials).chain([producer_ids])
     }

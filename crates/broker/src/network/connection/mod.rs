@@ -14,7 +14,9 @@
 //! C3: an append turn is never held across an await. C4: a throttled connection begins no request until its throttle time is over.
 
 pub mod head;
+mod login;
 pub mod receive;
+mod sasl;
 mod scope;
 mod scratch;
 
@@ -31,6 +33,7 @@ use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::{DecodeError, EncodeError};
 
 use self::head::{Head, HeadError};
+pub use self::login::AuthenticationError;
 use self::receive::{FrameError, Receive, Room};
 pub(crate) use self::scope::Scope;
 use crate::api::access::{Operation, Resource};
@@ -41,6 +44,7 @@ use crate::api::{self, fetch, produce};
 use crate::controller::is_quorum_request;
 use crate::replica::partition::turn::Turns;
 use crate::runtime::shutdown::Stopping;
+use crate::runtime::transport::Transport;
 use crate::runtime::waiters::{Registration, Signal};
 
 /// Requests of one connection that may wait for their reply at once (Java clients send five).
@@ -81,12 +85,17 @@ pub enum End {
     UnansweredFailure,
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Authentication(#[from] AuthenticationError),
 }
 
 impl End {
     /// Whether the client did something that an operator may want to see.
     pub fn is_clients_fault(&self) -> bool {
-        matches!(self, Self::Frame(_) | Self::Head(_) | Self::Decode { .. } | Self::NotServed(_) | Self::Stalled { .. })
+        matches!(
+            self,
+            Self::Frame(_) | Self::Head(_) | Self::Decode { .. } | Self::NotServed(_) | Self::Stalled { .. } | Self::Authentication(_)
+        )
     }
 }
 
@@ -136,7 +145,11 @@ pub(crate) struct Connection {
     scope: Scope,
     facts: Facts,
     caller: Caller,
-    stream: Stream,
+    /// `None` on a listener without SASL.
+    sasl: Option<Box<login::Sasl>>,
+    /// From then on, requests go to `login`.
+    session_ends: Monotonic,
+    stream: Transport,
     signal: Arc<Signal>,
     registration: Registration,
     receive: Receive,
@@ -173,7 +186,9 @@ impl Connection {
             scope,
             facts,
             caller: Caller::new(Principal::ANONYMOUS),
-            stream,
+            sasl: None,
+            session_ends: login::NEVER,
+            stream: Transport::plain(stream),
             signal,
             registration,
             receive,
@@ -232,6 +247,9 @@ impl Connection {
     }
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, End> {
+        if self.broker.cluster.security.is_secured(&self.facts.listener) {
+            Box::pin(self.log_in()).await?;
+        }
         loop {
             // Who always has more to say lets the others of this thread have their turn too.
             tokio::task::coop::consume_budget().await;
@@ -278,7 +296,7 @@ impl Connection {
     /// stops.
     async fn send(&mut self) -> Result<(), End> {
         let Self { broker, scope, output, stream, last_heard, .. } = self;
-        output.send_now(stream)?;
+        output.send_now_on(stream)?;
         if output.is_empty() {
             return Ok(());
         }
@@ -286,7 +304,7 @@ impl Connection {
             let limit = broker.config.connections.max_idle;
             tokio::select! {
                 biased;
-                sent = output.send_piece(stream, broker) => sent?,
+                sent = output.send_piece_on(stream, broker) => sent?,
                 () = last_words(broker, scope.stopping(broker)) => return Err(End::Stopping),
                 () = silence(broker, limit) => return Err(End::Idle),
             }
@@ -311,8 +329,12 @@ impl Connection {
         let now = self.just_read.take().unwrap_or_else(|| self.broker.now());
         while self.ring.len() < RING_MAX && !self.caller.meters().is_muted() {
             let Some(range) = self.receive.next_frame()? else { break };
-            if self.scope.kind() == ListenerKind::Controller {
-                return Ok(Stopped::AtSingle(range));
+            if self.scope.kind() == ListenerKind::Controller || now.monotonic >= self.session_ends {
+                if self.ring.is_empty() {
+                    return Ok(Stopped::AtSingle(range));
+                }
+                self.receive.untake(&range);
+                break;
             }
             let frame = &mut self.receive.bytes()[range.clone()];
             let head = Head::parse(frame)?;
@@ -371,11 +393,16 @@ impl Connection {
         let frame = self.receive.take_out(range);
         // What is answered already does not wait with it.
         self.send().await?;
-        if self.scope.kind() == ListenerKind::Controller && is_quorum_request(frame.content()) {
-            return self.handle_quorum_request(frame.content()).await;
+        match frame.content() {
+            frame if self.is_for_login(frame) => Box::pin(self.on_login_frame(frame)).await,
+            frame if self.scope.kind() == ListenerKind::Controller && is_quorum_request(frame) => self.handle_quorum_request(frame).await,
+            frame => self.handle_frame(frame).await,
         }
+    }
+
+    async fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
         let Self { broker, scope, facts, caller, output, last_heard, .. } = self;
-        let head = Head::parse(frame.content())?;
+        let head = Head::parse(frame)?;
         // ApiVersions has no quota, and is served before the login.
         if head.key != ApiKey::ApiVersions {
             caller.begin_request(broker, head.client_id);
@@ -391,7 +418,7 @@ impl Connection {
         broker.metrics.requests.count(key, asked_version);
         let handled = tokio::select! {
             biased;
-            handled = handle(&context, &frame.content()[head.body..], output.encoder()) => handled,
+            handled = handle(&context, &frame[head.body..], output.encoder()) => handled,
             // Who waits for others (a group, an acknowledgement) is not waited for by a broker that stops.
             _ = scope.stopping(broker).begun() => return Err(End::Stopping),
         };

@@ -205,6 +205,16 @@ fn cluster(version: i16) -> Vec<Case> {
                 resource_type_filter: 2, resource_name_filter: None, principal_filter: None, host_filter: None, operation: 1, permission_type: 1,
             },
         } => denied),
+        case!(SaslHandshake { mechanism: "PLAIN".to_owned() } => Expected::Served),
+        case!(SaslAuthenticate {} => Expected::Served),
+        case!(DescribeUserScramCredentials {} => denied),
+        case!(AlterUserScramCredentials {
+            upsertions: one! { name: "u".to_owned(), mechanism: 1, iterations: 4096, salt: vec![1].into(), salted_password: vec![1; 32].into() },
+        } => denied),
+        case!(CreateDelegationToken {} => ErrorCode::DelegationTokenRequestNotAllowed),
+        case!(RenewDelegationToken {} => Expected::Served),
+        case!(ExpireDelegationToken {} => Expected::Served),
+        case!(DescribeDelegationToken {} => ErrorCode::DelegationTokenRequestNotAllowed),
         case!(DescribeClientQuotas {} => denied),
         case!(AlterClientQuotas {
             entries: one! {

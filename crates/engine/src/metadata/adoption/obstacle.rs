@@ -32,7 +32,8 @@ pub enum Obstacle {
         "there are {count} access control entries, and without an authorizer what they protect would be open; set authorizer.class.name, or remove them with kafka-acls.sh first"
     )]
     Acls { count: usize },
-    #[error("there are {count} delegation tokens, which this release does not have; expire them with kafka-delegation-tokens.sh first")]
+    /// Not produced: tokens are carried.
+    #[error("there are {count} delegation tokens")]
     DelegationTokens { count: usize },
     #[error(
         "records of {} are in tiered storage (remote.storage.enable), which this release cannot read; bring them back, or delete the topics, first",

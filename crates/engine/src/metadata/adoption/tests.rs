@@ -263,13 +263,6 @@ fn every_obstacle_is_told_with_what_to_do() {
         (with(vec![feature("time.travel.version", 1)]), "feature time.travel.version is at level 1"),
         (with(vec![broker(2), broker(3)]), "broker 2, 3 is registered too"),
         (with(vec![access_control_entry(id)]), "1 access control entries"),
-        (
-            with(vec![Wire::DelegationToken(wire::delegation_token_record::DelegationTokenRecord {
-                token_id: "t".to_owned(),
-                ..Default::default()
-            })]),
-            "1 delegation tokens",
-        ),
         (with(vec![config(ConfigKind::Topic, "orders", TIERED, "true")]), "records of orders are in tiered storage"),
         (with(vec![Wire::Partition(partition(1, &[1, 2]))]), "1 partitions have replicas on other nodes, orders-1 on 1, 2"),
         (with(vec![Wire::Partition(partition(7, &[1]))]), "not numbered without gaps"),

@@ -12,6 +12,7 @@
 
 use milena_protocol::records::cluster_metadata::ClusterMetadataRecord as Wire;
 use milena_protocol::records::cluster_metadata::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use milena_protocol::records::cluster_metadata::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use milena_protocol::records::cluster_metadata::{
     broker_registration_change_record::BrokerRegistrationChangeRecord, client_quota_record as quota, config_record::ConfigRecord,
     feature_level_record::FeatureLevelRecord, no_op_record::NoOpRecord, partition_change_record::PartitionChangeRecord,
@@ -157,6 +158,10 @@ impl From<&Record> for Wire {
                 next_producer_id: next.get(),
                 ..Default::default()
             }),
+            Record::DelegationToken(token) => Self::DelegationToken(token.clone().into()),
+            Record::RemoveDelegationToken { id } => {
+                Self::RemoveDelegationToken(RemoveDelegationTokenRecord { token_id: id.clone(), ..Default::default() })
+            }
             Record::NoOp => Self::NoOp(NoOpRecord::default()),
         }
     }
@@ -211,12 +216,12 @@ impl TryFrom<Wire> for Record {
                 Self::Scram { user: ScramUser { name: wire.name, mechanism: scram_mechanism(wire.mechanism)? }, credential: None }
             }
             Wire::NoOp(_) => Self::NoOp,
-            Wire::DelegationToken(_)
-            | Wire::ZkMigrationState(_)
+            Wire::DelegationToken(token) => Self::DelegationToken(token.into()),
+            Wire::RemoveDelegationToken(gone) => Self::RemoveDelegationToken { id: gone.token_id },
+            Wire::ZkMigrationState(_)
             | Wire::BeginTransaction(_)
             | Wire::EndTransaction(_)
             | Wire::AbortTransaction(_)
-            | Wire::RemoveDelegationToken(_)
             | Wire::RegisterController(_)
             | Wire::ClearElr(_) => return Err(EntryError::UnknownKind),
         })

@@ -73,6 +73,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(transactions, "transactions", Some("kafka-transactions"), Succeeds),
     tool!(configs, "configs", Some("kafka-configs"), Fails),
     tool!(acls, "acls", Some("kafka-acls"), Fails, stdout("Error while executing ACL command: ", 1)),
+    tool!(delegation_tokens, "tokens", Some("kafka-delegation-tokens"), Fails),
     tool!(get_offsets, "offsets", Some("kafka-get-offsets"), Fails),
     tool!(delete_records, "delete-records", Some("kafka-delete-records"), Fails),
     tool!(reassign, "reassign", Some("kafka-reassign-partitions"), Fails, stdout("Error: ", 1)),

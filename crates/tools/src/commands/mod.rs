@@ -12,6 +12,7 @@ pub(crate) mod console_consumer;
 pub(crate) mod console_producer;
 pub(crate) mod consumer_groups;
 pub(crate) mod consumer_perf;
+pub(crate) mod delegation_tokens;
 pub(crate) mod delete_records;
 pub(crate) mod doctor;
 pub(crate) mod dump_log;

@@ -29,6 +29,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Kafka's tools", |root| outside::tools(root, &[])),
         ("our tools", |root| outside::tools(root, &["--own-tools"])),
         ("Kafka's storage", |root| outside::storage(root, &[])),
+        ("Java logins", outside::security),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
         ("Rust client", |root| client(root, &["mixed", "outside"])),
         ("Rust client on Kafka", |root| client(root, &["--kafka", "suite", "mixed"])),

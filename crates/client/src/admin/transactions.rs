@@ -66,7 +66,7 @@ pub struct TransactionDescription {
     pub timeout_ms: i32,
     /// When the latest transaction started, in milliseconds since 1970.
     pub start_time: Option<i64>,
-    /// The partitions that still need a marker, in order.
+    /// The partitions of the open transaction, in order.
     pub partitions: Vec<TopicPartition>,
 }
 

@@ -1,4 +1,4 @@
-//! Transaction markers: the coordinator's task that delivers them, and the leader's append.
+//! Transaction markers: their delivery by the coordinator, and the leader's append.
 //!
 //! A delivery repeats until each partition has committed its marker or has been deleted, and then completes the transaction. It stops
 //! early only when its shard is reloaded or moves, because the next coordinator delivers all the markers again.
@@ -9,9 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use milena_engine::log::transactions::MarkerEpoch;
 use milena_engine::transaction::{Identity, Markers, Outcome, Partitions, Protocol, Request};
 use milena_engine::types::{BrokerId, Offset, PartitionIndex};
@@ -29,7 +27,6 @@ use crate::replica::partition::Partition;
 use crate::replica::partition::role::Tenure;
 use crate::replica::partition::transactions::IncomingMarker;
 use crate::replica::partition::turn::Turns;
-use crate::runtime::caught::caught;
 use crate::runtime::refusal::Refusal;
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
@@ -56,32 +53,20 @@ pub(crate) struct AppendedMarker {
     end: Offset,
 }
 
+/// The markers of one transaction, ready to be sent.
+#[derive(Debug)]
+pub(crate) struct Delivery(Committed<Markers>);
+
 /// The result of one partition.
 type Written = (Arc<str>, PartitionIndex, ErrorCode);
 
 impl Coordinator {
-    /// Delivers the markers of all shards until the broker stops.
-    pub(crate) async fn deliver_markers(&self, broker: &Replicas) {
-        let mut deliveries = FuturesUnordered::new();
-        let mut stopping = std::pin::pin!(broker.stopping.begun());
-        loop {
-            tokio::select! {
-                biased;
-                _ = &mut stopping => return,
-                Some(finished) = deliveries.next() => {
-                    if Option::is_none(&finished) {
-                        // The transaction would stay open for as long as this broker coordinates it.
-                        return broker.stopping.fail("the delivery of transaction markers panicked".to_owned());
-                    }
-                }
-                committed = self.transactions.outbox.take() => {
-                    deliveries.extend(committed.into_iter().map(|committed| caught(self.deliver(broker, committed))));
-                }
-            }
-        }
+    /// Waits for transactions whose outcome is committed. Cancel-safe.
+    pub(crate) async fn next_deliveries(&self) -> impl Iterator<Item = Delivery> + use<> {
+        self.transactions.outbox.take().await.into_iter().map(Delivery)
     }
 
-    async fn deliver(&self, broker: &Replicas, committed: Committed<Markers>) {
+    pub(crate) async fn deliver(&self, broker: &Replicas, Delivery(committed): Delivery) {
         let Committed { effect: Markers { id, producer, outcome, protocol, mut partitions }, partition, coordinator_epoch, lease } =
             committed;
         let marker = Marker { producer, outcome, protocol, coordinator_epoch: coordinator_epoch.get() };

@@ -174,6 +174,10 @@ impl Machine for TransactionShard {
     }
 
     fn take_back(&mut self, now: Now, decision: Decision) -> Vec<Waiter> {
+        if let Some(id) = &decision.timed_out {
+            let hint = "check the in-sync replicas and max.message.bytes of __transaction_state";
+            tracing::warn!(transactional_id = ?id, hint, "transaction_abort_not_written");
+        }
         self.take_back(now, decision)
     }
 

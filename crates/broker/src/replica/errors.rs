@@ -56,7 +56,7 @@ impl From<TransactionError> for Refusal {
     fn from(error: TransactionError) -> Self {
         let code = match error {
             TransactionError::NotInTransaction { .. } | TransactionError::AnotherIsOpen { .. } => ErrorCode::InvalidTxnState,
-            TransactionError::LeaderEpochChanged => ErrorCode::NotLeaderOrFollower,
+            TransactionError::Unverified => ErrorCode::NotLeaderOrFollower,
             TransactionError::FirstSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             TransactionError::FencedProducer { .. } => ErrorCode::InvalidProducerEpoch,
             TransactionError::FencedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,

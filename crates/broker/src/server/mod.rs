@@ -10,6 +10,7 @@
 mod cluster_events;
 mod controller_listeners;
 mod disk_watchdog;
+mod marker_delivery;
 mod membership;
 mod request_memory;
 pub mod scrape;
@@ -193,8 +194,7 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
     }
     let coordinating = Arc::clone(broker);
     replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
-    let delivering = Arc::clone(broker);
-    tasks.spawn(async move { delivering.coordinator.deliver_markers(&delivering).await });
+    tasks.spawn(marker_delivery::run(Arc::clone(broker)));
     tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;

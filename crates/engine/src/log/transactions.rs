@@ -47,8 +47,9 @@ pub enum TransactionError {
     NotInTransaction { producer: ProducerId },
     #[error("producer {producer} has another transaction open since offset {first_offset}")]
     AnotherIsOpen { producer: ProducerId, first_offset: Offset },
-    #[error("the leader epoch changed while the transaction was being verified")]
-    LeaderEpochChanged,
+    /// The leadership changed, or the open transaction ended, after the leader had decided what to verify. A retry is verified again.
+    #[error("the partition changed while the transaction was being verified")]
+    Unverified,
     #[error("the first batch of producer {producer} in a transaction has sequence {found} instead of 0")]
     FirstSequence { producer: ProducerId, found: Sequence },
     #[error("stale epoch {found} of producer {producer}: the partition is at epoch {current}")]
@@ -138,7 +139,7 @@ impl Log {
         }
         let guard = match verification {
             _ if !header.has_producer_id() => return Err(TransactionError::NotInTransaction { producer }),
-            Verification::None => return Err(TransactionError::NotInTransaction { producer }),
+            Verification::None => return Err(TransactionError::Unverified),
             Verification::Disabled => return Ok(()),
             Verification::ConfirmedFromZero(_) if known.is_none() && header.base_sequence != 0 => {
                 return Err(TransactionError::FirstSequence { producer, found: Sequence(header.base_sequence) });
@@ -146,7 +147,7 @@ impl Log {
             Verification::Confirmed(guard) | Verification::ConfirmedFromZero(guard) => guard,
         };
         if guard.leader_epoch != leader_epoch {
-            return Err(TransactionError::LeaderEpochChanged);
+            return Err(TransactionError::Unverified);
         }
         let has_ended = known.and_then(|known| known.same_epoch_marker).is_some_and(|marker| marker >= guard.end);
         if has_ended { Err(TransactionError::NotInTransaction { producer }) } else { Ok(()) }

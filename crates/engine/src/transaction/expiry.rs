@@ -22,9 +22,10 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    /// Restarts a sweep in progress, no earlier than `until`.
+    /// Pauses a sweep in progress. It continues after the IDs whose write failed, so they cannot hold up the others; the next sweep
+    /// visits them again.
     pub(super) fn postpone(&mut self, until: Monotonic) {
-        if self.after.take().is_some() {
+        if self.after.is_some() {
             self.due = Some(until);
         }
     }

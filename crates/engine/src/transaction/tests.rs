@@ -272,12 +272,26 @@ fn failed_writes_of_the_coordinator_are_repeated() {
     assert_eq!(abort.timed_out.as_deref(), Some(ID));
     harness.shard.take_back(harness.now, abort);
     assert!(harness.shard.next_deadline() > Some(harness.now.monotonic));
-    harness.pass(Duration::from_secs(1));
+    harness.pass(Duration::from_secs(11));
     assert_eq!(harness.state(), Prepare(Abort));
     let completion = harness.shard.decide(harness.now, Request::MarkersWritten { id: ID.into() });
     harness.shard.take_back(harness.now, completion);
     harness.pass(Duration::from_secs(1));
     assert_eq!((harness.state(), harness.markers.len()), (Complete(Abort), 1));
+}
+
+#[test]
+fn an_abort_that_cannot_be_written_does_not_hold_up_the_others() {
+    let mut harness = Harness::in_state(Ongoing, 0, V1);
+    let producer = harness.ask_as("second", Operation::Init { timeout_ms: 60_000, current: None }).unwrap();
+    harness.ask_as("second", Operation::Add { producer, partitions: partitions(&[0]) }).unwrap();
+    harness.pass(Duration::from_secs(59));
+    for expected in [ID, "second"] {
+        harness.now.monotonic = harness.shard.next_deadline().unwrap();
+        let abort = harness.shard.on_deadline(harness.now);
+        assert_eq!(abort.timed_out.as_deref(), Some(expected));
+        harness.shard.take_back(harness.now, abort);
+    }
 }
 
 #[test]

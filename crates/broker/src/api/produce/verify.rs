@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_engine::log::transactions::{Verification, VerificationGuard};
 use milena_engine::transaction::{Identity, Partitions, Protocol};
-use milena_engine::types::{PartitionIndex, TopicId};
+use milena_engine::types::{Monotonic, PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
 use milena_protocol::batch::BatchHeader;
 use milena_protocol::messages::produce_request::ProduceRequestView;
@@ -29,9 +30,20 @@ use crate::runtime::refusal::Refusal;
 pub(crate) struct Verifier {
     /// For the next Produce request.
     ready: Option<Verified>,
-    /// The first sequence of each batch that the client will send again because its verification failed. A partition accepts any
-    /// sequence from an unknown producer, so the batches pipelined behind such a batch have to be refused here.
-    retries: BTreeMap<(TopicId, PartitionIndex), (Identity, i32)>,
+    /// The latest batch that was verified for each partition. A partition accepts any sequence from an unknown producer, so if that
+    /// batch has failed, those pipelined behind it have to be refused here.
+    first_batches: BTreeMap<(TopicId, PartitionIndex), Earlier>,
+}
+
+/// How soon a pipelined request follows one that was verified. A producer that is unknown to the partition later on has expired.
+const PIPELINE_WINDOW: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Earlier {
+    producer: Identity,
+    sequence: i32,
+    /// `None` once the batch is known to have failed with a temporary error.
+    until: Option<Monotonic>,
 }
 
 /// What a request needs confirmed.
@@ -108,10 +120,11 @@ impl Verifier {
         }
         let enlistment = Enlistment { id, producer, partitions, verify_only: protocol == Protocol::V1 };
         let min_epoch = batches.iter().map(|batch| batch.guard.coordinator_epoch()).max().unwrap_or(-1);
+        let started = broker.monotonic();
         let enlisted = broker.coordinator.verify(broker, enlistment, min_epoch).await;
-        let mut verified = Verified::default();
+        let (mut verified, times) = (Verified::default(), (started, broker.monotonic()));
         for batch in &batches {
-            let result = match self.in_order(producer, batch, enlisted.code(&batch.partition.topic, batch.partition.index)) {
+            let result = match self.in_order(times, producer, batch, enlisted.code(&batch.partition.topic, batch.partition.index)) {
                 ErrorCode::None => Ok(verification::confirmed(broker, protocol, batch.guard)),
                 code => Err(refusal(code, version)),
             };
@@ -126,17 +139,23 @@ impl Verifier {
     }
 
     /// Returns the coordinator's `code`, or a temporary error if an earlier batch has yet to be sent again.
-    fn in_order(&mut self, producer: Identity, batch: &FirstBatch, code: ErrorCode) -> ErrorCode {
+    fn in_order(&mut self, (started, now): (Monotonic, Monotonic), producer: Identity, batch: &FirstBatch, code: ErrorCode) -> ErrorCode {
         let key = (batch.partition.topic_id, batch.partition.index);
-        let is_behind_retry = self.retries.get(&key).is_some_and(|(of, sequence)| *of == producer && *sequence < batch.sequence)
-            && batch.partition.look(|log, _| log.producers().get(producer.id).is_none()).unwrap_or(false);
-        if is_behind_retry {
+        let is_unknown = || batch.partition.look(|log, _| log.producers().get(producer.id).is_none()).unwrap_or(false);
+        if let Some(earlier) = self.first_batches.get_mut(&key)
+            && earlier.producer == producer
+            && earlier.sequence < batch.sequence
+            && earlier.until.is_none_or(|until| started < until)
+            && is_unknown()
+        {
+            earlier.until = None;
             return if code == ErrorCode::None { ErrorCode::CoordinatorNotAvailable } else { code };
         }
-        if is_temporary(code) {
-            self.retries.insert(key, (producer, batch.sequence));
+        if code == ErrorCode::None || is_temporary(code) {
+            let until = (code == ErrorCode::None).then_some(now + PIPELINE_WINDOW);
+            self.first_batches.insert(key, Earlier { producer, sequence: batch.sequence, until });
         } else {
-            self.retries.remove(&key);
+            self.first_batches.remove(&key);
         }
         code
     }

@@ -72,9 +72,9 @@ impl Shard<GroupShard> {
 }
 
 fn refusal_of(refused: Refused) -> Refusal {
-    use milena_engine::log::transactions::TransactionError::LeaderEpochChanged;
+    use milena_engine::log::transactions::TransactionError::Unverified;
     match refused {
-        Refused::Append(LeaderAppendError::Transaction(error)) if error != LeaderEpochChanged => error.into(),
+        Refused::Append(LeaderAppendError::Transaction(error)) if error != Unverified => error.into(),
         refused => refused.of_the_decision_alone().unwrap_or(CoordinatorError::NotCoordinator).into(),
     }
 }

@@ -80,14 +80,14 @@ fn an_open_transaction_survives_restarts_and_retention() {
 #[test]
 fn only_a_confirmed_batch_opens_a_transaction() {
     let mut partition = Partition::new(LogOptions::DEFAULT);
-    let (taken, unverified) = (guard(&partition, 0).unwrap(), Err(TransactionError::NotInTransaction { producer: PRODUCER }));
+    let (taken, unverified) = (guard(&partition, 0).unwrap(), Err(TransactionError::Unverified));
     assert_eq!(check(&partition, &data(0, 0), Verification::None), unverified);
     assert_eq!(check(&partition, &data(0, 0), Verification::Disabled), Ok(()));
     assert_eq!(check(&partition, &data(0, 5), Verification::Confirmed(taken)), Ok(()));
     let gap = TransactionError::FirstSequence { producer: PRODUCER, found: Sequence(5) };
     assert_eq!(check(&partition, &data(0, 5), Verification::ConfirmedFromZero(taken)), Err(gap));
     let of_another_leader = Verification::Confirmed(VerificationGuard { leader_epoch: LeaderEpoch(1), ..taken });
-    assert_eq!(check(&partition, &data(0, 0), of_another_leader), Err(TransactionError::LeaderEpochChanged));
+    assert_eq!(check(&partition, &data(0, 0), of_another_leader), unverified);
 
     partition.append(data(0, 0)).unwrap();
     assert_eq!((guard(&partition, 0), check(&partition, &data(0, 1), Verification::None)), (None, Ok(())));

@@ -2,7 +2,7 @@ use milena_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use milena_protocol::records::cluster_metadata as wire;
 use milena_protocol::records::control::voters_record::Voter;
 use milena_protocol::records::transaction_state::transaction_log_key::TransactionLogKey;
-use milena_protocol::records::transaction_state::transaction_log_value::TransactionLogValue;
+use milena_protocol::records::transaction_state::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use milena_protocol::{Encoder, Uuid};
 
 use super::transactions::Transactions;
@@ -376,7 +376,10 @@ fn only_hanging_transactions_are_obstacles() {
         TransactionLogKey { transactional_id: id.to_owned() }.encode_framed(&mut key).unwrap();
         let value = status.map(|transaction_status| {
             let mut value = Encoder::new();
-            TransactionLogValue { producer_id, transaction_status, ..TransactionLogValue::default() }.encode_framed(&mut value, 1).unwrap();
+            let topic = PartitionsSchema { topic: "a".to_owned(), partition_ids: vec![0, 1, 2], ..Default::default() };
+            let state =
+                TransactionLogValue { producer_id, transaction_status, transaction_partitions: Some(vec![topic]), ..Default::default() };
+            state.encode_framed(&mut value, 1).unwrap();
             value.buf
         });
         transactions.on_record(&key.buf, value.as_deref())
@@ -395,7 +398,7 @@ fn only_hanging_transactions_are_obstacles() {
     assert_eq!(transactions.on_record(&[0, 9], None), Ok(()), "of another kind");
     assert!(transactions.on_record(&[0, 0, 0], None).is_err());
 
-    for (partition, producer) in [("a-0", 4), ("a-1", 5), ("a-2", 6), ("b-1", 1), ("b-0", 9)] {
+    for (partition, producer) in [("a-0", 4), ("a-1", 5), ("a-2", 6), ("a-3", 4), ("b-1", 1), ("b-0", 9)] {
         let mut producers = Producers::default();
         for (producer_id, transactional) in [(producer, true), (100, false)] {
             let mut batch = BatchBuilder::new(BatchOptions {
@@ -413,7 +416,7 @@ fn only_hanging_transactions_are_obstacles() {
         transactions.on_partition(partition, &producers);
     }
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-    let expected = [Obstacle::HangingTransactions { partitions: names(&["b-0", "b-1"]) }];
+    let expected = [Obstacle::HangingTransactions { partitions: names(&["a-3", "b-0", "b-1"]) }];
     assert_eq!(transactions.obstacles(), expected, "what its coordinator knows of does not hang");
     assert_eq!(Transactions::default().obstacles(), []);
 }

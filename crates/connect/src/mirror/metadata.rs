@@ -1,10 +1,14 @@
-//! Keeps the target's topics, partitions and topic options in step with the source's, and divides the partitions among tasks.
+//! Keeps the target's topics, partitions, topic options and ACLs in step with the source's, and divides the partitions among tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::ErrorCode;
-use milena_client::admin::{Admin, ConfigChange, ConfigResource, ConfigSource};
+use milena_client::admin::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermissionType, AclResource, AclResourceType, Admin, ConfigChange, ConfigResource,
+    ConfigSource,
+};
+
 use regex::Regex;
 
 use super::flow::{End, Flow, SECONDS, TopicFilter};
@@ -33,6 +37,8 @@ pub(super) const OPTIONS: &[Key] = &[
         "target",
         "Whose defaults apply to options a topic does not set.",
     ),
+    Key::with_default("sync.topic.acls.enabled", Kind::Boolean, "true", "Whether the ACLs of topics are copied."),
+    Key::with_default("sync.topic.acls.interval.seconds", SECONDS, "600", "How often."),
     Key::optional("reverse.topics", Kind::Patterns, "The topics that the opposite flow copies under the same names. They are refused."),
     Key::optional("reverse.topics.exclude", Kind::Patterns, "The exceptions to reverse.topics."),
 ];
@@ -65,7 +71,8 @@ pub(super) async fn maintain(flow: &Flow, planner: &Planner) -> Result<()> {
         Ok(())
     };
     let options = repeat(flow.interval("sync.topic.configs"), "topic options", || mirror.sync_options());
-    tokio::try_join!(refresh, options).map(drop)
+    let acls = repeat(flow.interval("sync.topic.acls"), "ACLs", || mirror.sync_acls());
+    tokio::try_join!(refresh, options, acls).map(drop)
 }
 
 /// A failure is only logged, because records can be copied without this activity.
@@ -135,6 +142,32 @@ impl Mirror<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Only the mirror may write to a copy, so permission to write is left out and `ALL` becomes `READ`.
+    async fn sync_acls(&self) -> Result<()> {
+        let acls = match self.source.describe_acls(&AclFilter::any().resource_type(AclResourceType::Topic)).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(()),
+            acls => acls?,
+        };
+        let copy = |mut acl: Acl| {
+            let AclResource { pattern, name, .. } = &acl.resource;
+            if *pattern != AclPatternType::Literal || name == "*" || !self.flow.copies(&self.filter, name) {
+                return None;
+            }
+            acl.resource.name = self.flow.remote_name(name);
+            match (acl.permission, acl.operation) {
+                (AclPermissionType::Allow, AclOperation::Write) => return None,
+                (AclPermissionType::Allow, AclOperation::All) => acl.operation = AclOperation::Read,
+                _ => {}
+            }
+            Some(acl)
+        };
+        let copies: Vec<Acl> = acls.into_iter().filter_map(copy).collect();
+        if copies.is_empty() {
+            return Ok(());
+        }
+        Ok(self.target.create_acls(&copies).await?.into_values().collect::<Result<(), _>>()?)
     }
 
     async fn topics(&self) -> Result<Vec<String>> {

@@ -1,7 +1,7 @@
 //! The dedicated mirror between two brokers.
 
 use milena_client::ProducerRecord;
-use milena_client::admin::{ConfigChange, ConfigResource, NewTopic};
+use milena_client::admin::{Acl, AclFilter, AclOperation, AclResource, AclResourceType, ConfigChange, ConfigResource, NewTopic};
 use milena_connect::{MirrorMaker, TopicPartition};
 use milena_os::Os;
 use milena_testkit::TestBroker;
@@ -21,7 +21,7 @@ async fn mirror(a: &Cluster, b: &Cluster, options: &str) -> MirrorMaker {
     let intervals = ["refresh.topics", "refresh.groups", "sync.topic.configs", "sync.topic.acls", "emit.checkpoints", "sync.group.offsets"];
     let options = format!(
         "clusters=A,B A.bootstrap.servers={} B.bootstrap.servers={} A->B.enabled=true offset.storage.partitions=1 status.storage.partitions=1 \
-         session.timeout.ms=60000 task.shutdown.graceful.timeout.ms=30000 {} {} {options}",
+         session.timeout.ms=60000 offset.flush.timeout.ms=30000 task.shutdown.graceful.timeout.ms=30000 {} {} {options}",
         a.0,
         b.0,
         factors.map(|prefix| format!("{prefix}replication.factor=1")).join(" "),
@@ -87,4 +87,22 @@ async fn a_group_continues_in_the_target_at_its_translated_offset() {
     a.send(numbers.iter().chain(&numbers).map(|number| ProducerRecord::new("t").value(number))).await;
     let _third_run = mirror(&a, &b, options).await;
     assert_eq!(b.values("t", 950).await[450..], numbers);
+}
+
+#[tokio::test]
+async fn acls_are_copied_without_permission_to_write() {
+    let options = [("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"), ("super.users", "User:ANONYMOUS")];
+    let ((_first, a), (_second, b)) = (cluster(&options).await, cluster(&options).await);
+    let topic = |name: &str| AclResource::literal(AclResourceType::Topic, name);
+    let acls = [
+        Acl::allow("User:owner", AclOperation::All, topic("t")),
+        Acl::allow("User:writer", AclOperation::Write, topic("t")),
+        Acl::deny("User:banned", AclOperation::All, topic("t")),
+        Acl::allow("User:other", AclOperation::Read, topic("excluded")),
+    ];
+    a.admin().create_acls(&acls).await.unwrap().into_values().for_each(Result::unwrap);
+    let _mirror = mirror(&a, &b, "topics=t emit.heartbeats.enabled=false").await;
+    let expected = [Acl::deny("User:banned", AclOperation::All, topic("A.t")), Acl::allow("User:owner", AclOperation::Read, topic("A.t"))];
+    let copied = async || b.admin().describe_acls(&AclFilter::any()).await.unwrap();
+    eventually(copied, |acls| acls.len() == expected.len() && expected.iter().all(|acl| acls.contains(acl))).await;
 }

@@ -38,6 +38,8 @@ pub(super) struct Followed {
     pub(super) drained_at: Option<u64>,
     /// Set while no pattern matches the file: when it was last written or matched.
     pub(super) orphaned_since: Option<Instant>,
+    /// Whether its encoding has been reported as unsupported.
+    pub(super) rejected: bool,
 }
 
 impl FileId {
@@ -55,7 +57,7 @@ impl Progress {
 impl Followed {
     pub(super) fn open(path: &Path, progress: Progress) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Self { id: FileId::of(&file.metadata()?), file, progress, drained_at: None, orphaned_since: None })
+        Ok(Self { id: FileId::of(&file.metadata()?), file, progress, drained_at: None, orphaned_since: None, rejected: false })
     }
 
     /// Whether the file still has the content that has been read.

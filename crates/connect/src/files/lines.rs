@@ -74,7 +74,7 @@ impl LineReader {
     /// Adds the lines in `data`, which starts at `read.position`.
     pub(super) fn split(&self, mut data: &[u8], budget: Budget, read: &mut Lines) -> io::Result<()> {
         if read.position == 0 && matches!(data, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err(io::Error::other("the text is UTF-16; convert it to UTF-8"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the text is UTF-16; convert it to UTF-8"));
         }
         if let Some(text) = data.strip_prefix(UTF8_BOM).filter(|_| read.position == 0) {
             (data, read.position) = (text, UTF8_BOM.len() as u64);

@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use super::followed::{FileId, Followed, Progress};
-use super::lines::{Budget, LineReader, LongLines};
+use super::lines::{Budget, LineReader, Lines, LongLines};
 use super::{BATCH_SIZE, IDLE_PAUSE, LINE_LIMIT, TOPIC};
 use crate::{
     Config, Connector, Data, Error, Key, Kind, Problem, Record, Result, Schema, Source, SourceBatch, SourceConnector, SourceOffsets,
@@ -213,7 +213,16 @@ impl Task {
     /// Returns `false`, and reads nothing, if the file has been truncated.
     fn read(&mut self, index: usize, size: u64, budget: Budget) -> io::Result<bool> {
         let followed = &mut self.files[index];
-        let read = self.reader.read(&followed.file, followed.progress.position, budget)?;
+        let read = match self.reader.read(&followed.file, followed.progress.position, budget) {
+            // One such file must not hold up the others.
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                if !std::mem::replace(&mut followed.rejected, true) {
+                    tracing::error!(path = followed.progress.path, %error, "log_file_unreadable");
+                }
+                Lines { lines: Vec::new(), position: followed.progress.position, drained: true }
+            }
+            read => read?,
+        };
         // Checked after the read, which may otherwise have returned the middle of a rewritten file.
         let (Some(fingerprint), true) = (followed.fingerprint(read.position)?, followed.is_intact()?) else { return Ok(false) };
         followed.drained_at = read.drained.then_some(size);
@@ -332,6 +341,14 @@ mod tests {
             logs.task.take_if(|_| restart);
             assert_eq!(logs.lines().await, "");
         }
+    }
+
+    #[tokio::test]
+    async fn a_utf16_file_does_not_hold_up_the_others() {
+        let mut logs = Fixture::new("*.log");
+        fs::write(logs.path("a.log"), b"\xff\xfe1\0\n\0").unwrap();
+        logs.append("b.log", "2\n");
+        assert_eq!(logs.lines().await, "2");
     }
 
     #[tokio::test]

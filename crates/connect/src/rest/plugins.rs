@@ -71,7 +71,7 @@ fn definition(order: usize, key: &Key) -> Json {
         "width": "NONE",
         "display_name": key.name,
         "dependents": [],
-        "order": order,
+        "order_in_group": order,
     })
 }
 

@@ -46,6 +46,7 @@ pub(crate) async fn alter(shared: &Shared, name: &str, changes: Option<Offsets>)
         ));
     }
     // A task's last commit would overwrite the change. The status of a task whose worker was killed stays, hence the timeout.
+    shared.statuses.read_to_end().await?;
     let mut statuses = shared.statuses.subscribe();
     let stopped = statuses.wait_for(|state| state.of(name).all(|(job, status)| job.task.is_none() || status.state == State::Unassigned));
     drop(tokio::time::timeout(shared.settings.stop_timeout + STOP_MARGIN, stopped).await);

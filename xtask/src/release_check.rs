@@ -39,6 +39,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Rust client speed", |root| client(root, &["speed"])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
         ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
+        ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
         ("Streams under kills", streams_under_kills),
         ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),

@@ -111,3 +111,101 @@ impl Subject {
         has_operation && (acl.host == "*" || acl.host.parse().is_ok_and(|host: IpAddr| host.to_canonical() == self.host))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::acl_tests::{acl, id};
+    use crate::metadata::{Image, Record};
+
+    fn acls(texts: &[&str]) -> Acls {
+        let mut image = Image::default();
+        texts.iter().enumerate().for_each(|(nth, text)| image.apply(&Record::Acl { id: id(nth), acl: Some(acl(text)) }));
+        image.acls().clone()
+    }
+
+    fn alice(host: &str, allow_if_no_acl: bool) -> Subject {
+        let mut config = AuthorizerConfig::default();
+        config.allow_if_no_acl = allow_if_no_acl;
+        Subject::new(&config, &"User:alice".into(), host.parse().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn acls_combine_as_in_kafka() {
+        use AclOperation::{Describe, DescribeConfigs, Read, Write};
+        let cases: [(&[&str], AclOperation, bool); 19] = [
+            (&[], Read, false),
+            (&["ALLOW User:alice READ TOPIC orders"], Read, true),
+            (&["ALLOW User:alice READ TOPIC orders"], Write, false),
+            (&["ALLOW User:alice READ TOPIC orders"], Describe, true),
+            (&["ALLOW User:alice ALTER_CONFIGS TOPIC orders"], DescribeConfigs, true),
+            (&["ALLOW User:alice ALTER_CONFIGS TOPIC orders"], Describe, false),
+            (&["ALLOW User:alice READ GROUP orders", "ALLOW User:bob READ TOPIC orders", "ALLOW User:alice READ TOPIC ord"], Read, false),
+            (&["ALLOW User:* ALL TOPIC *"], Write, true),
+            (&["ALLOW User:alice READ TOPIC *~"], Read, false),
+            (&["ALLOW User:alice READ TOPIC ord~", "ALLOW User:alice WRITE TOPIC x~"], Read, true),
+            (&["ALLOW User:alice READ TOPIC orders~"], Read, true),
+            (&["ALLOW User:alice READ TOPIC orders-~"], Read, false),
+            (&["ALLOW User:alice READ TOPIC orders", "DENY User:* ALL TOPIC o~"], Read, false),
+            (&["ALLOW User:alice ALL TOPIC *", "DENY User:alice READ TOPIC orders"], Describe, true),
+            (&["ALLOW User:alice READ TOPIC orders", "DENY User:alice DESCRIBE TOPIC *"], Describe, false),
+            (&["ALLOW User:alice READ TOPIC orders 10.0.0.1"], Read, true),
+            (&["ALLOW User:alice READ TOPIC orders 10.0.0.2"], Read, false),
+            (&["ALLOW User:alice READ TOPIC orders", "DENY User:alice READ TOPIC orders 10.0.0.2"], Read, true),
+            (&["ALLOW User:Alice READ TOPIC orders", "ALLOW Group:alice READ TOPIC orders"], Read, false),
+        ];
+        for (texts, operation, expected) in cases {
+            assert_eq!(
+                alice("10.0.0.1", false).may(&acls(texts), operation, Resource::topic("orders")),
+                expected,
+                "{texts:?} {operation:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_default_applies_only_to_resources_without_any_acl() {
+        let may = |text| alice("10.0.0.1", true).may(&acls(&[text]), AclOperation::Read, Resource::topic("orders"));
+        assert!(may("ALLOW User:bob READ TOPIC other") && may("DENY User:alice READ GROUP orders"));
+        assert!(!may("ALLOW User:bob WRITE TOPIC orders") && !may("DENY User:bob READ TOPIC o~") && !may("ALLOW User:bob READ TOPIC *"));
+    }
+
+    #[test]
+    fn hosts_are_compared_as_addresses() {
+        let may = |client, host| {
+            alice(client, false).may(&acls(&[&format!("ALLOW User:alice READ TOPIC t {host}")]), AclOperation::Read, Resource::topic("t"))
+        };
+        assert!(may("::1", "0:0:0:0:0:0:0:1") && may("::1", "::1") && may("::ffff:10.0.0.1", "10.0.0.1"));
+        assert!(!may("127.0.0.1", "localhost") && !may("127.0.0.1", "::1"));
+    }
+
+    #[test]
+    fn a_prefix_length_inside_a_character_matches_nothing() {
+        let acls = acls(&["ALLOW User:alice READ GROUP a~", "ALLOW User:alice DESCRIBE GROUP é~"]);
+        let may = |operation| alice("::1", false).may(&acls, operation, Resource::group("été"));
+        assert_eq!((may(AclOperation::Read), may(AclOperation::Describe)), (false, true));
+    }
+
+    #[test]
+    fn write_on_any_topic_needs_an_allow_that_no_deny_covers() {
+        let cases: [(&[&str], bool); 7] = [
+            (&["ALLOW User:alice READ TOPIC t", "ALLOW User:bob WRITE TOPIC t"], false),
+            (&["ALLOW User:alice WRITE TOPIC t"], true),
+            (&["ALLOW User:alice WRITE TOPIC t", "DENY User:alice WRITE TOPIC t"], false),
+            (&["ALLOW User:alice WRITE TOPIC t~", "DENY User:alice WRITE TOPIC t"], true),
+            (&["ALLOW User:alice WRITE TOPIC tt~", "DENY User:* ALL TOPIC t~"], false),
+            (&["ALLOW User:alice ALL TOPIC *", "DENY User:alice WRITE TOPIC t~"], true),
+            (&["ALLOW User:alice WRITE TOPIC t", "DENY User:alice WRITE TOPIC *"], false),
+        ];
+        for (texts, expected) in cases {
+            assert_eq!(alice("::1", false).may_on_any(&acls(texts), AclOperation::Write, AclResourceType::Topic), expected, "{texts:?}");
+        }
+    }
+
+    #[test]
+    fn a_super_user_is_not_a_subject() {
+        let mut config = AuthorizerConfig::default();
+        config.super_users.insert("User:admin".to_owned());
+        assert_eq!(Subject::new(&config, &"User:admin".into(), IpAddr::from([10, 0, 0, 1])), None);
+    }
+}

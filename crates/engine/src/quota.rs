@@ -161,3 +161,81 @@ impl Bucket {
 fn finite(per_second: f64) -> f64 {
     if per_second.is_nan() { 1e30 } else { per_second.clamp(1e-30, 1e30) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::Record;
+
+    fn at(ms: u64) -> Monotonic {
+        Monotonic(Duration::from_millis(ms))
+    }
+
+    fn set(image: &mut Image, parts: &[(QuotaPart, Option<&str>)], kind: QuotaKind, value: Option<f64>) {
+        let entity = parts.iter().map(|(part, name)| (*part, name.map(str::to_owned))).collect();
+        image.apply(&Record::ClientQuota { entity, key: kind.key().to_owned(), value: value.map(Into::into) });
+    }
+
+    #[test]
+    fn the_most_specific_of_eight_levels_applies() {
+        let (user, any_user) = ((QuotaPart::User, Some("alice")), (QuotaPart::User, None));
+        let (client, any_client) = ((QuotaPart::ClientId, Some("app")), (QuotaPart::ClientId, None));
+        let levels: [(&[_], Sharing); 8] = [
+            (&[user, client], Sharing::UserAndClient),
+            (&[user, any_client], Sharing::UserAndClient),
+            (&[user], Sharing::User),
+            (&[any_user, client], Sharing::UserAndClient),
+            (&[any_user, any_client], Sharing::UserAndClient),
+            (&[any_user], Sharing::User),
+            (&[client], Sharing::Client),
+            (&[any_client], Sharing::Client),
+        ];
+        let mut image = Image::default();
+        set(&mut image, &[user, client], QuotaKind::Fetch, Some(99.0));
+        for (rate, (parts, _)) in (1..).zip(levels) {
+            set(&mut image, parts, QuotaKind::Produce, Some(f64::from(rate)));
+        }
+        assert_eq!(client_limit(&image, QuotaKind::Produce, "bob", "other"), Some((5.0, Sharing::UserAndClient)));
+        for (rate, (parts, sharing)) in (1..).zip(levels) {
+            assert_eq!(client_limit(&image, QuotaKind::Produce, "alice", "app"), Some((f64::from(rate), sharing)));
+            set(&mut image, parts, QuotaKind::Produce, None);
+        }
+        assert_eq!(client_limit(&image, QuotaKind::Produce, "alice", "app"), None);
+    }
+
+    #[test]
+    fn an_address_has_its_own_rate_or_the_default() {
+        let mut image = Image::default();
+        for (name, rate) in [(Some("10.0.0.1"), 1.0), (Some("0:0:0:0:0:0:0:1"), 2.0), (None, 3.0)] {
+            set(&mut image, &[(QuotaPart::Ip, name)], QuotaKind::Connection, Some(rate));
+        }
+        let limits = ["10.0.0.1", "::ffff:10.0.0.1", "::1", "::2", "10.0.0.2"].map(|it| connection_limit(&image, it.parse().unwrap()));
+        assert_eq!(limits, [1.0, 1.0, 2.0, 3.0, 3.0].map(Some));
+    }
+
+    #[test]
+    fn a_debt_is_repaid_at_the_current_rate() {
+        let mut bucket = Bucket::new(at(0), 100.0, Duration::from_secs(10));
+        assert_eq!(bucket.charge(at(60_000), 1000.0), Duration::ZERO, "the burst");
+        assert_eq!(bucket.charge(at(60_000), 250.0), Duration::from_millis(2500));
+        assert_eq!(bucket.charge(at(59_000), 0.0), Duration::from_millis(2500), "an earlier time grants nothing");
+        bucket.set_rate(at(61_000), 1000.0);
+        assert_eq!(bucket.charge(at(61_000), 0.0), Duration::from_millis(150));
+    }
+
+    #[test]
+    fn debts_and_refunds_are_bounded() {
+        let mut bucket = Bucket::new(at(0), 100.0, Duration::from_secs(1));
+        bucket.charge(at(0), 1e9);
+        bucket.limit_debt(Duration::from_secs(60));
+        assert_eq!(bucket.charge(at(0), 0.0), Duration::from_secs(60));
+        bucket.charge(at(0), -1e9);
+        assert_eq!(bucket.charge(at(0), 200.0), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn extreme_rates_stay_in_range() {
+        assert_eq!(Bucket::new(at(0), f64::INFINITY, Duration::from_secs(1)).charge(at(0), 1e18), Duration::ZERO);
+        assert_eq!(Bucket::new(at(0), f64::MIN_POSITIVE, Duration::from_secs(1)).charge(at(0), 2.0), MAX_THROTTLE);
+    }
+}

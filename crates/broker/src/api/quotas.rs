@@ -164,9 +164,10 @@ impl Meters {
         observed(broker, kind, meter.charge(broker, amount as f64))
     }
 
-    /// The most bytes of records in one Fetch response: the quota of one window, so that a throttled consumer proceeds evenly.
+    /// The most bytes of records in one Fetch response: the burst. A lower limit would waste more of the quota on the partial
+    /// batch at the end of each response.
     pub(super) fn fetch_limit(&self, broker: &Broker) -> u64 {
-        self.of(QuotaKind::Fetch).map_or(u64::MAX, |meter| (meter.per_second * broker.quotas.config.window.as_secs_f64()) as u64)
+        self.of(QuotaKind::Fetch).map_or(u64::MAX, |meter| (meter.per_second * broker.quotas.config.burst.as_secs_f64()) as u64)
     }
 
     /// Charges for the records of a Fetch response, unless the quota is in debt. A connection that has waited out a refusal is served in any

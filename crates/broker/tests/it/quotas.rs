@@ -120,6 +120,26 @@ async fn a_producer_without_acknowledgements_is_muted_and_does_not_delay_a_shutd
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_consumer_settles_at_its_quota_and_a_throttled_fetch_is_empty() {
+    let (_, _server, mut client) = start(&[]).await;
+    for _ in 0..800 {
+        client.call(&produce(BATCH_BYTES), 9).await.unwrap();
+    }
+    set(&mut client, &[("user", Some("ANONYMOUS")), ("client-id", None)], QuotaKind::Fetch, Some(RATE.into())).await;
+    let (mut offset, mut session_id, mut session_epoch) = (0, 0, 0);
+    let fetch = async || {
+        let response = client.call(&FetchRequest { session_id, session_epoch, ..requests::fetch("t", offset, 101_000) }, 12).await.unwrap();
+        assert_eq!((errors(&response), response.responses.is_empty()), (vec![], response.throttle_time_ms > 0));
+        (session_id, session_epoch) = (response.session_id, session_epoch + 1);
+        let records = response.responses.first().map(|topic| batches::read(&topic.partitions[0].records).unwrap()).unwrap_or_default();
+        assert!(records.first().is_none_or(|first| first.offset == offset));
+        offset += records.len() as i64;
+        records.len() * BATCH_BYTES
+    };
+    assert_near(settled_rate(fetch).await, RATE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_batch_above_the_whole_burst_is_delivered_and_a_throttled_full_fetch_opens_no_session() {
     let (_, _server, mut client) = start(&[]).await;
     client.call(&produce(15_000), 9).await.unwrap();
@@ -131,6 +151,26 @@ async fn a_batch_above_the_whole_burst_is_delivered_and_a_throttled_full_fetch_o
         found.push((response.responses.len(), response.session_id != 0, response.throttle_time_ms / 1000));
     }
     assert_eq!(found, [(1, true, 0), (0, false, 5), (1, true, 0)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_with_small_fetches_does_not_starve_one_with_large_fetches() {
+    let (os, server, mut small) = start(&[]).await;
+    for _ in 0..10 {
+        small.call(&produce(BATCH_BYTES), 9).await.unwrap();
+    }
+    set(&mut small, &[("user", None)], QuotaKind::Fetch, Some(RATE.into())).await;
+    let mut large = door::connect(&server, &os).await;
+    let run = async |client: &mut Client, max_bytes: i32| {
+        let fetch = async || {
+            let response = client.call(&requests::fetch("t", 0, max_bytes), 12).await.unwrap();
+            response.responses.first().map_or(0, |topic| batches::read(&topic.partitions[0].records).unwrap().len() * BATCH_BYTES)
+        };
+        settled_rate(fetch).await
+    };
+    let (small, large) = tokio::join!(run(&mut small, 1), run(&mut large, 1 << 20));
+    assert!(small > 0.0 && large > small, "{small} and {large} bytes per second");
+    assert_near(small + large, RATE);
 }
 
 #[tokio::test(start_paused = true)]

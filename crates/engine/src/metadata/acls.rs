@@ -4,6 +4,8 @@
 
 mod filter;
 mod index;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

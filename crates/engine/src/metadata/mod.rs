@@ -57,6 +57,8 @@ use milena_config::settings::Settings;
 
 use crate::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 
+#[cfg(test)]
+pub(crate) use acls::tests as acl_tests;
 pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME};
 pub use brokers::{RegisterBroker, RegisterBrokerError, Registered, UnregisterBrokerError};
 pub use configs::{AlterConfigs, AlterConfigsError, ConfigChange, ConfigKind, ConfigResource};

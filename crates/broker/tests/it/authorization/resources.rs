@@ -106,7 +106,9 @@ fn creating_a_topic_needs_create_also_on_first_use_and_its_settings_need_describ
         let mut secured = Secured::single_node().await;
         secured.allow(Describe, Topic, "*").await;
         let mut user = secured.user().await;
-        assert_eq!(refusals(&mut user, &metadata("auto")).await, [TopicAuthorizationFailed]);
+        for topic in ["auto", "__share_group_state"] {
+            assert_eq!(refusals(&mut user, &metadata(topic)).await, [TopicAuthorizationFailed]);
+        }
         secured.allow(Create, Cluster, "kafka-cluster").await;
         assert_eq!(refusals(&mut user, &metadata("auto")).await, [UnknownTopicOrPartition]);
         assert_eq!(refusals(&mut user, &metadata("auto")).await, []);

@@ -8,6 +8,7 @@ use milena_protocol::{Encoder, Uuid};
 use super::transactions::Transactions;
 use super::*;
 use crate::log::Producers;
+use crate::metadata::{AclId, acl_tests};
 use crate::metadata::{ConfigResource, QuotaPart, ScramMechanism, ScramUser};
 
 const NODE: BrokerId = BrokerId(1);
@@ -248,8 +249,16 @@ fn what_is_taken_back_is_not_in_the_way() {
 }
 
 fn access_control_entry(id: Uuid) -> Wire {
-    use wire::access_control_entry_record::AccessControlEntryRecord as Entry;
-    Wire::AccessControlEntry(Entry { id, resource_type: 2, pattern_type: 3, operation: 3, permission_type: 2, ..Default::default() })
+    Wire::from(&Record::Acl { id: AclId(id.0), acl: Some(acl_tests::acl("DENY User:mallory ALL TOPIC orders~")) })
+}
+
+#[test]
+fn acls_are_carried_to_a_node_with_an_authorizer() {
+    let mut adoption = read([small(), vec![access_control_entry(Uuid([9; 16]))]].concat()).unwrap();
+    adoption.enable_acls();
+    let image = image(&adoption.finish(&layout(), NOW).unwrap());
+    let carried: Vec<_> = image.acls().iter().map(|(id, acl)| (id, acl.as_ref().clone())).collect();
+    assert_eq!(carried, [(AclId([9; 16]), acl_tests::acl("DENY User:mallory ALL TOPIC orders~"))]);
 }
 
 #[test]

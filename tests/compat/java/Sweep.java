@@ -393,9 +393,9 @@ public final class Sweep extends Behaviours {
 
     private void accessAndTokens() {
         AclBindingFilter filter = new AclBindingFilter(ResourcePatternFilter.ANY, AccessControlEntryFilter.ANY);
-        notYet("describeAcls", SecurityDisabledException.class, () -> admin.describeAcls(filter).values());
-        notYet("createAcls", SecurityDisabledException.class, () -> admin.createAcls(Set.of(BINDING)).all());
-        notYet("deleteAcls", SecurityDisabledException.class, () -> admin.deleteAcls(Set.of(filter)).all());
+        call("describeAcls", () -> refused(SecurityDisabledException.class, admin.describeAcls(filter).values()));
+        call("createAcls", () -> refused(SecurityDisabledException.class, admin.createAcls(Set.of(BINDING)).all()));
+        call("deleteAcls", () -> refused(SecurityDisabledException.class, admin.deleteAcls(Set.of(filter)).all()));
         // Over an unauthenticated connection Kafka refuses with one of several words.
         notYet("createDelegationToken", KafkaException.class, () -> admin.createDelegationToken().delegationToken());
         notYet("renewDelegationToken", KafkaException.class, () -> admin.renewDelegationToken(new byte[] {1}).expiryTimestamp());

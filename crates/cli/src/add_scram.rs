@@ -52,3 +52,26 @@ fn fields(list: &str) -> anyhow::Result<BTreeMap<&str, &str>> {
     }
     Ok(fields)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_and_its_salted_form_give_the_same_credential() {
+        let salted = STANDARD.encode(Hash::Sha512.salted_password(b"a=b", b"salt", 8192));
+        let with =
+            |secret: &str| parse(&Os::real(), &format!("SCRAM-SHA-512=[name=\"ann\",iterations=8192,salt=c2FsdA==,{secret}]")).unwrap();
+        assert_eq!(with("password=a=b"), with(&format!("saltedpassword={salted}")));
+        assert_eq!(with("password=x").0.name, "ann");
+    }
+
+    #[test]
+    fn errors_do_not_quote_the_password() {
+        let lists =
+            ["name=a,password=x,hunter2", "password=hunter2", "name=a,password=hunter2,iterations=10", "name=a,saltedpassword=hunter2"];
+        for argument in lists.map(|list| format!("SCRAM-SHA-256=[{list}]")).into_iter().chain(["hunter2".to_owned()]) {
+            assert!(!format!("{:#}", parse(&Os::real(), &argument).unwrap_err()).contains("hunter2"), "{argument}");
+        }
+    }
+}

@@ -78,6 +78,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::dynamic::{DynamicConfigError, Whose, check_each};
     use crate::properties::Properties;
     use crate::{BrokerConfig, Loaded};
 
@@ -98,6 +99,24 @@ mod tests {
             let options = levels.security_options(listener, mechanism);
             assert_eq!((options["connections.max.reauth.ms"].as_str(), options["ssl.key.password"].as_str()), (reauth, "all"));
             assert_eq!(options.get("ssl.keystore.location").map(String::as_str), (listener == "A").then_some("dynamic"));
+        }
+    }
+
+    #[test]
+    fn a_prefix_does_not_make_a_read_only_option_dynamic() {
+        for name in
+            ["listener.name.a.ssl.principal.mapping.rules", "listener.name.a.oauthbearer.sasl.oauthbearer.jwks.endpoint.url", JAAS_FILE]
+        {
+            let dynamic = BTreeMap::from([(name.to_owned(), "DEFAULT".to_owned())]);
+            assert!(matches!(check_each(&dynamic, Whose::OneBroker), Err(DynamicConfigError::ReadOnly { .. })), "{name}");
+            let levels = Levels { broker: Arc::new(dynamic), ..Levels::of_file(load("").config.settings) };
+            assert!(
+                !levels
+                    .security_options("A", Some("OAUTHBEARER"))
+                    .keys()
+                    .any(|option| !option.starts_with("oauthbearer.") && name.ends_with(option)),
+                "{name}"
+            );
         }
     }
 

@@ -155,3 +155,82 @@ impl Metadata {
         may_renew.then(|| token.clone()).ok_or(TokenError::NotRenewer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::metadata::{Image, Options, decode_entry, encode_entry};
+    use crate::types::{Monotonic, Now};
+
+    const DAY_MS: i64 = 86_400_000;
+
+    /// Returns the expiry.
+    fn apply(metadata: &mut Metadata, now_ms: i64, request: TokenRequest) -> Result<i64, TokenError> {
+        let (records, Reply::DelegationToken(result)) = metadata.delegation_token(Timestamp(now_ms), request) else {
+            panic!("other reply")
+        };
+        assert_eq!(decode_entry(&encode_entry(&records).unwrap()).unwrap(), records);
+        records.iter().for_each(|record| metadata.replay(record));
+        result.map(|token| token.expires_at.get())
+    }
+
+    fn create(id: &str, renewers: usize, max_lifetime_ms: i64) -> TokenRequest {
+        let (owner, requester, renewers) =
+            ("User:owner".to_owned(), "User:requester".to_owned(), vec!["User:renewer".to_owned(); renewers]);
+        TokenRequest::Create { id: id.to_owned(), owner, requester, renewers, max_lifetime_ms }
+    }
+
+    #[test]
+    fn a_token_is_renewed_within_its_lifetime_by_its_owner_and_renewers() {
+        let mut metadata = Metadata::new(Image::default(), Options::default());
+        let renew = |caller: &str, period_ms| TokenRequest::Renew { id: "t".to_owned(), caller: format!("User:{caller}"), period_ms };
+        let expire = |caller: &str, period_ms| TokenRequest::Expire { id: "t".to_owned(), caller: format!("User:{caller}"), period_ms };
+        let steps = [
+            (0, create("t", 1, 2 * DAY_MS), Ok(DAY_MS)),
+            (5, renew("requester", -1), Err(TokenError::NotRenewer)),
+            (5, expire("other", -1), Err(TokenError::NotRenewer)),
+            (5, renew("renewer", i64::MAX), Ok(DAY_MS + 5)),
+            (DAY_MS + 1, renew("owner", -1), Ok(2 * DAY_MS)),
+            (DAY_MS + 1, expire("owner", 9), Ok(DAY_MS + 10)),
+            (DAY_MS + 11, renew("owner", -1), Err(TokenError::Expired)),
+            (DAY_MS + 11, expire("owner", 9), Err(TokenError::Expired)),
+            (DAY_MS + 11, expire("renewer", -1), Ok(DAY_MS + 11)),
+            (DAY_MS + 11, renew("owner", -1), Err(TokenError::NotFound)),
+        ];
+        for (now_ms, request, expected) in steps {
+            assert_eq!(apply(&mut metadata, now_ms, request.clone()), expected, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn expired_tokens_are_swept_and_the_timer_stops_with_the_last() {
+        let mut metadata = Metadata::new(Image::default(), Options::default());
+        let at = |ms: i64| Now { wall: Timestamp(ms), monotonic: Monotonic(Duration::from_millis(ms.unsigned_abs())) };
+        metadata.on_activate(at(0), None);
+        apply(&mut metadata, 0, create("short", 0, 10)).unwrap();
+        apply(&mut metadata, 0, create("long", 0, -1)).unwrap();
+        assert_eq!(metadata.image.records().filter(|record| matches!(record, Record::DelegationToken(_))).count(), 2);
+        for (now_ms, id) in [(3_600_000, "short"), (2 * DAY_MS, "long")] {
+            assert!(metadata.next_deadline().unwrap() <= at(now_ms).monotonic);
+            let records = metadata.on_timer(at(now_ms));
+            assert_eq!(records, [Record::RemoveDelegationToken { id: id.to_owned() }]);
+            metadata.replay(&records[0]);
+        }
+        assert_eq!(metadata.next_deadline(), None);
+    }
+
+    #[test]
+    fn tokens_and_renewers_are_limited() {
+        let mut metadata = Metadata::new(Image::default(), Options::default());
+        assert_eq!(apply(&mut metadata, 0, create("t", MAX_RENEWERS + 1, -1)), Err(TokenError::TooMany));
+        let mut by = |requester: &str, id: usize| {
+            let (id, owner, requester) = (id.to_string(), "User:owner".to_owned(), requester.to_owned());
+            apply(&mut metadata, 0, TokenRequest::Create { id, owner, requester, renewers: Vec::new(), max_lifetime_ms: -1 }).is_ok()
+        };
+        assert!(!by(&"x".repeat(MAX_PRINCIPAL_BYTES), 0));
+        assert_eq!((0..MAX_TOKENS).take_while(|id| by("User:a", *id)).count(), MAX_TOKENS_PER_REQUESTER);
+        assert!(by("User:b", MAX_TOKENS));
+    }
+}

@@ -79,6 +79,7 @@ fn every_store_format_gives_the_subject_that_java_gives() {
         (store("key.p12", "store-secret", ""), trust("trust.p12", "store-secret")),
         (store("legacy.p12", "store-secret", ""), trust("ca.pem", "")),
         (store("encrypted.pem", "", "key-secret"), trust("ca.pem", "")),
+        (store("legacy.pem", "", "key-secret"), trust("ca.pem", "")),
     ];
     for ((key, trust), version) in cases.iter().zip(["TLSv1.2", "TLSv1.3"].into_iter().cycle()) {
         // The certificate is of version 1, so only its common name names the host.

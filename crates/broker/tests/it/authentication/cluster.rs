@@ -13,7 +13,7 @@ use milena_security::{ClientSecurity, read_file};
 use milena_testkit::cluster::{CLUSTER_ID, LOG_DIR, Status};
 use milena_testkit::{Client, TestCluster, batches, requests, simulate};
 
-use super::{Authority, SCRAM_MODULE, sasl};
+use super::{Authority, SCRAM_MODULE, sasl, set_key_store, write};
 use crate::authorization::AUTHORIZER;
 
 /// Formats the node again, with the SCRAM user `node`.
@@ -103,6 +103,28 @@ fn scram_between_nodes_works_from_the_format_and_after_all_restart() {
         cluster.power_off(&cluster.ids()).await;
         cluster.restart_all(&cluster.ids()).await;
         assert_eq!(produce(&cluster).await, 2);
+    });
+}
+
+#[test]
+fn a_key_store_that_other_nodes_would_not_trust_is_refused() {
+    simulate(1, async {
+        let authority = Authority::new();
+        let options = [
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"),
+            ("ssl.keystore.location", "/node.pem"),
+            ("ssl.truststore.certificates", &authority.certificate),
+        ];
+        let mut cluster = TestCluster::builder().combined(3).options(&options).format();
+        for id in cluster.ids() {
+            let os = Os { disk: Disk::Sim(cluster.disk(id).clone()), ..cluster.os().clone() };
+            ["/node.pem", "/renewed.pem"].into_iter().for_each(|path| write(&os, path, &authority.issue("node")));
+            write(&os, "/foreign.pem", &Authority::new().issue("node"));
+        }
+        cluster.restart_all(&cluster.ids()).await;
+        let mut client = cluster.client(1).await;
+        assert!(set_key_store(&mut client, "CONTROLLER", "/foreign.pem").await.unwrap().contains("would not trust each other"));
+        assert_eq!(set_key_store(&mut client, "CONTROLLER", "/renewed.pem").await, None);
     });
 }
 

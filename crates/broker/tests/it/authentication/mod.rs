@@ -11,6 +11,7 @@ use std::path::Path;
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, ErrorKind};
 use milena_os::Os;
+use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_testkit::TestBroker;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -61,6 +62,15 @@ async fn on_loopback(protocol: &'static str, files: &[(&str, &str)], options: &[
     files.iter().for_each(|(path, text)| write(&os, path, text));
     let quick = [("connection.failed.authentication.delay.ms", "0")];
     TestBroker::start_with(os, &[&listener(protocol), &quick[..], options].concat()).await
+}
+
+/// Sets a listener's key store on node 1, and returns the reason if that is refused.
+async fn set_key_store(client: &mut milena_testkit::Client, listener: &str, path: &str) -> Option<String> {
+    let name = format!("listener.name.{}.ssl.keystore.location", listener.to_lowercase());
+    let configs = vec![AlterableConfig { name, value: Some(path.to_owned()), ..Default::default() }];
+    let resources = vec![AlterConfigsResource { resource_type: 4, resource_name: "1".to_owned(), configs, ..Default::default() }];
+    let mut response = client.call_newest(&IncrementalAlterConfigsRequest { resources, ..Default::default() }).await.unwrap();
+    response.responses.pop().filter(|result| result.error_code != 0).map(|result| result.error_message.unwrap_or_default())
 }
 
 fn write(os: &Os, path: &str, text: &str) {

@@ -18,7 +18,7 @@ use milena_security::{ClientSecurity, read_file};
 use milena_testkit::{Client, TestBroker, batches, requests};
 use tokio::time::Instant;
 
-use super::{Authority, listener, sasl};
+use super::{Authority, listener, sasl, set_key_store, write};
 
 const ANN: &[u8] = b"\0ann\0ann-secret";
 
@@ -294,6 +294,36 @@ fn ten_thousand_failed_logins_leave_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dynamic_options_apply_before_the_first_connection_or_stop_startup() {
+    let (os, authority) = (Os::simulated(1), Authority::new());
+    let secured = [
+        ("listeners", "PLAINTEXT://127.0.0.1:0,CLIENT://127.0.0.1:9093"),
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CLIENT:SSL"),
+        ("ssl.keystore.location", "/static.pem"),
+    ];
+    ["/static.pem", "/dynamic.pem"].into_iter().for_each(|path| write(&os, path, &authority.issue("broker")));
+    let broker = TestBroker::start_with(os.clone(), &secured).await;
+    assert_eq!(set_key_store(&mut broker.client().await, "CLIENT", "/dynamic.pem").await, None);
+    broker.stop().await;
+    TestBroker::start_with(os.clone(), &secured).await.stop().await;
+    os.disk.remove_file("/dynamic.pem".as_ref()).unwrap();
+    let error = TestBroker::try_start(os, &secured).await.unwrap_err().to_string();
+    assert!(error.contains("cannot read /dynamic.pem"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_salt_of_an_unknown_user_does_not_depend_on_a_password() {
+    let broker = start(&[]).await;
+    let mut salts = Vec::new();
+    for iterations in [4096, 8192] {
+        assert_eq!(upsert(&broker, vec![upsertion("admin", iterations)]).await, [ErrorCode::None]);
+        let response = authenticate(&mut after_handshake(&broker, "SCRAM-SHA-256").await, b"n,,n=nobody,r=nonce").await;
+        salts.push(String::from_utf8_lossy(&response.auth_bytes).split(',').nth(1).unwrap().to_owned());
+    }
+    assert_eq!(salts[0], salts[1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn describe_configs_shows_no_secret() {
     let broker = start(&[("ssl.keystore.password", "store-secret"), ("delegation.token.secret.key", "token-secret")]).await;
     let resource =
@@ -306,8 +336,9 @@ async fn describe_configs_shows_no_secret() {
 #[tokio::test(start_paused = true)]
 async fn an_option_that_cannot_be_honoured_stops_startup() {
     let jaas = "listener.name.client.plain.sasl.jaas.config";
-    let cases: [(&[(&str, &str)], &str); 8] = [
+    let cases: [(&[(&str, &str)], &str); 9] = [
         (&[("sasl.enabled.mechanisms", "PLAIN,GSSAPI")], "sasl.enabled.mechanisms: GSSAPI (Kerberos)"),
+        (&[("sasl.mechanism.inter.broker.protocol", "GSSAPI")], "sasl.mechanism.inter.broker.protocol: GSSAPI (Kerberos)"),
         (&[("sasl.enabled.mechanisms", "OAUTHBEARER")], "jwks.endpoint.url: OAUTHBEARER needs it"),
         (&[(jaas, "")], "PLAIN needs its users"),
         (&[(jaas, "a.PlainLoginModule required password=hunter2")], "JAAS syntax error"),

@@ -262,6 +262,14 @@ fn acls_are_carried_to_a_node_with_an_authorizer() {
 }
 
 #[test]
+fn delegation_tokens_are_carried() {
+    let token =
+        wire::delegation_token_record::DelegationTokenRecord { token_id: "t".to_owned(), expiration_timestamp: 7, ..Default::default() };
+    let adoption = read([small(), vec![Wire::DelegationToken(token.clone())]].concat()).unwrap();
+    assert_eq!(image(&adoption.finish(&layout(), NOW).unwrap()).delegation_token("t"), Some(&token.into()));
+}
+
+#[test]
 fn every_obstacle_is_told_with_what_to_do() {
     let with = |more: Vec<Wire>| [small(), more].concat();
     let id = Uuid([9; 16]);

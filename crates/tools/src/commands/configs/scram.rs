@@ -29,3 +29,15 @@ fn parse(value: &str) -> Option<(Option<u32>, &str)> {
     let (iterations, password) = rest.split_once(",password=")?;
     Some((Some(iterations.parse().ok()?), password))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_comes_last() {
+        assert_eq!(parse("iterations=8192,password=a,b=c"), Some((Some(8192), "a,b=c")));
+        assert_eq!(parse("password=iterations=1"), Some((None, "iterations=1")));
+        assert_eq!(["", "secret", "iterations=x,password=a", "iterations=4096"].map(parse), [None; 4]);
+    }
+}

@@ -33,7 +33,6 @@ pub mod properties;
 mod reasons;
 pub mod releases;
 pub mod retired;
-pub mod security;
 pub mod settings;
 pub mod sources;
 pub mod throttle;

@@ -16,7 +16,6 @@ mod loopback;
 mod process;
 pub mod requests;
 pub mod simulation;
-pub mod transactions;
 
 pub use broker::TestBroker;
 pub use call::Request;

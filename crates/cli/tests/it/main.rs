@@ -3,7 +3,6 @@
 mod cluster;
 mod life;
 mod refusals;
-mod security;
 mod storage;
 mod tools;
 

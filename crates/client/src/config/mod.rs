@@ -4,8 +4,6 @@ pub(crate) mod property;
 
 use std::time::Duration;
 
-use milena_security::{ClientSecurity, Options, read_file};
-
 use self::property::{Expected, Property, choice, int32, integer, millis, size};
 use crate::backoff::Backoff;
 use crate::{Error, ErrorKind, Result};
@@ -43,8 +41,6 @@ pub struct ClientConfig {
     pub(crate) send_buffer_bytes: Option<u32>,
     pub(crate) receive_buffer_bytes: Option<u32>,
     pub(crate) max_response_bytes: usize,
-    /// `security.protocol` and the TLS and SASL properties.
-    security: Options,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -66,9 +62,8 @@ const PROPERTIES: &[Property<ClientConfig>] = &[
     ("send.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.send_buffer_bytes = v.try_into().ok())),
     ("receive.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.receive_buffer_bytes = v.try_into().ok())),
     ("receive.message.max.bytes", |c, v| size(v, 1000).map(|v| c.max_response_bytes = v)),
-    ("security.protocol", |c, v| {
-        choice(v, &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"].map(|name| (name, name)))
-            .map(|v| c.security.set("security.protocol", v))
+    ("security.protocol", |_, v| {
+        choice(v, &[("PLAINTEXT", ())]).map_err(|_| Expected("PLAINTEXT, because this client does not support TLS or SASL".into()))
     }),
 ];
 
@@ -98,7 +93,6 @@ impl Default for ClientConfig {
             send_buffer_bytes: None,
             receive_buffer_bytes: None,
             max_response_bytes: 128 << 20,
-            security: Options::default(),
             warnings: Vec::new(),
         }
     }
@@ -158,20 +152,11 @@ impl ClientConfig {
 
     /// `other` holds the caller's own properties, which are candidates for the nearest name.
     pub(crate) fn set_or_warn<C>(&mut self, name: &str, value: &str, other: &[Property<C>]) -> Result<()> {
-        if ClientSecurity::PROPERTIES.contains(&name) {
-            self.security.set(name, value);
-        } else if !property::apply(PROPERTIES, self, name, value)? {
+        if !property::apply(PROPERTIES, self, name, value)? {
             let known = PROPERTIES.iter().map(|(name, _)| *name).chain(other.iter().map(|(name, _)| *name));
             self.warnings.push(property::ignored(name, known));
         }
         Ok(())
-    }
-
-    pub(crate) fn load_security(&self) -> Result<ClientSecurity> {
-        if self.security.get("security.protocol").is_none() && self.security != Options::default() {
-            tracing::warn!(warning = "TLS and SASL properties have no effect without security.protocol", "property_ignored");
-        }
-        ClientSecurity::load(&self.security, &read_file).map_err(|error| Error::new(ErrorKind::Config, error.to_string()))
     }
 
     pub(crate) fn backoff(&self) -> Backoff {
@@ -235,18 +220,15 @@ mod tests {
 
     #[test]
     fn a_secure_protocol_is_never_downgraded_to_plaintext() {
-        assert!(ClientConfig::default().set("security.protocol", "TLS").is_err());
-        for protocol in ["SSL", "sasl_ssl", "SASL_PLAINTEXT"] {
-            let config =
-                ClientConfig::default().set("security.protocol", protocol).unwrap().set("ssl.truststore.certificates", "x").unwrap();
-            assert_eq!(config.load_security().unwrap_err().kind(), ErrorKind::Config, "{protocol}");
+        for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
+            assert!(ClientConfig::default().set("security.protocol", protocol).is_err());
         }
     }
 
     #[test]
     fn warnings_omit_values() {
         let config = ClientConfig::default().set("ssl.key.password", "secret").unwrap().set("color", "secret").unwrap();
-        assert_eq!(config.warnings().len(), 1);
+        assert_eq!(config.warnings().len(), 2);
         assert!(!format!("{config:?}").contains("secret"));
     }
 }

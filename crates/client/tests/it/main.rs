@@ -2,7 +2,6 @@
 //!
 //! An external broker must create topics on first use and have no initial rebalance delay; `tests/client/run` starts suitable ones.
 
-mod access;
 mod admin;
 mod bad_input;
 mod consuming;
@@ -13,4 +12,3 @@ mod groups;
 mod produce_faults;
 mod producing;
 mod proxy;
-mod transactions;

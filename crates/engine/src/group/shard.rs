@@ -15,12 +15,11 @@ use super::consumer::sessions::Sessions;
 use super::consumer::{ConsumerGroup, ConsumerState, Draft};
 use super::delete::Deletions;
 use super::names::NAME_MAX;
-use super::offsets::{Committer, Offsets, OpenTransactions};
+use super::offsets::{Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
 use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync};
-use crate::authorizer::Subject;
 use crate::metadata::Image;
 use crate::types::{Monotonic, Now, ProducerId};
 use bytes::Bytes;
@@ -204,9 +203,8 @@ impl GroupShard {
             Request::Sync(ask) => self.sync(now, ask, &mut decision),
             Request::Heartbeat(ask) => self.heartbeat(now, &ask, &mut decision),
             Request::Leave(ask) => self.leave(now, ask, &mut decision),
-            Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, None, &mut decision),
-            Request::ConsumerHeartbeatAs(ask, subject) => self.consumer_heartbeat(now, &ask, Some(subject), &mut decision),
-            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, Committer::Consumer, &mut decision),
+            Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, &mut decision),
+            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, &mut decision),
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
@@ -384,11 +382,11 @@ impl GroupShard {
         }
     }
 
-    fn consumer_heartbeat(&mut self, now: Now, ask: &ConsumerHeartbeat, subject: Option<Subject>, decision: &mut Decision) {
+    fn consumer_heartbeat(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) {
         let before = decision.records.len();
         let result = heartbeat::validate(ask, &self.options.consumer.assignors).and_then(|()| match ask.epoch {
-            0 => self.join_consumers(now, ask, subject, decision),
-            1.. => self.beat(now, ask, subject, decision),
+            0 => self.join_consumers(now, ask, decision),
+            1.. => self.beat(now, ask, decision),
             ..0 => self.leave_consumers(now, ask, decision),
         });
         if result.is_err() {
@@ -400,17 +398,11 @@ impl GroupShard {
     }
 
     /// The group begins with its first member; one without members gives way, whatever its kind was, and one with members turns into one.
-    fn join_consumers(
-        &mut self,
-        now: Now,
-        ask: &ConsumerHeartbeat,
-        subject: Option<Subject>,
-        decision: &mut Decision,
-    ) -> Result<Beat, ConsumerHeartbeatError> {
+    fn join_consumers(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) -> Result<Beat, ConsumerHeartbeatError> {
         let id = &ask.group;
         let group = self.groups.entry(id.clone()).or_default();
         if group.consumer.is_some() {
-            return self.beat(now, ask, subject, decision);
+            return self.beat(now, ask, decision);
         }
         if group.is_of_another_kind() || group.is_share() {
             return Err(ConsumerHeartbeatError::OtherKind(id.clone()));
@@ -428,7 +420,7 @@ impl GroupShard {
             Some(classic) => draft.upgrade(classic),
             None => Ok(()),
         };
-        let beat = upgraded.and_then(|()| draft.heartbeat(ask, subject));
+        let beat = upgraded.and_then(|()| draft.heartbeat(ask));
         match (&beat, &mut group.live) {
             (Ok(_), Some(live)) => live.hand_over(&mut turn),
             (Ok(_), None) => {}
@@ -437,15 +429,9 @@ impl GroupShard {
         beat
     }
 
-    fn beat(
-        &mut self,
-        now: Now,
-        ask: &ConsumerHeartbeat,
-        subject: Option<Subject>,
-        decision: &mut Decision,
-    ) -> Result<Beat, ConsumerHeartbeatError> {
+    fn beat(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) -> Result<Beat, ConsumerHeartbeatError> {
         self.has_consumers(&ask.group)?;
-        self.with_consumers(now, &ask.group, decision, |draft| draft.heartbeat(ask, subject))
+        self.with_consumers(now, &ask.group, decision, |draft| draft.heartbeat(ask))
             .unwrap_or_else(|| Err(ConsumerHeartbeatError::UnknownGroup(ask.group.clone())))
     }
 

@@ -75,11 +75,23 @@ impl Assignor {
             Self::Sticky => (previous.generation >= 0).then(|| encode_claim(previous)),
             Self::CooperativeSticky => Some(Bytes::copy_from_slice(&previous.generation.to_be_bytes())),
         };
-        encode_subscription(topics, owned, previous.generation, rack, user_data)
+        let owned =
+            grouped(owned).into_iter().map(|(topic, partitions)| consumer_protocol_subscription::TopicPartition { topic, partitions });
+        let subscription = ConsumerProtocolSubscription {
+            topics: topics.to_vec(),
+            user_data,
+            owned_partitions: owned.collect(),
+            generation_id: previous.generation,
+            rack_id: rack.map(str::to_owned),
+        };
+        let mut out = Encoder::new();
+        subscription.encode_framed(&mut out, VERSION).map_err(Error::encode)?;
+        Ok(out.buf.into())
     }
 
     pub(super) fn decode_member(self, member: &JoinGroupResponseMember) -> Result<Member> {
-        let subscription = decode_subscription(member)?;
+        let subscription = decode(&member.metadata, ConsumerProtocolSubscription::decode)
+            .map_err(|error| malformed(&format!("subscription of member {}", member.member_id), error))?;
         let user_data = subscription.user_data.unwrap_or_default();
         let claim = if self == Self::Sticky {
             decode_claim(&user_data).unwrap_or_default()
@@ -98,49 +110,23 @@ impl Assignor {
     }
 }
 
-pub(super) fn encode_subscription(
-    topics: &[String],
-    owned: &BTreeSet<TopicPartition>,
-    generation_id: i32,
-    rack: Option<&str>,
-    user_data: Option<Bytes>,
-) -> Result<Bytes> {
-    let owned = grouped(owned).into_iter().map(|(topic, partitions)| consumer_protocol_subscription::TopicPartition { topic, partitions });
-    let subscription = ConsumerProtocolSubscription {
-        topics: topics.to_vec(),
-        user_data,
-        owned_partitions: owned.collect(),
-        generation_id,
-        rack_id: rack.map(str::to_owned),
-    };
-    let mut out = Encoder::new();
-    subscription.encode_framed(&mut out, VERSION).map_err(Error::encode)?;
-    Ok(out.buf.into())
-}
-
-pub(super) fn decode_subscription(member: &JoinGroupResponseMember) -> Result<ConsumerProtocolSubscription> {
-    decode(&member.metadata, ConsumerProtocolSubscription::decode)
-        .map_err(|error| malformed(&format!("subscription of member {}", member.member_id), error))
-}
-
-pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>, user_data: Option<Bytes>) -> Result<Bytes> {
+pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>) -> Result<Bytes> {
     let topics =
         grouped(partitions).into_iter().map(|(topic, partitions)| consumer_protocol_assignment::TopicPartition { topic, partitions });
     let mut out = Encoder::new();
-    ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data }
+    ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None }
         .encode_framed(&mut out, VERSION)
         .map_err(Error::encode)?;
     Ok(out.buf.into())
 }
 
-/// The partitions and the user data. The coordinator sends no bytes to a member that the leader left out.
-pub(super) fn decode_assignment(bytes: &[u8]) -> Result<(BTreeSet<TopicPartition>, Bytes)> {
+/// The coordinator sends no bytes to a member that the leader left out.
+pub(super) fn decode_assignment(bytes: &[u8]) -> Result<BTreeSet<TopicPartition>> {
     if bytes.is_empty() {
-        return Ok(Default::default());
+        return Ok(BTreeSet::new());
     }
     let assignment = decode(bytes, ConsumerProtocolAssignment::decode).map_err(|error| malformed("assignment", error))?;
-    let partitions = flattened(assignment.assigned_partitions.into_iter().map(|topic| (topic.topic, topic.partitions)));
-    Ok((partitions, assignment.user_data.unwrap_or_default()))
+    Ok(flattened(assignment.assigned_partitions.into_iter().map(|topic| (topic.topic, topic.partitions))))
 }
 
 fn range(members: &[Member], counts: &PartitionCounts) -> Vec<BTreeSet<TopicPartition>> {

@@ -1,7 +1,7 @@
 //! `milena consumer-groups`, `kafka-consumer-groups`.
 
 mod describe;
-pub(super) mod reset;
+mod reset;
 
 use std::collections::BTreeSet;
 

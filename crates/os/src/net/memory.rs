@@ -474,8 +474,8 @@ impl Drop for MemoryStream {
 }
 
 fn close(outgoing: &Arc<Pipe>, incoming: &Arc<Pipe>) {
-    let mut was_closed = false;
-    outgoing.change(|state| (state.shut_down, was_closed) = (true, std::mem::replace(&mut state.closed, true)));
+    let was_closed = std::mem::replace(&mut lock(&outgoing.state).closed, true);
+    outgoing.change(|state| state.shut_down = true);
     if !was_closed {
         outgoing.send(Signal::Close(Arc::clone(incoming)));
     }

@@ -13,6 +13,9 @@
 //! | `closed_logs` | the file of closed logs | written and read back the same; a log that is opened by it goes on |
 //! | `stored_records` | facts of the metadata log, records of `__consumer_offsets` | written and read back the same; replay cannot fail |
 //! | `config_file` | a `server.properties` | read, or refused with reasons |
+//! | `sasl` | two messages of a SASL exchange | read or refused; neither side accepts a peer without the password |
+//! | `jaas` | a JAAS file or entry | read or refused; entries read the same inside a section |
+//! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
 //! Not here: network timing, and what needs a disk that fails (`crates/sim`).
@@ -27,13 +30,14 @@ pub mod group_machine;
 pub mod journal;
 pub mod log_folder;
 pub mod messages;
+pub mod security;
 pub mod stored_records;
 
 /// A target: any bytes in, a panic when something is wrong.
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 14] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),
@@ -44,5 +48,8 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("closed_logs", log_folder::closed_logs),
     ("stored_records", stored_records::stored_records),
     ("config_file", config_file::config_file),
+    ("sasl", security::sasl),
+    ("jaas", security::jaas),
+    ("mapping_rules", security::mapping_rules),
     ("group_machine", group_machine::group_machine),
 ];

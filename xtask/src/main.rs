@@ -18,6 +18,7 @@ const USAGE: &str = "usage: cargo xtask <command>
   compat tools [ARGS] Kafka's own command-line tools against the binary (tests/compat/tools/run)
   compat librdkafka [ARGS]
                       librdkafka's own tests against the binary (tests/compat/librdkafka/run)
+  compat security     the Java client by every SASL mechanism and key store (tests/compat/security.py)
   compat storage [--milena FILE]
                       on-disk compatibility with Apache Kafka (tests/compat/dump_log.py and adopt.py)
   system [ARGS]       kill -9, power cuts, failing disks, crowds (tests/system)
@@ -55,6 +56,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["tidy"] => tidy::run(&root),
         ["verify"] => verify::run(&root),
         ["build"] => verify::build(&root),
+        ["compat", "security"] => outside::security(&root),
         ["compat", "storage", rest @ ..] => outside::storage(&root, rest),
         ["compat", "tools", rest @ ..] => outside::tools(&root, rest),
         ["compat", "librdkafka", rest @ ..] => outside::librdkafka(&root, rest),

@@ -36,6 +36,12 @@ pub fn storage(root: &Path, words: &[&str]) -> Result<()> {
     run(root, &root.join("tests/compat/adopt.py"), &[milena, "--kill"])
 }
 
+/// The Java client by every SASL mechanism and kind of key store: `tests/compat/security.py`.
+pub fn security(root: &Path) -> Result<()> {
+    let milena = built(root, "milena")?;
+    run(root, &root.join("tests/compat/security.py"), &[milena.to_str().context("the target directory's name is not UTF-8")?])
+}
+
 /// Kills, power cuts, failing disks, crowds: the crate `tests/system`.
 pub fn system(root: &Path, words: &[&str]) -> Result<()> {
     judge(root, &built(root, "milena-system")?, words)

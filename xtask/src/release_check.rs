@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{built, cargo_with, run};
+use crate::command::{built, cargo, cargo_with, run, target_directory};
 use crate::{fuzz, outside, release, simulate, verify};
 
 /// Kills of the real process at random moments.
@@ -29,6 +29,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Kafka's tools", |root| outside::tools(root, &[])),
         ("our tools", |root| outside::tools(root, &["--own-tools"])),
         ("Kafka's storage", |root| outside::storage(root, &[])),
+        ("Java logins", outside::security),
         ("librdkafka", |root| outside::librdkafka(root, &[])),
         ("Rust client", |root| client(root, &["mixed", "outside"])),
         ("Rust client on Kafka", |root| client(root, &["--kafka", "suite", "mixed"])),
@@ -38,6 +39,9 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Rust client speed", |root| client(root, &["speed"])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
         ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
+        ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
+        ("Streams under kills", streams_under_kills),
+        ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
         ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
         ("fuzz", |root| fuzz::fuzz(root, None)),
@@ -60,6 +64,12 @@ pub fn release_check(root: &Path) -> Result<()> {
         }
     }
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
+}
+
+fn streams_under_kills(root: &Path) -> Result<()> {
+    cargo(root, &["build", "--release", "--quiet", "--package", "milena-streams", "--example", "word_count"])?;
+    let example = target_directory(root).join("release/examples/word_count");
+    outside::cluster(root, &["--word-count", example.to_str().context("the target directory's name is not UTF-8")?])
 }
 
 fn client(root: &Path, words: &[&str]) -> Result<()> {

@@ -12,7 +12,7 @@ pub use crate::startup::{adoption, format as storage, lifecycle};
 
 /// The broker's shared state and the context of a request.
 pub mod context {
-    pub use crate::api::context::*;
+    pub use crate::api::context::{Broker, Facts, RequestInfo as Context};
     pub use crate::runtime::shutdown::{Stop, Stopping};
 }
 

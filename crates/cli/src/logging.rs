@@ -26,11 +26,16 @@ pub(crate) fn filter(config: &BrokerConfig) -> anyhow::Result<EnvFilter> {
 
 /// Log lines are written as `log.format` and `filter` say, from now until the process ends or the levels are altered.
 pub(crate) fn start(config: &BrokerConfig, filter: EnvFilter) -> anyhow::Result<Reload> {
+    start_with_format(config.settings.get(LOG_FORMAT) == "json", filter)
+}
+
+/// Like [`start`], for a command that has no broker configuration.
+pub(crate) fn start_with_format(json: bool, filter: EnvFilter) -> anyhow::Result<Reload> {
     QUEUE.start().context("cannot start a thread")?;
     std::panic::set_hook(Box::new(tell_panic));
     // Of a line that cannot be put in it would tell on standard error itself.
     let lines = Subscriber::builder().log_internal_errors(false).with_env_filter(filter).with_writer(|| &QUEUE);
-    if config.settings.get(LOG_FORMAT) == "json" {
+    if json {
         let lines = lines.json().flatten_event(true).with_filter_reloading();
         let handle = lines.reload_handle();
         tracing::subscriber::set_global_default(lines.finish()).context("logging is started once")?;

@@ -11,8 +11,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 #[macro_use]
 mod output;
 
+mod add_scram;
 mod cluster;
 mod configuration;
+mod connect;
 mod log_queue;
 mod logging;
 mod server;
@@ -37,6 +39,9 @@ enum Command {
     Server(server::Arguments),
     Storage(storage::Arguments),
     Cluster(cluster::Arguments),
+    ConnectStandalone(connect::Standalone),
+    ConnectDistributed(connect::Distributed),
+    ConnectMirrorMaker(connect::Mirror),
 }
 
 fn main() -> ExitCode {
@@ -52,6 +57,9 @@ fn main() -> ExitCode {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::ConnectStandalone(arguments) => connect::standalone(&arguments),
+        Command::ConnectDistributed(arguments) => connect::distributed(&arguments),
+        Command::ConnectMirrorMaker(arguments) => connect::mirror(&arguments),
     };
     match done {
         Ok(()) => {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use milena_broker::storage::{Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, format_with_quorum, info};
+use milena_broker::storage::{Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, format_with_credentials, info};
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
 use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::{METADATA_VERSION, releases};
@@ -60,8 +60,8 @@ struct FormatArguments {
     /// Found a dynamic quorum of these voters. Give every one of them the same list.
     #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY_ID,...")]
     initial_controllers: Option<String>,
-    /// Credentials of a user, which come in a later release.
-    #[arg(short = 'S', long, value_name = "MECHANISM=[...]")]
+    /// Begin with this SCRAM credential, such as SCRAM-SHA-512=[name=admin,password=secret]. May be repeated. Give every controller the same.
+    #[arg(short = 'S', long, value_name = "MECHANISM=[name=USER,password=PASSWORD]")]
     add_scram: Vec<String>,
 }
 
@@ -121,16 +121,15 @@ pub(crate) fn random_uuid(os: &Os) -> String {
 }
 
 fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()> {
-    if !arguments.add_scram.is_empty() {
-        bail!("--add-scram: SASL comes in a later release; a credential that nobody checks would be a false promise");
-    }
+    let credentials = arguments.add_scram.iter().map(|argument| crate::add_scram::parse(os, argument));
+    let credentials = credentials.collect::<anyhow::Result<Vec<_>>>().map_err(|error| anyhow::anyhow!("--add-scram: {error}"))?;
     let config = load(&arguments.config)?;
     let quorum = initial_quorum(&config, arguments)?;
     let version = arguments.release_version.as_deref().map(releases::level_of).transpose()?.unwrap_or(METADATA_VERSION);
     let chosen = arguments.feature.iter().map(|pair| parse_feature(pair)).collect::<anyhow::Result<Vec<_>>>()?;
     let levels = Levels::new(version, &chosen)?;
     let ask = Format { cluster_id: arguments.cluster_id.clone(), ignore_formatted: arguments.ignore_formatted, levels };
-    let Report { formatted, ignored } = format_with_quorum(os, &config, &ask, &quorum)?;
+    let Report { formatted, ignored } = format_with_credentials(os, &config, &ask, &quorum, &credentials)?;
     for path in ignored {
         println!("Skipping unreadable log directory {}.", path.display());
     }

@@ -40,6 +40,8 @@ pub enum ErrorKind {
     LogTruncated,
     /// The client, or the runtime it was created on, has shut down.
     Closed,
+    /// The TLS handshake or the SASL login was refused, by the server or by this client.
+    Authentication,
 }
 
 /// A failed client operation. Cloning does not allocate.
@@ -57,6 +59,14 @@ struct Details {
     code: Option<ErrorCode>,
     broker_message: Option<String>,
     cause: Option<Error>,
+    severity: Option<Severity>,
+}
+
+/// The effect of an error on a transactional producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    Abortable,
+    Fatal,
 }
 
 impl Error {
@@ -67,6 +77,23 @@ impl Error {
     /// Whether the same call may succeed later without any change to its arguments or configuration.
     pub fn is_retriable(&self) -> bool {
         self.0.retriable
+    }
+
+    /// Whether the open transaction cannot commit. The producer is usable again after
+    /// [`abort_transaction`](crate::Producer::abort_transaction) succeeds.
+    pub fn requires_abort(&self) -> bool {
+        self.0.severity == Some(Severity::Abortable)
+    }
+
+    /// Whether a transactional producer has stopped permanently.
+    pub fn is_fatal(&self) -> bool {
+        self.0.severity == Some(Severity::Fatal)
+    }
+
+    /// Whether the error is fatal because the transactional ID has a newer epoch: another producer or an administrator took it over or,
+    /// under transaction protocol v1, the transaction timed out.
+    pub fn is_fenced(&self) -> bool {
+        self.is_fatal() && matches!(self.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch))
     }
 
     /// The broker's error code. For a timeout, the code of the last failed attempt, if it had one.
@@ -81,7 +108,7 @@ impl Error {
 
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let retriable = matches!(kind, ErrorKind::Connection | ErrorKind::Timeout | ErrorKind::Protocol);
-        Self(Arc::new(Details { kind, message: message.into(), retriable, code: None, broker_message: None, cause: None }))
+        Self(Arc::new(Details { kind, message: message.into(), retriable, code: None, broker_message: None, cause: None, severity: None }))
     }
 
     pub(crate) fn broker(code: i16, broker_message: Option<String>) -> Self {
@@ -93,7 +120,15 @@ impl Error {
         };
         let code = known.unwrap_or(ErrorCode::UnknownServerError);
         let kind = ErrorKind::Broker;
-        Self(Arc::new(Details { kind, message, retriable: code.retriable(), code: Some(code), broker_message, cause: None }))
+        Self(Arc::new(Details {
+            kind,
+            message,
+            retriable: code.retriable(),
+            code: Some(code),
+            broker_message,
+            cause: None,
+            severity: None,
+        }))
     }
 
     /// Converts the error fields of a response.
@@ -135,6 +170,15 @@ impl Error {
 
     pub(crate) fn transient(self) -> Self {
         self.edit(|details| details.retriable = true)
+    }
+
+    /// Marks the error as dooming the transaction, unless it is already fatal.
+    pub(crate) fn abortable(self) -> Self {
+        self.permanent().edit(|details| details.severity = details.severity.or(Some(Severity::Abortable)))
+    }
+
+    pub(crate) fn fatal(self) -> Self {
+        self.permanent().edit(|details| details.severity = Some(Severity::Fatal))
     }
 
     pub(crate) fn encode(error: EncodeError) -> Self {

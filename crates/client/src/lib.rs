@@ -1,6 +1,6 @@
 //! An async client for Milena and Apache Kafka, on tokio.
 //!
-//! - [`Producer`] sends records, in batches and by default idempotently.
+//! - [`Producer`] sends records, in batches, by default idempotently, and optionally in transactions.
 //! - [`Consumer`] reads them, alone or in a group.
 //! - Their configurations have typed methods, and take Kafka's property names through `set`.
 //! - Transient failures are retried. An [`Error`] says whether trying again later can help.
@@ -28,6 +28,7 @@ mod config;
 mod connection;
 mod consumer;
 mod error;
+mod membership;
 mod producer;
 mod topic_partition;
 pub mod wire;
@@ -35,10 +36,12 @@ pub mod wire;
 pub use cluster::Node;
 pub use config::ClientConfig;
 pub use consumer::{
-    Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, IsolationLevel, OffsetReset, Rebalance,
-    RebalanceKind, SeekTo, TimestampOffset, TimestampType,
+    Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupMetadata, GroupProtocol, IsolationLevel, OffsetReset,
+    Rebalance, RebalanceKind, SeekTo, TimestampOffset, TimestampType,
 };
+pub use consumer::{AssignorMember, CustomAssignor, MemberAssignment};
 pub use error::{Error, ErrorKind, Result};
+pub use membership::{Membership, MembershipConfig};
 pub use milena_protocol::{ErrorCode, Uuid};
 pub use producer::{Acks, Compression, Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
 pub use topic_partition::TopicPartition;

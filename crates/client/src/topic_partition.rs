@@ -1,5 +1,6 @@
 //! The name of a partition.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -49,6 +50,21 @@ pub(crate) fn check_topic_name(name: &str) -> Result<()> {
         ErrorKind::InvalidArgument,
         format!("invalid topic name {shown:?}: use 1 to 249 ASCII letters, digits, `.`, `_` or `-`"),
     ))
+}
+
+/// Checks that a response has the code 0 for each of the `requested` partitions. `error` converts another code, or ignores it.
+/// A permanent error takes precedence over a retriable one.
+pub(crate) fn check_each<'a>(
+    requested: impl IntoIterator<Item = &'a TopicPartition>,
+    codes: &BTreeMap<(&str, i32), i16>,
+    error: impl Fn(i16) -> Option<Error>,
+) -> Result<()> {
+    let errors = requested.into_iter().filter_map(|partition| match codes.get(&(partition.topic(), partition.partition)) {
+        Some(0) => None,
+        Some(code) => Some(error(*code)?.about(partition)),
+        None => Some(Error::new(ErrorKind::Protocol, "the response omits the partition").about(partition)),
+    });
+    errors.min_by_key(Error::is_retriable).map_or(Ok(()), Err)
 }
 
 /// Groups neighbouring entries of the same topic, the shape that requests need.

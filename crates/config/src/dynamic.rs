@@ -24,7 +24,7 @@ use crate::topic_config::Overrides;
 use crate::value::Value;
 
 /// Keys that hold for one listener begin so; its name in lower case follows.
-const LISTENER_PREFIX: &str = "listener.name.";
+pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
 /// Prefixed keys that may also be set for all brokers.
 const PREFIXED_FOR_ALL: [&str; 3] = ["num.network.threads", "max.connections", "max.connection.creation.rate"];
 /// Kafka changes these only one listener at a time.
@@ -224,7 +224,7 @@ fn check_class(name: &str, row: &'static OptionRow, text: &str) -> Result<(), Dy
 
 fn check_names(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigError> {
     let named = |holds: &dyn Fn(&str) -> bool| -> Vec<String> { new.keys().filter(|name| holds(name)).cloned().collect() };
-    let names = named(&|name| broker::row(name).is_some_and(|row| row.update == Update::ReadOnly));
+    let names = named(&|name| broker::row(name).is_some_and(|row| row.update == Update::ReadOnly) || crate::security::is_read_only(name));
     if !names.is_empty() {
         return Err(DynamicConfigError::ReadOnly { names });
     }
@@ -280,7 +280,7 @@ fn check_threads(before: &Settings, after: &Settings) -> Result<(), DynamicConfi
 }
 
 /// Why nothing comes of an option for one listener.
-pub const ONE_LISTENER: &str = "options for one listener come in a later release; those of the broker hold for every listener";
+pub const ONE_LISTENER: &str = "only TLS and SASL options can be set for one listener; the broker-wide value applies";
 
 /// Whether `name` is an option of the broker, written for one listener.
 pub fn is_for_one_listener(name: &str) -> bool {
@@ -288,7 +288,7 @@ pub fn is_for_one_listener(name: &str) -> bool {
 }
 
 /// What stands behind `listener.name.NAME.`.
-fn listener_rest(name: &str) -> Option<&str> {
+pub(crate) fn listener_rest(name: &str) -> Option<&str> {
     name.strip_prefix(LISTENER_PREFIX)?.split_once('.').map(|(_, rest)| rest)
 }
 

@@ -33,6 +33,7 @@ pub mod properties;
 mod reasons;
 pub mod releases;
 pub mod retired;
+pub mod security;
 pub mod settings;
 pub mod sources;
 pub mod throttle;

@@ -1,18 +1,13 @@
 //! Why an option has no effect, once for all rows that share the reason. Each follows "has no effect yet:" or "has no effect:".
 
 // What a later release brings.
-pub(crate) const ACCESS: &str = "access control comes in a later release";
+pub(crate) const ASSERTIONS: &str = "fetching tokens with JWT assertions comes in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
-pub(crate) const OAUTH: &str = "login by token comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
-pub(crate) const QUOTAS: &str = "quotas come in a later release";
-pub(crate) const SASL: &str = "SASL comes in a later release";
 pub(crate) const SHARE: &str = "share groups come in a later release";
 pub(crate) const STREAMS: &str = "streams groups come in a later release";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
-pub(crate) const TLS: &str = "TLS comes in a later release";
-pub(crate) const TOKENS: &str = "delegation tokens come in a later release";
-pub(crate) const TRANSACTIONS: &str = "transactions come in a later release";
+pub(crate) const TWO_PHASE_COMMIT: &str = "two-phase commit comes in a later release";
 
 // What works differently here, and has nothing to adjust.
 pub(crate) const ADMISSION: &str = "requests are admitted by the memory that they take, not by their number";
@@ -26,12 +21,15 @@ pub(crate) const JAVA: &str = "it is about Java";
 pub(crate) const METRICS: &str = "the metrics tell how long things take";
 pub(crate) const NO_LINGER: &str = "records are written as they come, and together when they come together";
 pub(crate) const NO_NOOP: &str = "an idle node writes nothing";
+pub(crate) const ON_DEMAND: &str = "a token is fetched by the login that needs it, not on a schedule";
 pub(crate) const ONE_ENTRY: &str = "an entry of the metadata log is one decision, whatever its size";
 pub(crate) const PURGATORY: &str = "who waits is found by what it waits for; there is no list to clean";
 pub(crate) const REPORTERS: &str = "metrics are Prometheus, at metrics.listener";
 pub(crate) const REQUEST_TIMEOUT: &str = "requests to the controller are bounded by request.timeout.ms";
+pub(crate) const SCOPE: &str = "ACLs decide what a principal may do; a token's scope is not used";
 pub(crate) const SNAPSHOTS: &str =
     "the metadata log keeps metadata.log.max.record.bytes.between.snapshots of the entries before its snapshot";
 pub(crate) const STABLE: &str = "only finished versions exist here";
 pub(crate) const THREADS: &str = "all work is done by the threads of num.io.threads";
+pub(crate) const THROTTLE_WINDOWS: &str = "throttles of replication and of moves between directories do not use windows";
 pub(crate) const WITH_RETENTION: &str = "idle producers are forgotten when retention is looked at";

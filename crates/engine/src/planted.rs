@@ -42,6 +42,14 @@ pub enum Planted {
     ReplayTruncated,
     /// The controller elects a replica that is neither in sync nor eligible.
     ElectOutsideIsr,
+    /// A follower does not index aborted transactions.
+    FollowerForgetsAborts,
+    /// A partition leader opens a v1 transaction without asking the coordinator.
+    SkipVerification,
+    /// A coordinator that loads a decided transaction completes it without sending its markers again (T3).
+    SkipMarkersAfterLoad,
+    /// A v2 EndTxn of the previous epoch ends the ongoing transaction (T4).
+    AcceptDelayedEndTxn,
 }
 
 /// Whether this build can plant bugs.

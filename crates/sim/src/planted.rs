@@ -89,9 +89,17 @@ impl Bug {
         line("elect-outside-isr", "the controller elects a replica that is not in sync", World::Cluster, Planted::ElectOutsideIsr),
     ];
 
+    /// The bugs in transactions, which the cluster world shows.
+    pub const TRANSACTIONS: [Self; 4] = [
+        line("follower-forgets-aborts", "a follower does not index aborted transactions", World::Cluster, Planted::FollowerForgetsAborts),
+        line("skip-verification", "a late v1 batch opens a transaction", World::Cluster, Planted::SkipVerification),
+        line("skip-markers-after-load", "a new coordinator does not send markers again", World::Cluster, Planted::SkipMarkersAfterLoad),
+        line("accept-delayed-end-txn", "a delayed v2 EndTxn ends the next transaction", World::Cluster, Planted::AcceptDelayedEndTxn),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
-        [&Self::ALL[..], &Self::REPLICATION].concat()
+        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS].concat()
     }
 
     pub fn named(name: &str) -> Option<Self> {

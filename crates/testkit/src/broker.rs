@@ -40,6 +40,11 @@ impl TestBroker {
         Self::start_with(Os::in_memory(), &[]).await
     }
 
+    /// On a memory disk and a real socket, for clients that do not use `milena-os`.
+    pub async fn start_on_loopback(options: &[(&str, &str)]) -> Self {
+        Self::start_with(Os { net: Os::real().net, ..Os::in_memory() }, options).await
+    }
+
     /// In the world `os`, with these options on top; panics if it does not start.
     pub async fn start_with(os: Os, options: &[(&str, &str)]) -> Self {
         match Self::try_start(os, options).await {

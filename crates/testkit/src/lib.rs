@@ -16,6 +16,7 @@ mod loopback;
 mod process;
 pub mod requests;
 pub mod simulation;
+pub mod transactions;
 
 pub use broker::TestBroker;
 pub use call::Request;

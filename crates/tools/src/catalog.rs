@@ -11,6 +11,8 @@ use crate::failure::{Failure, Report, Result};
 /// Kafka's scripts that the binary's own `server` and `storage` commands implement.
 pub(crate) const SERVER_START: &str = "kafka-server-start";
 pub(crate) const STORAGE: &str = "kafka-storage";
+/// Kafka's scripts that are subcommands of the binary under the same names.
+pub(crate) const CONNECT: [&str; 3] = ["connect-standalone", "connect-distributed", "connect-mirror-maker"];
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
@@ -67,7 +69,11 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(console_consumer, "consume", Some("kafka-console-consumer"), Fails),
     tool!(consumer_groups, "consumer-groups", Some("kafka-consumer-groups"), Fails, stdout("\nError: ", 0)),
     tool!(groups, "groups", Some("kafka-groups"), Fails, stdout("Error while executing groups command : ", 1)),
+    tool!(streams_reset, "streams-reset", Some("kafka-streams-application-reset"), Fails),
+    tool!(transactions, "transactions", Some("kafka-transactions"), Succeeds),
     tool!(configs, "configs", Some("kafka-configs"), Fails),
+    tool!(acls, "acls", Some("kafka-acls"), Fails, stdout("Error while executing ACL command: ", 1)),
+    tool!(delegation_tokens, "tokens", Some("kafka-delegation-tokens"), Fails),
     tool!(get_offsets, "offsets", Some("kafka-get-offsets"), Fails),
     tool!(delete_records, "delete-records", Some("kafka-delete-records"), Fails),
     tool!(reassign, "reassign", Some("kafka-reassign-partitions"), Fails, stdout("Error: ", 1)),
@@ -108,7 +114,7 @@ impl Tool {
 
 /// Every name that `install-links` creates.
 pub(crate) fn kafka_names() -> impl Iterator<Item = &'static str> {
-    [SERVER_START, STORAGE].into_iter().chain(TOOLS.iter().filter_map(|tool| tool.kafka_name))
+    [SERVER_START, STORAGE].into_iter().chain(CONNECT).chain(TOOLS.iter().filter_map(|tool| tool.kafka_name))
 }
 
 /// The binary's own commands together with the tools, for help and completions. A tool that has the name of a command (`cluster`)

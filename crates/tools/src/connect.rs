@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use milena_client::ClientConfig;
 use milena_client::admin::Admin;
+use milena_config::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
 use milena_protocol::messages::metadata_request::MetadataRequest;
+use milena_security::{ClientSecurity, read_file};
 use tokio::task::JoinSet;
 
 use crate::arguments::join;
@@ -17,6 +19,7 @@ use crate::probe::{self, Link, Problem};
 
 pub(crate) const DEFAULT_BOOTSTRAP: &str = "localhost:9092";
 const SERVERS: &str = "bootstrap.servers";
+const PROTOCOL: &str = "security.protocol";
 const CONTROLLERS: &str = "bootstrap.controllers";
 /// For each step of the initial connection check, unless `request.timeout.ms` is set.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +47,7 @@ pub(crate) struct ControllerConnection {
 }
 
 /// Client options by Kafka's names.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Connection {
@@ -59,6 +62,10 @@ impl Connection {
             settings.0 = files::properties(context, path).map_err(|failure| Failure::Setup(failure.to_string()))?;
         }
         settings.0.extend(properties.iter().cloned());
+        let uses_sasl = settings.get(PROTOCOL).is_some_and(|protocol| protocol.to_ascii_uppercase().starts_with("SASL"));
+        if let Some(path) = std::env::var(JVM_VARIABLE).ok().as_deref().and_then(jaas_file_in).filter(|_| uses_sasl) {
+            settings.set_default(JAAS_FILE, path);
+        }
         if let Some(servers) = &self.bootstrap_server {
             settings.0.remove(CONTROLLERS);
             settings.set(SERVERS, Some(servers));
@@ -123,6 +130,11 @@ impl Settings {
         self.0.entry(name.to_owned()).or_insert_with(|| value.to_string());
     }
 
+    /// Reads the key stores and credentials, for connections that bypass the client.
+    pub(crate) fn security(&self) -> Result<ClientSecurity> {
+        ClientSecurity::load(&self.0.iter().collect(), &read_file).map_err(|error| Failure::Setup(error.to_string()))
+    }
+
     pub(crate) async fn admin(mut self, context: &mut Context) -> Result<Admin> {
         self.set_default("client.id", "milena-admin");
         Admin::new(self.configure(context).await?).map_err(setup)
@@ -144,15 +156,18 @@ impl Settings {
             context.warn(format!("{unreachable}; retrying"));
             return Ok(());
         }
-        Err(Failure::Setup(format!("{unreachable}\nRun 'milena doctor --bootstrap-server {}' for advice.", self.bootstrap(context.mode)?)))
+        let (servers, file) = (self.bootstrap(context.mode)?, self.get(PROTOCOL).map_or("", |_| " --command-config FILE"));
+        Err(Failure::Setup(format!("{unreachable}\nRun 'milena doctor --bootstrap-server {servers}{file}' for advice.")))
     }
 
     /// Tries all bootstrap addresses at once. `None` as soon as one of them responds.
     pub(crate) async fn unreachable(&self, mode: Mode) -> Result<Option<Unreachable>> {
         let configured = self.get("request.timeout.ms").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
         let (limit, mut attempts) = (configured.unwrap_or(CHECK_TIMEOUT), JoinSet::new());
+        let security = self.security()?;
         for address in probe::addresses(self.bootstrap(mode)?) {
-            attempts.spawn(async move { try_address(&address, limit).await.map_err(|problem| (address, problem)) });
+            let security = security.clone();
+            attempts.spawn(async move { try_address(&address, &security, limit).await.map_err(|problem| (address, problem)) });
         }
         if attempts.is_empty() {
             return usage("the list of bootstrap servers is empty");
@@ -194,8 +209,8 @@ pub(crate) fn setup(error: milena_client::Error) -> Failure {
 }
 
 /// Connects to `address` and, if it is a broker, requests metadata.
-async fn try_address(address: &str, limit: Duration) -> std::result::Result<(), Problem> {
-    let mut link = Link::open(address, limit).await?;
+async fn try_address(address: &str, security: &ClientSecurity, limit: Duration) -> std::result::Result<(), Problem> {
+    let mut link = Link::open(address, security, limit).await?;
     match link.call(&MetadataRequest { topics: Some(Vec::new()), ..Default::default() }, MetadataRequest::HIGHEST).await {
         Ok(_) | Err(Problem::Unsupported(_)) => Ok(()),
         Err(problem) => Err(problem),

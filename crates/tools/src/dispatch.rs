@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::Command;
 use clap::error::ErrorKind;
 
-use crate::catalog::{self, Help, SERVER_START, STORAGE, TOOLS, Tool};
+use crate::catalog::{self, CONNECT, Help, SERVER_START, STORAGE, TOOLS, Tool};
 use crate::commands::server_start;
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Report, Result};
@@ -55,7 +55,8 @@ pub(crate) fn kafka_invocation(words: &[OsString]) -> Option<(&'static str, &[Os
     words.iter().take(2).enumerate().find_map(|(index, word)| {
         let word = if index == 0 { Path::new(word).file_name()? } else { word }.to_str()?;
         let name = catalog::kafka_names().find(|name| *name == word.strip_suffix(".sh").unwrap_or(word))?;
-        Some((name, &words[index + 1..]))
+        // `milena connect-standalone` is a subcommand, with a subcommand's exit codes.
+        (index == 0 || !CONNECT.contains(&word)).then(|| (name, &words[index + 1..]))
     })
 }
 
@@ -101,12 +102,16 @@ fn parse_failure(error: &clap::Error, help: Help, mut context: Context) -> ExitC
     finish(Ok(()), Report::Stderr, context)
 }
 
-/// Translates `kafka-server-start` and `kafka-storage` to `milena server` and `milena storage`.
+/// Translates `kafka-server-start`, `kafka-storage` and the Connect scripts to the binary's own commands.
 fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> ControlFlow<ExitCode, Vec<OsString>> {
-    assert!(name == SERVER_START || name == STORAGE, "every other Kafka name is a tool");
-    let daemon = name == SERVER_START && arguments.first().is_some_and(|word| word == "-daemon");
+    assert!(name == SERVER_START || name == STORAGE || CONNECT.contains(&name), "every other Kafka name is a tool");
+    let daemon = name != STORAGE && arguments.first().is_some_and(|word| word == "-daemon");
     let arguments = &arguments[usize::from(daemon)..];
-    let subcommand = if name == STORAGE { "storage" } else { "server" };
+    let subcommand = match name {
+        SERVER_START => "server",
+        STORAGE => "storage",
+        connect => connect,
+    };
     let words: Vec<OsString> = ["milena".into(), subcommand.into()].into_iter().chain(arguments.iter().cloned()).collect();
     let matches = match (context.builtin)().try_get_matches_from(&words) {
         Ok(matches) => matches,
@@ -114,7 +119,8 @@ fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> Contr
     };
     let result = match matches.subcommand_matches("server") {
         Some(server) if !server.contains_id("file") => Err(Failure::Usage("the path of a server.properties file is required".to_owned())),
-        Some(_) if daemon => server_start::daemon(&mut context, &words),
+        Some(_) if daemon => server_start::daemon(&mut context, &words, "kafkaServer.out"),
+        None if daemon => server_start::daemon(&mut context, &words, &format!("{name}.out")),
         _ => return ControlFlow::Continue(words),
     };
     ControlFlow::Break(finish(result, Report::Stderr, context))

@@ -2,17 +2,22 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_client::wire::{self, Header, Request};
+use milena_client::wire::{self, Header, Login, LoginError, LoginStep, Request};
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
 use milena_protocol::{ApiKey, Encoder};
+use milena_security::sasl::{Credentials, Nonce};
+use milena_security::tls::{ClientStream, ClientTls, is_refusal};
+use milena_security::{ClientSecurity, read_file};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+const CLIENT_ID: Bytes = Bytes::from_static(b"milena-tools");
 /// The largest ApiVersions response accepted. Real ones are below 1 KiB.
 const HANDSHAKE_LIMIT: usize = 64 << 10;
 /// The largest other response accepted.
@@ -32,8 +37,14 @@ pub(crate) enum Problem {
     Closed,
     #[error("the server speaks HTTP, not the Kafka protocol")]
     Http,
-    #[error("the server expects TLS, which these tools do not support")]
+    #[error("the server expects TLS, but security.protocol is not SSL or SASL_SSL")]
     Tls,
+    #[error("TLS handshake failed: {0}")]
+    Handshake(io::Error),
+    #[error("cannot obtain credentials: {0}")]
+    Credentials(String),
+    #[error(transparent)]
+    Login(#[from] LoginError),
     #[error("the response is not in the Kafka protocol: {0}")]
     Malformed(String),
     #[error("the server does not support {}", .0.name())]
@@ -43,7 +54,12 @@ pub(crate) enum Problem {
 impl Problem {
     /// Whether a broker that is starting or overloaded can cause it.
     pub(crate) fn may_pass(&self) -> bool {
-        matches!(self, Self::Connect(_) | Self::Silent(_) | Self::Closed)
+        matches!(self, Self::Connect(_) | Self::Silent(_) | Self::Closed) || matches!(self, Self::Handshake(error) if !is_refusal(error))
+    }
+
+    /// With TLS 1.3, a server refuses a client's certificate after the client has completed its handshake.
+    fn of_transfer(error: io::Error) -> Self {
+        if is_refusal(&error) { Self::Handshake(error) } else { Self::Closed }
     }
 }
 
@@ -75,30 +91,65 @@ pub(crate) async fn connect(addresses: &[SocketAddr], limit: Duration) -> Result
     Err(Problem::Connect(last))
 }
 
+/// Performs the TLS handshake, if `tls` is given.
+pub(crate) async fn encrypt(socket: TcpStream, address: &str, tls: Option<&ClientTls>, limit: Duration) -> Result<ClientStream, Problem> {
+    socket.set_nodelay(true).map_err(Problem::Connect)?;
+    timeout(limit, ClientStream::new(socket, address, tls)).await.map_err(|_| Problem::Silent(limit))?.map_err(Problem::Handshake)
+}
+
 /// A connection whose ApiVersions handshake has succeeded.
 pub(crate) struct Link {
-    stream: TcpStream,
+    stream: ClientStream,
     limit: Duration,
+    /// When to log in again, and with what.
+    renewal: Option<(Instant, Arc<Credentials>)>,
     correlation_id: i32,
     pub(crate) versions: ApiVersionsResponse,
 }
 
 impl Link {
     /// `limit` applies to each step, and to each later request.
-    pub(crate) async fn open(address: &str, limit: Duration) -> Result<Self, Problem> {
-        Self::handshake(connect(&resolve(address, limit).await?, limit).await?, limit).await
+    pub(crate) async fn open(address: &str, security: &ClientSecurity, limit: Duration) -> Result<Self, Problem> {
+        let socket = connect(&resolve(address, limit).await?, limit).await?;
+        let mut link = Self::handshake(encrypt(socket, address, security.tls.as_ref(), limit).await?, limit).await?;
+        if let Some(credentials) = &security.sasl {
+            link.log_in(Arc::clone(credentials)).await?;
+        }
+        Ok(link)
     }
 
-    pub(crate) async fn handshake(stream: TcpStream, limit: Duration) -> Result<Self, Problem> {
-        stream.set_nodelay(true).map_err(Problem::Connect)?;
-        let mut link = Self { stream, limit, correlation_id: 0, versions: ApiVersionsResponse::default() };
+    pub(crate) async fn handshake(stream: ClientStream, limit: Duration) -> Result<Self, Problem> {
+        let mut link = Self { stream, limit, renewal: None, correlation_id: 0, versions: ApiVersionsResponse::default() };
         // Every broker supports version 0.
         link.versions = link.exchange(&ApiVersionsRequest::default(), 0, HANDSHAKE_LIMIT).await?;
         Ok(link)
     }
 
+    pub(crate) async fn log_in(&mut self, credentials: Arc<Credentials>) -> Result<(), Problem> {
+        let api = self.versions.api_keys.iter().find(|api| api.api_key == ApiKey::SaslAuthenticate.code());
+        let version = api.ok_or(Problem::Unsupported(ApiKey::SaslAuthenticate))?.max_version;
+        let (mut nonce, source) = (Nonce::default(), Arc::clone(&credentials));
+        getrandom::fill(&mut nonce).map_err(|error| Problem::Credentials(error.to_string()))?;
+        let start = tokio::task::spawn_blocking(move || source.start(crate::time::now_ms(), &nonce, &read_file));
+        let exchange = start.await.expect("obtaining a token does not panic").map_err(|error| Problem::Credentials(error.to_string()))?;
+        let ((mut login, mut request), started, limit) = (Login::new(exchange, CLIENT_ID, version), Instant::now(), self.limit);
+        loop {
+            let frame = timeout(limit, self.transfer(&request, HANDSHAKE_LIMIT)).await.map_err(|_| Problem::Silent(limit))??;
+            match login.on_response(&frame)? {
+                LoginStep::Send(next) => request = next,
+                LoginStep::Done { renew_after } => {
+                    self.renewal = renew_after.and_then(|after| started.checked_add(after)).map(|due| (due, credentials));
+                    return Ok(());
+                }
+            }
+        }
+    }
+
     /// Sends `request` in the highest version that both sides support, up to `highest`.
     pub(crate) async fn call<R: Request>(&mut self, request: &R, highest: i16) -> Result<R::Response, Problem> {
+        if let Some((_, credentials)) = self.renewal.take_if(|(due, _)| Instant::now() >= *due) {
+            self.log_in(credentials).await?;
+        }
         let api = self.versions.api_keys.iter().find(|api| api.api_key == R::KEY.code() && api.min_version <= highest);
         let version = api.ok_or(Problem::Unsupported(R::KEY))?.max_version.min(highest);
         self.exchange(request, version, RESPONSE_LIMIT).await
@@ -106,7 +157,7 @@ impl Link {
 
     async fn exchange<R: Request>(&mut self, request: &R, version: i16, size_limit: usize) -> Result<R::Response, Problem> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let header = Header { version, correlation_id: self.correlation_id, client_id: Bytes::from_static(b"milena-tools") };
+        let header = Header { version, correlation_id: self.correlation_id, client_id: CLIENT_ID };
         let mut out = Encoder::new();
         wire::encode_request(&mut out, &header, request).map_err(|_| Problem::Unsupported(R::KEY))?;
         let limit = self.limit;
@@ -116,8 +167,9 @@ impl Link {
 
     async fn transfer(&mut self, request: &[u8], size_limit: usize) -> Result<Bytes, Problem> {
         self.stream.write_all(request).await.map_err(|_| Problem::Closed)?;
+        self.stream.flush().await.map_err(|_| Problem::Closed)?;
         let mut prefix = [0; 4];
-        self.stream.read_exact(&mut prefix).await.map_err(|_| Problem::Closed)?;
+        self.stream.read_exact(&mut prefix).await.map_err(Problem::of_transfer)?;
         let size = u32::from_be_bytes(prefix) as usize;
         match prefix {
             [b'H', b'T', b'T', b'P'] | [b'<', b'!', b'D', b'O'] | [b'<', b'h', b't', b'm'] => return Err(Problem::Http),

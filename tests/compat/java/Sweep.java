@@ -393,9 +393,9 @@ public final class Sweep extends Behaviours {
 
     private void accessAndTokens() {
         AclBindingFilter filter = new AclBindingFilter(ResourcePatternFilter.ANY, AccessControlEntryFilter.ANY);
-        notYet("describeAcls", SecurityDisabledException.class, () -> admin.describeAcls(filter).values());
-        notYet("createAcls", SecurityDisabledException.class, () -> admin.createAcls(Set.of(BINDING)).all());
-        notYet("deleteAcls", SecurityDisabledException.class, () -> admin.deleteAcls(Set.of(filter)).all());
+        call("describeAcls", () -> refused(SecurityDisabledException.class, admin.describeAcls(filter).values()));
+        call("createAcls", () -> refused(SecurityDisabledException.class, admin.createAcls(Set.of(BINDING)).all()));
+        call("deleteAcls", () -> refused(SecurityDisabledException.class, admin.deleteAcls(Set.of(filter)).all()));
         // Over an unauthenticated connection Kafka refuses with one of several words.
         notYet("createDelegationToken", KafkaException.class, () -> admin.createDelegationToken().delegationToken());
         notYet("renewDelegationToken", KafkaException.class, () -> admin.renewDelegationToken(new byte[] {1}).expiryTimestamp());
@@ -404,10 +404,25 @@ public final class Sweep extends Behaviours {
     }
 
     private void transactions() {
-        notYet("listTransactions", null, () -> admin.listTransactions().all());
-        notYet("describeTransactions", TransactionalIdNotFoundException.class, () -> admin.describeTransactions(Set.of(fresh("txn"))).all());
-        notYet("abortTransaction", null, () -> admin.abortTransaction(new AbortTransactionSpec(made(0), 4711, (short) 0, 0)).all());
-        notYet("fenceProducers", null, () -> admin.fenceProducers(Set.of(fresh("txn"))).all());
-        notYet("forceTerminateTransaction", null, () -> admin.forceTerminateTransaction(fresh("txn")).result());
+        call("listTransactions", () -> {
+            String id = fresh("txn");
+            get(admin.fenceProducers(Set.of(id)).all());
+            check(get(admin.listTransactions().all()).stream().anyMatch(listed -> listed.transactionalId().equals(id)), id + " is not listed");
+        });
+        call("describeTransactions", () -> {
+            try {
+                get(admin.describeTransactions(Set.of(fresh("txn"))).all());
+                check(false, "an unknown ID is described");
+            } catch (ExecutionException refused) {
+                check(refused.getCause() instanceof TransactionalIdNotFoundException, "refused with " + refused.getCause());
+            }
+        });
+        call("abortTransaction", () -> get(admin.abortTransaction(new AbortTransactionSpec(made(0), 4711, (short) 0, 0)).all()));
+        call("fenceProducers", () -> {
+            String id = fresh("txn");
+            same(get(admin.fenceProducers(Set.of(id)).epochId(id)), (short) 0, "first epoch");
+            same(get(admin.fenceProducers(Set.of(id)).epochId(id)), (short) 1, "second epoch");
+        });
+        call("forceTerminateTransaction", () -> get(admin.forceTerminateTransaction(fresh("txn")).result()));
     }
 }

@@ -106,6 +106,7 @@ def in_order(out: str) -> str:
     """Sorts topics, their options, quotas, lists of partitions, and the rows of an offset reset."""
     out = re.sub(r"(?<=\tConfigs: ).*", lambda found: ",".join(sorted(found[0].split(","))), out)
     out = re.sub(r"(?<=elected for partitions ).*", lambda found: ", ".join(sorted(found[0].split(", "))), out)
+    out = re.sub(r"(?m)(?:^Topic: \S+ Partition: \d+ Offset: \d+\n)+", lambda found: "".join(sorted(found[0].splitlines(True))), out)
     if re.match(r"\t?Topic: ", out):
         # Stable, so the order within a topic is still compared.
         return "\n".join(sorted(out.split("\n"), key=lambda line: line.split()[1]))
@@ -113,3 +114,12 @@ def in_order(out: str) -> str:
         return "\n".join(sorted(out.split("\n")))
     rows = r"(?<=NEW-OFFSET\n)(?s:.*)|\A(?:[\w.-]+,\d+,\d+\n?)+\Z"
     return re.sub(rows, lambda found: "\n".join(sorted(found[0].split("\n"))), out)
+
+
+def acls_in_order(out: str) -> str:
+    """Sorts the resources of kafka-acls and the entries of each, and the operations that an error lists."""
+    out = re.sub(r"(?<=only supports operations \[).*(?=\])", lambda found: ", ".join(sorted(found[0].split(", "))), out)
+    if not re.search(r"^(Adding|Current) ACLs|^Acl \(", out, flags=re.M):
+        return out
+    blocks = (re.split(r"\n ?(?=\t)", block.rstrip("\n")) for block in re.split(r"\n+(?=\S)", out))
+    return "\n".join(sorted("\n".join([head.rstrip(), *sorted(entries)]) for head, *entries in blocks))

@@ -18,6 +18,11 @@ def kafka_class_path() -> str:
     return packages.class_path("kafka_2.13", packages.JAVA)
 
 
+def java_class_path(package: str) -> str:
+    """The first call downloads the jars, so it must come before the process is isolated."""
+    return packages.class_path(package, packages.JAVA)
+
+
 def is_isolated() -> bool:
     """Whether this process has its own network and mount namespaces, so that its links and mounts cannot affect the host."""
     return os.environ.get(MARKER) == "isolated"

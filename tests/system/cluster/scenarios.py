@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import disks
 import operations
+import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
 from fixture import new_cluster, running_cluster, start_workload
@@ -197,4 +198,5 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "full_disk": lambda context: disk_fault(context, disks.memory_disk, disks.full, "no space left"),
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **operations.SCENARIOS,
+    **transactions.SCENARIOS,
 }

@@ -8,14 +8,15 @@ use serde_json::Value;
 use crate::command::cargo_output;
 
 /// A crate, and the crates of ours that it may use outside its tests.
-const MAY_USE: [(&str, &[&str]); 15] = [
+const MAY_USE: [(&str, &[&str]); 16] = [
     ("milena-config", &[]),
     ("milena-os", &["milena-config"]),
     ("milena-protocol", &["milena-config"]),
     ("milena-engine", &["milena-protocol", "milena-config"]),
-    ("milena-client", &["milena-protocol", "milena-os", "milena-config"]),
-    ("milena-broker", &["milena-engine", "milena-client", "milena-protocol", "milena-os", "milena-config"]),
-    ("milena-tools", &["milena-client", "milena-protocol", "milena-config"]),
+    ("milena-security", &["milena-config"]),
+    ("milena-client", &["milena-security", "milena-protocol", "milena-os", "milena-config"]),
+    ("milena-broker", &["milena-engine", "milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"]),
+    ("milena-tools", &["milena-client", "milena-security", "milena-protocol", "milena-config"]),
     ("milena-streams", LIBRARIES),
     ("milena-connect", LIBRARIES),
     ("milena-registry", LIBRARIES),
@@ -26,12 +27,13 @@ const MAY_USE: [(&str, &[&str]); 15] = [
     ("xtask", &[]),
 ];
 
-const LIBRARIES: &[&str] = &["milena-client", "milena-protocol", "milena-os", "milena-config"];
+const LIBRARIES: &[&str] = &["milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"];
 const EVERYTHING: &[&str] = &[
     "milena-config",
     "milena-os",
     "milena-protocol",
     "milena-engine",
+    "milena-security",
     "milena-client",
     "milena-broker",
     "milena-tools",

@@ -1,4 +1,4 @@
-//! AlterClientQuotas (49): sets and removes limits of users, clients and addresses. Stored and told; nothing is throttled by them yet.
+//! AlterClientQuotas (49): sets and removes limits of users, clients and addresses. `quotas` enforces them.
 //!
 //! Behaviour
 //! - Each entity succeeds or fails whole and alone: INVALID_REQUEST for an entity or a limit that cannot be. `validate_only` stores nothing.
@@ -33,9 +33,6 @@ pub(super) async fn handle(context: &Context<'_>, request: AlterClientQuotasRequ
         Ok(results) => results.into_iter().map(|result| result.map_err(Refusal::from)).collect(),
         Err(error) => vec![Err(Refusal::from(error)); count],
     };
-    if !request.validate_only && answered.iter().any(Result::is_ok) {
-        tracing::info!(reason = "they are stored and told, and limit nobody before a later release", "quotas_without_effect");
-    }
     let mut answered = answered.into_iter();
     let entries = request.entries.into_iter().zip(read).map(|(asked, read)| {
         let result = read.and_then(|_| answered.next().unwrap_or(Ok(())));

@@ -15,7 +15,7 @@ use milena_protocol::Uuid;
 use milena_protocol::batch::Codec;
 use milena_protocol::batch::compression::{DecompressError, decompress};
 
-use crate::api::context::Context;
+use crate::api::context::RequestInfo;
 use crate::observability::otlp;
 
 /// Bytes that a push may inflate to. A client that is asked for everything sends some hundred kB.
@@ -57,7 +57,7 @@ pub enum TakeError {
 
 impl Telemetry {
     /// What the client is to push. `instance` zero: one is drawn.
-    pub fn ask(&self, context: &Context<'_>, instance: InstanceId) -> (InstanceId, Result<Asked, TooEarly>) {
+    pub fn ask(&self, context: &RequestInfo<'_>, instance: InstanceId) -> (InstanceId, Result<Asked, TooEarly>) {
         let instance = if instance == InstanceId::default() { context.broker.os.entropy.uuid() } else { instance };
         let asked = self.asked(context, instance);
         let allowed = self.clients().on_get(context.now().monotonic, instance, &asked);
@@ -66,7 +66,7 @@ impl Telemetry {
 
     /// Takes what a client pushed; what it was asked for is shown until it is pushed anew, or for some intervals. Who was asked for nothing and
     /// pushes is answered alike.
-    pub fn take(&self, context: &Context<'_>, push: Push, codec: Option<Codec>, metrics: &[u8]) -> Result<(), TakeError> {
+    pub fn take(&self, context: &RequestInfo<'_>, push: Push, codec: Option<Codec>, metrics: &[u8]) -> Result<(), TakeError> {
         let now = context.now().monotonic;
         let asked = self.asked(context, push.instance);
         let limit = context.broker.config.telemetry_max_bytes;
@@ -87,7 +87,7 @@ impl Telemetry {
         Ok(())
     }
 
-    fn asked(&self, context: &Context<'_>, instance: InstanceId) -> Asked {
+    fn asked(&self, context: &RequestInfo<'_>, instance: InstanceId) -> Asked {
         let subscriptions = self.of_image(&context.broker.image());
         let (software_name, software_version) = context.facts.software.get().cloned().unwrap_or_default();
         let client = Client {

@@ -4,6 +4,8 @@
 //! its own file, which the controller does not know.
 
 use milena_config::dynamic::Operation;
+use milena_config::topic_config::Overrides;
+use milena_config::{broker, security};
 use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigResource};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{alter_configs_request as replace, incremental_alter_configs_request as each};
@@ -20,16 +22,43 @@ type Outcome = Result<(), Refusal>;
 pub(super) async fn alter(context: &Context<'_>, mut ask: AlterConfigs) -> Vec<Outcome> {
     let cluster = &context.broker.cluster;
     let own = ConfigResource::broker(cluster.node);
-    let place = ask.resources.iter().position(|(resource, _)| *resource == own).filter(|_| cluster.link.locate() != Location::Local);
-    let refused = place.and_then(|place| Some((place, cluster.check_own_options(&ask.resources.get(place)?.1).err()?)));
+    let refused = match ask.resources.iter().enumerate().find(|(_, (resource, _))| *resource == own) {
+        Some((place, (_, change))) => check_own(context, change).await.err().map(|refusal| (place, refusal)),
+        None => None,
+    };
     if let Some((place, _)) = &refused {
         ask.resources.remove(*place);
     }
     let mut outcomes = if ask.resources.is_empty() { vec![] } else { send(context, ask).await };
     if let Some((place, error)) = refused {
-        outcomes.insert(place, Err(error.into()));
+        outcomes.insert(place, Err(error));
     }
     outcomes
+}
+
+/// A change of TLS or SASL options is tried out, so that one which would not load is never stored.
+async fn check_own(context: &Context<'_>, change: &ConfigChange) -> Outcome {
+    let cluster = &context.broker.cluster;
+    let old = context.broker.image().configs(&ConfigResource::broker(cluster.node)).cloned().unwrap_or_default();
+    let (touches_security, new) = match change {
+        ConfigChange::Replace(settings) => {
+            let new: Overrides = settings.iter().cloned().collect();
+            (old.keys().chain(new.keys()).any(|name| security::is_known(name)), new)
+        }
+        ConfigChange::Each(operations) => {
+            let mut new = Overrides::clone(&old);
+            // The controller reports an operation that does not apply.
+            operations.iter().for_each(|(name, operation)| drop(operation.apply(name, broker::row(name), None, &mut new)));
+            (operations.iter().any(|(name, _)| security::is_known(name)), new)
+        }
+    };
+    if touches_security || cluster.link.locate() != Location::Local {
+        cluster.check_own_options(change)?;
+    }
+    if touches_security {
+        cluster.security.check_dynamic_options(new).await.map_err(|error| Refusal::because(ErrorCode::InvalidRequest, &error))?;
+    }
+    Ok(())
 }
 
 async fn send(context: &Context<'_>, ask: AlterConfigs) -> Vec<Outcome> {

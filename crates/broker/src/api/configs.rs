@@ -8,6 +8,7 @@ use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigKind, ConfigReso
 use milena_engine::types::BrokerId;
 use milena_protocol::ErrorCode;
 
+use super::access::{Operation, Resource};
 use super::config_forwarding;
 use crate::api::context::{Context, ListenerKind};
 use crate::observability::loggers::LoggerChange;
@@ -41,13 +42,25 @@ pub(super) async fn perform_each<R>(
     let names: Vec<Named> = resources.iter().map(named).collect();
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<&Named> = names.iter().filter(|name| !seen.insert(*name)).collect();
-    let ask = |(name, resource)| match twice.contains(name) {
+    let ask = |(name, resource): (&Named, R)| match twice.contains(name) {
         true => Asked::Refused(invalid("the request names this resource more than once")),
-        false => from_wire(context, resource).unwrap_or_else(Asked::Refused),
+        false => authorize(context, Operation::AlterConfigs, name.0, &name.1)
+            .and_then(|()| from_wire(context, resource))
+            .unwrap_or_else(Asked::Refused),
     };
     let asked = names.iter().zip(resources).map(ask).collect();
     let results = perform(context, asked, validate_only).await;
     names.into_iter().zip(results).collect()
+}
+
+/// Topics and groups have their own ACLs. Brokers, loggers and client metrics belong to the cluster.
+pub(super) fn authorize(context: &Context<'_>, operation: Operation, kind: i8, name: &str) -> Result<(), Refusal> {
+    let resource = match ConfigKind::from_number(kind) {
+        Some(ConfigKind::Topic) => Resource::topic(name),
+        Some(ConfigKind::Group) => Resource::group(name),
+        Some(ConfigKind::Broker | ConfigKind::ClientMetrics) | None => Resource::CLUSTER,
+    };
+    context.authorize(operation, resource)
 }
 
 /// The stored resource that is meant. A broker takes settings for all brokers or for itself, a controller for any broker.

@@ -5,6 +5,7 @@
 //! - A group named again is told again; too often (`repeats`): INVALID_REQUEST.
 //! - Partitions of topics that are no more are left out.
 //! - A static member that is away has epoch -2.
+//! - TOPIC_AUTHORIZATION_FAILED for a group whose assignments include a topic that the client may not describe.
 //!
 //! Versions
 //! - 1: the member's type: 0 classic, 1 consumer (KIP-1099).
@@ -22,6 +23,7 @@ use milena_protocol::messages::consumer_group_describe_response::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::repeats::Repeats;
 use super::{consumer_group_heartbeat, operations};
 use crate::api::context::Context;
@@ -45,7 +47,7 @@ pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupDescribe
             }
         };
         let asked = request.include_authorized_operations && group.error_code == 0;
-        group.authorized_operations = operations::asked(asked, operations::GROUP);
+        group.authorized_operations = operations::of_group(context, asked, &group_id);
         groups.push(DescribedGroup { group_id, ..group });
     }
     ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
@@ -55,9 +57,17 @@ async fn describe(context: &Context<'_>, group_id: &str) -> Result<ConsumerDescr
     if !consumer_group_heartbeat::is_served(context.broker) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
+    context.authorize(Operation::Describe, Resource::group(group_id))?;
     let shard = context.broker.coordinator.shard(context.broker, group_id)?;
     let id = GroupId::from(group_id);
-    Ok(shard.read(|machine| machine.describe_consumer(&id)).await??)
+    let description = shard.read(|machine| machine.describe_consumer(&id)).await??;
+    let image = context.broker.image();
+    let assigned: BTreeSet<&TopicId> =
+        description.members.iter().flat_map(|member| member.assigned.keys().chain(member.target.keys())).collect();
+    for topic in assigned.into_iter().filter_map(|id| image.topic_by_id(*id)) {
+        context.authorize(Operation::Describe, Resource::topic(&topic.name))?;
+    }
+    Ok(description)
 }
 
 fn known(image: &Image, description: ConsumerDescription) -> DescribedGroup {

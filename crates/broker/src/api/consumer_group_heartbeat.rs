@@ -10,6 +10,7 @@
 //!   than the member's FENCED_MEMBER_EPOCH, an instance in use UNRELEASED_INSTANCE_ID, a replaced one FENCED_INSTANCE_ID, a full group
 //!   GROUP_MAX_SIZE_REACHED, an unknown assignor UNSUPPORTED_ASSIGNOR, a pattern that is none or too large INVALID_REGULAR_EXPRESSION.
 //! - Where `group.version` is below 1, or `group.coordinator.rebalance.protocols` is without `consumer`: UNSUPPORTED_VERSION.
+//! - Needs Read on the group and Describe on each topic that it names. A pattern matches only topics that the client may describe.
 //!
 //! Versions
 //! - 0: the broker makes the id of a member that has none. 1: the member makes it (KIP-1082); a regular expression.
@@ -25,6 +26,7 @@ use milena_protocol::messages::consumer_group_heartbeat_response as response;
 use milena_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::as_java::{hyphenated, java_address};
 use crate::api::context::{Broker, Context};
 use crate::runtime::refusal::Refusal;
@@ -51,11 +53,15 @@ async fn heartbeat(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest
     if !is_served(broker) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
+    context.authorize(Operation::Read, Resource::group(&request.group_id))?;
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        context.authorize(Operation::Describe, Resource::topic(topic))?;
+    }
     let makes_id = context.version == 0 && request.member_epoch == 0 && request.member_id.is_empty();
     let member = if makes_id { hyphenated(broker.os.entropy.uuid()) } else { request.member_id };
     let shard = broker.coordinator.shard(broker, &request.group_id)?;
     let ask = |waiter: Waiter| {
-        Request::ConsumerHeartbeat(ConsumerHeartbeat {
+        let heartbeat = ConsumerHeartbeat {
             waiter,
             group: GroupId::from(request.group_id),
             member: MemberId::from(member),
@@ -70,7 +76,11 @@ async fn heartbeat(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest
             regex: request.subscribed_topic_regex,
             assignor: request.server_assignor,
             owned: request.topic_partitions.map(owned),
-        })
+        };
+        match context.subject() {
+            Some(subject) => Request::ConsumerHeartbeatAs(heartbeat, subject.clone()),
+            None => Request::ConsumerHeartbeat(heartbeat),
+        }
     };
     match shard.ask(broker, ask).await? {
         Reply::ConsumerHeartbeat(result) => Ok(result?),

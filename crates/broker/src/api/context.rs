@@ -11,7 +11,10 @@ use milena_engine::metadata::Image;
 use milena_engine::replica::fetch_session::FetchSessions;
 use milena_engine::types::{Monotonic, Now};
 
+use super::access::Access;
+pub(crate) use super::access::Caller;
 use super::client_telemetry::Telemetry;
+use super::quotas::Quotas;
 use super::refused_batches::RefusedBatches;
 use crate::cluster::forward::Patience;
 use crate::coordinator::Coordinator;
@@ -26,6 +29,8 @@ pub struct Broker {
     pub fetch_sessions: Mutex<FetchSessions>,
     pub telemetry: Telemetry,
     pub(crate) refused_batches: RefusedBatches,
+    pub(crate) access: Access,
+    pub(crate) quotas: Quotas,
     /// The groups that this broker coordinates.
     pub coordinator: Coordinator,
 }
@@ -69,11 +74,6 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Every listener is PLAINTEXT, whose connections are anonymous.
-    pub(crate) fn principal(&self) -> &Principal {
-        &Principal::ANONYMOUS
-    }
-
     /// Whether the client is librdkafka, or built on it: the clients of other languages name it in their version.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| name.contains("librdkafka") || version.contains("librdkafka"))
@@ -92,10 +92,16 @@ pub(crate) enum ListenerKind {
 pub(crate) struct Principal {
     pub(crate) kind: Cow<'static, str>,
     pub(crate) name: Cow<'static, str>,
+    /// It logged in with a delegation token. ACLs and quotas ignore this.
+    pub(crate) token_authenticated: bool,
 }
 
 impl Principal {
-    pub(crate) const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+    pub(crate) const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS"), token_authenticated: false };
+
+    pub(crate) fn user(name: impl Into<String>) -> Self {
+        Self { name: Cow::Owned(name.into()), ..Self::ANONYMOUS }
+    }
 }
 
 impl fmt::Display for Principal {
@@ -104,9 +110,30 @@ impl fmt::Display for Principal {
     }
 }
 
-/// Who asks, and in which version.
+/// What a handler knows about its request. Dereferences to [`RequestInfo`].
 #[derive(Debug, Clone, Copy)]
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
+    pub(crate) request: RequestInfo<'a>,
+    pub(crate) caller: &'a Caller,
+}
+
+impl<'a> Deref for Context<'a> {
+    type Target = RequestInfo<'a>;
+
+    fn deref(&self) -> &RequestInfo<'a> {
+        &self.request
+    }
+}
+
+impl Context<'_> {
+    pub(crate) fn principal(&self) -> &Principal {
+        self.caller.principal()
+    }
+}
+
+/// The connection and header of a request. Its public name is `context::Context`.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestInfo<'a> {
     pub broker: &'a Broker,
     pub facts: &'a Facts,
     /// As sent; empty for null.
@@ -115,11 +142,7 @@ pub struct Context<'a> {
     pub version: i16,
 }
 
-impl Context<'_> {
-    pub(crate) fn principal(&self) -> &Principal {
-        self.facts.principal()
-    }
-
+impl RequestInfo<'_> {
     pub(crate) fn listener_kind(&self) -> ListenerKind {
         let is_controller =
             self.broker.config.listeners.iter().any(|listener| listener.controller && *listener.name == *self.facts.listener);

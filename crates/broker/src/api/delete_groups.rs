@@ -15,6 +15,7 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -31,6 +32,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteGroupsRequest) 
 }
 
 async fn delete(context: &Context<'_>, group_id: &str) -> Result<(), Refusal> {
+    context.authorize(Operation::Delete, Resource::group(group_id))?;
     let shard = context.broker.coordinator.shard(context.broker, group_id)?;
     let ask = |waiter: Waiter| Request::DeleteGroup(DeleteGroup { waiter, group: GroupId::from(group_id) });
     match shard.ask(context.broker, ask).await? {

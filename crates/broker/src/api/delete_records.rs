@@ -22,6 +22,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::maintenance::retention::move_log_starts;
 use crate::replica::partition::StartMoves;
@@ -32,11 +33,11 @@ use crate::runtime::refusal::Refusal;
 /// Followers report their log start with their next fetch, up to `replica.fetch.wait.max.ms` later.
 const FOLLOWER_POLL: Duration = Duration::from_millis(20);
 
-pub(super) async fn handle(context: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) async fn handle(context: &Context<'_>, mut request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = context.now().monotonic + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let mut response = DeleteRecordsResponse { topics: take_denied(context, &mut request), ..DeleteRecordsResponse::default() };
     uncommitted(context, &request).committed(context.broker).await;
     let mut moves = false;
-    let mut response = DeleteRecordsResponse::default();
     for topic in request.topics {
         let mut result = DeleteRecordsTopicResult { name: topic.name, ..DeleteRecordsTopicResult::default() };
         for asked in topic.partitions {
@@ -69,6 +70,17 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteRecordsRequest)
         }
     }
     response
+}
+
+/// Removes the topics on which the client lacks Delete, and returns their results.
+fn take_denied(context: &Context<'_>, request: &mut DeleteRecordsRequest) -> Vec<DeleteRecordsTopicResult> {
+    let denied = request.topics.extract_if(.., |topic| !context.allows(Operation::Delete, Resource::topic(&topic.name)));
+    let refused = denied.map(|topic| {
+        let partitions =
+            topic.partitions.iter().map(|asked| told(asked.partition_index, Err(Refusal::of(ErrorCode::TopicAuthorizationFailed))));
+        DeleteRecordsTopicResult { partitions: partitions.collect(), name: topic.name, ..DeleteRecordsTopicResult::default() }
+    });
+    refused.collect()
 }
 
 /// Returns when every live follower's log starts at `start` or later.

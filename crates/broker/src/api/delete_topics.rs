@@ -6,30 +6,95 @@
 //!   once (by name, with its id), and it stays.
 //! - Unknown name: UNKNOWN_TOPIC_OR_PARTITION; unknown id: UNKNOWN_TOPIC_ID, without a name.
 //! - Internal topics may be removed (observed 40). With `delete.topic.enable=false`: TOPIC_DELETION_DISABLED.
+//! - Needs Delete on the cluster, or Describe and Delete on the topic. A client without Describe does not learn whether a name exists.
 //!
 //! Versions
-//! - 1: throttle time. 3: TOPIC_DELETION_DISABLED (before: INVALID_REQUEST). 4: flexible encoding. 5: messages. 6: by id (KIP-516).
+//! - 1: throttle time. 3: TOPIC_DELETION_DISABLED (before: INVALID_REQUEST). 4: flexible encoding. 5: messages,
+//!   THROTTLING_QUOTA_EXCEEDED (KIP-599). 6: by id (KIP-516).
 //!
 //! Source: KIP-4, KIP-322, KIP-516; semantics rule 44; observed 26, 31.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use milena_engine::metadata::{DeleteTopicError, DeletedTopic, TopicRef};
+use milena_engine::metadata::{DeleteTopicError, DeletedTopic, Image, Topic, TopicRef};
 use milena_engine::types::TopicId;
 use milena_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::forwarding::{self, Route};
 use crate::api::context::Context;
+use crate::cluster::forward::{Forward, Patience};
+use crate::controller::ControllerError;
 use crate::runtime::refusal::Refusal;
 
-pub(super) async fn handle(context: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub(super) async fn handle(context: &Context<'_>, mut request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let (image, may_delete_all) = (context.broker.image(), context.allows_silently(Operation::Delete, Resource::CLUSTER));
+    let denied = take_refused(&mut request, |asked| if may_delete_all { Ok(()) } else { authorize(context, &image, asked) });
+    let is_empty = request.topics.is_empty() && request.topic_names.is_empty();
+    let mut response = if is_empty { DeleteTopicsResponse::default() } else { delete_within_quota(context, request).await };
+    response.responses.extend(denied);
+    response
+}
+
+/// Removes the topics that `check` refuses, and returns their results.
+fn take_refused(request: &mut DeleteTopicsRequest, mut check: impl FnMut(&TopicRef) -> Result<(), Refusal>) -> Vec<DeletableTopicResult> {
+    let mut refused = vec![];
+    let mut keep = |asked: &DeleteTopicState| {
+        let Some(Err(refusal)) = named(asked).map(|topic| check(&topic)) else { return true };
+        let (name, topic_id, error_code) = (asked.name.clone(), asked.topic_id, refusal.error.code());
+        refused.push(DeletableTopicResult { name, topic_id, error_code, error_message: refusal.message, ..Default::default() });
+        false
+    };
+    request.topics.retain(&mut keep);
+    request.topic_names.retain(|name| keep(&by_name(name.clone())));
+    refused
+}
+
+/// An unknown topic is refused here, because the controller may already know one that this image cannot check.
+fn authorize(context: &Context<'_>, image: &Image, asked: &TopicRef) -> Result<(), Refusal> {
+    let known = find(image, asked);
+    let name = match asked {
+        TopicRef::Name(name) => name,
+        TopicRef::Id(_) => &*known.ok_or(Refusal::of(ErrorCode::UnknownTopicId))?.name,
+    };
+    context.authorize(Operation::Describe, Resource::topic(name))?;
+    known.ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
+    context.authorize(Operation::Delete, Resource::topic(name))
+}
+
+fn find<'a>(image: &'a Image, asked: &TopicRef) -> Option<&'a Topic> {
+    match asked {
+        TopicRef::Name(name) => image.topic(name).map(AsRef::as_ref),
+        TopicRef::Id(id) => image.topic_by_id(*id).map(AsRef::as_ref),
+    }
+}
+
+async fn delete_within_quota(context: &Context<'_>, mut request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let patience = context.patience(request.timeout_ms);
     let forward = match forwarding::route(context, &request, patience).await {
         Route::Answered(response) => return response,
         Route::Local(forward) => forward,
     };
+    let (before, mut quota) = (context.broker.image(), context.mutations(5, false));
+    let partitions = |topic: &TopicRef| find(&before, topic).map_or(0, |known| known.partitions.size());
+    let throttled = take_refused(&mut request, |topic| quota.admit(partitions(topic)));
+    let mut responses = delete(context, forward, request, patience).await;
+    let deleted = responses.iter().filter(|result| result.error_code == 0);
+    let changed = deleted.map(|result| partitions(&TopicRef::Id(TopicId(result.topic_id.0)))).sum::<usize>();
+    let has_timed_out = responses.iter().any(|result| result.error_code == ErrorCode::RequestTimedOut.code());
+    let throttle_time_ms = quota.settle((!has_timed_out).then_some(changed));
+    responses.extend(throttled);
+    DeleteTopicsResponse { responses, throttle_time_ms, ..DeleteTopicsResponse::default() }
+}
+
+async fn delete(
+    context: &Context<'_>,
+    forward: Result<&Forward, ControllerError>,
+    request: DeleteTopicsRequest,
+    patience: Patience,
+) -> Vec<DeletableTopicResult> {
     let asked = if context.version >= 6 { request.topics } else { request.topic_names.into_iter().map(by_name).collect() };
     let named: Vec<(DeleteTopicState, Option<TopicRef>)> = asked
         .into_iter()
@@ -70,7 +135,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteTopicsRequest) 
             }),
         }
     });
-    DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() }
+    responses.collect()
 }
 
 /// Where a refusal is told.

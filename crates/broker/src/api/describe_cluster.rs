@@ -4,6 +4,7 @@
 //! - Brokers as in Metadata: live, at the listener by which the client came. The controller is some live broker.
 //! - A controller listener lists the voters instead, and names the active controller.
 //! - Asked for the other kind of node: MISMATCHED_ENDPOINT_TYPE; for anything else: UNSUPPORTED_ENDPOINT_TYPE.
+//! - A broker listener needs no permission. A controller listener needs Alter on the cluster, as in Kafka.
 //!
 //! Versions
 //! - 0: KIP-700. 1: the type of endpoints asked for (KIP-919). 2: fenced brokers too, on request (KIP-1073).
@@ -16,6 +17,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
+use super::access::{Operation, Resource};
 use super::operations;
 use crate::api::context::{Context, ListenerKind};
 
@@ -30,6 +32,11 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
         endpoint_type: request.endpoint_type,
         ..DescribeClusterResponse::default()
     };
+    if context.listener_kind() == ListenerKind::Controller
+        && let Err(refusal) = context.authorize(Operation::Alter, Resource::CLUSTER)
+    {
+        return refused(refusal.error, &refusal.message.unwrap_or_default());
+    }
     let cluster = &context.broker.cluster;
     let (controller, brokers) = match (request.endpoint_type, context.listener_kind()) {
         (BROKERS, ListenerKind::Broker) => {
@@ -53,7 +60,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
         cluster_id: cluster.id.clone(),
         controller_id: controller.map_or(-1, BrokerId::get),
         brokers,
-        cluster_authorized_operations: operations::asked(request.include_cluster_authorized_operations, operations::CLUSTER),
+        cluster_authorized_operations: operations::of_cluster(context, request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     }
 }

@@ -25,7 +25,8 @@ use milena_protocol::messages::describe_configs_response::{
 };
 use milena_protocol::{Budget, ErrorCode};
 
-use super::configs::{BROKER_LOGGER, check_is_this_broker, invalid};
+use super::access::Operation;
+use super::configs::{BROKER_LOGGER, authorize, check_is_this_broker, invalid};
 use super::limits;
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
@@ -81,6 +82,7 @@ fn describe(context: &Context<'_>, asked: DescribeConfigsResource, wanted: Wante
 /// Topics must exist, so their number is bounded. A client can invent any number of other resources, so each of their options is charged
 /// to `budget`, which becomes `None` when it runs out.
 fn entries_within(context: &Context<'_>, kind: i8, name: &str, budget: &mut Option<Budget>) -> Result<Vec<Entry>, Refusal> {
+    authorize(context, Operation::DescribeConfigs, kind, name)?;
     if ConfigKind::from_number(kind) == Some(ConfigKind::Topic) {
         return entries(context, kind, name);
     }

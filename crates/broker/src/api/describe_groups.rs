@@ -18,6 +18,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup, DescribedGroupMember};
 
+use super::access::{Operation, Resource};
 use super::operations;
 use super::repeats::Repeats;
 use crate::api::context::Context;
@@ -40,13 +41,14 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeGroupsRequest
             Err(refusal) => DescribedGroup { error_code: refusal.error.code(), ..DescribedGroup::default() },
         };
         let asked = request.include_authorized_operations && group.error_code == 0;
-        group.authorized_operations = operations::asked(asked, operations::GROUP);
+        group.authorized_operations = operations::of_group(context, asked, &group_id);
         groups.push(DescribedGroup { group_id, ..group });
     }
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
 
 async fn describe(context: &Context<'_>, group_id: &str) -> Result<Result<Description, String>, Refusal> {
+    context.authorize(Operation::Describe, Resource::group(group_id))?;
     let shard = context.broker.coordinator.shard(context.broker, group_id)?;
     let id = GroupId::from(group_id);
     let look = |machine: &GroupShard| {

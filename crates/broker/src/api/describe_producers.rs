@@ -19,6 +19,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use milena_protocol::messages::describe_producers_response::{DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -29,7 +30,9 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeProducersRequ
     for topic in request.topics {
         let known = answered.entry(topic.name.clone()).or_default();
         let first = topic.partition_indexes.iter().filter(|index| known.insert(**index));
-        let partitions = first.map(|index| told(*index, producers(context, &topic.name, PartitionIndex(*index)))).collect();
+        let allowed = context.authorize(Operation::Read, Resource::topic(&topic.name));
+        let describe = |index| allowed.clone().and_then(|()| producers(context, &topic.name, PartitionIndex(index)));
+        let partitions = first.map(|index| told(*index, describe(*index))).collect();
         response.topics.push(TopicResponse { name: topic.name, partitions, ..TopicResponse::default() });
     }
     response

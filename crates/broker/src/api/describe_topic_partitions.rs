@@ -8,6 +8,7 @@
 //!   same for a partition below 0. A cursor behind a topic's last partition gives that topic without partitions.
 //! - An unknown name: UNKNOWN_TOPIC_OR_PARTITION; an illegal one: INVALID_TOPIC_EXCEPTION. No topic is ever made.
 //! - Partitions are told as in Metadata, with their eligible leader replicas beside.
+//! - A topic that the client may not describe: TOPIC_AUTHORIZATION_FAILED if it is named; otherwise it is left out.
 //!
 //! Versions
 //! - 0: KIP-966.
@@ -24,6 +25,7 @@ use milena_protocol::messages::describe_topic_partitions_response::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::operations;
 use crate::api::context::Context;
 
@@ -34,7 +36,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitio
     if let Some((topic, index)) = cursor
         && (index < 0 || !(asked.is_empty() || asked.contains(topic)))
     {
-        let topics = asked.into_iter().map(|name| refused(name, ErrorCode::InvalidRequest, false)).collect();
+        let topics = asked.into_iter().map(|name| refused(name, ErrorCode::InvalidRequest)).collect();
         return DescribeTopicPartitionsResponse { topics, ..DescribeTopicPartitionsResponse::default() };
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).max(1);
@@ -43,7 +45,8 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitio
     let (first, index) = cursor.unwrap_or(("", 0));
     let from = |name: &str| if name == first { PartitionIndex(index) } else { PartitionIndex(0) };
     if asked.is_empty() {
-        for topic in image.topics().skip_while(|topic| topic.name.as_ref() < first) {
+        let rest = image.topics().skip_while(|topic| topic.name.as_ref() < first);
+        for topic in rest.filter(|topic| context.allows_silently(Operation::Describe, Resource::topic(&topic.name))) {
             if !page.add(topic, from(&topic.name)) {
                 break;
             }
@@ -70,11 +73,19 @@ struct Page<'a> {
 impl Page<'_> {
     /// Adds a topic by name, be it only to say that there is none. Returns whether the page goes on.
     fn add_named(&mut self, name: &str, from: PartitionIndex) -> bool {
+        if !self.context.allows(Operation::Describe, Resource::topic(name)) {
+            self.response.topics.push(refused(name, ErrorCode::TopicAuthorizationFailed));
+            return true;
+        }
         if let Some(topic) = self.image.topic(name) {
             return self.add(topic, from);
         }
         let error = if check_topic_name(name).is_ok() { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
-        self.response.topics.push(refused(name, error, true));
+        // Kafka reports the operations here although there is no topic.
+        let topic_authorized_operations = operations::of_topic(self.context, true, name);
+        let unknown =
+            DescribeTopicPartitionsResponseTopic { is_internal: is_internal(name), topic_authorized_operations, ..refused(name, error) };
+        self.response.topics.push(unknown);
         true
     }
 
@@ -99,7 +110,7 @@ impl Page<'_> {
             topic_id: Uuid(topic.id.0),
             is_internal: is_internal(&topic.name),
             partitions,
-            topic_authorized_operations: operations::TOPIC,
+            topic_authorized_operations: operations::of_topic(self.context, true, &topic.name),
             ..DescribeTopicPartitionsResponseTopic::default()
         });
         if let Some(index) = next {
@@ -142,13 +153,11 @@ impl Page<'_> {
     }
 }
 
-/// `described`: what a client may do with the topic is told although there is none, as Kafka does in one of the two places.
-fn refused(name: &str, error: ErrorCode, described: bool) -> DescribeTopicPartitionsResponseTopic {
+fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.to_owned()),
-        is_internal: described && is_internal(name),
-        topic_authorized_operations: operations::asked(described, operations::TOPIC),
+        topic_authorized_operations: operations::OMITTED,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

@@ -69,7 +69,7 @@ fn partition_result(partition_id: i32, refusal: Option<&Refusal>) -> PartitionRe
     }
 }
 
-fn all_refused(version: i16, request: &ElectLeadersRequest, refusal: &Refusal) -> ElectLeadersResponse {
+pub(super) fn all_refused(version: i16, request: &ElectLeadersRequest, refusal: &Refusal) -> ElectLeadersResponse {
     let topic = |topic: &TopicPartitions| ReplicaElectionResult {
         topic: topic.topic.clone(),
         partition_result: topic.partitions.iter().map(|index| partition_result(*index, Some(refusal))).collect(),

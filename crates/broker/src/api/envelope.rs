@@ -3,7 +3,9 @@
 //! Behaviour
 //! - On a controller that is not active: NOT_CONTROLLER, and the broker sends the request again.
 //! - A request that is malformed or that brokers do not forward: INVALID_REQUEST. An unknown version of it: UNSUPPORTED_VERSION.
-//! - A principal other than the anonymous one: PRINCIPAL_DESERIALIZATION_FAILURE, because no listener authenticates yet.
+//! - The request runs with the principal and address of the broker's client, and counts against that client's controller mutation quota.
+//!   A principal that cannot be read: PRINCIPAL_DESERIALIZATION_FAILURE.
+//! - Without a principal, the broker acts on its own behalf and no ACL applies. That grants nothing, since it could name any principal.
 //! - A tagged field of the response carries the metadata offset that includes the request's effects (`forwarding`).
 //!
 //! Source: KIP-590.
@@ -18,8 +20,8 @@ use milena_protocol::messages::response_header::ResponseHeader;
 use milena_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use milena_protocol::{ApiKey, Cursor, Encoder, ErrorCode};
 
-use super::{Handler, handler, limits};
-use crate::api::context::{Context, Facts, ListenerKind};
+use super::{handler, limits};
+use crate::api::context::{Caller, Context, Facts, ListenerKind, Principal, RequestInfo};
 use crate::cluster::link::{Location, extension};
 
 pub(super) async fn handle(context: &Context<'_>, request: EnvelopeRequest) -> EnvelopeResponse {
@@ -38,14 +40,19 @@ async fn run(context: &Context<'_>, envelope: &EnvelopeRequest) -> Result<Vec<u8
     if context.broker.cluster.link.locate() != Location::Local {
         return Err(ErrorCode::NotController);
     }
-    check_principal(context, envelope.request_principal.as_deref().unwrap_or_default())?;
+    let mut caller = match &envelope.request_principal {
+        Some(serialized) => Caller::new(principal(context, serialized)?),
+        None => Caller::node(),
+    };
     let client = client_address(&envelope.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let (key, header, body) = split(context, &envelope.request_data)?;
-    let Some(Handler::Single(handle)) = handler(key, ListenerKind::Controller) else { return Err(ErrorCode::InvalidRequest) };
+    let Some(handle) = handler(key, ListenerKind::Controller) else { return Err(ErrorCode::InvalidRequest) };
 
     let version = header.request_api_version;
     let facts = Facts { peer: SocketAddr::new(client, 0), ..context.facts.clone() };
-    let inner = Context { broker: context.broker, facts: &facts, client_id: header.client_id.as_deref().unwrap_or_default(), version };
+    let client_id = header.client_id.as_deref().unwrap_or_default();
+    caller.begin_request(context.broker, client_id);
+    let inner = Context { request: RequestInfo { broker: context.broker, facts: &facts, client_id, version }, caller: &caller };
     let mut response = Encoder::new();
     let response_header = ResponseHeader { correlation_id: header.correlation_id, ..ResponseHeader::default() };
     response_header.encode(&mut response, response_header_version(key, version)).map_err(|_| ErrorCode::UnknownServerError)?;
@@ -66,13 +73,10 @@ fn split<'a>(context: &Context<'_>, frame: &'a [u8]) -> Result<(ApiKey, RequestH
     Ok((key, header, cursor.rest()))
 }
 
-/// The request runs as the connection's principal, so that must be the client's too.
-fn check_principal(context: &Context<'_>, serialized: &[u8]) -> Result<(), ErrorCode> {
+fn principal(context: &Context<'_>, serialized: &[u8]) -> Result<Principal, ErrorCode> {
     let mut cursor = limits::cursor(context.broker, serialized);
-    let own = context.principal();
-    let client = DefaultPrincipalData::decode_framed(&mut cursor).ok();
-    let is_own = client.is_some_and(|client| client.r#type == *own.kind && client.name == *own.name);
-    if is_own { Ok(()) } else { Err(ErrorCode::PrincipalDeserializationFailure) }
+    let data = DefaultPrincipalData::decode_framed(&mut cursor).map_err(|_| ErrorCode::PrincipalDeserializationFailure)?;
+    Ok(Principal { kind: data.r#type.into(), token_authenticated: data.token_authenticated, ..Principal::user(data.name) })
 }
 
 fn client_address(bytes: &[u8]) -> Option<IpAddr> {

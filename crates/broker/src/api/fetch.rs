@@ -15,6 +15,8 @@
 //!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
 //! - From version 11, followers serve consumers up to their own high watermark, and with the rack-aware selector the leader directs a consumer
 //!   to one in its rack. Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
+//! - A consumer needs Read on each topic. A follower needs ClusterAction, or each partition gets TOPIC_AUTHORIZATION_FAILED.
+//! - A consumer whose records would exceed `consumer_byte_rate` gets an empty response with a throttle time. Followers have no quota.
 //! - Aborted transactions: null for read_uncommitted, a list (empty if none) for read_committed.
 //!
 //! Versions
@@ -28,6 +30,7 @@
 
 mod replicas;
 
+use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -44,6 +47,7 @@ use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestV
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData};
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
+use super::access::{Caller, Operation, Resource};
 use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::{Broker, Facts};
@@ -60,6 +64,15 @@ const KEEP_PARTITIONS: usize = 4096;
 const RECORDS_MAX: u64 = 1 << 30;
 /// Searches in cold pages that one request has under way; its other partitions wait for those.
 const SEARCHES_MAX: usize = 128;
+
+/// A request in its connection's received bytes.
+#[derive(Debug)]
+pub(crate) struct Request<'a> {
+    pub reply: ReplyHead,
+    pub body: &'a [u8],
+    pub by: Waiter,
+    pub peer: &'a SocketAddr,
+}
 
 /// One partition that is asked for, and what it has to say.
 #[derive(Debug)]
@@ -118,6 +131,9 @@ pub(crate) struct PendingFetch {
     cold: bool,
     /// For `items` and their answers, where they are more than may be kept.
     charge: Option<Charge>,
+    throttle_time_ms: i32,
+    /// The response is empty, because its records would exceed the quota.
+    is_over_quota: bool,
 }
 
 /// What the fetch requests of a thread use again.
@@ -164,25 +180,27 @@ impl PendingFetch {
 /// Errors: the body is not a Fetch request; nothing has changed.
 pub(crate) fn begin(
     broker: &Broker,
-    reply: ReplyHead,
-    body: &[u8],
+    caller: &mut Caller,
+    Request { reply, body, by, peer }: Request<'_>,
     scratch: &mut Scratch,
-    by: Waiter,
 ) -> Result<Box<PendingFetch>, DecodeError> {
     let request = FetchRequestView::decode(&mut limits::cursor(broker, body), reply.version)?;
+    let is_follower = replica_id(&request) >= 0 && caller.allows(broker, peer, Operation::ClusterAction, Resource::CLUSTER);
+    let quota_limit = if is_follower { RECORDS_MAX } else { caller.meters().fetch_limit(broker).min(RECORDS_MAX) };
     let mut pending = scratch.idle.pop().unwrap_or_default();
     pending.clear();
     let now = reply.began;
     pending.reply = Some(reply);
     pending.isolation = Some(isolation(&request));
-    pending.max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch.max_bytes as u64).min(RECORDS_MAX);
+    pending.max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch.max_bytes as u64).min(quota_limit);
     pending.min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(pending.max_bytes);
     pending.deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let is_foreign = replica_id(&request) >= 0 && request.cluster_id.is_some_and(|id| id != broker.cluster.id);
+    let is_foreign = is_follower && request.cluster_id.is_some_and(|id| id != broker.cluster.id);
     let opening = if is_foreign {
         Err(ErrorCode::InconsistentClusterId)
     } else {
-        open_session(broker, now, &request, reply.version).map_err(session_error)
+        let reader = if is_follower { Reader::Follower } else { Reader::Consumer };
+        open_session(broker, now, &request, reply.version, reader).map_err(session_error)
     };
     match opening {
         Err(error) => {
@@ -202,15 +220,45 @@ pub(crate) fn begin(
         let bytes = pending.items.len() * (size_of::<Item>() + size_of::<PartitionData>());
         pending.charge = Some(broker.admission.enter(bytes));
     }
-    if replica_id(&request) >= 0 {
+    if is_follower {
         let id = BrokerId(replica_id(&request));
         pending.follower = Some(Follower { id, serves_consumers: broker.selects_replicas });
         replicas::note_progress(broker, now, id, &request, &pending.items);
-    } else if broker.selects_replicas && !request.rack_id.is_empty() {
-        replicas::prefer_rack(broker, request.rack_id, &mut pending.items);
+    } else if replica_id(&request) >= 0 {
+        pending.items.iter_mut().for_each(|item| item.place = Err(ErrorCode::TopicAuthorizationFailed));
+    } else {
+        deny_unreadable(broker, caller, peer, &mut pending);
+        if broker.selects_replicas && !request.rack_id.is_empty() {
+            replicas::prefer_rack(broker, request.rack_id, &mut pending.items);
+        }
     }
     look_again(broker, &mut pending, by);
     Ok(pending)
+}
+
+/// Checks every partition of the session, not only those in the request, so that removing an ACL ends a session's access.
+fn deny_unreadable(broker: &Broker, caller: &mut Caller, peer: &SocketAddr, pending: &mut PendingFetch) {
+    if !broker.access.is_enabled() {
+        return;
+    }
+    let mut previous: Option<(TopicId, bool)> = None;
+    for (nth, item) in pending.items.iter_mut().enumerate() {
+        let is_allowed = match (&item.hosted, previous) {
+            (Some(topic), Some((id, is_allowed))) if id == topic.id => is_allowed,
+            (Some(topic), _) => previous.insert((topic.id, caller.allows_topic(broker, peer, Operation::Read, topic))).1,
+            // An unknown id stays UNKNOWN_TOPIC_ID. An unknown name is denied like one that exists.
+            (None, _) if item.place.as_ref().is_err_and(|error| *error == ErrorCode::UnknownTopicId) => true,
+            (None, _) => {
+                let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
+                in_session
+                    .or(item.named.as_ref())
+                    .is_some_and(|key| caller.allows(broker, peer, Operation::Read, Resource::topic(&key.name)))
+            }
+        };
+        if !is_allowed {
+            item.place = Err(ErrorCode::TopicAuthorizationFailed);
+        }
+    }
 }
 
 fn isolation(request: &FetchRequestView<'_>) -> Isolation {
@@ -228,7 +276,13 @@ fn replica_id(request: &FetchRequestView<'_>) -> i32 {
     request.replica_id.max(request.replica_state.replica_id)
 }
 
-fn open_session(broker: &Broker, now: Monotonic, request: &FetchRequestView<'_>, version: i16) -> Result<Opening, SessionError> {
+fn open_session(
+    broker: &Broker,
+    now: Monotonic,
+    request: &FetchRequestView<'_>,
+    version: i16,
+    reader: Reader,
+) -> Result<Opening, SessionError> {
     let mut fresh = [0; 4];
     if request.session_epoch == 0 {
         broker.os.entropy.fill(&mut fresh);
@@ -237,7 +291,7 @@ fn open_session(broker: &Broker, now: Monotonic, request: &FetchRequestView<'_>,
         id: SessionId(request.session_id),
         epoch: if version < 7 { SessionEpoch::FINAL } else { SessionEpoch(request.session_epoch) },
         naming: if version >= 13 { Naming::ById } else { Naming::ByName },
-        reader: if replica_id(request) >= 0 { Reader::Follower } else { Reader::Consumer },
+        reader,
         partitions: request.topics.iter().map(|topic| topic.partitions.len()).sum(),
         fresh: SessionId(i32::from_be_bytes(fresh) & i32::MAX),
     };
@@ -549,6 +603,17 @@ pub(crate) fn abandon(broker: &Broker, mut pending: Box<PendingFetch>, by: Waite
     }
 }
 
+/// Charges a settled fetch to its consumer's quotas, before [`finish`].
+pub(crate) fn apply_quotas(broker: &Broker, caller: &mut Caller, pending: &mut PendingFetch) {
+    if pending.follower.is_some() {
+        return caller.meters().exempt();
+    }
+    let bytes = || pending.items.iter().map(|item| if let Found::Read(read) = &item.found { read.bytes() } else { 0 }).sum();
+    let delay = caller.meters().admit_fetch(broker, bytes).err();
+    pending.is_over_quota = delay.is_some();
+    pending.throttle_time_ms = caller.meters().throttle(broker, delay.unwrap_or_default());
+}
+
 /// Answers what was found; of a session only the news.
 pub(crate) fn finish(
     broker: &Broker,
@@ -564,8 +629,14 @@ pub(crate) fn finish(
     output.begin_frame(reply.correlation_id, header);
     scratch.response.error_code = pending.error.map_or(0, ErrorCode::code);
     scratch.response.session_id = 0;
-    count(broker, &pending);
-    fill(&mut pending, scratch, output);
+    scratch.response.throttle_time_ms = pending.throttle_time_ms;
+    if !pending.is_over_quota {
+        count(broker, &pending);
+        fill(&mut pending, scratch, output);
+    } else if let Some(session) = pending.session.take_if(|session| !session.is_incremental()) {
+        // A session begins with a response that has every partition. The client opens a new one.
+        broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
+    }
     if reply.version < 6 {
         look_elsewhere(&mut scratch.response);
     }

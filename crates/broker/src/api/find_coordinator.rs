@@ -1,37 +1,41 @@
-//! FindCoordinator (10): which broker coordinates a group.
+//! FindCoordinator (10): which broker coordinates a group or a transactional ID.
 //!
 //! Behaviour
 //! - The first question about any group makes the topic `__consumer_offsets`, with offsets.topic.num.partitions partitions.
+//!   The first about a transactional ID creates `__transaction_state`.
 //! - The broker that is named can be asked: no answer tells of a partition whose groups are not here yet.
 //! - While the group's partition has no leader: COORDINATOR_NOT_AVAILABLE.
 //! - Each key is answered alone; the empty group id has a coordinator too (it holds offsets).
-//! - Transactions and share groups are not served yet: UNSUPPORTED_VERSION, which clients say at once; COORDINATOR_NOT_AVAILABLE would make
+//! - Share groups are not served yet: UNSUPPORTED_VERSION, which clients say at once; COORDINATOR_NOT_AVAILABLE would make
 //!   them ask for as long as their user waits. Other kinds: INVALID_REQUEST.
 //!
 //! Versions
 //! - 1: kinds of keys. 3: flexible encoding. 4: many keys, one result each (KIP-699). 5: TRANSACTION_ABORTABLE. 6: share groups (KIP-932).
 //!
-//! Source: semantics rules 56, 96; observed 16.
+//! Source: semantics rules 56, 96, 131; observed 16.
 
 use milena_engine::metadata::Image;
 use milena_protocol::ErrorCode;
+use milena_protocol::enums::AclResourceType;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use super::access::{Operation, Resource};
 use super::create_topics;
 use crate::api::context::Context;
-use crate::coordinator::{OFFSETS_TOPIC, partition_of};
+use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
 pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    let has_keys = context.version < 4 || !request.coordinator_keys.is_empty();
-    if request.key_type == GROUP && has_keys && context.broker.image().topic(OFFSETS_TOPIC).is_none() {
-        for (topic, refusal) in create_topics::on_first_use(context, &[OFFSETS_TOPIC]).await {
-            tracing::warn!(topic, error = refusal.message, "topic_not_created");
-        }
+    let keys = if context.version < 4 { std::slice::from_ref(&request.key) } else { &request.coordinator_keys };
+    let allows_any = |kind| keys.iter().any(|name| context.allows_silently(Operation::Describe, Resource { kind, name }));
+    match request.key_type {
+        GROUP if allows_any(AclResourceType::Group) => create_if_missing(context, OFFSETS_TOPIC).await,
+        TRANSACTION if allows_any(AclResourceType::TransactionalId) => create_if_missing(context, TRANSACTIONS_TOPIC).await,
+        _ => {}
     }
     if context.version >= 4 {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
@@ -52,10 +56,23 @@ pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorReques
     }
 }
 
+/// Creates a coordinator's topic. A failure is logged, and the topic stays missing.
+pub(super) async fn create_if_missing(context: &Context<'_>, name: &str) {
+    if context.broker.image().topic(name).is_none() {
+        for (topic, refusal) in create_topics::on_first_use(context, &[name]).await {
+            tracing::warn!(topic, error = refusal.message, "topic_not_created");
+        }
+    }
+}
+
 async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
     let found = match kind {
-        GROUP => find_group(context, &key).await,
-        TRANSACTION => Err(ErrorCode::UnsupportedVersion),
+        GROUP if !context.allows(Operation::Describe, Resource::group(&key)) => Err(ErrorCode::GroupAuthorizationFailed),
+        TRANSACTION if !context.allows(Operation::Describe, Resource::transactional_id(&key)) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
+        GROUP => find_in(context, OFFSETS_TOPIC, &key).await,
+        TRANSACTION => find_in(context, TRANSACTIONS_TOPIC, &key).await,
         SHARE if context.version >= 6 => Err(ErrorCode::UnsupportedVersion),
         _ => Err(ErrorCode::InvalidRequest),
     };
@@ -72,16 +89,16 @@ async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
     }
 }
 
-async fn find_group(context: &Context<'_>, group: &str) -> Result<Coordinator, ErrorCode> {
+async fn find_in(context: &Context<'_>, topic: &str, key: &str) -> Result<Coordinator, ErrorCode> {
     let image = context.broker.image();
     // Its shards come while the image is being published, and who is sent here asks at once.
     context.broker.cluster.published.reached(image.offset()).await;
-    leader(context, &image, group).ok_or(ErrorCode::CoordinatorNotAvailable)
+    leader(context, &image, topic, key).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-fn leader(context: &Context<'_>, image: &Image, group: &str) -> Option<Coordinator> {
-    let topic = image.topic(OFFSETS_TOPIC)?;
-    let leader = topic.partitions.get(&partition_of(topic, group))?.leader?;
+fn leader(context: &Context<'_>, image: &Image, topic: &str, key: &str) -> Option<Coordinator> {
+    let topic = image.topic(topic)?;
+    let leader = topic.partitions.get(&partition_of(topic, key))?.leader?;
     let (host, port) = context.broker.cluster.endpoint_of(image.broker(leader)?, &context.facts.listener, context.facts.local.ip())?;
     let error_message = Some(String::new());
     Some(Coordinator { node_id: leader.get(), host, port: i32::from(port), error_message, ..Coordinator::default() })

@@ -15,7 +15,7 @@ use milena_protocol::messages::envelope_response::EnvelopeResponse;
 use milena_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use milena_protocol::{EncodeError, Encoder, ErrorCode};
 
-use crate::api::context::{Context, ListenerKind};
+use crate::api::context::{Context, ListenerKind, Principal};
 use crate::cluster::forward::{Forward, Patience};
 use crate::cluster::link::{Location, RETRY_PAUSE, extension_of};
 use crate::controller::ControllerError;
@@ -94,8 +94,9 @@ fn seal<R: Request>(context: &Context<'_>, header: &Header, request: &R) -> Resu
     let mut frame = Encoder::new();
     wire::encode_request(&mut frame, header, request)?;
     let mut principal = Encoder::new();
-    let (kind, name) = (context.principal().kind.to_string(), context.principal().name.to_string());
-    DefaultPrincipalData { r#type: kind, name, ..DefaultPrincipalData::default() }.encode_framed(&mut principal, 0)?;
+    let Principal { kind, name, token_authenticated } = context.principal().clone();
+    let data = DefaultPrincipalData { r#type: kind.into_owned(), name: name.into_owned(), token_authenticated, ..Default::default() };
+    data.encode_framed(&mut principal, 0)?;
     let client_host_address = match context.facts.peer.ip().to_canonical() {
         IpAddr::V4(ip) => Bytes::copy_from_slice(&ip.octets()),
         IpAddr::V6(ip) => Bytes::copy_from_slice(&ip.octets()),
@@ -103,7 +104,7 @@ fn seal<R: Request>(context: &Context<'_>, header: &Header, request: &R) -> Resu
     Ok(EnvelopeRequest {
         // Without the size prefix.
         request_data: Bytes::from(frame.buf).slice(4..),
-        request_principal: Some(principal.buf.into()),
+        request_principal: (!context.caller.is_node()).then(|| principal.buf.into()),
         client_host_address,
         ..EnvelopeRequest::default()
     })

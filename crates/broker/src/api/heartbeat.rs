@@ -18,6 +18,7 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
 use milena_protocol::messages::heartbeat_response::HeartbeatResponse;
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
 use crate::runtime::refusal::Refusal;
@@ -31,6 +32,7 @@ pub(super) async fn handle(context: &Context<'_>, request: HeartbeatRequest) -> 
 }
 
 async fn heartbeat(context: &Context<'_>, request: HeartbeatRequest) -> Result<(), Refusal> {
+    context.authorize(Operation::Read, Resource::group(&request.group_id))?;
     if request.group_id.is_empty() {
         return Err(HeartbeatError::EmptyGroupId.into());
     }

@@ -1,42 +1,56 @@
-//! InitProducerId (22): an identity for an idempotent producer.
+//! InitProducerId (22): the ID and epoch of an idempotent or transactional producer.
 //!
 //! Behaviour
-//! - Without a transactional id: a producer id that nobody else has or had, with epoch 0; an id and epoch that the client brings
-//!   along are of no account; one without the other: INVALID_REQUEST.
-//! - With one: UNSUPPORTED_VERSION, which clients take as final: transactions are not served yet. An empty one: INVALID_REQUEST.
-//! - While the controller does not answer: COORDINATOR_LOAD_IN_PROGRESS; clients ask again.
+//! - Without a transactional ID: a new producer ID with epoch 0, whatever ID and epoch the client sends.
+//! - With one: its producer ID and the next epoch, which fences earlier producers, or a new producer ID when the epochs have run out.
+//!   An ongoing transaction is aborted first; if that takes long, the response is CONCURRENT_TRANSACTIONS.
+//! - A client that sends its ID and epoch gets PRODUCER_FENCED if another producer has taken over since.
+//! - An empty transactional ID, or only one of producer ID and epoch: INVALID_REQUEST. A timeout that is not positive or is above
+//!   `transaction.max.timeout.ms`: INVALID_TRANSACTION_TIMEOUT.
+//! - While the controller cannot allocate producer IDs: COORDINATOR_LOAD_IN_PROGRESS.
+//! - Needs Write on the transactional ID; without one, Write on any topic or IdempotentWrite on the cluster.
 //!
 //! Versions
-//! - 1: throttling. 2: flexible encoding. 3: the id and epoch to go on from (KIP-360). 4: PRODUCER_FENCED. 5: TRANSACTION_ABORTABLE.
+//! - 1: throttling. 2: flexible encoding. 3: the ID and epoch to continue from (KIP-360). 4: PRODUCER_FENCED. 5: TRANSACTION_ABORTABLE.
 //!   6 (two-phase commit, KIP-939) is not accepted.
 //!
-//! Source: KIP-98, KIP-360, KIP-730; semantics rule 125.
+//! Source: KIP-98, KIP-360, KIP-730; semantics rules 58, 125.
 
+use milena_engine::transaction::{Identity, Operation};
+use milena_engine::types::ProducerEpoch;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use milena_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 
+use super::access::{self, Resource};
+use super::errors::transaction::fenced_as;
 use crate::api::context::Context;
-use crate::runtime::refusal::Refusal;
+use crate::coordinator::transactions::fresh_producer_id;
 
 pub(super) async fn handle(context: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let refused = |error: ErrorCode| InitProducerIdResponse {
-        error_code: error.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..InitProducerIdResponse::default()
+    let (error, producer_id, producer_epoch) = match init(context, &request).await {
+        Ok(producer) => (ErrorCode::None, producer.id.get(), producer.epoch.get()),
+        Err(error) => (fenced_as(error, context.version >= 4), -1, -1),
     };
+    InitProducerIdResponse { error_code: error.code(), producer_id, producer_epoch, ..InitProducerIdResponse::default() }
+}
+
+async fn init(context: &Context<'_>, request: &InitProducerIdRequest) -> Result<Identity, ErrorCode> {
+    let allowed = match &request.transactional_id {
+        Some(id) => context.authorize(access::Operation::Write, Resource::transactional_id(id)),
+        None => context.authorize_idempotence(),
+    };
+    allowed.map_err(|refusal| refusal.error)?;
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        return refused(ErrorCode::InvalidRequest);
+        return Err(ErrorCode::InvalidRequest);
     }
     match request.transactional_id.as_deref() {
-        None => {}
-        Some("") => return refused(ErrorCode::InvalidRequest),
-        Some(_) => return refused(ErrorCode::UnsupportedVersion),
-    }
-    let Some(producer_ids) = context.broker.cluster.producer_ids() else { return refused(ErrorCode::CoordinatorLoadInProgress) };
-    match producer_ids.next().await {
-        Ok(id) => InitProducerIdResponse { producer_id: id.get(), producer_epoch: 0, ..InitProducerIdResponse::default() },
-        Err(error) => refused(Refusal::from(error).error),
+        None => Ok(Identity { id: fresh_producer_id(context.broker).await?, epoch: ProducerEpoch(0) }),
+        Some("") => Err(ErrorCode::InvalidRequest),
+        Some(id) => {
+            let current = (request.producer_id != -1).then(|| Identity::from_wire(request.producer_id, request.producer_epoch));
+            let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, current };
+            context.broker.coordinator.transact(context.broker, id, operation).await
+        }
     }
 }

@@ -19,6 +19,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::join_group_request::JoinGroupRequest;
 use milena_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 
+use super::access::{Operation, Resource};
 use super::as_java::{hyphenated, java_address};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
@@ -50,6 +51,7 @@ pub(super) async fn handle(context: &Context<'_>, request: JoinGroupRequest) -> 
 }
 
 async fn join(context: &Context<'_>, request: JoinGroupRequest) -> Result<Result<Joined, JoinError>, Refusal> {
+    context.authorize(Operation::Read, Resource::group(&request.group_id))?;
     if request.group_id.is_empty() {
         return Ok(Err(JoinError::EmptyGroupId));
     }

@@ -15,6 +15,7 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::leave_group_request::LeaveGroupRequest;
 use milena_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -26,6 +27,7 @@ pub(super) async fn handle(context: &Context<'_>, request: LeaveGroupRequest) ->
 }
 
 async fn leave(context: &Context<'_>, request: LeaveGroupRequest) -> Result<Vec<Left>, Refusal> {
+    context.authorize(Operation::Read, Resource::group(&request.group_id))?;
     if request.group_id.is_empty() {
         return Err(LeaveError::EmptyGroupId.into());
     }

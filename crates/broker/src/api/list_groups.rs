@@ -4,6 +4,7 @@
 //! - Only this broker's groups: a tool asks every broker. While any of its shards loads: COORDINATOR_LOAD_IN_PROGRESS and no groups.
 //!   The groups of one that cannot be loaded are left out.
 //! - Filters by state and by type are names in any case; empty filters let everything through.
+//! - Without Describe on the cluster, only the groups that the client may describe.
 //!
 //! Versions
 //! - 3: flexible encoding. 4: state and state filter (KIP-518). 5: type and type filter (KIP-848).
@@ -14,6 +15,7 @@ use milena_engine::group::{ListFilter, Listed};
 use milena_protocol::messages::list_groups_request::ListGroupsRequest;
 use milena_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
 use crate::runtime::refusal::Refusal;
@@ -30,6 +32,9 @@ pub(super) async fn handle(context: &Context<'_>, request: ListGroupsRequest) ->
                 return ListGroupsResponse { error_code: Refusal::from(error).error.code(), ..ListGroupsResponse::default() };
             }
         }
+    }
+    if !context.allows_silently(Operation::Describe, Resource::CLUSTER) {
+        groups.retain(|group: &ListedGroup| context.allows_silently(Operation::Describe, Resource::group(&group.group_id)));
     }
     ListGroupsResponse { groups, ..ListGroupsResponse::default() }
 }

@@ -26,6 +26,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use milena_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::replica::partition::Partition;
 use crate::replica::partition::committed::Uncommitted;
@@ -48,9 +49,9 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
         (_, 1) => Isolation::ReadCommitted,
         _ => Isolation::ReadUncommitted,
     };
+    let mut response = ListOffsetsResponse { topics: take_denied(context, &mut request), ..ListOffsetsResponse::default() };
     uncommitted(context, &mut request, isolation).committed(context.broker).await;
     let twice = named_twice(&request);
-    let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
         let mut answer = ListOffsetsTopicResponse { name: topic.name.clone(), ..ListOffsetsTopicResponse::default() };
         for asked in &topic.partitions {
@@ -64,6 +65,19 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
         response.topics.push(answer);
     }
     response
+}
+
+/// Removes the topics that the client may not describe, and returns their responses.
+fn take_denied(context: &Context<'_>, request: &mut ListOffsetsRequest) -> Vec<ListOffsetsTopicResponse> {
+    let denied = request.topics.extract_if(.., |topic| !context.allows(Operation::Describe, Resource::topic(&topic.name)));
+    let partition =
+        |asked: &ListOffsetsPartition| told(context.version, asked.partition_index, Err(Refusal::of(ErrorCode::TopicAuthorizationFailed)));
+    let refused = denied.map(|topic| ListOffsetsTopicResponse {
+        partitions: topic.partitions.iter().map(partition).collect(),
+        name: topic.name,
+        ..ListOffsetsTopicResponse::default()
+    });
+    refused.collect()
 }
 
 /// Partitions whose latest records matter to the answer. From here on the largest timestamp is asked for by what it is at this moment: what is written

@@ -9,6 +9,8 @@
 //!   LISTENER_NOT_FOUND (rule 97). Fenced brokers are not listed (rule 39).
 //! - The controller is some live broker: any of them takes what is for the controller.
 //! - Brokers are told at the address of the listener by which the client came; where none is configured, at the address it used.
+//! - Topics that the client may not describe are left out of "all". Named, they get TOPIC_AUTHORIZATION_FAILED whether they exist or not, as
+//!   does a missing topic that would be created if the client had the permission.
 //!
 //! Versions
 //! - 0: empty means all; replicas that are not live are left out and REPLICA_NOT_AVAILABLE is said. 1: null means all; racks, controller,
@@ -28,6 +30,7 @@ use milena_protocol::messages::metadata_response::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::{create_topics, operations};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
@@ -46,7 +49,7 @@ pub(super) async fn handle(context: &Context<'_>, request: MetadataRequest) -> M
         cluster_id: Some(cluster.id.clone()),
         controller_id: view.controller().get(),
         topics: view.topics(request.topics.as_deref(), &refused),
-        cluster_authorized_operations: operations::asked(request.include_cluster_authorized_operations, operations::CLUSTER),
+        cluster_authorized_operations: operations::of_cluster(context, request.include_cluster_authorized_operations),
         ..MetadataResponse::default()
     }
 }
@@ -59,13 +62,20 @@ fn may_create(context: &Context<'_>, request: &MetadataRequest) -> bool {
 async fn create_missing(context: &Context<'_>, image: &Image, topics: &[MetadataRequestTopic]) -> BTreeMap<String, Refusal> {
     let names: BTreeSet<&str> = topics.iter().filter(|topic| topic.topic_id.is_zero()).filter_map(|topic| topic.name.as_deref()).collect();
     let missing = names.into_iter().filter(|name| image.topic(name).is_none() && check_topic_name(name).is_ok());
-    let missing: Vec<&str> = missing.collect();
-    if missing.is_empty() {
-        return BTreeMap::new();
+    let (mut allowed, mut refused) = (vec![], BTreeMap::new());
+    for name in missing.filter(|name| context.allows_silently(Operation::Describe, Resource::topic(name))) {
+        match context.authorize_topic_creation(name) {
+            Ok(()) => allowed.push(name),
+            Err(refusal) => _ = refused.insert(name.to_owned(), refusal),
+        }
     }
-    let mut refused = create_topics::on_first_use(context, &missing).await;
-    // Where the controller does not answer the client is told what is true now: there is no such topic.
-    refused.retain(|_, refusal| !matches!(refusal.error, ErrorCode::RequestTimedOut | ErrorCode::NotController));
+    if !allowed.is_empty() {
+        refused.extend(create_topics::on_first_use(context, &allowed).await);
+    }
+    // After these errors the topic may still be created, so the client is told what is true now: there is no such topic.
+    refused.retain(|_, refusal| {
+        !matches!(refusal.error, ErrorCode::RequestTimedOut | ErrorCode::NotController | ErrorCode::ThrottlingQuotaExceeded)
+    });
     refused
 }
 
@@ -118,7 +128,8 @@ impl View<'_> {
     }
 
     fn all(&self) -> Vec<MetadataResponseTopic> {
-        self.image.topics().map(|topic| self.known(topic)).collect()
+        let visible = self.image.topics().filter(|topic| self.context.allows_silently(Operation::Describe, Resource::topic(&topic.name)));
+        visible.map(|topic| self.known(topic)).collect()
     }
 
     fn asked_topic(&self, asked: &MetadataRequestTopic, refused: &BTreeMap<String, Refusal>) -> MetadataResponseTopic {
@@ -133,12 +144,17 @@ impl View<'_> {
             // There is no null in these versions.
             return error(ErrorCode::InvalidRequest, Some(asked.name.clone().unwrap_or_default()));
         }
+        let is_denied = |name: &str| !self.context.allows(Operation::Describe, Resource::topic(name));
         if !asked.topic_id.is_zero() {
-            let found = self.image.topic_by_id(TopicId(asked.topic_id.0));
-            return found.map_or_else(|| error(ErrorCode::UnknownTopicId, None), |topic| self.known(topic));
+            return match self.image.topic_by_id(TopicId(asked.topic_id.0)) {
+                None => error(ErrorCode::UnknownTopicId, None),
+                Some(topic) if is_denied(&topic.name) => error(ErrorCode::TopicAuthorizationFailed, None),
+                Some(topic) => self.known(topic),
+            };
         }
         let Some(name) = &asked.name else { return error(ErrorCode::InvalidRequest, None) };
         match self.image.topic(name) {
+            _ if is_denied(name) => error(ErrorCode::TopicAuthorizationFailed, Some(name.clone())),
             Some(topic) => self.known(topic),
             None if check_topic_name(name).is_err() => error(ErrorCode::InvalidTopicException, Some(name.clone())),
             None => {
@@ -155,7 +171,7 @@ impl View<'_> {
             topic_id: Uuid(topic.id.0),
             is_internal: is_internal(&topic.name),
             partitions: topic.partitions.iter().map(|(index, partition)| self.partition(index.get(), partition)).collect(),
-            topic_authorized_operations: operations::asked(self.operations, operations::TOPIC),
+            topic_authorized_operations: operations::of_topic(self.context, self.operations, &topic.name),
             ..MetadataResponseTopic::default()
         }
     }

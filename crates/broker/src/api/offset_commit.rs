@@ -27,6 +27,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -34,8 +35,9 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) 
     let image = context.broker.image();
     // Every partition as it will be answered; those without an error yet are the ones that are asked for, in the same order.
     let (mut topics, mut asked) = (Vec::new(), Asked::default());
+    let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
     for topic in &request.topics {
-        topics.push(check_topic(context.version, &image, topic, &mut asked));
+        topics.push(check_topic(context, group_denial, &image, topic, &mut asked));
     }
     if !asked.partitions.is_empty() {
         let results = commit(context, &request, asked.partitions).await;
@@ -72,17 +74,28 @@ impl Asked {
     }
 }
 
-fn check_topic(version: i16, image: &Image, topic: &OffsetCommitRequestTopic, asked: &mut Asked) -> OffsetCommitResponseTopic {
-    let (known, unknown) = if version >= 10 {
+fn check_topic(
+    context: &Context<'_>,
+    group_denial: Option<ErrorCode>,
+    image: &Image,
+    topic: &OffsetCommitRequestTopic,
+    asked: &mut Asked,
+) -> OffsetCommitResponseTopic {
+    let (known, unknown) = if context.version >= 10 {
         (image.topic_by_id(TopicId(topic.topic_id.0)), ErrorCode::UnknownTopicId)
     } else {
         (image.topic(&topic.name), ErrorCode::UnknownTopicOrPartition)
     };
+    let denial = group_denial.or_else(|| {
+        let name = known.map(|known| &*known.name).or((context.version < 10).then_some(&topic.name))?;
+        Some(context.authorize(Operation::Read, Resource::topic(name)).err()?.error)
+    });
     let name = TopicName::from(known.map_or("", |known| &*known.name));
     let mut partitions = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         let index = PartitionIndex(partition.partition_index);
         let error = match known {
+            _ if denial.is_some() => denial,
             None => Some(unknown),
             Some(known) if !has(known, index) => Some(ErrorCode::UnknownTopicOrPartition),
             Some(known) => {

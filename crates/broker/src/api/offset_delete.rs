@@ -18,6 +18,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_delete_response::{OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -29,6 +30,7 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetDeleteRequest) 
 }
 
 async fn delete(context: &Context<'_>, request: OffsetDeleteRequest) -> Result<Vec<OffsetDeleteResponseTopic>, Refusal> {
+    context.authorize(Operation::Delete, Resource::group(&request.group_id))?;
     if request.group_id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidGroupId));
     }
@@ -38,13 +40,15 @@ async fn delete(context: &Context<'_>, request: OffsetDeleteRequest) -> Result<V
     // A partition that is named again is asked for once, and answered again.
     let (mut topics, mut partitions, mut places, mut seen) = (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
     for topic in request.topics {
-        let known = image.topic(&topic.name);
+        let is_allowed = context.allows(Operation::Read, Resource::topic(&topic.name));
+        let known = image.topic(&topic.name).filter(|_| is_allowed);
+        let missing = if is_allowed { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::TopicAuthorizationFailed };
         let name = TopicName::from(&*topic.name);
         let mut answered = OffsetDeleteResponseTopic { name: topic.name.clone(), ..OffsetDeleteResponseTopic::default() };
         for partition in topic.partitions {
             let index = PartitionIndex(partition.partition_index);
             let exists = known.is_some_and(|known| known.partitions.contains_key(&index));
-            let error_code = if exists { 0 } else { ErrorCode::UnknownTopicOrPartition.code() };
+            let error_code = if exists { 0 } else { missing.code() };
             if exists {
                 let place = *seen.entry((name.clone(), index)).or_insert_with_key(|asked| {
                     partitions.push(asked.clone());

@@ -5,6 +5,7 @@
 //! - Topics null: everything that the group has committed.
 //! - What is named again is told again; too often (`repeats`): INVALID_REQUEST for the group.
 //! - `require_stable`: UNSTABLE_OFFSET_COMMIT for partitions that an open transaction commits (KIP-447).
+//! - A topic that the client may not describe: TOPIC_AUTHORIZATION_FAILED if it is named; otherwise it is left out.
 //!
 //! Versions
 //! - 1: an error stands at each partition. 2: null topics; an error of the whole at the top. 5: leader epoch. 6: flexible encoding.
@@ -26,6 +27,7 @@ use milena_protocol::messages::offset_fetch_response::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
+use super::access::{Operation, Resource};
 use super::repeats::Repeats;
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
@@ -34,8 +36,8 @@ use crate::runtime::refusal::Refusal;
 struct Wanted {
     name: String,
     id: TopicId,
-    /// The id is not of any topic.
-    unknown: bool,
+    /// The id is not of any topic, or the client may not describe it.
+    error: Option<ErrorCode>,
     partitions: Vec<i32>,
 }
 
@@ -72,7 +74,7 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetFetchRequest) -
         let by_name = |topic: milena_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic| Wanted {
             name: topic.name,
             id: TopicId::NONE,
-            unknown: false,
+            error: None,
             partitions: topic.partition_indexes,
         };
         topics.into_iter().map(by_name).collect::<Vec<_>>()
@@ -94,11 +96,16 @@ async fn one_of_many(
     let wanted = asked.topics.map(|topics| {
         let known = |topic: milena_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics| {
             if context.version < 10 {
-                return Wanted { name: topic.name, id: TopicId::NONE, unknown: false, partitions: topic.partition_indexes };
+                return Wanted { name: topic.name, id: TopicId::NONE, error: None, partitions: topic.partition_indexes };
             }
             let id = TopicId(topic.topic_id.0);
             let name = image.topic_by_id(id).map(|topic| topic.name.to_string());
-            Wanted { unknown: name.is_none(), name: name.unwrap_or_default(), id, partitions: topic.partition_indexes }
+            Wanted {
+                error: name.is_none().then_some(ErrorCode::UnknownTopicId),
+                name: name.unwrap_or_default(),
+                id,
+                partitions: topic.partition_indexes,
+            }
         };
         topics.into_iter().map(known).collect()
     });
@@ -122,10 +129,15 @@ async fn fetch(
     context: &Context<'_>,
     group: &str,
     (member, epoch): (Option<MemberId>, i32),
-    wanted: Option<Vec<Wanted>>,
+    mut wanted: Option<Vec<Wanted>>,
     stability: Stability,
     repeats: &mut Repeats,
 ) -> Result<Vec<OffsetFetchResponseTopics>, Refusal> {
+    context.authorize(Operation::Describe, Resource::group(group))?;
+    for topic in wanted.iter_mut().flatten().filter(|topic| topic.error.is_none()) {
+        topic.error = context.authorize(Operation::Describe, Resource::topic(&topic.name)).err().map(|refusal| refusal.error);
+    }
+    let is_named = wanted.is_some();
     let shard = context.broker.coordinator.shard(context.broker, group)?;
     let image = context.broker.image();
     let group = GroupId::from(group);
@@ -141,14 +153,15 @@ async fn fetch(
         Ok::<_, Refusal>((wanted, distinct.into_iter().map(find).collect::<Found>()))
     };
     let (wanted, found) = shard.read(look).await??;
-    Ok(wanted.into_iter().map(|wanted| tell(wanted, &found)).collect())
+    let is_visible = |topic: &Wanted| is_named || context.allows_silently(Operation::Describe, Resource::topic(&topic.name));
+    Ok(wanted.into_iter().filter(is_visible).map(|wanted| tell(wanted, &found)).collect())
 }
 
 /// Errors: too many are named again.
 fn distinct(wanted: &[Wanted], repeats: &mut Repeats) -> Result<Distinct, Refusal> {
     let mut distinct = Distinct::new();
     let mut again = 0;
-    for topic in wanted.iter().filter(|topic| !topic.unknown) {
+    for topic in wanted.iter().filter(|topic| topic.error.is_none()) {
         let partitions = distinct.entry(topic.key()).or_default();
         again += topic.partitions.iter().filter(|index| !partitions.insert(PartitionIndex(**index))).count();
     }
@@ -166,7 +179,7 @@ fn everything(machine: &GroupShard, group: &GroupId, image: &Image, version: i16
             return None;
         }
         let partitions = partitions.into_iter().map(PartitionIndex::get).collect();
-        Some(Wanted { name: name.to_string(), id: id.filter(|_| version >= 10).unwrap_or_default(), unknown: false, partitions })
+        Some(Wanted { name: name.to_string(), id: id.filter(|_| version >= 10).unwrap_or_default(), error: None, partitions })
     };
     let wanted: Vec<Wanted> = machine.committed_partitions(group).into_iter().filter_map(wanted).collect();
     let distinct = wanted.iter().map(|wanted| (wanted.key(), wanted.partitions.iter().copied().map(PartitionIndex).collect())).collect();
@@ -176,8 +189,8 @@ fn everything(machine: &GroupShard, group: &GroupId, image: &Image, version: i16
 fn tell(wanted: Wanted, found: &Found) -> OffsetFetchResponseTopics {
     let found = found.get(&wanted.key());
     let one = |index: &i32| {
-        if wanted.unknown {
-            return nothing(*index, ErrorCode::UnknownTopicId.code());
+        if let Some(error) = wanted.error {
+            return nothing(*index, error.code());
         }
         match found.and_then(|found| found.get(&PartitionIndex(*index))) {
             Some(Ok(committed)) => OffsetFetchResponsePartitions {

@@ -4,6 +4,7 @@
 //! - Answers the largest known epoch that is not above the asked one, and where the next one begins; for the latest, the log end.
 //! - An epoch later than any known, or nothing known: -1 and -1, without an error.
 //! - The client's current leader epoch is held against ours: older FENCED_LEADER_EPOCH, newer UNKNOWN_LEADER_EPOCH.
+//! - Needs Describe on each topic, or ClusterAction.
 //!
 //! Versions
 //! - 2: current leader epoch (KIP-320). 3: replica id; -2, its default, is a tool. 4: flexible.
@@ -17,16 +18,19 @@ use milena_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let mut response = OffsetForLeaderEpochResponse::default();
+    let is_node = context.allows_silently(Operation::ClusterAction, Resource::CLUSTER);
     for topic in request.topics {
+        let allowed = if is_node { Ok(()) } else { context.authorize(Operation::Describe, Resource::topic(&topic.topic)) };
         let mut answer = OffsetForLeaderTopicResult::default();
         for asked in &topic.partitions {
             let mut told = EpochEndOffset { partition: asked.partition, ..EpochEndOffset::default() };
-            match find(context, &topic.topic, asked) {
+            match allowed.clone().and_then(|()| find(context, &topic.topic, asked)) {
                 Ok(found) => {
                     let (epoch, end) = found.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
                     told.leader_epoch = epoch.get();

@@ -11,9 +11,11 @@
 //!   and at least `WRITE_PATIENCE` otherwise.
 //! - It also ends if leadership is lost (NOT_LEADER_OR_FOLLOWER, with the new leader from version 10) or the ISR falls below its minimum
 //!   (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
+//! - Needs Write on each topic, and on the transactional id if there is one. The whole frame counts against `producer_byte_rate`.
 //! - Clients do not write internal topics (INVALID_TOPIC_EXCEPTION), except with the client id `__admin_client`.
-//! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED. Transactions are not
-//!   served yet: with one, COORDINATOR_NOT_AVAILABLE, and nothing is appended.
+//! - A transactional batch in a request without transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+//! - A batch that opens a transaction is verified with the coordinator first (`verify`). A non-transactional batch of a producer whose
+//!   transaction is open: INVALID_TXN_STATE.
 //!
 //! Versions
 //! - 3: magic 2, transactional id. 4: KAFKA_STORAGE_ERROR. 5: log_start_offset. 7: zstd (KIP-110). 8: the records at fault, a
@@ -21,7 +23,9 @@
 //!
 //! Budget of a warm request: no allocation; per partition one checksum, one walk over the records, two short locks.
 //!
-//! Source: semantics rules 6, 10-18, 76-80, 141; observed 6-11.
+//! Source: semantics rules 6, 10-18, 76-80, 128, 141; observed 6-11.
+
+mod verify;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -30,6 +34,8 @@ use std::time::Duration;
 
 use milena_config::TopicConfig;
 use milena_config::topic_config::{CompressionType, TimestampType};
+use milena_engine::log::transactions::Verification;
+use milena_engine::quota::QuotaKind;
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::batch::compression::check_portable;
@@ -41,6 +47,8 @@ use milena_protocol::messages::produce_response::{
 };
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
+pub(crate) use self::verify::{Plan, Verified, Verifier};
+use super::access::{Caller, Operation, Resource};
 use super::leader_hint::LeaderHint;
 use super::limits;
 use super::refused_batches::RefusedBatches;
@@ -50,6 +58,7 @@ use crate::api::reply::{Output, ReplyHead};
 use crate::observability::metrics::Metrics;
 use crate::replica::partition::role::{Tenure, Unacknowledged};
 use crate::replica::partition::table::HostedTopic;
+use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, Incoming, Partition};
 use crate::runtime::admission::Charge;
@@ -75,6 +84,7 @@ pub(crate) struct Request<'a> {
     pub at: usize,
     pub by: Waiter,
     pub peer: &'a SocketAddr,
+    pub verified: Verified,
 }
 
 /// Most bytes that one batch, or all of an ordinary request, may inflate to: far above what any client sends, and little for a broker.
@@ -123,6 +133,7 @@ pub(crate) struct PendingProduce {
     reply: Option<ReplyHead>,
     acks: i16,
     transactional: bool,
+    throttle_time_ms: i32,
     /// A batch failed validation, or a compressed one had to be corrected. Ends sampling for the connection.
     misdescribed: bool,
     deadline: Monotonic,
@@ -265,19 +276,26 @@ impl PendingProduce {
 /// Errors: the body is not a Produce request; nothing has changed.
 pub(crate) fn begin(
     broker: &Broker,
+    caller: &mut Caller,
     request: Request<'_>,
     scratch: &mut Scratch,
     turns: &mut Turns,
 ) -> Result<Box<PendingProduce>, DecodeError> {
     let mut pending = scratch.idle.take();
-    read(&mut pending, broker, &request)?;
+    let transactional_id = read(&mut pending, broker, &request)?;
+    let is_id_denied = transactional_id.is_some_and(|id| !caller.allows_transactional_id(broker, request.peer, id));
+    let delay = caller.meters().charge(broker, QuotaKind::Produce, request.frame.len());
+    pending.throttle_time_ms = caller.meters().throttle(broker, delay);
     let version = request.reply.version;
-    let Request { now, frame, at, by, admin, number, peer, .. } = request;
+    let Request { now, frame, at, by, admin, number, peer, verified, .. } = request;
     scratch.validation.begin(frame.len());
     let PendingProduce { topics, items, names, acks, transactional, .. } = &mut *pending;
     let hosted = broker.partitions.hosted();
     for topic in topics.iter() {
         let there = if version >= 13 { hosted.by_id(topic.id) } else { hosted.by_name(&names[topic.name.clone()]) };
+        let name = (version < 13).then(|| &names[topic.name.clone()]);
+        let denied =
+            if is_id_denied { Some(ErrorCode::TransactionalIdAuthorizationFailed) } else { denial(broker, caller, peer, there, name) };
         for item in &mut items[topic.items.clone()] {
             let bytes = item.records.clone().map(|records| (&mut frame[records.clone()], at + records.start..at + records.end));
             let number = if scratch.validation.misdescribed { 0 } else { number };
@@ -286,7 +304,7 @@ pub(crate) fn begin(
                 now,
                 version,
                 acks: *acks,
-                transactional: *transactional,
+                verified: transactional.then_some(&verified),
                 admin,
                 by,
                 check_compressed_records,
@@ -294,7 +312,8 @@ pub(crate) fn begin(
                 peer,
                 refused: &broker.refused_batches,
             };
-            item.outcome = match append(there, item.index, bytes, &ask, &mut scratch.validation, turns) {
+            let allowed = denied.map_or(Ok(()), |error| Err(Refusal::of(error)));
+            item.outcome = match allowed.and_then(|()| append(there, item.index, bytes, &ask, &mut scratch.validation, turns)) {
                 Ok(appended) => appended,
                 Err(mut refusal) => {
                     refusal.records.truncate(scratch.validation.faults_left);
@@ -316,8 +335,23 @@ pub(crate) fn begin(
     Ok(pending)
 }
 
-/// Takes the request apart: names, ids, and where the records lie.
-fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) -> Result<(), DecodeError> {
+/// A topic that is named and does not exist is denied like one that does. `name` is `None` if the request has ids.
+fn denial(
+    broker: &Broker,
+    caller: &mut Caller,
+    peer: &SocketAddr,
+    topic: Option<&Arc<HostedTopic>>,
+    name: Option<&str>,
+) -> Option<ErrorCode> {
+    let is_allowed = match topic {
+        Some(topic) => caller.allows_topic(broker, peer, Operation::Write, topic),
+        None => name.is_none_or(|name| caller.allows(broker, peer, Operation::Write, Resource::topic(name))),
+    };
+    (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
+}
+
+/// Takes the request apart: names, ids, and where the records lie. Returns the transactional id.
+fn read<'a>(pending: &mut PendingProduce, broker: &Broker, request: &'a Request<'_>) -> Result<Option<&'a str>, DecodeError> {
     let frame = &request.frame[..];
     let body = &frame[request.body..];
     let view = ProduceRequestView::decode(&mut limits::cursor(broker, body), request.reply.version)?;
@@ -342,7 +376,7 @@ fn read(pending: &mut PendingProduce, broker: &Broker, request: &Request<'_>) ->
     }
     let bytes = pending.room() + pending.answer_room();
     pending.charge = (bytes > KEEP_BYTES).then(|| broker.admission.enter(bytes));
-    Ok(())
+    Ok(view.transactional_id)
 }
 
 /// What holds for the whole request.
@@ -350,7 +384,8 @@ struct Ask<'a> {
     now: Now,
     version: i16,
     acks: i16,
-    transactional: bool,
+    /// `None` if the request has no transactional ID.
+    verified: Option<&'a Verified>,
     admin: bool,
     by: Waiter,
     /// Whether `milena.compressed.records.check` wants it.
@@ -388,11 +423,11 @@ fn append(
         scratch.misdescribed = true;
         ask.refused.log(ask.now.monotonic, ask.peer, &hosted.name, index, refusal);
     })?;
-    if checked.header.is_transactional() {
-        // Until there are transactions a transactional batch has no coordinator that could ever end it.
-        let error = if ask.transactional { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::TransactionalIdAuthorizationFailed };
-        return Err(Refusal::of(error));
-    }
+    let origin = Origin::Client(match ask.verified {
+        _ if !checked.header.is_transactional() => Verification::None,
+        Some(verified) => verified.of(partition, &checked.header)?,
+        None => return Err(Refusal::of(ErrorCode::TransactionalIdAuthorizationFailed)),
+    });
     let acks = match ask.acks {
         0 => Acks::None,
         1 => Acks::Leader,
@@ -402,11 +437,11 @@ fn append(
     let appended = match repack(&config, &checks, &checked, &batch[..length], scratch)? {
         None => {
             let at = Some(at.start..at.start + length);
-            partition.append(ask.now, Incoming { bytes: &mut batch[..length], at, checked: &checked, acks, by: ask.by }, turns)?
+            partition.append(ask.now, Incoming { bytes: &mut batch[..length], at, checked: &checked, acks, by: ask.by }, origin, turns)?
         }
         Some(repacked) => {
             let bytes = &mut scratch.repacked[..];
-            partition.append(ask.now, Incoming { bytes, at: None, checked: &repacked, acks, by: ask.by }, turns)?
+            partition.append(ask.now, Incoming { bytes, at: None, checked: &repacked, acks, by: ask.by }, origin, turns)?
         }
     };
     ask.metrics.produce_bytes.add(u64::try_from(length).unwrap_or(0));
@@ -496,6 +531,7 @@ pub(crate) fn finish(
         return if failed { Err(NoReply::OnlyClosingTells) } else { Ok(()) };
     }
     fill(&broker.metrics, &mut pending, scratch);
+    scratch.response.throttle_time_ms = pending.throttle_time_ms;
     let hinted = reply.version >= 10 && add_leader_hints(broker, facts, &mut scratch.response);
     let encoder = output.begin_frame(reply.correlation_id, wire::response_header_version(ApiKey::Produce, reply.version));
     let encoded = scratch.response.encode(encoder, reply.version);

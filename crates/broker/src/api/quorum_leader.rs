@@ -31,7 +31,7 @@ pub(super) async fn forward<R: Request>(
             return Ok(None);
         }
         if let Some(address) = leader.and_then(|leader| leader.address) {
-            let mut peer = Peer::new(broker.os.clone(), address, &format!("broker-{}", cluster.node));
+            let mut peer = Peer::new(cluster.security.to_controllers(), address, &format!("broker-{}", cluster.node));
             match peer.call(request, context.version, (deadline - broker.monotonic()) + RESPONSE_MARGIN).await {
                 Ok(response) if !is_not_leader(&response) => return Ok(Some(response)),
                 Ok(_) | Err(PeerError::Connect(_)) => {}

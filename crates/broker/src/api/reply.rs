@@ -16,6 +16,8 @@ use milena_protocol::Encoder;
 use crate::api::context::Broker;
 use crate::log::FileSlice;
 use crate::replica::partition::Partition;
+use crate::runtime::tls::CHUNK_BYTES;
+use crate::runtime::transport::Transport;
 
 /// A buffer that grew beyond this is given up once it is sent.
 const KEEP_CAPACITY: usize = 256 * 1024;
@@ -104,6 +106,12 @@ impl Output {
         self.encoder.buf[self.frame_start..self.frame_start + 4].copy_from_slice(&size.to_be_bytes());
     }
 
+    /// Queues `bytes` behind their size, without a response header.
+    pub(crate) fn push_unframed(&mut self, bytes: &[u8]) {
+        self.encoder.i32(i32::try_from(bytes.len()).expect("a SASL message is small"));
+        self.encoder.buf.extend_from_slice(bytes);
+    }
+
     /// Takes the reply under way back.
     pub fn abandon_frame(&mut self) {
         self.encoder.buf.truncate(self.frame_start);
@@ -146,15 +154,57 @@ impl Output {
         }
         let until = slice.position + piece;
         stream.send_file(&slice.file, &mut slice.position, until).await.inspect_err(|error| broker.on_send_error(slice, error))?;
-        if truncatable.as_ref().is_some_and(|partition| partition.is_truncated()) {
-            return Err(io::Error::other("the partition was truncated while its records were being sent"));
-        }
+        check_whole(truncatable.as_deref())?;
         if until == *end {
             self.sent_splices += 1;
         }
         if self.sent == self.encoder.buf.len() && self.sent_splices == self.encoder.splices.len() {
             self.reset();
         }
+        Ok(())
+    }
+
+    /// As [`Output::send_now`] on a connection that may have TLS.
+    pub(crate) fn send_now_on(&mut self, transport: &mut Transport) -> io::Result<()> {
+        let Some(tls) = &mut transport.tls else { return self.send_now(&transport.stream) };
+        if !self.is_empty() && self.encoder.splices.is_empty() && self.len() <= CHUNK_BYTES {
+            tls.encrypt(&self.encoder.buf[self.sent..])?;
+            self.sent = self.encoder.buf.len();
+            if tls.try_flush(&transport.stream)? {
+                self.reset();
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`Output::send_piece`] on a connection that may have TLS. With TLS, file bytes are read and encrypted chunk by chunk.
+    pub(crate) async fn send_piece_on(&mut self, transport: &mut Transport, broker: &Broker) -> io::Result<()> {
+        let Transport { stream, tls } = transport;
+        let Some(tls) = tls else { return self.send_piece(stream, broker).await };
+        let next = self.encoder.splices.get(self.sent_splices);
+        let until = next.map_or(self.encoder.buf.len(), |splice| splice.at);
+        while self.sent < until {
+            tls.make_room(stream).await?;
+            let end = until.min(self.sent + CHUNK_BYTES);
+            tls.encrypt(&self.encoder.buf[self.sent..end])?;
+            self.sent = end;
+        }
+        let Some(splice) = next else {
+            tls.flush(stream).await?;
+            self.reset();
+            return Ok(());
+        };
+        let Promised { slice, end, fresh, truncatable } = self.slices.get_mut(splice.token as usize).expect("tokens come from add_slice");
+        let until = (*end).min(slice.position + PIECE_MAX);
+        if !*fresh {
+            broker.cold_reads.warm(slice, until - slice.position).await.inspect_err(|error| broker.on_send_error(slice, error))?;
+        }
+        while slice.position < until {
+            tls.make_room(stream).await?;
+            let read = tls.encrypt_file(&slice.file, slice.position, until - slice.position, || check_whole(truncatable.as_deref()));
+            slice.position += read.inspect_err(|error| broker.on_send_error(slice, error))?;
+        }
+        self.sent_splices += usize::from(until == *end);
         Ok(())
     }
 
@@ -166,5 +216,14 @@ impl Output {
         self.slices.clear();
         self.sent = 0;
         self.sent_splices = 0;
+    }
+}
+
+fn check_whole(truncatable: Option<&Partition>) -> io::Result<()> {
+    match truncatable {
+        Some(partition) if partition.is_truncated() => {
+            Err(io::Error::other("the partition was truncated while its records were being sent"))
+        }
+        _ => Ok(()),
     }
 }

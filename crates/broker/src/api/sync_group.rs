@@ -16,6 +16,7 @@ use milena_engine::types::Waiter;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::sync_group_response::SyncGroupResponse;
 
+use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
@@ -36,6 +37,7 @@ async fn sync(context: &Context<'_>, request: SyncGroupRequest) -> Result<Synced
     if context.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         return Err(SyncError::InconsistentProtocol.into());
     }
+    context.authorize(Operation::Read, Resource::group(&request.group_id))?;
     if request.group_id.is_empty() {
         return Err(SyncError::EmptyGroupId.into());
     }

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use milena_engine::metadata::{
-    AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError, AssignDirectories,
-    AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics, CreateTopicsResult,
-    DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic, GrowTopicResult, Heartbeat, LoseDirectories,
-    ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker, RegisterBrokerError, Registered, Reply, Request, TopicRef,
-    UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
+    Acl, AclError, AclFilter, AclId, AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError,
+    AssignDirectories, AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics,
+    CreateTopicsResult, DelegationToken, DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic,
+    GrowTopicResult, Heartbeat, LoseDirectories, NoSuchCredential, ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker,
+    RegisterBrokerError, Registered, Reply, Request, ScramCredential, ScramUser, TokenError, TokenRequest, TopicRef, UnregisterBrokerError,
+    UpdateFeatures, UpdateFeaturesError,
 };
 use milena_engine::types::{BrokerId, Monotonic, TopicId};
 use milena_os::Os;
@@ -93,6 +94,17 @@ impl Forward {
         reply!(self.ask(Request::CreatePartitions(ask), patience).await?, Reply::CreatePartitions)
     }
 
+    /// Returns one result per ACL, in the order asked.
+    pub(crate) async fn create_acls(&self, acls: Vec<Acl>) -> Result<Vec<Result<(), AclError>>, ControllerError> {
+        let acls = acls.into_iter().map(|acl| (AclId(self.os.entropy.uuid()), acl)).collect();
+        reply!(self.ask(Request::CreateAcls(acls), Patience::Endless).await?, Reply::CreateAcls)
+    }
+
+    /// Returns the ACLs that each filter deleted, in the order asked.
+    pub(crate) async fn delete_acls(&self, filters: Vec<AclFilter>) -> Result<Vec<Result<Vec<Arc<Acl>>, AclError>>, ControllerError> {
+        reply!(self.ask(Request::DeleteAcls(filters), Patience::Endless).await?, Reply::DeleteAcls)
+    }
+
     /// Returns one result per resource, in the order asked.
     pub async fn alter_configs(&self, ask: AlterConfigs) -> Result<Vec<Result<(), AlterConfigsError>>, ControllerError> {
         reply!(self.ask(Request::AlterConfigs(ask), Patience::Endless).await?, Reply::AlterConfigs)
@@ -101,6 +113,18 @@ impl Forward {
     /// Returns one result per entity, in the order asked.
     pub async fn alter_client_quotas(&self, ask: AlterClientQuotas) -> Result<Vec<Result<(), AlterQuotasError>>, ControllerError> {
         reply!(self.ask(Request::AlterClientQuotas(ask), Patience::Endless).await?, Reply::AlterClientQuotas)
+    }
+
+    /// Sets credentials, or deletes them for `None`. Returns one result per change, in the order asked.
+    pub(crate) async fn alter_scram(
+        &self,
+        changes: Vec<(ScramUser, Option<ScramCredential>)>,
+    ) -> Result<Vec<Result<(), NoSuchCredential>>, ControllerError> {
+        reply!(self.ask(Request::AlterScram(changes), Patience::Endless).await?, Reply::AlterScram)
+    }
+
+    pub(crate) async fn delegation_token(&self, ask: TokenRequest) -> Result<Result<DelegationToken, TokenError>, ControllerError> {
+        reply!(self.ask(Request::DelegationToken(ask), Patience::Endless).await?, Reply::DelegationToken)
     }
 
     pub async fn allocate_producer_ids(

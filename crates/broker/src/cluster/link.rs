@@ -123,7 +123,7 @@ impl Link {
             all.into_iter().filter(|idle| idle.controller == *controller && now - idle.since < IDLE_TIME_MAX).collect();
         let reused = usable.pop().map(|idle| idle.peer);
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).append(&mut usable);
-        reused.or_else(|| Some(Peer::new(self.os.clone(), controller.address.clone()?, &format!("broker-{}", self.node))))
+        reused.or_else(|| Some(Peer::new(self.controller.dialer(), controller.address.clone()?, &format!("broker-{}", self.node))))
     }
 
     fn keep_peer(&self, controller: &ActiveController, peer: Peer) {

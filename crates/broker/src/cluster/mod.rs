@@ -6,6 +6,7 @@
 //! Reading order: `link` finds the active controller, `forward` and `remote` send it requests, `membership`, `liveness`, `peers`.
 
 mod alter_partition;
+mod credentials;
 pub mod forward;
 pub(crate) mod link;
 mod liveness;
@@ -27,12 +28,14 @@ use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
 
 pub(crate) use crate::cluster::alter_partition::ControllerRequest;
+use crate::cluster::credentials::Credentials;
 use crate::cluster::forward::Forward;
 use crate::cluster::link::Link;
 use crate::cluster::membership::Standing;
 use crate::cluster::producer_ids::ProducerIds;
-use crate::controller::{Controller, ControllerError, Node, Running, StartError};
+use crate::controller::{Controller, ControllerError, Node, Running, StartError, stopped};
 use crate::runtime::image::Published;
+use crate::runtime::security::Security;
 use crate::startup::lifecycle::Home;
 
 /// What `segment.bytes` of a topic takes at least; the options for the cluster's own topics take less, as Kafka's do.
@@ -47,6 +50,8 @@ pub struct Cluster {
     pub forward: Forward,
     pub(crate) controller: Controller,
     pub(crate) link: Arc<Link>,
+    pub(crate) security: Security,
+    pub(crate) credentials: Credentials,
     os: Os,
     config: Arc<BrokerConfig>,
     incarnation: [u8; 16],
@@ -67,6 +72,16 @@ pub enum RegisterError {
 impl Cluster {
     /// Starts this node's part of the quorum. Only for a sole voter is everything committed in `published` when it returns.
     pub async fn start(os: &Os, config: &Arc<BrokerConfig>, home: &Home) -> Result<(Self, Running), StartError> {
+        let security = Security::load(os, config).await.map_err(|error| StartError::Quorum(stopped(error)))?;
+        Self::start_secured(os, config, home, security).await
+    }
+
+    pub(crate) async fn start_secured(
+        os: &Os,
+        config: &Arc<BrokerConfig>,
+        home: &Home,
+        security: Security,
+    ) -> Result<(Self, Running), StartError> {
         let published = Arc::new(Published::default());
         let options = Options {
             num_partitions: config.topics.num_partitions,
@@ -74,7 +89,10 @@ impl Cluster {
             delete_topic_enable: config.topics.delete_enable,
             settings: Arc::clone(&config.settings),
         };
-        let node = Node { config: Arc::clone(config), cluster_id: home.cluster_id.clone(), directory: home.metadata_directory.clone() };
+        let (cluster_id, directory) = (home.cluster_id.clone(), home.metadata_directory.clone());
+        let credentials = Credentials::load(os, config, &security, &directory, &published)?;
+        security.follow(home.node, &published);
+        let node = Node { config: Arc::clone(config), cluster_id, directory, dialer: security.to_controllers() };
         let (controller, running) = Controller::start_node(os, node, options, &published).await?;
         let link = Arc::new(Link::new(os.clone(), controller.clone(), home.node));
         let standing = Arc::new(Standing::default());
@@ -85,6 +103,8 @@ impl Cluster {
             forward: Forward::new(os.clone(), controller.clone()).of_member(Arc::clone(&link), Arc::clone(&standing)),
             controller,
             link,
+            security,
+            credentials,
             os: os.clone(),
             config: Arc::clone(config),
             incarnation: os.entropy.uuid(),
@@ -102,6 +122,12 @@ impl Cluster {
     pub async fn register(&self, ports: &[(String, u16)], directories: Vec<DirectoryId>) -> Result<i64, RegisterError> {
         let registered = self.forward.register_broker(self.registration(ports, directories)).await??;
         Ok(self.on_registered(registered.epoch))
+    }
+
+    /// Whether the published image includes everything that was committed when this process started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        let has_registration = |epoch| self.image().broker(self.node).is_some_and(|own| own.epoch >= epoch);
+        self.broker_epoch().is_some_and(has_registration) || self.controller.has_published_committed()
     }
 
     /// Whether this node is the only voter and no other broker is registered.
@@ -160,12 +186,11 @@ impl Cluster {
     pub fn topic_on_first_use(&self, name: &str) -> CreateTopic {
         let (offsets, transactions) = (&self.config.groups.offsets, &self.config.transactions);
         // The options alone do not always show that their one bootstrap server is this node.
-        let is_default = !self.config.settings.is_given(milena_config::broker::OFFSETS_TOPIC_REPLICATION_FACTOR);
-        let is_single_node = is_default && self.controller.is_unshared() && self.is_lone();
+        let is_single_node = |factor| !self.config.settings.is_given(factor) && self.controller.is_unshared() && self.is_lone();
         let (num_partitions, replication_factor, configs) = match name {
             "__consumer_offsets" => (
                 offsets.num_partitions,
-                if is_single_node { 1 } else { offsets.replication_factor },
+                if is_single_node(broker::OFFSETS_TOPIC_REPLICATION_FACTOR) { 1 } else { offsets.replication_factor },
                 vec![
                     ("cleanup.policy", "compact".to_owned()),
                     ("compression.type", "producer".to_owned()),
@@ -174,7 +199,11 @@ impl Cluster {
             ),
             "__transaction_state" => (
                 transactions.state_log_num_partitions,
-                transactions.state_log_replication_factor,
+                if is_single_node(broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR) {
+                    1
+                } else {
+                    transactions.state_log_replication_factor
+                },
                 vec![
                     ("cleanup.policy", "compact".to_owned()),
                     ("compression.type", "uncompressed".to_owned()),

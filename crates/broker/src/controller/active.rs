@@ -11,6 +11,7 @@ use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
 
 use super::quorum::{Quorum, QuorumStopped, stopped};
+use super::store::Bootstrap;
 use super::types::{Ballot, Facts, broker_id, end_of, epoch_of, offset_of, term_of};
 use super::voters::{self, Change, VoterError};
 use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, election, entry};
@@ -171,9 +172,10 @@ impl<'a> Term<'a> {
 
     async fn activate(&mut self) -> Result<(), End> {
         let quorum = self.quorum;
-        let features = quorum.store.log_state().bootstrap.features;
+        let Bootstrap { features, credentials, .. } = quorum.store.log_state().bootstrap;
         if self.metadata.image().features().next().is_none() && !features.is_empty() {
-            self.propose(features.into_iter().map(|(name, level)| Record::FeatureLevel { name, level }).collect(), None).await?;
+            let levels = features.into_iter().map(|(name, level)| Record::FeatureLevel { name, level });
+            self.propose(levels.chain(credentials).collect(), None).await?;
         }
         if let Some(moved) = voters::moved(quorum) {
             self.change_voters(Change::Move(quorum.node(), moved), oneshot::channel().0).await?;

@@ -57,7 +57,8 @@ use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use self::describe::Replica;
 use self::publisher::Mailbox;
-use self::quorum::{MAX_FETCH_BYTES, Quorum, QuorumStopped, stopped};
+pub(crate) use self::quorum::stopped;
+use self::quorum::{MAX_FETCH_BYTES, Quorum, QuorumStopped};
 pub(crate) use self::rpc::is_quorum_request;
 use self::store::{Limits, Store, StoreError};
 pub(crate) use self::types::VoterEndpoint;
@@ -65,6 +66,7 @@ use self::voters::Change;
 pub(crate) use self::voters::VoterError;
 use crate::runtime::image::Published;
 use crate::runtime::peer::Address;
+use crate::runtime::security::{Dialer, Security};
 use crate::runtime::watch;
 
 /// Requests that may wait for the loop; beyond it callers wait to be let in.
@@ -123,6 +125,7 @@ pub(crate) struct Node {
     pub(crate) cluster_id: String,
     /// The formatted directory with the metadata log.
     pub(crate) directory: PathBuf,
+    pub(crate) dialer: Dialer,
 }
 
 /// The handle of this node's controller. Cheap to clone.
@@ -159,7 +162,8 @@ impl Controller {
         published: &Arc<Published>,
     ) -> Result<(Self, Running), StartError> {
         let config = Arc::new(BrokerConfig { node_id: node.get(), ..BrokerConfig::default() });
-        Self::start_node(os, Node { config, cluster_id: String::new(), directory: directory.to_owned() }, options, published).await
+        let dialer = Security::load(os, &config).await.map_err(stopped)?.to_controllers();
+        Self::start_node(os, Node { config, cluster_id: String::new(), directory: directory.to_owned(), dialer }, options, published).await
     }
 
     /// Starts this node's part of the quorum. A sole voter returns once it leads and has published everything committed. Any other
@@ -170,7 +174,7 @@ impl Controller {
         options: Options,
         published: &Arc<Published>,
     ) -> Result<(Self, Running), StartError> {
-        let Node { config, cluster_id, directory } = node;
+        let Node { config, cluster_id, directory, dialer } = node;
         let id = u64::try_from(config.node_id).map_err(|_| StartError::NodeId { id: BrokerId(config.node_id) })?;
         let store = Store::open(os, &directory, store_limits(&config))?;
         let must_be_sole = !store.is_shared();
@@ -179,9 +183,9 @@ impl Controller {
         let (requests, asked) = mpsc::channel(MAX_QUEUED);
         let (send_quorum, started) = oneshot::channel();
         let mut task = JoinSet::new();
-        let (task_os, task_mailbox, broker_runtime) = (os.clone(), Arc::clone(&mailbox), Handle::current());
+        let (task_mailbox, broker_runtime) = (Arc::clone(&mailbox), Handle::current());
         let serve = async move {
-            let quorum = Arc::new(Quorum::start(&task_os, config, cluster_id, id, store, task_mailbox).await?);
+            let quorum = Arc::new(Quorum::start(dialer, config, cluster_id, id, store, task_mailbox).await?);
             drop(send_quorum.send(Arc::clone(&quorum)));
             Box::pin(run(&quorum, &options, asked, &broker_runtime)).await
         };
@@ -235,6 +239,12 @@ impl Controller {
         self.quorum.active.subscribe()
     }
 
+    /// Whether the published image includes everything that the current leader has reported as committed.
+    pub(crate) fn has_published_committed(&self) -> bool {
+        let has_applied = self.is_sole_member() || self.quorum.has_applied_committed();
+        has_applied && self.published.image().offset() >= self.quorum.applied.borrow().image.offset()
+    }
+
     /// Whether the quorum consists of this node alone.
     pub(crate) fn is_sole_member(&self) -> bool {
         self.quorum.is_sole_member()
@@ -243,6 +253,11 @@ impl Controller {
     /// Whether this node has always been the only voter, and its options name at most one controller.
     pub(crate) fn is_unshared(&self) -> bool {
         !self.quorum.store.is_shared() && self.quorum.configured_addresses().len() <= 1
+    }
+
+    /// Opens connections to other controllers.
+    pub(crate) fn dialer(&self) -> Dialer {
+        self.quorum.origin.dialer.clone()
     }
 
     /// The runtime for controller listeners (K4). It may stop once [`Running`] has ended.

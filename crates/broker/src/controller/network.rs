@@ -26,6 +26,7 @@ use super::snapshot::Snapshot;
 use super::types::{Ballot, Identity, LogId, Types, Voter, lineage_of};
 use super::warnings::Warnings;
 use crate::runtime::peer::{Address, Peer, PeerError};
+use crate::runtime::security::Dialer;
 
 /// How much longer than other requests a snapshot chunk may take: the last one includes decoding and syncing the whole snapshot.
 const SNAPSHOT_TIMEOUT_FACTOR: u32 = 30;
@@ -33,6 +34,7 @@ const SNAPSHOT_TIMEOUT_FACTOR: u32 = 30;
 /// What this node puts into every request, and what it needs to send one.
 pub(super) struct Origin {
     pub(super) os: Os,
+    pub(super) dialer: Dialer,
     pub(super) cluster_id: String,
     pub(super) node: u64,
     pub(super) identity: Identity,
@@ -95,7 +97,7 @@ impl Link {
         let receiver = receiver.map(|identity| identity.token);
         let header =
             Header { cluster_id: origin.cluster_id.clone(), sender: origin.node, identity: origin.identity, lineage: None, receiver };
-        Self { origin: Arc::clone(origin), header, peer: Peer::new(origin.os.clone(), address, "") }
+        Self { origin: Arc::clone(origin), header, peer: Peer::new(origin.dialer.clone(), address, "") }
     }
 
     pub(super) fn address(&self) -> &Address {

@@ -16,7 +16,6 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_config::broker_config::RaftConfig;
 use milena_config::listener::HostPort;
-use milena_os::Os;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::Raft;
@@ -31,6 +30,7 @@ use super::store::Store;
 use super::types::{Ballot, Identity, LogId, Runtime, StoredMembership, Types, broker_id, epoch_of};
 use super::warnings::Warnings;
 use crate::runtime::peer::Address;
+use crate::runtime::security::Dialer;
 use crate::runtime::watch;
 
 /// Lower bound of the timeouts, which the options allow to be 0.
@@ -45,7 +45,7 @@ pub struct QuorumStopped {
     pub reason: String,
 }
 
-pub(super) fn stopped(error: impl fmt::Display) -> QuorumStopped {
+pub(crate) fn stopped(error: impl fmt::Display) -> QuorumStopped {
     QuorumStopped { reason: error.to_string() }
 }
 
@@ -94,16 +94,17 @@ pub(super) struct Observer {
 impl Quorum {
     /// Starts the Raft instance on the current runtime.
     pub(super) async fn start(
-        os: &Os,
+        dialer: Dialer,
         config: Arc<BrokerConfig>,
         cluster_id: String,
         node: u64,
         store: Store,
         mailbox: Arc<Mailbox>,
     ) -> Result<Self, QuorumStopped> {
-        let (options, log) = (config.raft(), store.log_state());
+        let (os, options, log) = (dialer.os().clone(), config.raft(), store.log_state());
         let origin = Arc::new(Origin {
             os: os.clone(),
+            dialer,
             cluster_id,
             node,
             identity: log.identity,
@@ -228,6 +229,17 @@ impl Quorum {
             metrics.changed().await.map_err(|_| self.failure())?;
         }
         Ok(())
+    }
+
+    /// A new leader's commit index is only complete once it includes an entry of its own term.
+    pub(super) fn has_applied_committed(&self) -> bool {
+        let (committed, term) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.cluster_committed, metrics.current_term)
+        };
+        let has_leader = self.active.borrow().is_some();
+        has_leader && committed.is_some_and(|committed| super::types::term_of(&committed) == term) && self.applied_log_id() >= committed
     }
 
     pub(super) fn is_raft_leader(&self) -> bool {

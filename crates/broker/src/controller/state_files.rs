@@ -5,10 +5,12 @@
 //!
 //! `milena-log-state` holds a [`LogState`]. It is absent while the log is that of a sole voter and was never purged:
 //! `{"version":1,"directoryId":"…","token":"…","shared":true,"purged":[OFFSET,EPOCH],"features":{"NAME":LEVEL},"initialVoters":[[ID,"HOST",PORT]]}`.
+//! The optional `"credentials":[BYTE,…]` is a metadata log entry of SCRAM credential records.
 
 use std::io;
 use std::path::Path;
 
+use milena_engine::metadata::{Record, decode_entry, encode_entry};
 use milena_os::disk::Disk;
 use milena_protocol::Uuid;
 use serde_json::{Value, json};
@@ -38,6 +40,8 @@ pub(crate) struct Bootstrap {
     pub(crate) features: Vec<(String, i16)>,
     /// The voters that found the quorum together; empty on a node that can only join.
     pub(crate) voters: Vec<(u64, Address)>,
+    /// The SCRAM credentials of `--add-scram`, which the first controller appends with the feature levels.
+    pub(crate) credentials: Vec<Record>,
 }
 
 pub(super) fn write_vote(disk: &Disk, folder: &Path, vote: &Ballot, voted_directory: [u8; 16]) -> io::Result<()> {
@@ -55,7 +59,8 @@ pub(super) fn write_vote(disk: &Disk, folder: &Path, vote: &Ballot, voted_direct
 pub(super) fn write_log_state(disk: &Disk, folder: &Path, state: &LogState) -> io::Result<()> {
     let features: serde_json::Map<_, _> = state.bootstrap.features.iter().map(|(name, level)| (name.clone(), json!(level))).collect();
     let voters: Vec<_> = state.bootstrap.voters.iter().map(|(id, address)| json!([id, address.host, address.port])).collect();
-    let state = json!({
+    let credentials = &state.bootstrap.credentials;
+    let mut state = json!({
         "version": 1,
         "directoryId": Uuid(state.identity.directory).to_string(),
         "token": Uuid(state.identity.token).to_string(),
@@ -64,6 +69,9 @@ pub(super) fn write_log_state(disk: &Disk, folder: &Path, state: &LogState) -> i
         "features": features,
         "initialVoters": voters,
     });
+    if !credentials.is_empty() {
+        state["credentials"] = json!(encode_entry(credentials).map_err(io::Error::other)?);
+    }
     disk.write_atomically(&folder.join(LOG_STATE), state.to_string().as_bytes())
 }
 
@@ -115,6 +123,10 @@ fn parse_log_state(state: &Value) -> Option<LogState> {
     let bootstrap = Bootstrap {
         features: state.get("features")?.as_object()?.iter().map(feature).collect::<Option<_>>()?,
         voters: state.get("initialVoters")?.as_array()?.iter().map(voter).collect::<Option<_>>()?,
+        credentials: match state.get("credentials") {
+            Some(bytes) => decode_entry(&serde_json::from_value::<Vec<u8>>(bytes.clone()).ok()?).ok()?,
+            None => Vec::new(),
+        },
     };
     let identity = Identity { directory: uuid(state, "directoryId")?, token: uuid(state, "token")? };
     Some(LogState { identity, shared: state.get("shared")?.as_bool()?, purged, bootstrap })

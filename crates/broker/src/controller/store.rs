@@ -26,7 +26,7 @@ use milena_protocol::batch::RawBatch;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 
-pub(crate) use self::setup::{directories_in_use, format, format_empty, has_decisions, write_new};
+pub(crate) use self::setup::{directories_in_use, format, format_empty, has_decisions, stored_image, write_new};
 use super::entry;
 use super::log_file::{self, LogFile, LogReader};
 use super::snapshot::{self, Applied, Snapshot};

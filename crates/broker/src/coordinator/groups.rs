@@ -41,6 +41,7 @@ impl Machine for GroupShard {
     type Reply = Reply;
     type Record = Record;
     type Decision = Decision;
+    type Effect = std::convert::Infallible;
 
     fn new(broker: &Replicas) -> Self {
         Self::new(options(&broker.options.config()))
@@ -49,6 +50,10 @@ impl Machine for GroupShard {
     fn codec(broker: &Replicas) -> Codec {
         // The option was validated when it was read.
         Codec::from_attributes(i16::from(broker.config.groups.offsets.compression_codec)).unwrap_or(Codec::None)
+    }
+
+    fn load_buffer_bytes(broker: &Replicas) -> u64 {
+        broker.config.groups.offsets.load_buffer_bytes as u64
     }
 
     fn activate(&mut self, broker: &Replicas, now: Now) -> Decision {
@@ -85,6 +90,10 @@ impl Machine for GroupShard {
 
     fn records(decision: &Decision) -> &[Record] {
         &decision.records
+    }
+
+    fn take_effects(_: &mut Decision) -> Vec<Self::Effect> {
+        Vec::new()
     }
 
     fn apply(&mut self, broker: &Replicas, decision: Decision) -> Vec<(Waiter, Reply)> {

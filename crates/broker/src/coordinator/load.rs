@@ -46,7 +46,7 @@ pub(super) fn of_nothing<M: Machine>(broker: &Replicas, partition: &Partition) -
     Some(Loaded { machine, end: view.log_end })
 }
 
-/// Reads the partition from its start to its end, in pieces of `offsets.load.buffer.size`.
+/// Reads the partition from its start to its end, in pieces of [`Machine::load_buffer_bytes`].
 pub(super) async fn load<M: Machine>(broker: &Replicas, partition: &Arc<Partition>) -> Result<Loaded<M>, LoadError> {
     let started = broker.now().monotonic;
     let mut machine = M::new(broker);
@@ -54,7 +54,7 @@ pub(super) async fn load<M: Machine>(broker: &Replicas, partition: &Arc<Partitio
     let (mut from, end) = (view.log_start, view.high_watermark);
     let mut bytes = Vec::new();
     while from < end {
-        let Some(slice) = read(broker, partition, from)? else { break };
+        let Some(slice) = read::<M>(broker, partition, from)? else { break };
         partition.site().files.read(&slice, &mut bytes)?;
         from = replay(&mut machine, &bytes, from)?;
         // Others of this worker thread have waited long enough.
@@ -65,11 +65,11 @@ pub(super) async fn load<M: Machine>(broker: &Replicas, partition: &Arc<Partitio
     Ok(Loaded { machine, end: from.max(end) })
 }
 
-fn read(broker: &Replicas, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
+fn read<M: Machine>(broker: &Replicas, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
     let ask = Ask {
         isolation: Isolation::ReadUncommitted,
         want: Want { fetch_offset: from, max_bytes: i32::MAX, current_leader_epoch: -1, last_fetched_epoch: -1 },
-        max_bytes: broker.config.groups.offsets.load_buffer_bytes as u64,
+        max_bytes: M::load_buffer_bytes(broker),
         one_at_least: true,
     };
     Ok(partition.read(broker, ask).map_err(LoadError::Read)?.slice)

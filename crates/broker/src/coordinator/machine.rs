@@ -30,11 +30,15 @@ pub(crate) trait Machine: Debug + Send + Sized + 'static {
     type Record;
     /// Records to append as one batch, and the replies that wait for them.
     type Decision;
+    /// Work outside the shard that a decision asks for, to begin once its records are committed.
+    type Effect: Debug + Send;
 
     /// The state of an empty partition.
     fn new(broker: &Replicas) -> Self;
     /// The compression of the batches it writes.
     fn codec(broker: &Replicas) -> Codec;
+    /// How many bytes of its log are read at once while it loads.
+    fn load_buffer_bytes(broker: &Replicas) -> u64;
     /// Called once, after every stored record has been replayed.
     fn activate(&mut self, broker: &Replicas, now: Now) -> Self::Decision;
     /// A request that brings a loaded machine in line with the current metadata.
@@ -45,6 +49,7 @@ pub(crate) trait Machine: Debug + Send + Sized + 'static {
     fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Self::Decision;
 
     fn records(decision: &Self::Decision) -> &[Self::Record];
+    fn take_effects(decision: &mut Self::Decision) -> Vec<Self::Effect>;
     /// Replays a decision whose records were appended, and returns its replies.
     fn apply(&mut self, broker: &Replicas, decision: Self::Decision) -> Vec<(Waiter, Self::Reply)>;
     /// Undoes the soft state of a decision that could not be appended, and returns the waiters that fail with it.

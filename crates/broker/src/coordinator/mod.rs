@@ -1,9 +1,10 @@
-//! The coordinator runtime, and the group coordinator that runs in it on the partitions of `__consumer_offsets`.
+//! The coordinator runtime, and the two coordinators that run in it: groups on `__consumer_offsets`, transactions on
+//! `__transaction_state`.
 //!
 //! A shard is a state machine and the partition that records it, for as long as this broker leads that partition. The runtime appends the
 //! machine's decisions like a produce request, replays them at once, and releases replies when the records before them are committed.
 //!
-//! Deliberately not here: any rule of groups (`engine/group`), the codes that clients see (`api`, `refusal`).
+//! Deliberately not here: the rules of groups and transactions (`engine/group`, `engine/transaction`), the codes that clients see (`api`, `refusal`).
 //!
 //! Invariants
 //! - B1: an answer leaves after everything that its shard had appended before it is committed.
@@ -13,36 +14,47 @@
 //! - B5: a decision that cannot be recorded (too large, too few replicas) fails alone: its groups start over, the others do not notice.
 //! - B4: a shard that nobody waits on sleeps without a timer, but for the one of retention.
 //!
-//! Reading order: this file, `machine`, `shards`, `shard`, `load`, `groups`.
+//! Reading order: this file, `machine`, `shards`, `shard`, `load`, `outbox`, `groups`, then `transactions`, `verification`, `markers`,
+//! `batcher`.
 
+mod batcher;
 mod groups;
 mod load;
 mod machine;
+pub(crate) mod markers;
+mod outbox;
 mod shard;
 mod shards;
+pub(crate) mod transactions;
+pub(crate) mod verification;
 
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
 use milena_engine::group::{ASSIGNORS, ConsumerOptions, DroppedTopic, GroupShard, Migration, Options, TopicName};
 use milena_engine::metadata::{Delta, Image};
+use milena_engine::transaction::TransactionShard;
 use milena_engine::types::PartitionIndex;
 use milena_protocol::hash::coordinator_partition;
 
 pub(crate) use shard::Shard;
 
+use self::batcher::Batcher;
 use self::shards::Shards;
 use crate::replica::Replicas;
 
 /// The topic that holds the state of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+/// The topic that holds the state of transactions.
+pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
 /// Why a shard cannot be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CoordinatorError {
-    #[error("the groups of this partition are coordinated by another broker, or by none yet")]
+    #[error("this broker is not the coordinator")]
     NotCoordinator,
-    #[error("the groups of this partition are being loaded")]
+    #[error("the coordinator is loading")]
     Loading,
     #[error("what was decided is more than can be recorded at once")]
     TooLarge,
@@ -54,6 +66,9 @@ pub enum CoordinatorError {
 #[derive(Debug, Default)]
 pub struct Coordinator {
     groups: Shards<GroupShard>,
+    transactions: Shards<TransactionShard>,
+    marker_requests: Batcher<markers::RemoteMarker>,
+    verification_requests: Batcher<verification::RemoteVerification>,
 }
 
 impl Coordinator {
@@ -74,9 +89,9 @@ impl Coordinator {
             let options = options(&broker.options.config());
             self.shards().iter().for_each(|shard| _ = shard.with_machine(|machine| machine.set_options(options.clone())));
         }
-        let is_offsets = |name: &str| name == OFFSETS_TOPIC;
-        let touched = delta.topics.keys().any(|id| image.topic_by_id(*id).is_some_and(|topic| is_offsets(&topic.name)));
-        if touched || delta.removed.values().any(|topic| is_offsets(&topic.name)) {
+        let has_shards = |name: &str| name == OFFSETS_TOPIC || name == TRANSACTIONS_TOPIC;
+        let touched = delta.topics.keys().any(|id| image.topic_by_id(*id).is_some_and(|topic| has_shards(&topic.name)));
+        if touched || delta.removed.values().any(|topic| has_shards(&topic.name)) {
             self.follow_partitions(broker);
         }
         let dropped: Vec<DroppedTopic> =
@@ -89,23 +104,26 @@ impl Coordinator {
     /// Starts and retires shards after leadership or the partition table has changed.
     pub(crate) fn follow_partitions(&self, broker: &Arc<Replicas>) {
         self.groups.follow_partitions(broker);
+        self.transactions.follow_partitions(broker);
     }
 
     /// Partitions went out of service: their groups are not here any more.
     pub(crate) fn retire_failed(&self) {
         self.groups.retire_failed();
+        self.transactions.retire_failed();
     }
 
     /// Returns when every shard's task has ended; the broker is stopping.
     pub async fn ended(&self) {
         self.groups.ended().await;
+        self.transactions.ended().await;
     }
 }
 
-/// The partition that holds the state of `group` (rule 56).
-pub(crate) fn partition_of(topic: &milena_engine::metadata::Topic, group: &str) -> PartitionIndex {
+/// The partition that holds the state of a group or transactional ID (rules 56, 131).
+pub(crate) fn partition_of(topic: &milena_engine::metadata::Topic, key: &str) -> PartitionIndex {
     let count = i32::try_from(topic.partitions.size()).unwrap_or(i32::MAX);
-    PartitionIndex(coordinator_partition(group, count))
+    PartitionIndex(coordinator_partition(key, count))
 }
 
 /// What the options say about groups.

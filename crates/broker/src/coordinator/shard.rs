@@ -4,6 +4,8 @@
 //! lock is let go (`Turns`). The shard's own task does what no request does: it loads, it does what falls due, and it lets answers
 //! out when the high watermark moves later than the write.
 
+mod offsets_in_transactions;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,17 +14,20 @@ use std::time::Duration;
 use milena_engine::group::GroupShard;
 use milena_engine::group::records::Encoded;
 use milena_engine::log;
-use milena_engine::types::{Monotonic, Now, Offset, Waiter};
+use milena_engine::log::transactions::Verification;
+use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Waiter};
 use milena_os::clock::Clock;
 use milena_protocol::Encoder;
 use milena_protocol::batch::validate::Checked;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::machine::Machine;
+use super::outbox::{Committed, Lease, LeaseHolder, Outbox};
 use super::{CoordinatorError, load};
 use crate::replica::Replicas;
 use crate::replica::partition::role::Tenure;
+use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, AppendError, Incoming, LeaderAppendError, OutOfService, Partition};
 use crate::runtime::caught::caught;
@@ -38,6 +43,11 @@ pub(crate) struct Shard<M: Machine = GroupShard> {
     pub(crate) partition: Arc<Partition>,
     /// The leadership that its state belongs to. Another broker may have appended between two tenures.
     pub(super) tenure: Tenure,
+    /// The leader epoch in which the tenure began. Every later coordinator of the partition has a higher one.
+    coordinator_epoch: LeaderEpoch,
+    outbox: Arc<Outbox<M>>,
+    /// Notified after each [`Shard::submit`].
+    pub(super) submitted: Notify,
     /// `offsets.commit.timeout.ms`.
     commit_timeout: Duration,
     clock: Clock,
@@ -74,6 +84,9 @@ struct Active<M: Machine> {
     waiters: u64,
     /// What may leave when the high watermark reaches `at`; by rising `at`.
     held: VecDeque<Held<M>>,
+    /// Effects that wait for the high watermark to reach their offset. Unlike replies, they have no deadline.
+    effects: VecDeque<(Offset, M::Effect)>,
+    lease: LeaseHolder,
     /// Until when the task sleeps, as it last looked.
     asleep_until: Option<Monotonic>,
     encoder: Encoder,
@@ -99,6 +112,13 @@ enum Leaving<M: Machine> {
     Read(oneshot::Sender<()>),
 }
 
+/// The header of a batch to append, and what the transaction coordinator has confirmed about it.
+#[derive(Debug, Clone, Copy)]
+struct Writer {
+    batch: BatchOptions,
+    verification: Verification,
+}
+
 /// Why a decision is not recorded.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
@@ -117,7 +137,7 @@ impl Refused {
     fn of_the_decision_alone(&self) -> Option<CoordinatorError> {
         match self {
             Self::Encode(_) | Self::Build(_) | Self::TooLarge { .. } => Some(CoordinatorError::TooLarge),
-            Self::Append(LeaderAppendError::NotLeader) => None,
+            Self::Append(LeaderAppendError::NotLeader | LeaderAppendError::Transaction(_)) => None,
             Self::Append(LeaderAppendError::Append(error)) => match error {
                 AppendError::Refused(log::AppendError::LargerThanSegment { .. }) => Some(CoordinatorError::TooLarge),
                 AppendError::TooFewReplicas(_) => Some(CoordinatorError::TooFewReplicas),
@@ -136,7 +156,7 @@ enum Next {
 
 impl<M: Machine> Shard<M> {
     /// A partition without records needs no loading: who has just made the topic is served at once.
-    pub(crate) fn new(broker: &Replicas, partition: Arc<Partition>, tenure: Tenure) -> Self {
+    pub(super) fn new(broker: &Replicas, partition: Arc<Partition>, tenure: Tenure, outbox: Arc<Outbox<M>>) -> Self {
         let signal = Arc::new(Signal::default());
         let loaded = load::of_nothing(broker, &partition);
         // The previous leader may have acknowledged anything in the log, so loading waits until all of it is committed here.
@@ -145,8 +165,11 @@ impl<M: Machine> Shard<M> {
             .map_or(Stage::Loading { at_least: inherited, failed: false }, |loaded| Stage::Active(Box::new(Active::new(loaded, broker))));
         Self {
             registration: broker.waiters.register(Arc::clone(&signal)),
+            coordinator_epoch: partition.leader_epoch(),
             partition,
             tenure,
+            outbox,
+            submitted: Notify::new(),
             commit_timeout: broker.config.groups.offsets.commit_timeout,
             clock: broker.os.clock.clone(),
             signal,
@@ -193,6 +216,24 @@ impl<M: Machine> Shard<M> {
     pub(super) fn notify(&self, request: M::Request) {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(request);
         self.signal.raise();
+    }
+
+    /// Decides a request that has no reply, unless the machine that issued `lease` is gone.
+    pub(super) fn submit(&self, broker: &Replicas, lease: &Lease, request: M::Request) {
+        let now = broker.now();
+        let mut turns = Turns::of(broker);
+        {
+            let mut stage = self.lock();
+            let Some(active) = stage.active().ok().filter(|active| active.lease.has_issued(lease)) else { return };
+            let decision = active.machine.decide(broker, now, request);
+            match self.perform(active, broker, now, decision, &mut turns) {
+                Ok(()) => active.wake_task_if_too_late(&self.signal),
+                Err(refused) => self.lose(&mut stage, &refused),
+            }
+        }
+        turns.perform(&[], broker);
+        self.release();
+        self.submitted.notify_waiters();
     }
 
     /// Whoever waits is told to look for the coordinator again; the task ends.
@@ -393,7 +434,7 @@ impl<M: Machine> Shard<M> {
         active: &mut Active<M>,
         broker: &Replicas,
         now: Now,
-        decision: M::Decision,
+        mut decision: M::Decision,
         turns: &mut Turns,
     ) -> Result<(), Refused> {
         let records = M::records(&decision);
@@ -408,6 +449,8 @@ impl<M: Machine> Shard<M> {
             }
             return Ok(());
         }
+        let end = active.end;
+        active.effects.extend(M::take_effects(&mut decision).into_iter().map(|effect| (end, effect)));
         for (waiter, reply) in active.machine.apply(broker, decision) {
             if let Some(sender) = active.waiting.remove(&waiter) {
                 self.hold(active, Leaving::Answer(sender, reply));
@@ -423,15 +466,27 @@ impl<M: Machine> Shard<M> {
 
     /// One batch for one decision: it is stored whole or not at all.
     fn append(&self, active: &mut Active<M>, broker: &Replicas, now: Now, records: &[M::Record], turns: &mut Turns) -> Result<(), Refused> {
+        let writer = Writer { batch: active.batch, verification: Verification::None };
+        self.append_as(active, broker, now, (records, writer), turns)
+    }
+
+    fn append_as(
+        &self,
+        active: &mut Active<M>,
+        broker: &Replicas,
+        now: Now,
+        (records, writer): (&[M::Record], Writer),
+        turns: &mut Turns,
+    ) -> Result<(), Refused> {
         let hosted = broker.partitions.hosted();
         let config = hosted.by_name(&self.partition.topic).map(|topic| topic.config());
         let config = config.ok_or(LeaderAppendError::Append(OutOfService::Deleted.into()))?;
-        let mut batch = active.encode(now, records, usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX))?;
+        let mut batch = active.encode(now, records, writer.batch, usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX))?;
         let header = BatchHeader::parse(&batch).expect("a batch just built is whole");
         let checked = Checked { header, size: batch.len(), codec: active.batch.codec, dense: true, misdescribed: false };
         let acks = Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) };
         let incoming = Incoming { bytes: &mut batch, at: None, checked: &checked, acks, by: one_writer() };
-        active.end = self.partition.append(now, incoming, turns)?.counts_at;
+        active.end = self.partition.append(now, incoming, Origin::Coordinator(writer.verification), turns)?.counts_at;
         Ok(())
     }
 
@@ -448,13 +503,17 @@ impl<M: Machine> Shard<M> {
                     Leaving::Read(sender) => _ = sender.send(()),
                 }
             }
+            while let Some((_, effect)) = active.effects.pop_front_if(|(at, _)| *at <= committed) {
+                let (partition, coordinator_epoch) = (self.partition.index, self.coordinator_epoch);
+                self.outbox.push(Committed { effect, partition, coordinator_epoch, lease: active.lease.issue() });
+            }
             // The records stay in the log and in the machine, and may still be committed.
             while let Some(held) = active.held.pop_front_if(|held| held.deadline.is_some_and(|at| at.0 <= self.clock.monotonic())) {
                 if let Leaving::Answer(sender, _) = held.what {
                     let _ = sender.send(Err(CoordinatorError::TooFewReplicas));
                 }
             }
-            if active.held.is_empty() {
+            if active.held.is_empty() && active.effects.is_empty() {
                 return;
             }
             if self.partition.is_out_of_service() {
@@ -519,6 +578,8 @@ impl<M: Machine> Active<M> {
             waiting: BTreeMap::new(),
             waiters: 0,
             held: VecDeque::new(),
+            effects: VecDeque::new(),
+            lease: LeaseHolder::default(),
             asleep_until: None,
             encoder: Encoder::new(),
             batch: BatchOptions { codec, ..BatchOptions::default() },
@@ -527,9 +588,9 @@ impl<M: Machine> Active<M> {
     }
 
     /// Errors: they take more than `limit` bytes; or one of them cannot be written.
-    fn encode(&mut self, now: Now, records: &[M::Record], limit: usize) -> Result<Vec<u8>, Refused> {
+    fn encode(&mut self, now: Now, records: &[M::Record], batch: BatchOptions, limit: usize) -> Result<Vec<u8>, Refused> {
         self.encoder.clear();
-        self.builder.reset(self.batch);
+        self.builder.reset(batch);
         let built = self.build(now, records, limit);
         // A large one is rare, and its room would stay with each of the shards.
         if self.encoder.buf.capacity() > ROOM_KEPT || self.builder.uncompressed_size() > ROOM_KEPT {
@@ -567,7 +628,7 @@ impl<M: Machine> Active<M> {
 
 /// A name for one use of the append turn: two tasks that append for one shard must not be taken for one. It wakes nobody; the shard
 /// parks by its own number.
-fn one_writer() -> Waiter {
+pub(super) fn one_writer() -> Waiter {
     static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
     Waiter(NEXT.fetch_add(1, Ordering::Relaxed))
 }

@@ -7,6 +7,7 @@ use milena_engine::types::PartitionIndex;
 use tokio::task::JoinSet;
 
 use super::machine::Machine;
+use super::outbox::Outbox;
 use super::{CoordinatorError, Shard, partition_of};
 use crate::replica::Replicas;
 
@@ -14,11 +15,13 @@ use crate::replica::Replicas;
 pub(super) struct Shards<M: Machine> {
     shards: RwLock<BTreeMap<PartitionIndex, Arc<Shard<M>>>>,
     tasks: Mutex<JoinSet<()>>,
+    /// The committed effects of all shards.
+    pub(super) outbox: Arc<Outbox<M>>,
 }
 
 impl<M: Machine> Default for Shards<M> {
     fn default() -> Self {
-        Self { shards: RwLock::default(), tasks: Mutex::default() }
+        Self { shards: RwLock::default(), tasks: Mutex::default(), outbox: Arc::default() }
     }
 }
 
@@ -26,6 +29,10 @@ impl<M: Machine> Shards<M> {
     /// The shard that `key` hashes to, if it is on this broker.
     pub(super) fn find(&self, broker: &Replicas, key: &str) -> Result<Arc<Shard<M>>, CoordinatorError> {
         let index = partition_of(broker.image().topic(M::TOPIC).ok_or(CoordinatorError::NotCoordinator)?, key);
+        self.get(index)
+    }
+
+    pub(super) fn get(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, CoordinatorError> {
         let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
         shards.get(&index).map(Arc::clone).ok_or(CoordinatorError::NotCoordinator)
     }
@@ -45,7 +52,8 @@ impl<M: Machine> Shards<M> {
             let Some(tenure) = partition.tenure() else { continue };
             let is_current = before.get(&partition.index).is_some_and(|it| Arc::ptr_eq(&it.partition, partition) && it.tenure == tenure);
             let kept = if is_current { before.remove(&partition.index) } else { None };
-            shards.insert(partition.index, kept.unwrap_or_else(|| self.start(broker, Shard::new(broker, Arc::clone(partition), tenure))));
+            let start = || self.start(broker, Shard::new(broker, Arc::clone(partition), tenure, Arc::clone(&self.outbox)));
+            shards.insert(partition.index, kept.unwrap_or_else(start));
         }
         before.values().for_each(|shard| shard.retire());
     }

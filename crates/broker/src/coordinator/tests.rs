@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use milena_config::properties::Properties;
 use milena_engine::group::{CommitOffsets, CommitPartition, Reply, Request, Stability};
+use milena_engine::log::transactions::Verification;
 use milena_engine::types::{LeaderEpoch, Offset, TopicId, Waiter};
 use milena_os::Os;
 use milena_protocol::batch::validate::Checked;
@@ -11,6 +12,7 @@ use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 use super::*;
 use crate::api::context::Broker;
 use crate::cluster::forward::Patience;
+use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, Incoming};
 use crate::server::{self, Server};
@@ -115,7 +117,7 @@ fn append(broker: &Broker, shard: &Shard, mut batch: Vec<u8>, turns: &mut Turns)
     let checked = Checked { header, size: batch.len(), codec: Codec::None, dense: true, misdescribed: false };
     let acks = Acks::All { min_insync_replicas: 1 };
     let incoming = Incoming { bytes: &mut batch, at: None, checked: &checked, acks, by: Waiter(u64::MAX) };
-    shard.partition.append(broker.now(), incoming, turns).expect("appended");
+    shard.partition.append(broker.now(), incoming, Origin::Client(Verification::None), turns).expect("appended");
 }
 
 #[tokio::test]

@@ -601,7 +601,9 @@ impl PartitionFiles {
     }
 
     fn append_aborted(&self, segment: Offset, aborted: AbortedTransaction) -> io::Result<()> {
+        let names = self.making()?;
         let file = self.disk.open(&self.path(segment, FileKind::TxnIndex), OpenOptions::CREATE)?;
+        drop(names);
         file.write_all_at(file.len()?, &aborted.to_bytes())?;
         self.open().aborted.insert(segment);
         Ok(())

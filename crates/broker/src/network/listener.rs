@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::api::context::{Broker, Facts};
+use crate::api::quotas;
 use crate::network::connection::{Connection, End};
 
 /// How long who comes in first after a change waits for hosts to be looked up. Then the ones count that are known.
@@ -279,6 +280,11 @@ async fn admit(
 
 async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {
     let peer = facts.peer;
+    if !quotas::admit_connection(&broker, peer.ip()).await {
+        broker.metrics.connections_refused.increment();
+        tracing::info!(%peer, refused = "this address exceeds its connection_creation_rate", "connection_refused");
+        return;
+    }
     let end = Connection::new(Arc::clone(&broker), stream, facts).run().await;
     report_end(&broker, peer, &end);
 }
@@ -287,6 +293,9 @@ pub(super) fn report_end(broker: &Broker, peer: SocketAddr, end: &End) {
     if let End::Encode { .. } = end {
         // A reply that its version cannot carry is our own fault.
         tracing::error!(%peer, reason = %end, "reply_not_encoded");
+    } else if let End::Authentication(reason) = end {
+        broker.metrics.authentications_failed.increment();
+        tracing::info!(%peer, %reason, "authentication_failed");
     } else if end.is_clients_fault() {
         broker.metrics.connections_failed.increment();
         tracing::info!(%peer, reason = %end, "connection_closed");

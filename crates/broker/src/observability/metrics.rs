@@ -4,7 +4,7 @@
 //! Prometheus and the page `docs/reference/metrics.md` follow from the rows.
 //!
 //! Not here: serving them (`metrics_listener`); what is looked up when somebody asks, topics and groups among it (`scrape`); any decision.
-//! Names are `milena_<subject>_<what>_<unit>` in base units. No label is without a bound: `api`, `version`, `error`, `cause` and `state` have
+//! Names are `milena_<subject>_<what>_<unit>` in base units. No label is without a bound: `api`, `version`, `error`, `cause`, `quota` and `state` have
 //! Kafka's lists, topics, groups and directories those of `scrape`, what clients push that of `telemetry/pushed`. Series that never moved
 //! are left out of the text.
 //!
@@ -20,11 +20,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use milena_engine::group::Cause;
+use milena_engine::quota::QuotaKind;
 use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
 use self::series::{
-    ByDirectory, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, Counts, Numbers, Series,
+    ByDirectory, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, ByTransaction, Counts,
+    Numbers, Series,
 };
 use self::versions::ByVersion;
 use crate::observability::pushed::Pushed;
@@ -72,6 +74,10 @@ metrics! {
     connections_delayed: Counter = "milena_connections_delayed_total", kafka "kafka.server:type=socket-server-metrics,name=connection-accept-throttle-time";
     /// Connections that were ended because of what came over them: a frame that is too large, unknown or broken.
     connections_failed: Counter = "milena_connections_failed_total";
+    /// TLS handshakes and SASL logins that established a principal, including re-authentications.
+    authentications: Counter = "milena_authentications_total", kafka "kafka.server:type=socket-server-metrics,name=successful-authentication-total";
+    /// Connections that were closed because their TLS handshake or SASL login failed or stalled, or their session had ended.
+    authentications_failed: Counter = "milena_authentications_failed_total", kafka "kafka.server:type=socket-server-metrics,name=failed-authentication-total";
 
     /// Requests that were read whole, by API and version.
     requests: ByVersion = "milena_requests_total", kafka "kafka.network:type=RequestMetrics,name=RequestsPerSec";
@@ -86,6 +92,13 @@ metrics! {
     request_memory_limit: Gauge = "milena_request_memory_limit_bytes";
     /// Times that a connection had to wait for memory before it could read on.
     request_memory_waits: Counter = "milena_request_memory_waits_total", kafka "kafka.network:type=SocketServer,name=MemoryPoolDepletedTimeTotal";
+
+    /// Operations that the authorizer denied. Topics and groups that are only left out of a list do not count.
+    authorization_denials: Counter = "milena_authorization_denials_total";
+    /// ACLs in the metadata of the cluster.
+    acls: Gauge = "milena_acls";
+    /// Throttle times above zero that clients were given, by the quota that they exceeded.
+    quota_throttle_time: ByQuota<Seconds> = "milena_quota_throttle_seconds", kafka "kafka.server:type={Produce,Fetch,Request,ControllerMutation},name=throttle-time";
 
     /// Bytes of record batches that producers appended.
     produce_bytes: Counter = "milena_produce_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec";
@@ -225,6 +238,19 @@ metrics! {
     /// Offsets that groups committed.
     offset_commits: Counter = "milena_offset_commits_total", kafka "kafka.server:type=group-coordinator-metrics,name=offset-commit-count";
 
+    /// Transactional IDs that this broker coordinates.
+    transactional_ids: Gauge = "milena_transactional_ids";
+    /// Transactions of this coordinator that have begun and are not decided yet.
+    transactions_ongoing: Gauge = "milena_transactions_ongoing";
+    /// Transactions that this coordinator committed.
+    transactions_committed: Counter = "milena_transactions_committed_total";
+    /// Transactions that this coordinator aborted, for any reason.
+    transactions_aborted: Counter = "milena_transactions_aborted_total";
+    /// Transactions that this coordinator aborted because they exceeded their timeout.
+    transactions_timed_out: Counter = "milena_transactions_timed_out_total";
+    /// Age of the oldest open transaction of a partition, which holds back its `read_committed` consumers. Reported by the leader, from one second on.
+    blocking_transaction_age: Series<Numbers, ByTransaction> = "milena_partition_blocking_transaction_age_seconds", kafka "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount";
+
     /// Registered brokers that are not fenced.
     cluster_brokers_active: Gauge = "milena_cluster_brokers_active", kafka "kafka.controller:type=KafkaController,name=ActiveBrokerCount";
     /// Registered brokers that are starting, stopped or unreachable.
@@ -345,6 +371,10 @@ pub struct ByError(Vec<Counter>);
 #[derive(Debug, Default)]
 pub struct ByCause([Counter; Cause::ALL.len()]);
 
+/// One for each kind of client quota.
+#[derive(Debug, Default)]
+pub struct ByQuota<T>([T; QuotaKind::ALL.len()]);
+
 /// Names the version.
 #[derive(Debug, Default)]
 pub struct Build;
@@ -407,6 +437,13 @@ impl<T> ByApi<T> {
     pub fn of(&self, key: ApiKey) -> &T {
         let place = usize::try_from(key.code()).ok().and_then(|code| self.0.get(code));
         place.expect("there is one for each key")
+    }
+}
+
+impl<T> ByQuota<T> {
+    /// The series of one kind.
+    pub fn of(&self, kind: QuotaKind) -> &T {
+        &self.0[kind as usize]
     }
 }
 
@@ -551,6 +588,17 @@ impl<T: Metric + Moved> Metric for ByApi<T> {
             if series.moved() {
                 series.write(name, &format!("api=\"{}\"", key.name()), out);
             }
+        }
+    }
+}
+
+impl<T: Metric + Moved> Metric for ByQuota<T> {
+    const KIND: MetricKind = T::KIND;
+    const LABEL: Option<&'static str> = Some("quota");
+
+    fn write(&self, name: &str, _labels: &str, out: &mut String) {
+        for kind in QuotaKind::ALL.into_iter().filter(|kind| self.of(*kind).moved()) {
+            self.of(kind).write(name, &format!("quota=\"{}\"", kind.key()), out);
         }
     }
 }

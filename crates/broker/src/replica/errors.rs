@@ -1,5 +1,6 @@
 //! Maps partition errors to Kafka error codes.
 
+use milena_engine::log::transactions::TransactionError;
 use milena_protocol::ErrorCode;
 
 use super::partition::role::Unacknowledged;
@@ -46,7 +47,21 @@ impl From<LeaderAppendError> for Refusal {
         match error {
             LeaderAppendError::NotLeader => Self::of(ErrorCode::NotLeaderOrFollower),
             LeaderAppendError::Append(error) => error.into(),
+            LeaderAppendError::Transaction(error) => error.into(),
         }
+    }
+}
+
+impl From<TransactionError> for Refusal {
+    fn from(error: TransactionError) -> Self {
+        let code = match error {
+            TransactionError::NotInTransaction { .. } | TransactionError::AnotherIsOpen { .. } => ErrorCode::InvalidTxnState,
+            TransactionError::Unverified => ErrorCode::NotLeaderOrFollower,
+            TransactionError::FirstSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+            TransactionError::FencedProducer { .. } => ErrorCode::InvalidProducerEpoch,
+            TransactionError::FencedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
+        };
+        Self::because(code, &error)
     }
 }
 

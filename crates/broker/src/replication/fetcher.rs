@@ -203,7 +203,8 @@ impl Fetcher {
         let Self { broker, config, request, .. } = self;
         let address = broker.cluster.peer_address(&broker.image(), self.leader).ok_or(FetchError::NoAddress)?;
         let connected = self.peer.take().filter(|peer| *peer.address() == address);
-        let peer = self.peer.insert(connected.unwrap_or_else(|| Peer::new(broker.os.clone(), address, "replica-fetcher")));
+        let peer =
+            self.peer.insert(connected.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, "replica-fetcher")));
         let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - broker.monotonic()));
         let (replica_id, replica_epoch) = (broker.cluster.node.get(), broker.cluster.broker_epoch().unwrap_or(-1));
         request.replica_state = ReplicaState { replica_id, replica_epoch, ..ReplicaState::default() };
@@ -260,9 +261,7 @@ impl Fetcher {
             broker.throttles.charge(Side::Follower, bytes.len() as u64);
         }
         let response = Response { records, frame, high_watermark, log_start };
-        if let Err(error) = slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns) {
-            broker.on_disk_error(&slot.partition, &error);
-        }
+        slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns);
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
 //! publication, with nothing left out, before those who wait for that offset (and thus the askers) hear of it.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use milena_engine::metadata::{Delta, Image};
@@ -18,13 +19,19 @@ pub type Subscriber = Box<dyn FnMut(&Arc<Image>, &Delta) + Send>;
 /// The current image and those who follow it.
 pub struct Published {
     current: RwLock<Arc<Image>>,
+    generation: AtomicU64,
     subscribers: Mutex<Vec<Subscriber>>,
     offset: watch::Sender<Offset>,
 }
 
 impl Default for Published {
     fn default() -> Self {
-        Self { current: RwLock::default(), subscribers: Mutex::default(), offset: watch::Sender::new(Offset::NONE) }
+        Self {
+            current: RwLock::default(),
+            generation: AtomicU64::new(0),
+            subscribers: Mutex::default(),
+            offset: watch::Sender::new(Offset::NONE),
+        }
     }
 }
 
@@ -38,6 +45,12 @@ impl Published {
     /// The newest image. Costs one reference count.
     pub fn image(&self) -> Arc<Image> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Counts publications, so that a hot path can tell without a lock whether what it derived from an image is current. An image taken
+    /// after this call is at least of this generation.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     /// From now on `subscriber` is called with every change; at once with everything that there is, as one.
@@ -58,6 +71,7 @@ impl Published {
         // Held throughout, so that nobody subscribes between the image and the calls and misses or doubles a change.
         let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&image);
+        self.generation.fetch_add(1, Ordering::Release);
         if !delta.is_empty() {
             for subscriber in subscribers.iter_mut() {
                 subscriber(&image, delta);

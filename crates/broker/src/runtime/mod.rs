@@ -5,11 +5,14 @@ pub(crate) mod background;
 pub(crate) mod caught;
 pub(crate) mod dirty_flag;
 pub mod image;
+pub(crate) mod interval;
 pub(crate) mod io_tracker;
 pub mod options;
-#[allow(dead_code)] // until the quorum and the fetchers use it
 pub(crate) mod peer;
 pub mod refusal;
+pub(crate) mod security;
 pub(crate) mod shutdown;
+pub(crate) mod tls;
+pub(crate) mod transport;
 pub mod waiters;
 pub(crate) mod watch;

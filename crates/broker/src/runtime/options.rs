@@ -72,6 +72,7 @@ fn tell_what_has_no_effect(before: &Levels, after: &Levels) {
             Some(Effect::Works) => NOT_LIVE.iter().find(|(known, _)| known == name).map(|(_, why)| *why),
             Some(Effect::Later(why) | Effect::Never(why)) => Some(why),
             None if RATES.contains(&name.as_str()) => None,
+            None if is_for_one_listener(name) && milena_config::security::is_known(name) => None,
             None if is_for_one_listener(name) => Some(ONE_LISTENER),
             None => Some("it is no option of a broker"),
         };

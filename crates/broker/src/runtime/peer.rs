@@ -1,15 +1,18 @@
 //! An outbound connection to another node, with one request in flight.
 //!
-//! It uses `os::net`, so the simulator can delay and cut it. Retries and routing belong to the caller.
+//! It uses `os::net`, so the simulator can delay and cut it. It logs in when it connects, and again before its SASL session expires.
+//! Retries and routing belong to the caller.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use milena_client::wire::{self, Header, Request, ResponseError};
-use milena_os::Os;
+use milena_client::wire::{self, Header, Login, LoginStep, Request, ResponseError};
 use milena_os::net::Stream;
 use milena_protocol::{EncodeError, Encoder};
+
+use super::security::Dialer;
+use super::transport::Transport;
 
 /// A response buffer grows by at most this much beyond the bytes received, so a wrong size prefix cannot exhaust memory.
 const READ_STEP_BYTES: usize = 4 << 20;
@@ -50,10 +53,12 @@ pub(crate) enum PeerError {
 /// Connects on first use, and again after a failed or cancelled call.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    os: Os,
+    dialer: Dialer,
     address: Address,
     client_id: Bytes,
-    stream: Option<Stream>,
+    stream: Option<Transport>,
+    /// When the SASL session of `stream` must be renewed, on the monotonic clock.
+    renew_at: Option<Duration>,
     correlation_id: i32,
     encoder: Encoder,
     /// The buffer of the last response, reused once the caller has dropped it. Zeroing and faulting in a new one costs as much as the copy.
@@ -61,9 +66,9 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(os: Os, address: Address, client_id: &str) -> Self {
+    pub(crate) fn new(dialer: Dialer, address: Address, client_id: &str) -> Self {
         let client_id = Bytes::copy_from_slice(client_id.as_bytes());
-        Self { os, address, client_id, stream: None, correlation_id: 0, encoder: Encoder::new(), buffer: Bytes::new() }
+        Self { dialer, address, client_id, stream: None, renew_at: None, correlation_id: 0, encoder: Encoder::new(), buffer: Bytes::new() }
     }
 
     pub(crate) fn address(&self) -> &Address {
@@ -85,7 +90,7 @@ impl Peer {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = Header { version, correlation_id: self.correlation_id, client_id: self.client_id.clone() };
         wire::encode_request(&mut self.encoder, &header, request)?;
-        let clock = self.os.clock.clone();
+        let clock = self.dialer.os().clock.clone();
         let (stream, frame) = tokio::select! {
             biased;
             exchanged = self.exchange() => exchanged?,
@@ -96,14 +101,22 @@ impl Peer {
         Ok((response, frame))
     }
 
-    async fn exchange(&mut self) -> Result<(Stream, Bytes), PeerError> {
-        let stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => self.connect().await.map_err(PeerError::Connect)?,
+    async fn exchange(&mut self) -> Result<(Transport, Bytes), PeerError> {
+        let mut stream = match self.stream.take() {
+            Some(stream) if self.renew_at.is_none_or(|at| self.dialer.os().clock.monotonic() < at) => stream,
+            open => {
+                let stream = Box::pin(self.log_in(open)).await;
+                stream.inspect_err(|error| self.dialer.report(&self.address, error)).map_err(PeerError::Connect)?
+            }
         };
         stream.write_all(&self.encoder.buf).await?;
         let mut buffer = std::mem::take(&mut self.buffer).try_into_mut().unwrap_or_default();
-        let length = read_frame(&stream, &mut buffer).await?;
+        let length = read_frame(&mut stream, &mut buffer).await;
+        // With TLS 1.3, a server refuses a client's certificate after the client has completed its handshake.
+        if let Err(PeerError::Io(error)) = &length {
+            self.dialer.report(&self.address, error);
+        }
+        let length = length?;
         let buffer = buffer.freeze();
         let frame = buffer.slice(..length);
         if length >= REUSED_FROM_BYTES {
@@ -112,10 +125,37 @@ impl Peer {
         Ok((stream, frame))
     }
 
+    /// Authenticates on `open`, or on a new connection.
+    async fn log_in(&mut self, open: Option<Transport>) -> io::Result<Transport> {
+        let mut stream = match open {
+            Some(stream) => stream,
+            None => self.dialer.encrypt(self.connect().await?, &self.address.host).await?,
+        };
+        let Some(exchange) = self.dialer.start_exchange().await? else { return Ok(stream) };
+        let started = self.dialer.os().clock.monotonic();
+        let (mut login, mut request) = Login::new(exchange, self.client_id.clone(), Login::HIGHEST_VERSION);
+        loop {
+            stream.write_all(&request).await?;
+            let mut response = BytesMut::new();
+            read_frame(&mut stream, &mut response).await.map_err(|error| match error {
+                PeerError::Io(error) => error,
+                other => io::Error::other(other),
+            })?;
+            match login.on_response(&response.freeze()).map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error))? {
+                LoginStep::Send(next) => request = next,
+                LoginStep::Done { renew_after } => {
+                    self.renew_at = renew_after.map(|after| started.saturating_add(after));
+                    return Ok(stream);
+                }
+            }
+        }
+    }
+
     async fn connect(&self) -> io::Result<Stream> {
+        let net = &self.dialer.os().net;
         let mut failure = io::Error::from(io::ErrorKind::NotFound);
-        for address in self.os.net.resolve(&self.address.host, self.address.port).await? {
-            match self.os.net.connect(address).await {
+        for address in net.resolve(&self.address.host, self.address.port).await? {
+            match net.connect(address).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => failure = error,
             }
@@ -138,7 +178,7 @@ impl Peer {
         encode(&mut self.encoder, self.correlation_id)?;
         let size = i32::try_from(self.encoder.buf.len() - 4).unwrap_or(i32::MAX);
         self.encoder.buf[..4].copy_from_slice(&size.to_be_bytes());
-        let clock = self.os.clock.clone();
+        let clock = self.dialer.os().clock.clone();
         let (stream, frame) = tokio::select! {
             biased;
             exchanged = self.exchange() => exchanged?,
@@ -154,14 +194,14 @@ impl Peer {
 
     /// Returns when the idle connection has closed, or at once if there is none.
     pub(crate) async fn closed(&mut self) {
-        if let Some(stream) = self.stream.take() {
-            drop(stream.read(&mut [0]).await);
+        if let Some(mut stream) = self.stream.take() {
+            drop(stream.read_exact(&mut [0]).await);
         }
     }
 }
 
 /// Reads a frame into the front of `buffer`, and returns its length.
-async fn read_frame(stream: &Stream, buffer: &mut BytesMut) -> Result<usize, PeerError> {
+async fn read_frame(stream: &mut Transport, buffer: &mut BytesMut) -> Result<usize, PeerError> {
     let mut size = [0; 4];
     stream.read_exact(&mut size).await?;
     let size = i32::from_be_bytes(size);

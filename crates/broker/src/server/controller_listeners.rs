@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use milena_config::listener::SecurityProtocol;
 use milena_config::{BrokerConfig, Listener as ListenerConfig};
 use milena_os::Os;
 use tokio::sync::oneshot;
@@ -21,7 +20,7 @@ pub(super) struct ControllerListeners {
 }
 
 fn served(config: &BrokerConfig) -> impl Iterator<Item = &ListenerConfig> {
-    config.listeners.iter().filter(|listener| listener.controller && listener.protocol == SecurityProtocol::Plaintext)
+    config.listeners.iter().filter(|listener| listener.controller)
 }
 
 /// Fails if a port is taken, before the start has changed anything. A socket cannot move between runtimes, so `start` binds again.

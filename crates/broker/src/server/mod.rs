@@ -10,6 +10,7 @@
 mod cluster_events;
 mod controller_listeners;
 mod disk_watchdog;
+mod marker_delivery;
 mod membership;
 mod request_memory;
 pub mod scrape;
@@ -26,8 +27,10 @@ use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener};
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::api::access::Access;
 use crate::api::client_telemetry::Telemetry;
 use crate::api::context::Broker;
+use crate::api::quotas::Quotas;
 use crate::api::refused_batches::RefusedBatches;
 use crate::cluster::{Cluster, RegisterError};
 use crate::controller;
@@ -52,6 +55,7 @@ use crate::replica::throttles::Throttles;
 use crate::replication;
 use crate::runtime::admission::Admission;
 use crate::runtime::options::Options;
+use crate::runtime::security::Security;
 use crate::runtime::shutdown::{Stop, Stopping};
 use crate::runtime::waiters::Waiters;
 use crate::server::controller_listeners::ControllerListeners;
@@ -73,7 +77,8 @@ pub enum StartError {
     NoAddress { listener: String, source: std::io::Error },
     #[error("listeners={listener}: {source}; give another port, or stop the other process")]
     Bind { listener: String, source: BindError },
-    #[error("listeners={listener}: {protocol} is not served yet; use PLAINTEXT")]
+    /// Not produced: every protocol is served.
+    #[error("listeners={listener}: {protocol} is not served")]
     Protocol { listener: String, protocol: &'static str },
     #[error(transparent)]
     Metrics(#[from] MetricsListenerError),
@@ -108,6 +113,7 @@ pub enum Stopped {
 
 /// Starts a broker; returns when clients can connect. To be called inside a tokio runtime.
 pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
+    let security = Security::load(&os, &config).await.map_err(|error| StartError::Failed(error.to_string()))?;
     // Before the listeners: a broker that was killed has let go of its ports when it has of its directories, for which this waits.
     let claimed = Claimed::new(&os, &config)?;
     // Before anything is changed: where a port is taken, the Kafka whose directories they are can start again.
@@ -117,7 +123,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let (metrics, metrics_address) = serve_metrics(&os, &config, &exposed).await?;
     let home = claimed.open(&os, &config)?;
     let config = Arc::new(config);
-    let (cluster, running) = Cluster::start(&os, &config, &home).await?;
+    let (cluster, running) = Cluster::start_secured(&os, &config, &home, security).await?;
     let broker = Arc::new(assemble(config, os, &home, cluster)?);
     broker.housekeeping.belongs_to(&broker.maintenance);
     let controller = watch_controller(&broker, running);
@@ -125,6 +131,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
     let ports = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
     let mut membership = Membership::join(&broker, ports).await?;
+    broker.cluster.security.apply_dynamic_options().await.map_err(|error| StartError::Failed(error.to_string()))?;
     lifecycle::forget_clean_stop(&broker.os, &broker.config)?;
     let is_broker = broker.config.roles().broker;
     if is_broker {
@@ -187,6 +194,7 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
     }
     let coordinating = Arc::clone(broker);
     replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
+    tasks.spawn(marker_delivery::run(Arc::clone(broker)));
     tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;
@@ -328,9 +336,6 @@ async fn bind_all(os: &Os, config: &BrokerConfig) -> Result<Vec<Bound>, StartErr
 }
 
 async fn bind(os: &Os, config: &BrokerConfig, listener: &ListenerConfig) -> Result<Bound, StartError> {
-    if listener.protocol != milena_config::listener::SecurityProtocol::Plaintext {
-        return Err(StartError::Protocol { listener: listener.to_string(), protocol: listener.protocol.name() });
-    }
     let no_address = |source| StartError::NoAddress { listener: listener.to_string(), source };
     let address = os.net.place(listener.host.as_deref(), listener.port).await.map_err(no_address)?;
     let options = ListenOptions {
@@ -382,6 +387,8 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),
+        access: Access::new(&config),
+        quotas: Quotas::new(&config),
         coordinator: Coordinator::default(),
         loggers: Loggers::new(&config.settings.get(LOG_LEVEL)).map_err(|error| StartError::Failed(error.to_string()))?,
     })

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use milena_config::properties::Properties;
 use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::adoption::Carried;
-use milena_engine::metadata::{Record, SUPPORTED_FEATURES, releases};
+use milena_engine::metadata::{Record, SUPPORTED_FEATURES, ScramCredential, ScramUser, releases};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 
@@ -151,6 +151,19 @@ pub fn format(os: &Os, config: &BrokerConfig, ask: &Format) -> Result<Report, Fo
 
 /// As [`format`], for a node of a dynamic quorum.
 pub fn format_with_quorum(os: &Os, config: &BrokerConfig, ask: &Format, quorum: &InitialQuorum) -> Result<Report, FormatError> {
+    format_with_credentials(os, config, ask, quorum, &[])
+}
+
+/// As [`format_with_quorum`], with the SCRAM credentials that a new cluster begins with (KIP-900).
+pub fn format_with_credentials(
+    os: &Os,
+    config: &BrokerConfig,
+    ask: &Format,
+    quorum: &InitialQuorum,
+    credentials: &[(ScramUser, ScramCredential)],
+) -> Result<Report, FormatError> {
+    let record = |(user, credential): (ScramUser, ScramCredential)| Record::Scram { user, credential: Some(credential) };
+    let credentials: Vec<Record> = credentials.iter().cloned().map(record).collect();
     let node = BrokerId(config.node_id);
     let others = config.log_dirs.iter().filter(|path| **path != config.metadata_log_dir);
     let (mut found, mut failed, mut is_one_formatted) = (vec![], vec![], false);
@@ -184,17 +197,18 @@ pub fn format_with_quorum(os: &Os, config: &BrokerConfig, ask: &Format, quorum: 
         if !config.is_standalone() {
             lifecycle::note_new_disk(os, &directory.path)?;
         }
-        lifecycle::format(os, &directory.path, &ask.cluster_id, node, holds_metadata.then(|| new_log(config, &ask.levels, quorum)))?;
+        let log = holds_metadata.then(|| new_log(config, &ask.levels, quorum, credentials.clone()));
+        lifecycle::format(os, &directory.path, &ask.cluster_id, node, log)?;
         report.formatted.push(Formatted { path: directory.path, holds_metadata });
     }
     Ok(report)
 }
 
-fn new_log(config: &BrokerConfig, levels: &Levels, quorum: &InitialQuorum) -> NewLog {
+fn new_log(config: &BrokerConfig, levels: &Levels, quorum: &InitialQuorum, credentials: Vec<Record>) -> NewLog {
     let is_only_voter = config.is_standalone() || config.roles().controller && config.raft().voters.len() == 1;
     let voters = match quorum {
-        InitialQuorum::FromOptions if is_only_voter => return NewLog::SoleVoter(levels.facts()),
-        InitialQuorum::Standalone => return NewLog::SoleVoter(levels.facts()),
+        InitialQuorum::FromOptions if is_only_voter => return NewLog::SoleVoter([levels.facts(), credentials].concat()),
+        InitialQuorum::Standalone => return NewLog::SoleVoter([levels.facts(), credentials].concat()),
         InitialQuorum::FromOptions | InitialQuorum::Join => &[][..],
         InitialQuorum::Voters(voters) => voters,
     };
@@ -202,6 +216,7 @@ fn new_log(config: &BrokerConfig, levels: &Levels, quorum: &InitialQuorum) -> Ne
     let bootstrap = Bootstrap {
         features: levels.in_force().map(|(name, level)| (name.to_owned(), level)).collect(),
         voters: voters.iter().map(|voter| (voter.id.into(), address(voter))).collect(),
+        credentials,
     };
     let own = voters.iter().find(|voter| i32::try_from(voter.id) == Ok(config.node_id));
     NewLog::Empty { bootstrap, directory_id: own.map(|voter| voter.directory_id) }

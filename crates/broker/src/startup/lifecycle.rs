@@ -279,7 +279,7 @@ fn take_over(os: &Os, config: &BrokerConfig, found: &mut [Found]) -> Result<(), 
     let mut formatted: Vec<&mut Found> = found.iter_mut().filter(formatted).collect();
     let mut places: Vec<Place> = formatted.iter().map(place).collect();
     if places.iter().any(|place| place.path == config.metadata_log_dir) {
-        adoption::take_over(os, BrokerId(config.node_id), &config.metadata_log_dir, &mut places)?;
+        adoption::take_over(os, config, &mut places)?;
     }
     for (found, place) in formatted.iter_mut().zip(places) {
         if let Some(meta) = &mut found.meta {

@@ -27,11 +27,12 @@ use milena_protocol::records::consumer_offsets::offset_commit_key::OffsetCommitK
 use milena_protocol::records::consumer_offsets::offset_commit_value::OffsetCommitValue;
 use milena_protocol::records::control::leader_change_message::LeaderChangeMessage;
 use milena_protocol::records::transaction_state::transaction_log_key::TransactionLogKey;
-use milena_protocol::records::transaction_state::transaction_log_value::TransactionLogValue;
-use milena_protocol::{Encoder, Uuid};
-use milena_testkit::{Client, batches, broker::config, requests};
+use milena_protocol::records::transaction_state::transaction_log_value::{PartitionsSchema, TransactionLogValue};
+use milena_protocol::{Encoder, ErrorCode, Uuid};
+use milena_testkit::{Client, batches, broker::config, requests, transactions};
 
 use crate::adopted::{CLEAN, DUMP, KILLED, files, unpack_onto, write_all};
+use crate::authorization::{AUTHORIZER, errors};
 use crate::door::{connect, produce};
 
 const LOG: &str = "/data/__cluster_metadata-0/00000000000000000000.log";
@@ -40,7 +41,8 @@ const KEPT: &str = "__cluster_metadata-0.kafka";
 const OPTIONS: [(&str, &str); 2] = [("log.dirs", "/data"), ("offsets.retention.minutes", "2147483647")];
 
 /// What is served of the levels of Kafka 4.3.
-const LEVELS: [(&str, i16); 3] = [("eligible.leader.replicas.version", 1), ("group.version", 1), ("metadata.version", 30)];
+const LEVELS: [(&str, i16); 4] =
+    [("eligible.leader.replicas.version", 1), ("group.version", 1), ("metadata.version", 30), ("transaction.version", 2)];
 
 #[tokio::test]
 async fn a_cleanly_stopped_kafka_is_served_whole() {
@@ -74,6 +76,43 @@ async fn a_killed_kafka_is_served_whole() {
     assert_aborted_told(&mut client).await;
     assert_known(&server, &mut client).await;
     assert_eq!(leader_epoch(&server), 3, "after 2, because readers must find out");
+}
+
+/// Kafka stopped after it had decided to commit one transaction, and while another was ongoing.
+#[tokio::test]
+async fn open_transactions_are_ended_after_adoption() {
+    let os = Os::in_memory();
+    unpack_onto(&os.disk, KILLED);
+    for (place, (id, status)) in (0..).zip([("decided", 2), ("ongoing", 1)]) {
+        open_transaction(&os.disk, place, id, status);
+    }
+    let (_server, mut client) = start(&os).await;
+    for id in ["decided", "ongoing"] {
+        let retriable = [ErrorCode::CoordinatorLoadInProgress.code(), ErrorCode::ConcurrentTransactions.code()];
+        let code = loop {
+            let code = client.call(&transactions::init(id, 1000), 4).await.expect("answered").error_code;
+            if !retriable.contains(&code) {
+                break code;
+            }
+            tokio::task::yield_now().await;
+        };
+        assert_eq!(code, 0, "{id}");
+    }
+    let request = FetchRequest { isolation_level: 1, ..requests::fetch("empty", 0, 1 << 20) };
+    let data = client.call(&request, 12).await.expect("answered").responses.remove(0).partitions.remove(0);
+    let (records, _) = transactions::read_committed(&data).expect("valid batches");
+    assert_eq!(records.into_iter().map(|record| record.value).collect::<Vec<_>>(), [Some("decided".into())]);
+    assert_eq!(data.last_stable_offset, 4);
+}
+
+#[tokio::test]
+async fn acls_are_carried_and_enforced_from_the_first_request() {
+    let os = Os::in_memory();
+    unpack_onto(&os.disk, CLEAN);
+    append(&os.disk, LOG, 268, &deny_reading_orders());
+    let (_server, mut client) = crate::door::broker(&os, &[OPTIONS[0], AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]).await;
+    assert_eq!(errors(&client.call(&requests::fetch("orders", 0, 1000), 12).await.unwrap()), [ErrorCode::TopicAuthorizationFailed]);
+    assert_eq!(errors(&client.call(&requests::fetch("payments", 0, 1000), 12).await.unwrap()), []);
 }
 
 /// A group that was there before Kafka 0.11, in messages of magic 1, which nothing has written anew since.
@@ -244,11 +283,26 @@ fn a_preview_changes_nothing() {
     let carried = preview(&os, &home()).expect("a Kafka's").expect("can be carried");
     assert_eq!((carried.topics, carried.partitions, carried.quotas, carried.credentials), (9, 11, 1, 1));
     let lowered: Vec<_> = carried.lowered.iter().map(|lowered| (lowered.feature.as_str(), lowered.from)).collect();
-    assert_eq!(lowered, [("share.version", 1), ("streams.version", 1), ("transaction.version", 2)]);
+    assert_eq!(lowered, [("share.version", 1), ("streams.version", 1)]);
     assert_eq!(carried.without_folder, [""; 0]);
     assert_eq!(tree(&os.disk, "/data"), before);
     drop(Home::open(&os, &home()).expect("taken over"));
     assert!(preview(&os, &home()).is_none(), "it is ours");
+}
+
+fn deny_reading_orders() -> Wire {
+    let (resource_name, principal, host) = ("orders".to_owned(), "User:*".to_owned(), "*".to_owned());
+    Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord {
+        id: Uuid([9; 16]),
+        resource_type: 2,
+        resource_name,
+        pattern_type: 3,
+        principal,
+        host,
+        operation: 3,
+        permission_type: 2,
+        ..Default::default()
+    })
 }
 
 /// What is in the way, how it comes there, and words of the reason.
@@ -257,7 +311,7 @@ type Case = (&'static str, fn(&Disk), &'static str);
 const SNAPSHOT: &str = "/data/__cluster_metadata-0/00000000000000000244-0000000003.checkpoint";
 
 const IN_THE_METADATA: [Case; 8] = [
-    ("access control", |disk| append(disk, LOG, 268, &Wire::AccessControlEntry(Default::default())), "1 access control entries"),
+    ("access control", |disk| append(disk, LOG, 268, &deny_reading_orders()), "1 access control entries"),
     ("two brokers", |disk| append(disk, LOG, 268, &broker(2)), "broker 2 is registered too"),
     ("a later Kafka", |disk| append_bytes(disk, LOG, &batch(268, None, &[1, 99, 0])), "is of a kind that Kafka 4.3 does not have"),
     ("a gap", |disk| append(disk, LOG, 300, &Wire::NoOp(Default::default())), "is damaged: record 268"),
@@ -267,9 +321,8 @@ const IN_THE_METADATA: [Case; 8] = [
     ("voters", other_voter, "node 2 is a voter"),
 ];
 
-const AROUND_IT: [Case; 6] = [
+const AROUND_IT: [Case; 5] = [
     ("the log is missing", |disk| disk.remove_dir_all(Path::new("/data/__cluster_metadata-0")).unwrap(), "its metadata log is missing"),
-    ("an open transaction", open_transaction, "transactions of tx-new are open"),
     ("a hanging transaction", hanging_transaction, "a transaction that no coordinator knows of is open in orders-0"),
     ("kept before", |disk| disk.create_dir_all(&Path::new("/data").join(KEPT)).unwrap(), "is in the way"),
     ("another node", |disk| replace(disk, "node.id=1", "node.id=7"), "set node.id=7"),
@@ -662,9 +715,15 @@ fn hanging_transaction(disk: &Disk) {
     disk.write_atomically(Path::new("/data/orders-0/00000000000000000272.snapshot"), &open).unwrap();
 }
 
-fn open_transaction(disk: &Disk) {
-    let (mut key, mut value) = (Encoder::new(), Encoder::new());
-    TransactionLogKey { transactional_id: "tx-new".to_owned() }.encode_framed(&mut key).unwrap();
-    TransactionLogValue { transaction_status: 1, ..TransactionLogValue::default() }.encode_framed(&mut value, 1).unwrap();
-    append_bytes(disk, "/data/__transaction_state-0/00000000000000000000.log", &batch(32, Some(&key.buf), &value.buf));
+/// Adds a transaction with one record, at offset `place` of `empty-0`.
+fn open_transaction(disk: &Disk, place: i64, id: &str, transaction_status: i8) {
+    let (mut key, mut value, producer_id) = (Encoder::new(), Encoder::new(), 500 + place);
+    TransactionLogKey { transactional_id: id.to_owned() }.encode_framed(&mut key).unwrap();
+    let transaction_partitions = Some(vec![PartitionsSchema { topic: "empty".to_owned(), partition_ids: vec![0], ..Default::default() }]);
+    let state = TransactionLogValue { producer_id, transaction_status, transaction_partitions, ..Default::default() };
+    state.encode_framed(&mut value, 1).unwrap();
+    append_bytes(disk, "/data/__transaction_state-0/00000000000000000000.log", &batch(32 + place, Some(&key.buf), &value.buf));
+    let options = BatchOptions { producer_id, producer_epoch: 0, base_sequence: 0, transactional: true, ..BatchOptions::default() };
+    let records = batches::of_values_with(BatchOptions { base_offset: place, ..options }, 0, &[id.as_bytes()]);
+    append_bytes(disk, "/data/empty-0/00000000000000000000.log", records.bytes().expect("in memory"));
 }

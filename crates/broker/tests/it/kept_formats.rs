@@ -17,6 +17,8 @@ use milena_os::entropy::Entropy;
 use milena_os::net::Net;
 use milena_os::{Os, SIMULATED_EPOCH_MS};
 use milena_protocol::batch::BatchOptions;
+use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use milena_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
@@ -25,6 +27,7 @@ use milena_testkit::{Client, batches, broker::config};
 
 use crate::adopted::{files, write_all};
 use crate::adopted_directory::{committed, fetch};
+use crate::authorization::{AUTHORIZER, one};
 use crate::door::{broker, connect, create, produce};
 
 const OPTIONS: [(&str, &str); 6] = [
@@ -82,6 +85,40 @@ async fn what_this_build_leaves() {
             Disk::Real.open(&path, OpenOptions::REPLACE).and_then(|file| file.write_all_at(0, bytes)).expect("a writable folder");
         }
     }
+}
+
+/// `KEEP_ACLS=NAME` writes this build's directory to `golden/formats/acls`.
+#[tokio::test]
+async fn a_kept_directory_has_its_acls() {
+    let options = [OPTIONS[0], AUTHORIZER, ("super.users", "User:ANONYMOUS")];
+    if let Ok(name) = std::env::var("KEEP_ACLS") {
+        let os = Os::in_memory();
+        let (server, mut client) = broker(&os, &options).await;
+        for name in ["kept", "deleted"] {
+            let creations: Vec<AclCreation> = one! {
+                resource_type: 2, resource_name: name.to_owned(), resource_pattern_type: 4,
+                principal: "User:bob".to_owned(), host: "10.0.0.1".to_owned(), operation: 3, permission_type: 2,
+            };
+            client.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await.unwrap();
+        }
+        let filters: Vec<DeleteAclsFilter> = one! {
+            resource_type_filter: 1, resource_name_filter: Some("deleted".to_owned()), pattern_type_filter: 1,
+            principal_filter: None, host_filter: None, operation: 1, permission_type: 1,
+        };
+        client.call(&DeleteAclsRequest { filters, ..Default::default() }, 3).await.unwrap();
+        server.shutdown(Duration::from_secs(10)).await;
+        let packed = zstd::encode_all(tar(&tree(&os.disk, Path::new("/data"))).as_slice(), 19).unwrap();
+        Disk::Real.open(&folder().join(format!("acls/{name}.tar.zst")), OpenOptions::REPLACE).unwrap().write_all_at(0, &packed).unwrap();
+    }
+    let os = Os::in_memory();
+    write_all(&os.disk, &files(&Disk::Real.read(&folder().join("acls/first.tar.zst")).unwrap()));
+    let (server, _) = broker(&os, &options).await;
+    let image = server.broker().image();
+    let acls = image.acls().iter().map(|(_, acl)| {
+        let names = [acl.permission.name(), acl.operation.name(), acl.pattern_type.name(), acl.resource_type.name()].join(" ");
+        format!("{names} {} {} {}", acl.resource_name, acl.principal, acl.host)
+    });
+    assert_eq!(acls.collect::<Vec<_>>(), ["DENY READ PREFIXED TOPIC kept User:bob 10.0.0.1"]);
 }
 
 /// What is done to a file of the directory, and what a start says to it; `None`: it opens whole.

@@ -13,9 +13,10 @@ use milena_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogD
 use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use milena_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use milena_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::messages::produce_request::ProduceRequest;
-use milena_testkit::{Client, TestBroker, batches, requests};
+use milena_testkit::{Client, TestBroker, batches, requests, transactions};
 
 use crate::door::{broker, connect, create, produce};
 
@@ -126,6 +127,37 @@ fn folders(os: &Os, topic: &str) -> Vec<String> {
 
 fn other(directory: &str) -> &'static str {
     if directory == "/b" { "/c" } else { "/b" }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_aborted_during_moves_stay_hidden_after_a_restart() {
+    // The next transaction waits at the coordinator for as long as the markers take.
+    let options = [DIRS[0], ("transaction.state.log.num.partitions", "1"), ("add.partitions.to.txn.retry.backoff.max.ms", "60000")];
+    let os = Os::in_memory();
+    let (server, mut client) = broker(&os, &options).await;
+    create(&mut client, "orders", 1, &[]).await;
+    assert_eq!(client.call(&transactions::find_coordinator("t"), 4).await.expect("answered").coordinators[0].error_code, 0);
+    let given = client.call(&transactions::init("t", 60_000), 5).await.expect("answered");
+    let mut producer = transactions::Transactor { id: "t".to_owned(), producer_id: given.producer_id, epoch: given.producer_epoch };
+    for round in 0..30 {
+        if round % 10 == 5 {
+            let from = arrived(&os, &mut client, "orders").await;
+            assert_eq!(place(&mut client, "orders", 0, other(&from)).await, 0);
+        }
+        let written = client.call(&producer.produce(("orders", 0), 0, os.clock.now().0, &[round]), 12).await.expect("answered");
+        assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
+        producer.epoch = client.call(&producer.end(round % 3 == 0), 5).await.expect("answered").producer_epoch;
+    }
+    assert_eq!(client.call(&transactions::init("t", 60_000), 5).await.expect("answered").error_code, 0);
+    arrived(&os, &mut client, "orders").await;
+    server.shutdown(Duration::from_secs(10)).await;
+
+    let (_server, mut client) = broker(&os, &options).await;
+    let request = FetchRequest { isolation_level: 1, ..requests::fetch("orders", 0, 1 << 20) };
+    let data = client.call(&request, 12).await.expect("answered").responses.remove(0).partitions.remove(0);
+    let (records, _) = transactions::read_committed(&data).expect("valid batches");
+    let values: Vec<u8> = records.into_iter().flat_map(|record| record.value.unwrap_or_default()).collect();
+    assert_eq!(values, (0..30).step_by(3).collect::<Vec<u8>>());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -201,7 +201,7 @@ async fn producer_ids_are_never_handed_out_twice() {
             assert_eq!((given.error_code, given.producer_epoch), (0, 0));
             assert!(seen.insert(given.producer_id), "life {life}: {} again", given.producer_id);
         }
-        for (id, error) in [("", ErrorCode::InvalidRequest), ("payments", ErrorCode::UnsupportedVersion)] {
+        for (id, error) in [("", ErrorCode::InvalidRequest), ("payments", ErrorCode::NotCoordinator)] {
             assert_eq!(client.call(&ask(Some(id)), 4).await.expect("answered").error_code, error.code(), "{id:?}");
         }
         for (producer_id, producer_epoch) in [(5, -1), (-1, 5)] {

@@ -19,6 +19,7 @@ use clap::Subcommand;
 use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
+use milena_config::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
 use milena_os::disk::Disk;
 
 /// Run a local cluster, or inspect and rebalance a running one.
@@ -65,6 +66,9 @@ impl Connection {
             for (name, value) in Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?.iter() {
                 config = config.set(name, value)?;
             }
+        }
+        if let Some(path) = std::env::var(JVM_VARIABLE).ok().as_deref().and_then(jaas_file_in) {
+            config = config.set(JAAS_FILE, path)?;
         }
         config.warnings().iter().for_each(|warning| eprintln!("milena: {warning}"));
         Ok(Admin::new(config.bootstrap_servers(&self.bootstrap_server))?)

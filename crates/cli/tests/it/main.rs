@@ -3,6 +3,7 @@
 mod cluster;
 mod life;
 mod refusals;
+mod security;
 mod storage;
 mod tools;
 

@@ -5,12 +5,12 @@ use super::{milena, text};
 #[test]
 fn every_fault_of_the_options_is_told_and_nothing_else() {
     let output =
-        milena(&["server", "--override", "num.partitions=0", "--override", "listeners=SSL://:1", "--override", "ssl.key.password=x"]);
+        milena(&["server", "--override", "num.partitions=0", "--override", "log.retention.ms=0", "--override", "ssl.key.password=x"]);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
         text(&output.stderr),
         "milena: cannot start with these options:\n  num.partitions=0: must be at least 1\n  \
-         listeners=SSL://:1 comes in a later release: this release serves PLAINTEXT only; give the listener that protocol and keep it on a trusted network\n"
+         log.retention.ms=0: must be at least 1, or -1 for ever\n"
     );
     assert_eq!(text(&output.stdout), "");
 }

@@ -63,7 +63,7 @@ fn directories_are_formatted_once() {
         (&["--release-version", "9.9"][..], "Unknown metadata.version '9.9'. Use one of 3.3-IV3, "),
         (&["--feature", "nosuch=1"], "Unsupported feature: nosuch. Use one of "),
         (&["--feature", "nosuch"], "--feature nosuch: expected NAME=LEVEL"),
-        (&["--add-scram", "SCRAM-SHA-256=[name=a,password=b]"], "--add-scram: "),
+        (&["--add-scram", "SCRAM-SHA-256=[name=a,password=b,iterations=10]"], "--add-scram: "),
     ] {
         let (code, out, error) = format(rest);
         assert_eq!((code, out.as_str()), (Some(1), ""), "{rest:?}");

@@ -112,11 +112,20 @@ impl Admin {
 
     /// Removes a static member without waiting for its session to expire.
     pub async fn remove_static_member(&self, group: &str, instance_id: &str) -> Result<()> {
-        let members = vec![MemberIdentity { group_instance_id: Some(instance_id.to_owned()), ..Default::default() }];
-        let request = LeaveGroupRequest { group_id: group.to_owned(), members, ..Default::default() };
+        self.leave_group(group, MemberIdentity { group_instance_id: Some(instance_id.to_owned()), ..Default::default() }).await
+    }
+
+    /// Removes a member by its member ID. If it is still running, it joins again.
+    pub async fn remove_member(&self, group: &str, member_id: &str) -> Result<()> {
+        self.leave_group(group, MemberIdentity { member_id: member_id.to_owned(), ..Default::default() }).await
+    }
+
+    async fn leave_group(&self, group: &str, member: MemberIdentity) -> Result<()> {
+        let name = member.group_instance_id.clone().unwrap_or_else(|| member.member_id.clone());
+        let request = LeaveGroupRequest { group_id: group.to_owned(), members: vec![member], ..Default::default() };
         self.call(&Target::Group(group.to_owned()), request, |response| {
             check(response.error_code, None)?;
-            check(response.members.first().ok_or_else(|| missing(&instance_id))?.error_code, None)
+            check(response.members.first().ok_or_else(|| missing(&name))?.error_code, None)
         })
         .await
     }

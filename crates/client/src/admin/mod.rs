@@ -1,9 +1,9 @@
-//! Cluster administration: topics, configurations, groups, offsets, replicas, quotas and the metadata quorum.
+//! Cluster administration: topics, configurations, groups, offsets, replicas, ACLs, quotas, transactions and the metadata quorum.
 //!
 //! Every call finds the node that serves it and retries transient failures until `default.api.timeout.ms` has passed. A call about
 //! several items returns [`Each`]: the outer `Result` is that of the request, the inner ones are those of the items.
 //!
-//! ACLs, delegation tokens, transactions, share groups and streams groups are not covered.
+//! Delegation tokens, share groups and streams groups are not covered.
 //!
 //! ```
 //! use milena_client::ClientConfig;
@@ -19,7 +19,9 @@
 //! # }
 //! ```
 
+mod acls;
 mod configs;
+mod credentials;
 mod group_offsets;
 mod groups;
 mod nodes;
@@ -29,12 +31,16 @@ mod quotas;
 mod replicas;
 mod routing;
 mod topics;
+mod transactions;
 
 use std::collections::BTreeMap;
 
+pub use acls::{Acl, AclFilter, AclResource};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSynonym};
+pub use credentials::DelegationToken;
 pub use group_offsets::GroupOffset;
 pub use groups::{GroupDescription, GroupListing, GroupMember};
+pub use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};
 pub use milena_protocol::enums::{ConfigResourceType, ConfigSource, ElectionType, FeatureUpgradeType};
 pub use nodes::{ClusterDescription, FeatureUpdate, Features, NodeDescription};
 pub use partitions::{ActiveProducer, ListedOffset, OffsetSpec};
@@ -42,6 +48,7 @@ pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::{QuotaEntity, QuotaMatch, ScramCredential};
 pub use replicas::{LogDir, Reassignment, ReplicaLog, ReplicationFactorChange};
 pub use topics::{NewTopic, PartitionDescription, TopicDescription, TopicListing};
+pub use transactions::{OpenTransaction, TransactionDescription, TransactionFilter, TransactionListing};
 
 use crate::cluster::Cluster;
 use crate::{ClientConfig, Result};

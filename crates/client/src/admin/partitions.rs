@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
-use milena_protocol::messages::describe_producers_response::ProducerState;
+use milena_protocol::messages::describe_producers_response::{DescribeProducersResponse, ProducerState};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
-use super::routing::{by_topic, indexes_by_topic};
+use super::routing::{by_topic, indexes_by_topic, missing};
 use super::{Admin, Each};
 use crate::{Error, ErrorKind, Result, TopicPartition};
 
@@ -65,6 +65,8 @@ pub struct ActiveProducer {
     pub epoch: i32,
     pub last_sequence: i32,
     pub last_timestamp: i64,
+    /// The epoch of the coordinator that wrote its last transaction marker.
+    pub coordinator_epoch: Option<i32>,
     /// The first offset of its open transaction.
     pub transaction_start: Option<i64>,
 }
@@ -131,24 +133,37 @@ impl Admin {
 
     /// The idempotent and transactional producers that each leader remembers.
     pub async fn describe_producers(&self, partitions: &[TopicPartition]) -> Result<Each<TopicPartition, Vec<ActiveProducer>>> {
-        let build = |led: &[TopicPartition], _| {
-            let topics =
-                indexes_by_topic(led).map(|(name, partition_indexes)| TopicRequest { name, partition_indexes, ..Default::default() });
-            Ok(DescribeProducersRequest { topics: topics.collect(), ..Default::default() })
-        };
-        self.call_leaders(distinct(partitions), build, |response| {
-            let mut results = Each::new();
-            for topic in response.topics {
-                for it in topic.partitions {
-                    let producers = Error::check(it.error_code, it.error_message.as_deref())
-                        .map(|()| it.active_producers.iter().map(producer).collect());
-                    results.insert(TopicPartition::new(topic.name.as_str(), it.partition_index), producers);
-                }
-            }
-            results
-        })
-        .await
+        self.call_leaders(distinct(partitions), |led, _| Ok(producers_request(led)), producers_of).await
     }
+
+    /// Like [`Admin::describe_producers`], for the replicas on `broker`, whether they lead or follow.
+    pub async fn describe_producers_on(
+        &self,
+        broker: i32,
+        partitions: &[TopicPartition],
+    ) -> Result<Each<TopicPartition, Vec<ActiveProducer>>> {
+        let partitions = distinct(partitions);
+        let mut found = self.call(&self.node(broker).await?, producers_request(&partitions), |response| Ok(producers_of(response))).await?;
+        Ok(partitions.iter().map(|it| (it.clone(), found.remove(it).unwrap_or_else(|| Err(missing(it))))).collect())
+    }
+}
+
+fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequest {
+    let topics =
+        indexes_by_topic(partitions).map(|(name, partition_indexes)| TopicRequest { name, partition_indexes, ..Default::default() });
+    DescribeProducersRequest { topics: topics.collect(), ..Default::default() }
+}
+
+fn producers_of(response: DescribeProducersResponse) -> Each<TopicPartition, Vec<ActiveProducer>> {
+    let mut results = Each::new();
+    for topic in response.topics {
+        for it in topic.partitions {
+            let producers =
+                Error::check(it.error_code, it.error_message.as_deref()).map(|()| it.active_producers.iter().map(producer).collect());
+            results.insert(TopicPartition::new(topic.name.as_str(), it.partition_index), producers);
+        }
+    }
+    results
 }
 
 /// Brokers reject a partition that occurs twice in a request.
@@ -165,6 +180,7 @@ fn producer(state: &ProducerState) -> ActiveProducer {
         epoch: state.producer_epoch,
         last_sequence: state.last_sequence,
         last_timestamp: state.last_timestamp,
+        coordinator_epoch: (state.coordinator_epoch >= 0).then_some(state.coordinator_epoch),
         transaction_start: (state.current_txn_start_offset >= 0).then_some(state.current_txn_start_offset),
     }
 }

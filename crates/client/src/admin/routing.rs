@@ -23,6 +23,32 @@ impl Admin {
         self.cluster.call(target, self.cluster.deadline(), |_| Ok(request.clone()), read).await
     }
 
+    /// Calls `attempt` again for the topics that the controller mutation quota refused, until the API timeout passes. The connection waits
+    /// for the throttle time in between.
+    pub(super) async fn within_quota<T: Clone, V, F: Future<Output = Result<Each<String, V>>>>(
+        &self,
+        topics: &[T],
+        name: impl Fn(&T) -> &str,
+        attempt: impl Fn(Vec<T>) -> F,
+    ) -> Result<Each<String, V>> {
+        let (deadline, mut backoff) = (self.cluster.deadline(), self.cluster.backoff());
+        let mut results = attempt(topics.to_vec()).await?;
+        loop {
+            let is_refused = |result: &Result<V>| result.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::ThrottlingQuotaExceeded));
+            let refused: Vec<T> = topics.iter().filter(|topic| results.get(name(topic)).is_some_and(is_refused)).cloned().collect();
+            let next = backoff.next_attempt();
+            if refused.is_empty() || next >= deadline {
+                return Ok(results);
+            }
+            tokio::time::sleep_until(next).await;
+            let retried = tokio::time::timeout_at(deadline, attempt(refused.clone())).await;
+            match retried.unwrap_or_else(|_| Err(Error::timeout("timed out waiting for controller_mutation_rate", None))) {
+                Ok(retried) => results.extend(retried),
+                Err(error) => results.extend(refused.iter().map(|topic| (name(topic).to_owned(), Err(error.clone())))),
+            }
+        }
+    }
+
     /// The time that a broker may spend on a request. It is below the client's own timeout, so that the broker's error arrives.
     pub(super) fn broker_timeout_ms(&self) -> i32 {
         let config = self.cluster.config();
@@ -167,5 +193,9 @@ impl<R: Request, const VERSION: i16> Request for AtMost<R, VERSION> {
 
     fn decode_response(cursor: &mut Cursor<'_>, version: i16) -> std::result::Result<R::Response, DecodeError> {
         R::decode_response(cursor, version)
+    }
+
+    fn throttle_time_ms(response: &R::Response) -> i32 {
+        R::throttle_time_ms(response)
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_protocol::Uuid;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic};
 use milena_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -13,6 +12,7 @@ use milena_protocol::messages::describe_topic_partitions_request::{Cursor, Descr
 use milena_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
+use milena_protocol::{ErrorCode, Uuid};
 
 use super::routing::{check, missing, routed};
 use super::{Admin, Each};
@@ -92,7 +92,11 @@ pub struct PartitionDescription {
 impl Admin {
     /// Creates topics and returns their ids. Other brokers may learn of a topic shortly after this call returns.
     pub async fn create_topics(&self, topics: &[NewTopic]) -> Result<Each<String, Uuid>> {
-        let topics = topics.iter().map(|topic| topic.0.clone()).collect();
+        self.within_quota(topics, |topic| &topic.0.name, |topics| self.create_topics_once(topics)).await
+    }
+
+    async fn create_topics_once(&self, topics: Vec<NewTopic>) -> Result<Each<String, Uuid>> {
+        let topics = topics.into_iter().map(|topic| topic.0).collect();
         let request = CreateTopicsRequest { topics, timeout_ms: self.broker_timeout_ms(), ..Default::default() };
         self.call(&Target::Controller, request, |response| {
             let topics = response.topics.into_iter();
@@ -106,12 +110,16 @@ impl Admin {
     }
 
     pub async fn delete_topics(&self, names: &[String]) -> Result<Each<String, ()>> {
+        self.within_quota(names, String::as_str, |names| self.delete_topics_once(names)).await
+    }
+
+    async fn delete_topics_once(&self, names: Vec<String>) -> Result<Each<String, ()>> {
         let build = |version| {
             let mut request = DeleteTopicsRequest { timeout_ms: self.broker_timeout_ms(), ..Default::default() };
             if version >= 6 {
                 request.topics = names.iter().map(|name| DeleteTopicState { name: Some(name.clone()), ..Default::default() }).collect();
             } else {
-                request.topic_names = names.to_vec();
+                request.topic_names = names.clone();
             }
             Ok(request)
         };
@@ -130,7 +138,8 @@ impl Admin {
         let request = CreatePartitionsRequest { topics, timeout_ms: self.broker_timeout_ms(), ..Default::default() };
         self.call(&Target::Controller, request, |response| {
             let result = response.results.first().ok_or_else(|| missing(&topic))?;
-            check(result.error_code, result.error_message.as_deref())
+            let is_throttled = result.error_code == ErrorCode::ThrottlingQuotaExceeded.code();
+            check(result.error_code, result.error_message.as_deref()).map_err(|error| if is_throttled { error.transient() } else { error })
         })
         .await
     }

@@ -29,6 +29,7 @@ use crate::wire::Request;
 use crate::{ClientConfig, Error, ErrorKind, Result, TopicPartition, lock};
 
 const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 
 /// Where a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub(crate) enum Target {
     Controller,
     /// The coordinator of this group.
     Group(String),
+    /// The coordinator of this transactional ID.
+    Transaction(String),
     /// `host:port`, whether or not metadata lists it.
     Address(String),
 }
@@ -70,14 +73,14 @@ struct Shared {
 }
 
 impl Cluster {
-    /// Validates `config`, without any I/O.
+    /// Validates `config` and reads its key stores, without connecting.
     pub(crate) fn new(config: ClientConfig) -> Result<Self> {
         let bootstrap = config.bootstrap_addresses()?;
         for warning in config.warnings() {
             tracing::warn!(warning, "property_ignored");
         }
         let config = Arc::new(config);
-        let pool = Pool::new(config.clone());
+        let pool = Pool::new(config.clone(), config.load_security()?);
         let (metadata, coordinators, failing_since) = Default::default();
         Ok(Self(Arc::new(Shared { config, bootstrap, pool, metadata, coordinators, failing_since })))
     }
@@ -209,12 +212,15 @@ impl Cluster {
             Target::Node(id) => self.update(|metadata| drop(metadata.nodes.remove(id))),
             Target::Controller => self.update(|metadata| metadata.controller = -1),
             Target::Group(group) => drop(lock(&self.0.coordinators).remove(&(GROUP_KEY, group.clone()))),
+            Target::Transaction(id) => drop(lock(&self.0.coordinators).remove(&(TRANSACTION_KEY, id.clone()))),
         }
     }
 
     async fn resolve(&self, target: &Target) -> Result<Node> {
-        if let Target::Group(group) = target {
-            return self.find_coordinator(GROUP_KEY, group).await;
+        match target {
+            Target::Group(group) => return self.find_coordinator(GROUP_KEY, group).await,
+            Target::Transaction(id) => return self.find_coordinator(TRANSACTION_KEY, id).await,
+            _ => {}
         }
         let find = |metadata: &Metadata| match target {
             Target::Node(id) => metadata.node(*id).cloned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milena_security::ClientSecurity;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ pub(crate) enum Lane {
 #[derive(Debug)]
 pub(super) struct Pool {
     config: Arc<ClientConfig>,
+    security: ClientSecurity,
     slots: Mutex<BTreeMap<(String, Lane), Arc<Slot>>>,
 }
 
@@ -47,13 +49,13 @@ struct SlotState {
 }
 
 impl Pool {
-    pub(super) fn new(config: Arc<ClientConfig>) -> Self {
-        Self { config, slots: Mutex::default() }
+    pub(super) fn new(config: Arc<ClientConfig>, security: ClientSecurity) -> Self {
+        Self { config, security, slots: Mutex::default() }
     }
 
     /// The open connection to `address`, or the result of one attempt to open it.
     pub(super) async fn get(&self, address: &str, lane: Lane) -> Result<Connection> {
-        self.slot(address, lane).connect(address, &self.config).await
+        self.slot(address, lane).connect(address, &self.config, &self.security).await
     }
 
     /// An open general connection to one of `addresses`.
@@ -71,8 +73,8 @@ impl Pool {
         let mut errors = Vec::new();
         loop {
             if let Some((slot, address)) = waiting.next() {
-                let config = self.config.clone();
-                attempts.spawn(async move { slot.connect(&address, &config).await });
+                let (config, security) = (self.config.clone(), self.security.clone());
+                attempts.spawn(async move { slot.connect(&address, &config, &security).await });
             }
             tokio::select! {
                 biased;
@@ -113,7 +115,7 @@ impl Slot {
         lock(&self.state).result.as_ref()?.as_ref().ok().filter(|connection| connection.is_open()).cloned()
     }
 
-    async fn connect(&self, address: &str, config: &ClientConfig) -> Result<Connection> {
+    async fn connect(&self, address: &str, config: &ClientConfig, security: &ClientSecurity) -> Result<Connection> {
         let called_at = Instant::now();
         let _connecting = self.connecting.lock().await;
         let retry_at = match &*lock(&self.state) {
@@ -129,7 +131,7 @@ impl Slot {
             let mut state = lock(&self.state);
             state.retry_at = state.backoff.next_attempt();
         }
-        let result = Connection::open(address, config).await;
+        let result = Connection::open(address, config, security).await;
         let mut state = lock(&self.state);
         match &result {
             Ok(_) => state.backoff.reset(),
@@ -140,13 +142,16 @@ impl Slot {
     }
 }
 
-/// One error for a race that every address lost. It is retriable if any of them is.
+/// One error for a race that every address lost. A refused login decides; otherwise it is retriable if any of them is.
 fn combine(mut errors: Vec<Error>) -> Error {
     if errors.len() == 1 {
         return errors.remove(0);
     }
     let reasons: Vec<String> = errors.iter().map(Error::to_string).collect();
     let message = format!("no broker is reachable: {}", reasons.join("; "));
+    if let Some(refusal) = errors.iter().find(|error| error.kind() == ErrorKind::Authentication) {
+        return refusal.clone();
+    }
     match errors.first() {
         Some(first) if !errors.iter().any(Error::is_retriable) => Error::new(first.kind(), message).permanent(),
         _ => Error::new(ErrorKind::Connection, message),

@@ -4,6 +4,8 @@ pub(crate) mod property;
 
 use std::time::Duration;
 
+use milena_security::{ClientSecurity, Options, read_file};
+
 use self::property::{Expected, Property, choice, int32, integer, millis, size};
 use crate::backoff::Backoff;
 use crate::{Error, ErrorKind, Result};
@@ -41,6 +43,8 @@ pub struct ClientConfig {
     pub(crate) send_buffer_bytes: Option<u32>,
     pub(crate) receive_buffer_bytes: Option<u32>,
     pub(crate) max_response_bytes: usize,
+    /// `security.protocol` and the TLS and SASL properties.
+    security: Options,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -62,8 +66,9 @@ const PROPERTIES: &[Property<ClientConfig>] = &[
     ("send.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.send_buffer_bytes = v.try_into().ok())),
     ("receive.buffer.bytes", |c, v| int32(v, -1..=i32::MAX).map(|v| c.receive_buffer_bytes = v.try_into().ok())),
     ("receive.message.max.bytes", |c, v| size(v, 1000).map(|v| c.max_response_bytes = v)),
-    ("security.protocol", |_, v| {
-        choice(v, &[("PLAINTEXT", ())]).map_err(|_| Expected("PLAINTEXT, because this client does not support TLS or SASL".into()))
+    ("security.protocol", |c, v| {
+        choice(v, &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"].map(|name| (name, name)))
+            .map(|v| c.security.set("security.protocol", v))
     }),
 ];
 
@@ -93,6 +98,7 @@ impl Default for ClientConfig {
             send_buffer_bytes: None,
             receive_buffer_bytes: None,
             max_response_bytes: 128 << 20,
+            security: Options::default(),
             warnings: Vec::new(),
         }
     }
@@ -152,11 +158,20 @@ impl ClientConfig {
 
     /// `other` holds the caller's own properties, which are candidates for the nearest name.
     pub(crate) fn set_or_warn<C>(&mut self, name: &str, value: &str, other: &[Property<C>]) -> Result<()> {
-        if !property::apply(PROPERTIES, self, name, value)? {
+        if ClientSecurity::PROPERTIES.contains(&name) {
+            self.security.set(name, value);
+        } else if !property::apply(PROPERTIES, self, name, value)? {
             let known = PROPERTIES.iter().map(|(name, _)| *name).chain(other.iter().map(|(name, _)| *name));
             self.warnings.push(property::ignored(name, known));
         }
         Ok(())
+    }
+
+    pub(crate) fn load_security(&self) -> Result<ClientSecurity> {
+        if self.security.get("security.protocol").is_none() && self.security != Options::default() {
+            tracing::warn!(warning = "TLS and SASL properties have no effect without security.protocol", "property_ignored");
+        }
+        ClientSecurity::load(&self.security, &read_file).map_err(|error| Error::new(ErrorKind::Config, error.to_string()))
     }
 
     pub(crate) fn backoff(&self) -> Backoff {
@@ -220,15 +235,18 @@ mod tests {
 
     #[test]
     fn a_secure_protocol_is_never_downgraded_to_plaintext() {
-        for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
-            assert!(ClientConfig::default().set("security.protocol", protocol).is_err());
+        assert!(ClientConfig::default().set("security.protocol", "TLS").is_err());
+        for protocol in ["SSL", "sasl_ssl", "SASL_PLAINTEXT"] {
+            let config =
+                ClientConfig::default().set("security.protocol", protocol).unwrap().set("ssl.truststore.certificates", "x").unwrap();
+            assert_eq!(config.load_security().unwrap_err().kind(), ErrorKind::Config, "{protocol}");
         }
     }
 
     #[test]
     fn warnings_omit_values() {
         let config = ClientConfig::default().set("ssl.key.password", "secret").unwrap().set("color", "secret").unwrap();
-        assert_eq!(config.warnings().len(), 2);
+        assert_eq!(config.warnings().len(), 1);
         assert!(!format!("{config:?}").contains("secret"));
     }
 }

@@ -1,4 +1,4 @@
-//! Opens a socket and negotiates API versions (KIP-35, KIP-511).
+//! Opens a socket, performs the TLS handshake, negotiates API versions (KIP-35, KIP-511) and logs in.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,13 +8,18 @@ use bytes::Bytes;
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
 use milena_protocol::{ApiKey, Encoder, ErrorCode};
+use milena_security::ClientSecurity;
+use milena_security::tls::{ClientStream, is_refusal};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use super::driver::Driver;
 use super::frames::Frames;
-use super::{Connection, Shared, driver};
+use super::login::{Authenticator, Next};
+use super::renewal::Renewal;
+use super::{Connection, Shared};
 use crate::backoff::deadline_after;
 use crate::wire::{self, Header};
 use crate::{ClientConfig, Error, ErrorKind, Result};
@@ -24,19 +29,31 @@ const HANDSHAKE_BYTES: usize = 1 << 20;
 
 impl Connection {
     /// Connects to `address` (`host:port`) within `socket.connection.setup.timeout.ms`.
-    pub(crate) async fn open(address: &str, config: &ClientConfig) -> Result<Self> {
+    pub(crate) async fn open(address: &str, config: &ClientConfig, security: &ClientSecurity) -> Result<Self> {
         let deadline = deadline_after(config.connect_timeout);
         let client_id = Bytes::from(config.client_id.clone());
-        let mut stream = connect(address, config, deadline).await.map_err(|error| error.context(address))?;
-        let silent = || {
-            let waited = config.connect_timeout.as_millis();
-            Error::new(ErrorKind::Timeout, format!("connected, but got no ApiVersions response in {waited} ms; is this a Kafka listener?"))
+        let socket = connect(address, config, deadline).await.map_err(|error| error.context(address))?;
+        let mut awaited = "TLS handshake";
+        let prepare = async {
+            let mut stream = ClientStream::new(socket, address, security.tls.as_ref()).await.map_err(handshake_failed)?;
+            awaited = "ApiVersions response";
+            let versions = negotiate(&mut stream, &client_id).await?;
+            awaited = "SASL login";
+            let renewal = match security.sasl.clone() {
+                Some(credentials) => log_in(&mut stream, Authenticator::new(credentials, client_id.clone(), &versions)?).await?,
+                None => Renewal::default(),
+            };
+            Ok((stream, versions, renewal))
         };
-        let negotiated = timeout_at(deadline, negotiate(&mut stream, &client_id)).await;
-        let versions = negotiated.unwrap_or_else(|_| Err(silent())).map_err(|error| error.context(address))?;
+        let prepared = timeout_at(deadline, Box::pin(prepare)).await.unwrap_or_else(|_| {
+            let waited = config.connect_timeout.as_millis();
+            Err(Error::new(ErrorKind::Timeout, format!("connected, but got no {awaited} in {waited} ms; is this a Kafka listener?")))
+        });
+        let (stream, versions, renewal) = prepared.map_err(|error| error.context(address))?;
         let (commands, receiver) = mpsc::unbounded_channel();
         let address: Arc<str> = address.into();
-        tokio::spawn(driver::run(stream, receiver, address.clone(), Frames::new(config.max_response_bytes), config.max_idle));
+        let driver = Driver::new(receiver, Frames::new(config.max_response_bytes), renewal, config.max_idle);
+        tokio::spawn(driver.run(stream, address.clone()));
         Ok(Self(Arc::new(Shared { address, client_id, versions, next_correlation_id: AtomicI32::new(1), commands })))
     }
 }
@@ -72,7 +89,30 @@ async fn connect_ip(address: SocketAddr, config: &ClientConfig) -> std::io::Resu
     Ok(stream)
 }
 
-async fn negotiate(stream: &mut TcpStream, client_id: &Bytes) -> Result<ApiVersionsResponse> {
+fn handshake_failed(error: std::io::Error) -> Error {
+    match is_refusal(&error) {
+        true => Error::new(ErrorKind::Authentication, format!("TLS handshake failed: {error}")),
+        false => Error::new(ErrorKind::Connection, format!("TLS handshake failed: {error}; is this a TLS listener?")),
+    }
+}
+
+async fn log_in(stream: &mut ClientStream, authenticator: Authenticator) -> Result<Renewal> {
+    let ((mut attempt, mut request), mut frames) = (authenticator.clone().begin().await?, Frames::new(HANDSHAKE_BYTES));
+    loop {
+        write(stream, &request).await?;
+        match attempt.on_response(&frames.read(stream).await.map_err(|error| error.context("SASL login"))?)? {
+            Next::Send(next) => request = next,
+            Next::Done(due) => return Ok(Renewal::new(authenticator, due)),
+        }
+    }
+}
+
+async fn write(stream: &mut ClientStream, frame: &[u8]) -> Result<()> {
+    let written = async { stream.write_all(frame).await.and(stream.flush().await) }.await;
+    written.map_err(|error| Error::new(ErrorKind::Connection, format!("cannot write: {error}")))
+}
+
+async fn negotiate(stream: &mut ClientStream, client_id: &Bytes) -> Result<ApiVersionsResponse> {
     let request = ApiVersionsRequest {
         client_software_name: env!("CARGO_PKG_NAME").into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -83,9 +123,10 @@ async fn negotiate(stream: &mut TcpStream, client_id: &Bytes) -> Result<ApiVersi
     let mut encoder = Encoder::new();
     loop {
         wire::encode_request(&mut encoder, &header, &request).map_err(Error::encode)?;
-        stream.write_all(&encoder.buf).await.map_err(|error| Error::new(ErrorKind::Connection, format!("cannot write: {error}")))?;
+        write(stream, &encoder.buf).await?;
         let frame = frames.read(stream).await.map_err(|error| match error.kind() {
             ErrorKind::Protocol => error.context("not a plaintext Kafka listener").permanent(),
+            ErrorKind::Authentication => error,
             _ => error.context("no ApiVersions response"),
         })?;
         // A server that does not know the request's version responds in version 0, with the versions it does know.

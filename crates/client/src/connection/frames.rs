@@ -3,6 +3,7 @@
 //! Budget: a frame is read into the buffer that its records are later served from; only its first 16 KiB may be copied.
 
 use bytes::{Buf, Bytes, BytesMut};
+use milena_security::tls::is_refusal;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::{Error, ErrorKind, Result};
@@ -42,6 +43,10 @@ impl Frames {
                 Ok(0) if self.large.is_none() && self.buffer.is_empty() => "the server closed the connection".to_owned(),
                 Ok(0) => "the server closed the connection in the middle of a response".to_owned(),
                 Ok(_) => continue,
+                // With TLS 1.3, a server refuses a client's certificate after the client has completed its handshake.
+                Err(error) if is_refusal(&error) => {
+                    return Err(Error::new(ErrorKind::Authentication, format!("TLS handshake failed: {error}")));
+                }
                 Err(error) => format!("cannot read: {error}"),
             };
             return Err(Error::new(ErrorKind::Connection, message));
@@ -72,7 +77,7 @@ impl Frames {
         let message = match (usize::try_from(size), &prefix) {
             (Ok(size), _) if (4..=self.limit).contains(&size) => return Ok(size),
             (_, b"HTTP" | b"<!DO" | b"<htm") => "the server responded with HTTP".to_owned(),
-            (_, [0x15 | 0x16, 0x03, ..]) => "the server responded with TLS".to_owned(),
+            (_, [0x15 | 0x16, 0x03, ..]) => "the server responded with TLS; check security.protocol".to_owned(),
             (Ok(4..), _) => format!("a response of {size} bytes exceeds the limit of {} (receive.message.max.bytes)", self.limit),
             _ => format!("invalid response size {size}"),
         };

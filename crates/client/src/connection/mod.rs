@@ -6,12 +6,15 @@
 //! - C1: requests are written in the order of the `send` calls, and their callbacks run in that order.
 //! - C2: every callback runs exactly once, unless the runtime shuts down.
 //! - C3: a timeout or an invalid frame closes the connection and fails every outstanding request.
+//! - C4: after a response with a throttle time, later requests wait until it is over, and no request times out meanwhile (KIP-219).
 //!
-//! Reading order: this file, `connect` (socket and version negotiation), `driver` (the I/O task), `frames`.
+//! Reading order: this file, `connect` (socket and version negotiation), `driver` (the I/O task), `frames`, `login`, `renewal`.
 
 mod connect;
 mod driver;
 mod frames;
+mod login;
+mod renewal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -88,7 +91,9 @@ impl Connection {
         let (header, parts) = self.encode(request, version, &[])?;
         let (sender, receiver) = oneshot::channel();
         self.enqueue::<R>(parts, Some(header.correlation_id), timeout, Box::new(move |frame| drop(sender.send(frame))));
-        decode::<R>(&self.0.address, &receiver.await.map_err(|_| Error::closed())??, &header)
+        let response = decode::<R>(&self.0.address, &receiver.await.map_err(|_| Error::closed())??, &header)?;
+        throttle::<R>(&self.0.commands.downgrade(), &response);
+        Ok(response)
     }
 
     /// Queues `request`. `done` runs on the connection's task, or inside this call if the request cannot be queued.
@@ -96,7 +101,11 @@ impl Connection {
         match self.encode(request, options.version, &options.splices) {
             Ok((header, parts)) => {
                 let (address, correlation_id) = (self.0.address.clone(), header.correlation_id);
-                let done = move |frame: Result<Bytes>| done(frame.and_then(|frame| decode::<R>(&address, &frame, &header)));
+                // Weak, so that a pending request does not keep the socket open.
+                let commands = self.0.commands.downgrade();
+                let done = move |frame: Result<Bytes>| {
+                    done(frame.and_then(|frame| decode::<R>(&address, &frame, &header)).inspect(|it| throttle::<R>(&commands, it)));
+                };
                 self.enqueue::<R>(parts, Some(correlation_id), options.timeout, Box::new(done));
             }
             Err(error) => done(Err(error)),
@@ -136,6 +145,15 @@ impl Connection {
         if let Err(mpsc::error::SendError(Command::Send(outgoing))) = self.0.commands.send(Command::Send(Outgoing { parts, request })) {
             (outgoing.request.done)(Err(Error::new(ErrorKind::Connection, format!("{}: the connection is closed", self.address()))));
         }
+    }
+}
+
+fn throttle<R: Request>(commands: &mpsc::WeakUnboundedSender<Command>, response: &R::Response) {
+    if let Ok(millis @ 1..) = u64::try_from(R::throttle_time_ms(response))
+        && let Some(commands) = commands.upgrade()
+    {
+        tracing::debug!(api = %R::KEY, throttle_time_ms = millis, "throttled");
+        let _ = commands.send(Command::Throttle(deadline_after(Duration::from_millis(millis))));
     }
 }
 

@@ -18,7 +18,7 @@ use super::Shared;
 use super::state::{AutoCommit, Membership};
 use crate::backoff::deadline_after;
 use crate::cluster::{Route, Target};
-use crate::topic_partition::by_topic;
+use crate::topic_partition::{by_topic, check_each};
 use crate::{ConsumerRecord, Error, ErrorKind, Result, TopicPartition, lock};
 
 /// Later versions of OffsetCommit and OffsetFetch identify topics by ID, which needs metadata.
@@ -63,6 +63,13 @@ pub(super) struct Commit {
     pub(super) owned: Vec<(TopicPartition, u64)>,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LastCommit {
+    sequence: u64,
+    /// False if the commit failed or was cancelled, although the coordinator may have stored it.
+    acknowledged: bool,
+}
+
 impl Shared {
     pub(super) async fn commit(&self, mut commit: Commit, deadline: Instant) -> Result<()> {
         let group = self.config.group()?;
@@ -71,24 +78,33 @@ impl Shared {
         }
         let waited = |_| Error::timeout("the commit timed out behind an earlier one", None);
         let mut committed = tokio::time::timeout_at(deadline, self.committed.lock()).await.map_err(waited)?;
-        commit.offsets.retain(|partition, _| committed.get(partition).is_none_or(|sequence| *sequence < commit.sequence));
+        let later = |partition: &TopicPartition| committed.get(partition).filter(|last| last.sequence > commit.sequence);
+        if commit.offsets.keys().filter_map(later).any(|last| !last.acknowledged) {
+            return Err(Error::new(ErrorKind::InvalidState, "cannot commit: it could overwrite a later commit that was not acknowledged"));
+        }
+        commit.offsets.retain(|partition, _| later(partition).is_none());
         if commit.offsets.is_empty() && lock(&self.state).membership != Membership::Lost {
             return Ok(());
         }
         self.commit_request(&commit)?;
         let route = Route { max_version: LAST_WITH_NAMES, ..self.cluster.route(Target::Group(group.to_owned())) };
         let check = |response: OffsetCommitResponse| {
-            let results = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
-            let errors = results.filter(|(_, result)| result.error_code != 0).map(|(topic, result)| {
-                self.commit_error(result.error_code).about(&TopicPartition::new(&topic.name, result.partition_index))
-            });
-            errors.min_by_key(Error::is_retriable).map_or(Ok(()), Err)
+            let mut codes = BTreeMap::new();
+            for topic in &response.topics {
+                codes.extend(topic.partitions.iter().map(|result| ((topic.name.as_str(), result.partition_index), result.error_code)));
+            }
+            check_each(commit.offsets.keys(), &codes, |code| Some(self.commit_error(code)))
         };
+        let mut record = |acknowledged| {
+            committed
+                .extend(commit.offsets.keys().map(|partition| (partition.clone(), LastCommit { sequence: commit.sequence, acknowledged })));
+        };
+        record(false);
         self.cluster
             .call_on(&route, deadline, |_| self.commit_request(&commit), check)
             .await
             .map_err(|error| error.context("commit failed"))?;
-        committed.extend(commit.offsets.into_keys().map(|partition| (partition, commit.sequence)));
+        record(true);
         Ok(())
     }
 
@@ -120,7 +136,7 @@ impl Shared {
         };
         let route = Route { max_version: LAST_WITH_NAMES, ..self.cluster.route(Target::Group(group.to_owned())) };
         self.cluster
-            .call_on(&route, deadline, build, committed_offsets)
+            .call_on(&route, deadline, build, |response| committed_offsets(response, &sorted))
             .await
             .map_err(|error| error.context("cannot read committed offsets"))
     }
@@ -193,9 +209,13 @@ pub(super) async fn auto_commit(shared: Arc<Shared>) {
     }
 }
 
-fn committed_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
+/// A partition that the response omits is an error: taking it for one without an offset would apply `auto.offset.reset`.
+fn committed_offsets(
+    response: OffsetFetchResponse,
+    requested: &BTreeSet<&TopicPartition>,
+) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
     Error::check(response.groups.first().map_or(response.error_code, |group| group.error_code), None)?;
-    let mut offsets = BTreeMap::new();
+    let (mut offsets, mut omitted) = (BTreeMap::new(), requested.iter().copied().cloned().collect::<BTreeSet<_>>());
     // The old and the new layout have the same fields in different types.
     macro_rules! collect {
         ($topics:expr) => {
@@ -203,6 +223,7 @@ fn committed_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPart
                 for entry in topic.partitions {
                     let partition = TopicPartition::new(&topic.name, entry.partition_index);
                     Error::check(entry.error_code, None).map_err(|error| error.about(&partition))?;
+                    omitted.remove(&partition);
                     let (offset, epoch) = (entry.committed_offset, entry.committed_leader_epoch);
                     let committed = CommittedOffset {
                         offset,
@@ -216,5 +237,7 @@ fn committed_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPart
     }
     collect!(response.topics);
     collect!(response.groups.into_iter().flat_map(|group| group.topics));
-    Ok(offsets)
+    omitted
+        .first()
+        .map_or(Ok(offsets), |partition| Err(Error::new(ErrorKind::Protocol, "the response omits the partition").about(partition)))
 }

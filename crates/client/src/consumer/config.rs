@@ -1,10 +1,11 @@
 //! Consumer settings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::property::{self, Expected, Property, boolean, choice, millis, size};
 use crate::config::text;
-use crate::{ClientConfig, Error, ErrorKind, Result};
+use crate::{ClientConfig, CustomAssignor, Error, ErrorKind, Result};
 
 /// `group.protocol`: how the members of a group agree on their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +73,7 @@ pub struct ConsumerConfig {
     pub(super) protocol: GroupProtocol,
     pub(super) remote_assignor: Option<String>,
     assignors: Option<Vec<Assignor>>,
+    pub(super) custom_assignor: Option<Arc<dyn CustomAssignor>>,
     session_timeout: Option<Duration>,
     heartbeat_interval: Option<Duration>,
     pub(super) max_poll_interval: Duration,
@@ -127,6 +129,7 @@ impl From<ClientConfig> for ConsumerConfig {
             protocol: GroupProtocol::Classic,
             remote_assignor: None,
             assignors: None,
+            custom_assignor: None,
             session_timeout: None,
             heartbeat_interval: None,
             max_poll_interval: Duration::from_secs(300),
@@ -179,6 +182,13 @@ impl ConsumerConfig {
     #[must_use]
     pub fn assignors(mut self, assignors: impl IntoIterator<Item = Assignor>) -> Self {
         self.assignors = Some(assignors.into_iter().collect());
+        self
+    }
+
+    /// Replaces `partition.assignment.strategy` with the application's own assignor; classic groups only.
+    #[must_use]
+    pub fn custom_assignor(mut self, assignor: Arc<dyn CustomAssignor>) -> Self {
+        self.custom_assignor = Some(assignor);
         self
     }
 
@@ -240,6 +250,10 @@ impl ConsumerConfig {
             (self.max_poll_records == 0, "max.poll.records must be at least 1"),
             (self.max_poll_interval.is_zero(), "max.poll.interval.ms must be at least 1"),
             (self.assignor_list().is_empty(), "partition.assignment.strategy must name an assignor"),
+            (
+                self.custom_assignor.is_some() && (self.assignors.is_some() || self.protocol != GroupProtocol::Classic),
+                "a custom assignor needs group.protocol=classic and no partition.assignment.strategy",
+            ),
             (self.heartbeat_interval() >= self.session_timeout(), "heartbeat.interval.ms must be below session.timeout.ms"),
             (
                 self.protocol == GroupProtocol::Classic && self.remote_assignor.is_some(),
@@ -257,7 +271,11 @@ impl ConsumerConfig {
         Ok(self)
     }
 
+    /// A custom assignor rebalances and encodes its members like the cooperative one.
     pub(super) fn assignor_list(&self) -> &[Assignor] {
+        if self.custom_assignor.is_some() {
+            return &[Assignor::CooperativeSticky];
+        }
         self.assignors.as_deref().unwrap_or(&[Assignor::Range, Assignor::CooperativeSticky])
     }
 

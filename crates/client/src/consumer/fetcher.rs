@@ -254,7 +254,10 @@ impl Fetcher {
                 received.get(&("", wanted.topic_id, name.partition)).or_else(|| received.get(&(name.topic(), Uuid::ZERO, name.partition)));
             match found {
                 // An incremental response omits the partitions that have nothing new.
-                None => partition.on_success(),
+                None => {
+                    partition.on_success();
+                    partition.end_offset.get_or_insert(wanted.offset);
+                }
                 Some(data) if data.error_code == 0 => stuck.extend(state.on_data(name, data, &slot, config).then_some((name, wanted))),
                 Some(data) => {
                     state.on_fetch_error(name, wanted.offset, data.error_code, config);

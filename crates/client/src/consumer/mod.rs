@@ -13,6 +13,7 @@ mod config;
 mod fetched;
 mod fetcher;
 mod group;
+mod group_metadata;
 mod lookup;
 mod plan;
 mod reader;
@@ -37,6 +38,8 @@ pub use self::commit::CommittedOffset;
 pub use self::config::{Assignor, ConsumerConfig, GroupProtocol, IsolationLevel, OffsetReset};
 use self::fetcher::Fetcher;
 use self::group::Subscription;
+pub use self::group::{AssignorMember, CustomAssignor, MemberAssignment};
+pub use self::group_metadata::GroupMetadata;
 pub use self::lookup::TimestampOffset;
 use self::reader::Reader;
 pub use self::rebalance::{Rebalance, RebalanceKind};
@@ -132,7 +135,7 @@ impl Consumer {
         };
         let mut state = lock(&self.shared.state);
         state.retain(|_| false);
-        state.membership = Membership::Standalone;
+        (state.membership, state.last_member) = (Membership::Standalone, None);
         result
     }
 
@@ -249,6 +252,24 @@ impl Consumer {
     /// The offset of the next record that `partition` will return. Waits if it is still being looked up.
     pub async fn position(&self, partition: &TopicPartition) -> Result<i64> {
         self.shared.position(partition).await
+    }
+
+    /// How many offsets the position of `partition` was behind its end at the last fetch. It makes no request, and is `None` until the
+    /// partition has been fetched. With `read_committed`, the end is the last stable offset.
+    pub fn current_lag(&self, partition: &TopicPartition) -> Option<i64> {
+        let state = lock(&self.shared.state);
+        let partition = state.partitions.get(partition)?;
+        Some((partition.end_offset? - partition.consumed()?.offset).max(0))
+    }
+
+    /// Makes this member of a classic group rejoin, after any rebalance in progress. The coordinator starts a rebalance if the member
+    /// is the leader or its [`CustomAssignor::user_data`] has changed.
+    pub fn request_rebalance(&self) -> Result<()> {
+        if self.group.is_none() || self.shared.config.protocol != GroupProtocol::Classic {
+            return Err(Error::new(ErrorKind::InvalidState, "only a subscribed member of a classic group can request a rebalance"));
+        }
+        self.shared.rebalance_requested.notify_one();
+        Ok(())
     }
 
     /// Commits the positions as of this call, which cover every record returned so far.

@@ -14,7 +14,7 @@ use super::lookup::Questions;
 use super::session::Wanted;
 use super::shared::no_offset;
 use super::state::{Partition, Phase, Position, State};
-use super::{ConsumerConfig, OffsetReset};
+use super::{ConsumerConfig, IsolationLevel, OffsetReset};
 use crate::backoff::{deadline_after, later};
 use crate::cluster::{Metadata, WakeAt};
 use crate::{Error, ErrorKind, TopicPartition};
@@ -139,9 +139,13 @@ impl<F: Fn(i32) -> Readiness> Planner<'_, F> {
             }
             *validated = leader_epoch;
         }
-        partition
-            .read_replica
-            .take_if(|(node, until)| *until <= self.now || !known.replicas.contains(node) || !self.metadata.nodes.contains_key(node));
+        partition.read_replica.take_if(|(_, until)| *until <= self.now);
+        if partition.read_replica.take_if(|(node, _)| !known.replicas.contains(node) || !self.metadata.nodes.contains_key(node)).is_some() {
+            // The leader would name the same replica again, at once and without records, until the metadata has caught up.
+            plan.needs_metadata = true;
+            plan.wake_at.include(*partition.retry_at.insert(later(self.now, self.config.client.retry_backoff)));
+            return true;
+        }
         let node = partition.read_replica.map_or(leader, |(node, _)| node);
         plan.sources.insert(node);
         let readiness = (self.readiness)(node);
@@ -203,6 +207,8 @@ impl State {
     ) -> bool {
         let Some(partition) = self.partitions.get_mut(name) else { return false };
         partition.on_success();
+        let committed_only = config.isolation == IsolationLevel::ReadCommitted && data.last_stable_offset >= 0;
+        partition.end_offset = Some(if committed_only { data.last_stable_offset } else { data.high_watermark }).filter(|end| *end >= 0);
         if data.preferred_read_replica >= 0 {
             partition.read_replica =
                 Some((data.preferred_read_replica, deadline_after(config.client.metadata_max_age.max(Duration::from_secs(1)))));

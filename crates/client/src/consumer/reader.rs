@@ -59,6 +59,7 @@ impl Reader {
             for name in notice.partitions.iter().filter(|_| notice.kind == RebalanceKind::Revoked) {
                 state.partitions.entry(name.clone()).and_modify(|partition| partition.released = true);
             }
+            state.lost_positions.clear();
             drop(state);
             self.listener.start(notice, shared);
         }

@@ -1,6 +1,6 @@
 //! Rebalance callbacks. The group task posts a notice, and the application's next poll runs the callback and acknowledges it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::sync::oneshot;
 
-use super::{CommittedOffset, SeekTo, Shared};
+use super::state::Partition;
+use super::{CommittedOffset, GroupMetadata, SeekTo, Shared};
 use crate::{Result, TopicPartition, lock};
 
 /// What happened to the partitions of a [`Rebalance`].
@@ -56,15 +57,31 @@ impl Rebalance {
 
     /// Commits the positions of all partitions, including those being revoked.
     pub async fn commit(&self) -> Result<()> {
-        let commit =
-            lock(&self.shared.state).commit_positions(|name, state| !state.released || self.partitions.binary_search(name).is_ok());
+        let commit = lock(&self.shared.state).commit_positions(|name, state| self.covers(name, state));
         self.shared.commit(commit, self.shared.cluster.deadline()).await
+    }
+
+    /// The positions of all partitions, including those being revoked. It is empty for [`RebalanceKind::Lost`].
+    pub fn positions(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
+        let state = lock(&self.shared.state);
+        // The membership can also end while this callback runs. Leaving those positions out would let a transaction commit without them.
+        let mut positions = state.lost_positions.clone();
+        positions.extend(state.positions(|name, state| self.covers(name, state)));
+        positions
+    }
+
+    pub fn group_metadata(&self) -> Result<GroupMetadata> {
+        self.shared.group_metadata()
     }
 
     pub async fn commit_offsets(&self, offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>) -> Result<()> {
         let offsets = offsets.into_iter().collect();
         let commit = lock(&self.shared.state).commit_of(offsets);
         self.shared.commit(commit, self.shared.cluster.deadline()).await
+    }
+
+    fn covers(&self, name: &TopicPartition, partition: &Partition) -> bool {
+        !partition.released || self.partitions.binary_search(name).is_ok()
     }
 }
 

@@ -119,6 +119,16 @@ impl ConsumerRecord {
         self.entry().value.get(&self.batch.data)
     }
 
+    /// Like [`key`](Self::key), as a handle that shares the fetch response instead of borrowing the record.
+    pub fn key_bytes(&self) -> Option<Bytes> {
+        self.key().map(|key| self.batch.data.slice_ref(key))
+    }
+
+    /// Like [`value`](Self::value), as a handle that shares the fetch response instead of borrowing the record.
+    pub fn value_bytes(&self) -> Option<Bytes> {
+        self.value().map(|value| self.batch.data.slice_ref(value))
+    }
+
     /// The name and value of each header, in order. Names are normally UTF-8, but brokers do not check that.
     pub fn headers(&self) -> impl ExactSizeIterator<Item = (&[u8], Option<&[u8]>)> {
         let (Range { start, end }, data) = (self.entry().headers.clone(), &self.batch.data);

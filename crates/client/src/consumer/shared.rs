@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
+use super::commit::LastCommit;
 use super::state::{Phase, Position, State};
 use super::{ConsumerConfig, OffsetReset};
 use crate::cluster::Cluster;
@@ -30,8 +31,10 @@ pub(super) struct Shared {
     pub(super) positions_changed: Notify,
     /// Tells the auto-commit task that a poll has taken the positions.
     pub(super) positions_taken: Notify,
-    /// The sequence number of each partition's last commit. It is locked for a whole commit, so commits do not overtake each other.
-    pub(super) committed: tokio::sync::Mutex<BTreeMap<TopicPartition, u64>>,
+    /// Makes a member of a classic group rejoin.
+    pub(super) rebalance_requested: Notify,
+    /// Each partition's last commit. It is locked for a whole commit, so commits do not overtake each other.
+    pub(super) committed: tokio::sync::Mutex<BTreeMap<TopicPartition, LastCommit>>,
 }
 
 impl Shared {
@@ -43,6 +46,7 @@ impl Shared {
             wake_fetcher: Arc::default(),
             positions_changed: Notify::new(),
             positions_taken: Notify::new(),
+            rebalance_requested: Notify::new(),
             committed: tokio::sync::Mutex::default(),
         })
     }

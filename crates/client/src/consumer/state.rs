@@ -29,6 +29,10 @@ pub(super) struct State {
     /// Counts the application's polls, for `max.poll.interval.ms`.
     pub(super) polls: u64,
     pub(super) membership: Membership,
+    /// The latest member ID and generation. Unlike `membership`, it outlives removal from the group.
+    pub(super) last_member: Option<(String, i32)>,
+    /// The positions of the partitions that were lost, until a poll has told the application.
+    pub(super) lost_positions: BTreeMap<TopicPartition, CommittedOffset>,
     pub(super) auto_commit: AutoCommit,
     /// The source of partition tokens and commit sequence numbers.
     counter: u64,
@@ -100,6 +104,8 @@ pub(super) struct Partition {
     /// The revocation callback has started, so only it and the revocation itself may still commit the position.
     pub(super) released: bool,
     pub(super) topic_id: Uuid,
+    /// The end of the readable records, as of the last fetch.
+    pub(super) end_offset: Option<i64>,
     /// An offset lookup for this token is in flight.
     pub(super) looking_up: bool,
     /// The replica that the leader told this consumer to read from, and until when (KIP-392).
@@ -161,6 +167,7 @@ impl State {
             active: false,
             released: false,
             topic_id: Uuid::ZERO,
+            end_offset: None,
             looking_up: false,
             read_replica: None,
             retry_at: None,
@@ -238,11 +245,15 @@ impl State {
 
     /// A commit of the positions of the partitions that `include` accepts.
     pub(super) fn commit_positions(&mut self, include: impl Fn(&TopicPartition, &Partition) -> bool) -> Commit {
+        self.commit_of(self.positions(include))
+    }
+
+    pub(super) fn positions(&self, include: impl Fn(&TopicPartition, &Partition) -> bool) -> BTreeMap<TopicPartition, CommittedOffset> {
         let positions = self.partitions.iter().filter(|(partition, state)| include(partition, state)).filter_map(|(partition, state)| {
             let Position { offset, epoch } = state.consumed()?;
             Some((partition.clone(), CommittedOffset { leader_epoch: (epoch >= 0).then_some(epoch), ..CommittedOffset::new(offset) }))
         });
-        self.commit_of(positions.collect())
+        positions.collect()
     }
 
     pub(super) fn commit_of(&mut self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> Commit {
@@ -261,7 +272,12 @@ impl State {
         }
     }
 
-    fn next_number(&mut self) -> u64 {
+    /// Whether `partition` was assigned before `next_number` returned `number`, and still is.
+    pub(super) fn has_had_since(&self, partition: &TopicPartition, number: u64) -> bool {
+        self.partitions.get(partition).is_some_and(|state| state.assignment < number)
+    }
+
+    pub(super) fn next_number(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }

@@ -13,10 +13,11 @@ use super::batch::{BATCH_OVERHEAD, Builders, Identity, OpenBatch};
 use super::delivery::{Delivery, Outcome};
 use super::queue::{Attempt, Queue, bump_epoch};
 use super::topic::Topic;
+use super::transaction::{Reply, Step, Transaction};
 use super::{ProducerConfig, ProducerRecord};
 use crate::backoff::later;
 use crate::cluster::{Demand, Metadata, Node, Topics, WakeAt};
-use crate::{Error, ErrorCode, Result, TopicPartition};
+use crate::{Error, ErrorCode, ErrorKind, Result, TopicPartition};
 
 #[derive(Debug)]
 pub(super) struct Accumulator {
@@ -27,6 +28,8 @@ pub(super) struct Accumulator {
     active: BTreeSet<TopicPartition>,
     builders: Builders,
     pub(super) identity: Option<Identity>,
+    /// Accessed through [`Self::transaction`], except where only batches are admitted.
+    transaction: Option<Transaction>,
     pub(super) demand: Demand,
     /// The number of `send` calls waiting for memory. While there are any, batches do not linger.
     pub(super) starved: usize,
@@ -60,6 +63,7 @@ impl Accumulator {
     pub(super) fn new(config: Arc<ProducerConfig>, memory: Arc<Semaphore>) -> Self {
         Self {
             builders: Builders::new(config.batch_size),
+            transaction: config.is_transactional().then(|| Transaction::new(config.client.backoff())),
             config,
             memory,
             topics: BTreeMap::new(),
@@ -143,18 +147,20 @@ impl Accumulator {
 
     /// Drops the topics that have been idle for `metadata.max.idle.ms`, and returns the others.
     pub(super) fn topics_to_refresh(&mut self, now: Instant) -> Topics {
-        let mut had_sequences = false;
-        self.topics.retain(|_, topic| {
+        let (mut had_sequences, mut names, transactional) = (false, Vec::new(), self.transaction.is_some());
+        self.topics.retain(|name, topic| {
             let keep = later(topic.last_used, self.config.metadata_max_idle) >= now || !topic.queues.iter().all(Queue::is_empty);
             let keep = keep || (topic.queues.is_empty() && later(topic.last_used, self.config.max_block) >= now);
             had_sequences |= !keep && !topic.queues.is_empty();
-            keep
+            names.extend(keep.then(|| name.to_string()));
+            // A transactional producer cannot choose its epoch, so it must remember its sequence numbers.
+            keep || (transactional && topic.queues.iter().any(Queue::has_sequence))
         });
-        if had_sequences {
+        if had_sequences && !transactional {
             // If the topic is used again, its sequence numbers restart, and must not look like retries.
             bump_epoch(&mut self.identity);
         }
-        Topics::Named(self.topics.keys().map(|name| name.to_string()).collect())
+        Topics::Named(names)
     }
 
     pub(super) fn on_metadata(&mut self, result: &Result<Arc<Metadata>>) {
@@ -177,6 +183,36 @@ impl Accumulator {
 
     pub(super) fn queue(&mut self, partition: &TopicPartition) -> &mut Queue {
         queue_of(&mut self.topics, partition).expect("a topic is kept while it has batches")
+    }
+
+    /// The state of a transactional producer, after passing on any delivery failure.
+    pub(super) fn transaction(&mut self) -> Option<&mut Transaction> {
+        let transaction = self.transaction.as_mut()?;
+        if let Some(error) = self.failure.take() {
+            transaction.fail(error);
+        }
+        Some(transaction)
+    }
+
+    pub(super) fn require_transaction(&mut self) -> Result<&mut Transaction> {
+        self.transaction().ok_or_else(|| Error::new(ErrorKind::InvalidState, "transactions need a producer with a transactional.id"))
+    }
+
+    pub(super) fn on_transaction_reply(&mut self, step: Step, reply: Reply) {
+        let Some(transaction) = self.transaction() else { return };
+        transaction.on_reply(Instant::now(), step, reply);
+        let identity = transaction.session().map(|session| session.identity);
+        if std::mem::replace(&mut self.identity, identity) != identity {
+            self.topics.values_mut().flat_map(|topic| &mut topic.queues).for_each(Queue::restart);
+        }
+    }
+
+    /// The failure that `flush` reports. That of a transaction stays until the abort.
+    pub(super) fn take_failure(&mut self) -> Option<Error> {
+        match self.transaction() {
+            Some(transaction) => transaction.failure(),
+            None => self.failure.take(),
+        }
     }
 
     /// Whether any batch is queued or in flight.
@@ -206,11 +242,19 @@ impl Accumulator {
     pub(super) fn drain(&mut self, now: Instant, metadata: &Metadata, mut has_room: impl FnMut(&Node) -> bool) -> Drained {
         let mut drained = Drained::default();
         self.expire(now, &mut drained.wake_at);
+        if let Some(error) = self.transaction().and_then(|transaction| transaction.discard_reason()) {
+            self.fail_all(&error);
+            self.expire(now, &mut drained.wake_at);
+            return drained;
+        }
         // For each node, the partitions that could send, oldest data first so that none starves, and whether each is due.
         type Candidate<'a> = (Option<Instant>, &'a TopicPartition, bool);
         let mut candidates: BTreeMap<i32, Vec<Candidate<'_>>> = BTreeMap::new();
         for partition in &self.active {
             let Some(queue) = queue_of(&mut self.topics, partition) else { continue };
+            if self.transaction.as_mut().is_some_and(|transaction| !transaction.admit(partition)) {
+                continue;
+            }
             let leader = match metadata.leader(partition) {
                 Ok(leader) => leader,
                 Err(error) => {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_protocol::batch::compression::compress;
-use milena_protocol::batch::header::renew_crc;
-use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec, HEADER_SIZE};
+use milena_protocol::batch::header::{TRANSACTIONAL_BIT, renew_crc};
+use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, HEADER_SIZE};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::ProducerRecord;
 use super::delivery::{Delivery, Outcome};
+use super::{ProducerConfig, ProducerRecord};
+use crate::{Error, ErrorKind, Result};
 
 /// What a batch costs in `buffer.memory` besides its bytes.
 pub(super) const BATCH_OVERHEAD: usize = 256;
@@ -20,6 +21,16 @@ pub(super) const BATCH_OVERHEAD: usize = 256;
 pub(super) struct Identity {
     pub(super) id: i64,
     pub(super) epoch: i16,
+}
+
+impl Identity {
+    /// Checks the fields of a response. A broker would store batches with a negative ID without detecting duplicates.
+    pub(super) fn new(id: i64, epoch: i16) -> Result<Self> {
+        if id < 0 || epoch < 0 {
+            return Err(Error::new(ErrorKind::Protocol, format!("the broker returned the invalid producer ID {id} with epoch {epoch}")));
+        }
+        Ok(Self { id, epoch })
+    }
 }
 
 /// The fields by which a broker recognizes a retry.
@@ -110,16 +121,17 @@ impl OpenBatch {
 }
 
 /// Compresses and stamps a sealed batch, as far as an earlier attempt has not. It runs outside the producer's lock.
-pub(super) fn prepare(data: Bytes, stamp: Option<Stamp>, (codec, level): (Codec, Option<i32>)) -> Bytes {
+pub(super) fn prepare(data: Bytes, stamp: Option<Stamp>, config: &ProducerConfig) -> Bytes {
+    let (codec, level) = config.codec();
     let before = BatchHeader::parse(&data).expect("the producer built this batch");
-    let mut header = BatchHeader { attributes: codec.bits(), ..before };
+    let mut header = BatchHeader { attributes: codec.bits() | if config.is_transactional() { TRANSACTIONAL_BIT } else { 0 }, ..before };
     if let Some(Stamp { identity, sequence }) = stamp {
         (header.producer_id, header.producer_epoch, header.base_sequence) = (identity.id, identity.epoch, sequence);
     }
     if header == before {
         return data;
     }
-    let mut batch = if header.attributes == before.attributes {
+    let mut batch = if before.compression() == Ok(codec) {
         Vec::from(data)
     } else {
         let mut compressed = vec![0; HEADER_SIZE];

@@ -64,6 +64,8 @@ pub struct ProducerConfig {
     pub(super) ignore_keys: bool,
     pub(super) round_robin: bool,
     pub(super) metadata_max_idle: Duration,
+    pub(super) transactional_id: Option<String>,
+    pub(super) transaction_timeout: Duration,
 }
 
 const ACKS: &[(&str, Acks)] = &[("all", Acks::All), ("-1", Acks::All), ("0", Acks::None), ("1", Acks::Leader)];
@@ -95,7 +97,15 @@ const PROPERTIES: &[Property<ProducerConfig>] = &[
     ("partitioner.ignore.keys", |c, v| boolean(v).map(|v| c.ignore_keys = v)),
     ("partitioner.class", |c, v| if v.is_empty() { Ok(false) } else { choice(v, PARTITIONERS) }.map(|v| c.round_robin = v)),
     ("metadata.max.idle.ms", |c, v| millis(v).map(|v| c.metadata_max_idle = v)),
-    ("transactional.id", |_, _| Err(Expected("it to be unset, because this client does not support transactions".into()))),
+    ("transactional.id", |c, v| {
+        c.transactional_id = Some(v.to_owned());
+        Ok(())
+    }),
+    ("transaction.timeout.ms", |c, v| millis(v).map(|v| c.transaction_timeout = v)),
+    ("transaction.two.phase.commit.enable", |_, v| match boolean(v)? {
+        true => Err(Expected("false, because this client does not support two-phase commit".into())),
+        false => Ok(()),
+    }),
 ];
 
 impl From<ClientConfig> for ProducerConfig {
@@ -119,6 +129,8 @@ impl From<ClientConfig> for ProducerConfig {
             ignore_keys: false,
             round_robin: false,
             metadata_max_idle: Duration::from_secs(300),
+            transactional_id: None,
+            transaction_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -180,10 +192,25 @@ impl ProducerConfig {
         self
     }
 
-    /// `max.block.ms`: how long `send` waits for metadata and buffer memory. Default: 60 s.
+    /// `max.block.ms`: how long `send` waits for metadata and buffer memory, and a transaction call for its result. Default: 60 s.
     #[must_use]
     pub fn max_block(mut self, timeout: Duration) -> Self {
         self.max_block = timeout;
+        self
+    }
+
+    /// `transactional.id`: makes the producer transactional; see [`init_transactions`](crate::Producer::init_transactions). Use the same
+    /// ID after a restart, and a different one for each producer that runs at the same time.
+    #[must_use]
+    pub fn transactional_id(mut self, id: impl Into<String>) -> Self {
+        self.transactional_id = Some(id.into());
+        self
+    }
+
+    /// `transaction.timeout.ms`: the coordinator aborts a transaction that stays open for longer. Default: 60 s.
+    #[must_use]
+    pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
+        self.transaction_timeout = timeout;
         self
     }
 
@@ -211,6 +238,12 @@ impl ProducerConfig {
             return invalid("enable.idempotence needs acks=all and retries above 0");
         }
         self.idempotence.get_or_insert(!conflict);
+        if self.is_transactional() && !self.is_idempotent() {
+            return invalid("transactional.id needs enable.idempotence, acks=all and retries above 0");
+        }
+        if self.transactional_id.as_ref().is_some_and(|id| id.is_empty() || id.len() > i16::MAX as usize) {
+            return invalid("transactional.id must have 1 to 32767 bytes");
+        }
         if self.is_idempotent() && self.max_in_flight > IDEMPOTENT_IN_FLIGHT {
             return invalid("max.in.flight.requests.per.connection above 5 needs enable.idempotence=false");
         }
@@ -226,6 +259,10 @@ impl ProducerConfig {
 
     pub(super) fn is_idempotent(&self) -> bool {
         self.idempotence == Some(true)
+    }
+
+    pub(super) fn is_transactional(&self) -> bool {
+        self.transactional_id.is_some()
     }
 
     pub(super) fn delivery_limit(&self) -> Duration {
@@ -273,7 +310,10 @@ mod tests {
 
     #[test]
     fn settings_that_change_semantics_are_not_ignored() {
-        assert!(validated(&[("transactional.id", "t")]).is_err());
+        assert!(validated(&[("transactional.id", "")]).is_err());
+        for conflict in [("acks", "1"), ("enable.idempotence", "false"), ("transaction.two.phase.commit.enable", "true")] {
+            assert!(validated(&[("transactional.id", "t"), conflict]).is_err(), "{conflict:?}");
+        }
         assert!(validated(&[("partitioner.class", "com.example.Custom")]).is_err());
         assert_eq!(
             validated(&[("linger.msec", "1")]).unwrap().warnings(),

@@ -1,13 +1,12 @@
 //! The producer. `send` copies a record into a batch under one lock; a background task sends the batches.
 //!
-//! Not here: transactions.
-//!
 //! Invariants
 //! - P1: every record that `send` accepted gets exactly one result, within `delivery.timeout.ms`.
 //! - P2: a batch holds its share of `buffer.memory` until the request that carries it has ended.
 //! - P3: with idempotence, the acknowledged records of a partition are stored once and in the order of their `send` calls (`queue`).
 //!
-//! Reading order: this file, `accumulator`, `topic` (partitioning), `queue` (ordering and retries), `sender`, `request`.
+//! Reading order: this file, `accumulator`, `topic` (partitioning), `queue` (ordering and retries), `sender`, `request`,
+//! `transaction`.
 
 mod accumulator;
 mod batch;
@@ -18,6 +17,7 @@ mod record;
 mod request;
 mod sender;
 mod topic;
+mod transaction;
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -39,7 +39,7 @@ use crate::{Error, ErrorKind, Result, lock, runtime, wall_clock_ms};
 /// Sends records to a cluster. Clones share batches and connections, so one producer can serve a whole program.
 ///
 /// Call [`close`](Self::close) before the program ends. After the last clone is dropped, buffered records are still sent, but only
-/// for as long as the runtime keeps running.
+/// for as long as the runtime keeps running. An open transaction is aborted instead.
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> milena_client::Result<()> {
@@ -74,6 +74,7 @@ struct Shared {
     memory: Arc<Semaphore>,
     wake_sender: Notify,
     metadata_changed: Notify,
+    transaction_changed: Notify,
 }
 
 impl Producer {
@@ -83,7 +84,14 @@ impl Producer {
         let cluster = Cluster::new(config.client.clone())?;
         let memory = Arc::new(Semaphore::new(config.buffer_memory));
         let state = Mutex::new(Accumulator::new(config.clone(), memory.clone()));
-        let shared = Arc::new(Shared { config, state, memory, wake_sender: Notify::new(), metadata_changed: Notify::new() });
+        let shared = Arc::new(Shared {
+            config,
+            state,
+            memory,
+            wake_sender: Notify::new(),
+            metadata_changed: Notify::new(),
+            transaction_changed: Notify::new(),
+        });
         runtime()?.spawn(Sender::new(shared.clone(), cluster).run());
         Ok(Self(Arc::new(Handle(shared))))
     }
@@ -91,7 +99,7 @@ impl Producer {
     /// Adds `record` to a batch, and returns a future for its acknowledgement.
     ///
     /// Waits up to `max.block.ms` for the topic's metadata and for buffer memory. If the call fails or is cancelled, the record is not
-    /// sent.
+    /// sent. A transactional producer accepts records only while a transaction is open.
     pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery> {
         let shared = self.shared();
         let size = record.size();
@@ -99,11 +107,17 @@ impl Producer {
         // Lets the sender task run when a caller on the same thread sends in a loop that never has to wait.
         tokio::task::coop::consume_budget().await;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
-        let (mut deadline, mut reserved) = (None, None);
+        let (mut deadline, mut reserved, mut joined) = (None, None, None);
         loop {
-            let appended = match &mut *lock(&shared.state) {
-                state if state.closed => return Err(Error::closed()),
-                state => state.append(&record, size, timestamp, reserved.take()),
+            let appended = {
+                let mut state = lock(&shared.state);
+                if let Some(transaction) = state.transaction() {
+                    transaction.check_send(&mut joined)?;
+                }
+                if state.closed {
+                    return Err(Error::closed());
+                }
+                state.append(&record, size, timestamp, reserved.take())
             };
             let mut deadline = || *deadline.get_or_insert_with(|| deadline_after(shared.config.max_block));
             match appended {
@@ -122,7 +136,8 @@ impl Producer {
 
     /// Sends all buffered records without lingering, and waits for their results.
     ///
-    /// Returns the first delivery failure since the previous `flush`, even if its [`Delivery`] has already reported it.
+    /// Returns the first delivery failure since the previous `flush`, even if its [`Delivery`] has already reported it. In a
+    /// transaction, it returns that failure until the abort.
     pub async fn flush(&self) -> Result<()> {
         let shared = self.shared();
         let outcomes = lock(&shared.state).seal_all();
@@ -132,11 +147,16 @@ impl Producer {
         for outcome in outcomes {
             awaited = awaited.and(Delivery::new(outcome, 0, 0).await.map(drop));
         }
-        lock(&shared.state).failure.take().map_or(awaited, Err)
+        lock(&shared.state).take_failure().map_or(awaited, Err)
     }
 
     /// Refuses further records from all clones, then [flushes](Self::flush).
+    ///
+    /// An open transaction is aborted instead, which is an error if it had records or offsets.
     pub async fn close(self) -> Result<()> {
+        if self.shared().config.is_transactional() {
+            return self.close_transactional().await;
+        }
         self.shared().close();
         self.flush().await
     }
@@ -220,6 +240,9 @@ impl Shared {
     fn close(&self) {
         let mut state = lock(&self.state);
         state.closed = true;
+        if let Some(transaction) = state.transaction() {
+            transaction.close(deadline_after(self.config.max_block));
+        }
         state.seal_all();
         self.memory.close();
         self.metadata_changed.notify_waiters();

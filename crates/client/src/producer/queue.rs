@@ -10,6 +10,7 @@
 //!
 //! A batch that fails for good leaves a gap in the sequence numbers, unless it was stored after all. The broker then rejects the next
 //! batch as out of order, which proves that no later batch was stored either, and the queue restamps them under a new epoch (KIP-360).
+//! A transactional queue never restamps: the failure dooms the transaction, and the abort brings a new epoch from the coordinator.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ pub(super) struct Queue {
     /// The stamp for the next new batch; `None` until the queue takes the producer's identity.
     next: Option<Stamp>,
     restamp: bool,
+    transactional: bool,
     acknowledged_at: Option<Instant>,
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -56,7 +58,7 @@ pub(super) struct Attempt {
 }
 
 impl Queue {
-    pub(super) fn new(partition: TopicPartition, backoff: Backoff) -> Self {
+    pub(super) fn new(partition: TopicPartition, config: &ProducerConfig) -> Self {
         Self {
             partition,
             open: None,
@@ -67,15 +69,26 @@ impl Queue {
             recovering: false,
             next: None,
             restamp: false,
+            transactional: config.is_transactional(),
             acknowledged_at: None,
             retry_at: None,
-            backoff,
+            backoff: config.client.backoff(),
             last_error: None,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_none() && self.batches.is_empty()
+    }
+
+    pub(super) fn has_sequence(&self) -> bool {
+        self.next.is_some()
+    }
+
+    /// Starts the sequence numbers of an empty queue again, because the coordinator has issued a new epoch.
+    pub(super) fn restart(&mut self) {
+        assert!(self.is_empty(), "the epoch changes only between transactions");
+        (self.next, self.acknowledged_at, self.retry_at, self.last_error) = (None, None, None, None);
     }
 
     /// The number of sealed batches that are not yet acknowledged.
@@ -175,6 +188,7 @@ impl Queue {
         if self.open.as_ref().is_some_and(|open| open.created <= cutoff) {
             self.seal(builders);
         }
+        let error = if self.transactional { error.clone().abortable() } else { error.clone() };
         let mut gap = false;
         self.batches.retain(|batch| {
             if batch.created > cutoff {
@@ -189,10 +203,10 @@ impl Queue {
         }
     }
 
-    fn on_failure(&mut self, index: usize, attempt: Attempt, failure: Failure, retries: usize) -> Option<Error> {
+    fn on_failure(&mut self, index: usize, attempt: Attempt, mut failure: Failure, retries: usize) -> Option<Error> {
         let code = failure.error.code();
-        let out_of_order =
-            attempt.stamp.is_some() && matches!(code, Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId));
+        let resendable = attempt.stamp.is_some() && !(self.transactional && index == 0);
+        let out_of_order = resendable && matches!(code, Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId));
         self.restamp |= out_of_order && index == 0;
         self.acknowledged_at = None;
         if !std::mem::replace(&mut self.recovering, true) {
@@ -209,6 +223,10 @@ impl Queue {
         }
         self.batches.remove(index);
         self.on_gap();
+        if self.transactional {
+            let records = failure.records.into_iter().map(|(index, error)| (index, error.abortable()));
+            failure = Failure { error: failure.error.abortable(), records: records.collect() };
+        }
         let error = failure.records.first().map_or(&failure.error, |(_, error)| error).clone();
         attempt.outcome.complete(Err(failure));
         (!expired).then_some(error)
@@ -220,7 +238,7 @@ impl Queue {
     }
 
     fn next_stamp(&mut self, producer: &mut Option<Identity>) -> Option<Stamp> {
-        if std::mem::take(&mut self.restamp) {
+        if std::mem::take(&mut self.restamp) && !self.transactional {
             assert_eq!(self.in_flight, 0, "Q2");
             self.batches.iter_mut().for_each(|batch| batch.stamp = None);
             self.acknowledged_at = None;

@@ -10,6 +10,7 @@ use milena_protocol::{ErrorCode, Records, Uuid};
 use super::batch::prepare;
 use super::delivery::{Ack, Failure};
 use super::queue::Attempt;
+use super::transaction::Protocol;
 use super::{Acks, ProducerConfig};
 use crate::cluster::{Cluster, Metadata, Node};
 use crate::config::property::wire_millis;
@@ -17,6 +18,8 @@ use crate::connection::{Connection, SendOptions};
 use crate::{Error, ErrorKind, Result};
 
 const FIRST_WITH_ZSTD: i16 = 7;
+/// From this version on, a transactional request adds its partitions to the transaction (KIP-890).
+const FIRST_OF_TRANSACTION_V2: i16 = 12;
 const LAST_WITH_NAMES: i16 = 12;
 
 /// The result of one batch of a request.
@@ -38,17 +41,17 @@ pub(super) fn send(
     (node, connection): (i32, &Connection),
     mut attempts: Vec<Attempt>,
     metadata: &Metadata,
-    config: &ProducerConfig,
+    (config, protocol): (&ProducerConfig, Option<Protocol>),
     done: impl FnOnce(Sent, Result<Option<ProduceResponse>>) + Send + 'static,
 ) {
     attempts.sort_by(|a, b| a.partition.cmp(&b.partition));
     let with_id = |mut attempt: Attempt| {
-        attempt.data = prepare(std::mem::take(&mut attempt.data), attempt.stamp, config.codec());
+        attempt.data = prepare(std::mem::take(&mut attempt.data), attempt.stamp, config);
         let id = metadata.topics.get(attempt.partition.topic()).map_or(Uuid::ZERO, |topic| topic.id);
         (attempt, id)
     };
     let sent = Sent { node, attempts: attempts.into_iter().map(with_id).collect() };
-    let version = match version(connection, &sent, config) {
+    let version = match version(connection, &sent, config, protocol) {
         Ok(version) => version,
         Err(error) => return done(sent, Err(error)),
     };
@@ -58,7 +61,8 @@ pub(super) fn send(
         Acks::Leader => 1,
         Acks::All => -1,
     };
-    let mut request = ProduceRequest { acks, timeout_ms: wire_millis(timeout), ..Default::default() };
+    let mut request =
+        ProduceRequest { transactional_id: config.transactional_id.clone(), acks, timeout_ms: wire_millis(timeout), ..Default::default() };
     let mut options = SendOptions { version, timeout, splices: Vec::with_capacity(sent.attempts.len()) };
     for topic in sent.attempts.chunk_by(|(a, _), (b, _)| a.partition.topic == b.partition.topic) {
         let partition_data = topic.iter().map(|(attempt, _)| {
@@ -76,8 +80,15 @@ pub(super) fn send(
     }
 }
 
-fn version(connection: &Connection, sent: &Sent, config: &ProducerConfig) -> Result<i16> {
-    let version = connection.version::<ProduceRequest>()?;
+fn version(connection: &Connection, sent: &Sent, config: &ProducerConfig, protocol: Option<Protocol>) -> Result<i16> {
+    let version = match (connection.version::<ProduceRequest>()?, protocol) {
+        (version, Some(Protocol::V1)) => version.min(FIRST_OF_TRANSACTION_V2 - 1),
+        (version @ ..FIRST_OF_TRANSACTION_V2, Some(Protocol::V2)) => {
+            let message = format!("transaction.version is 2, but {} supports only Produce version {version}", connection.address());
+            return Err(Error::new(ErrorKind::UnsupportedVersion, message));
+        }
+        (version, _) => version,
+    };
     if config.codec().0 == Codec::Zstd && version < FIRST_WITH_ZSTD {
         let message = format!("zstd needs Produce version {FIRST_WITH_ZSTD}, but {} supports only {version}", connection.address());
         return Err(Error::new(ErrorKind::UnsupportedVersion, message));

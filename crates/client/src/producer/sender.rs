@@ -10,8 +10,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Shared;
+use super::accumulator::Accumulator;
 use super::batch::Identity;
 use super::request::{self, Completed, Sent};
+use super::transaction::{self, Reply, Step};
 use crate::backoff::deadline_after;
 use crate::cluster::{Cluster, Demand, Query, Routed, Router, Target, WakeAt};
 use crate::connection::Connection;
@@ -29,12 +31,22 @@ pub(super) struct Sender {
     responses: (mpsc::UnboundedSender<Response>, mpsc::UnboundedReceiver<Response>),
     /// The InitProducerId request, if one is running.
     identifying: JoinSet<Result<Identity>>,
+    /// The coordinator request of a transactional producer, if one is running.
+    coordinating: JoinSet<(Step, Reply)>,
 }
 
 impl Sender {
     pub(super) fn new(shared: Arc<Shared>, cluster: Cluster) -> Self {
         let router = Router::new(cluster.clone());
-        Self { shared, cluster, router, in_flight: BTreeMap::new(), responses: mpsc::unbounded_channel(), identifying: JoinSet::new() }
+        Self {
+            shared,
+            cluster,
+            router,
+            in_flight: BTreeMap::new(),
+            responses: mpsc::unbounded_channel(),
+            identifying: JoinSet::new(),
+            coordinating: JoinSet::new(),
+        }
     }
 
     /// Runs until the producer is closed and every batch has a result.
@@ -44,6 +56,10 @@ impl Sender {
                 biased;
                 routed = self.router.next() => self.on_routed(routed),
                 Some(Ok(identity)) = self.identifying.join_next() => self.on_identity(identity),
+                Some(finished) = self.coordinating.join_next() => match finished {
+                    Ok((step, reply)) => lock(&self.shared.state).on_transaction_reply(step, reply),
+                    Err(_) => return,
+                },
                 Some(response) = self.responses.1.recv() => {
                     self.on_response(response);
                     while let Ok(response) = self.responses.1.try_recv() {
@@ -71,10 +87,17 @@ impl Sender {
                 has_room && self.router.connection(node).map(|connection| connections.push((node.id, connection.clone()))).is_some()
             });
             if drained.requests.is_empty() {
-                if state.closed && !state.is_active() {
+                let ending = advance_transaction(&mut state, &mut drained.wake_at, |step| {
+                    self.coordinating.spawn(transaction::perform(self.cluster.clone(), config.clone(), step));
+                });
+                if config.is_transactional() {
+                    self.shared.transaction_changed.notify_waiters();
+                }
+                if state.closed && !state.is_active() && !ending {
                     return None;
                 }
-                if config.is_idempotent() && state.identity.is_none() && state.is_active() && self.identifying.is_empty() {
+                let needs_identity = config.is_idempotent() && !config.is_transactional();
+                if needs_identity && state.identity.is_none() && state.is_active() && self.identifying.is_empty() {
                     self.identifying.spawn(init_producer_id(self.cluster.clone(), deadline_after(config.client.request_timeout)));
                 }
                 self.router.demand(std::mem::replace(&mut state.demand, Demand::Periodic));
@@ -83,12 +106,15 @@ impl Sender {
                     .include(self.router.maintain(now, || Query { auto_create: true, ..Query::new(state.topics_to_refresh(now)) }));
                 return Some(drained.wake_at);
             }
+            let protocol = state.transaction().and_then(|transaction| transaction.session()).map(|session| session.protocol);
             drop(state);
             for (node, connection) in connections {
                 let Some(attempts) = drained.requests.remove(&node) else { continue };
                 *self.in_flight.entry(node).or_default() += 1;
                 let responses = self.responses.0.clone();
-                request::send((node, &connection), attempts, &metadata, &config, move |sent, result| drop(responses.send((sent, result))));
+                request::send((node, &connection), attempts, &metadata, (&config, protocol), move |sent, result| {
+                    drop(responses.send((sent, result)))
+                });
             }
         }
     }
@@ -140,17 +166,32 @@ impl Drop for Sender {
     fn drop(&mut self) {
         let mut state = lock(&self.shared.state);
         state.closed = true;
+        if let Some(transaction) = state.transaction() {
+            transaction.set_fatal(Error::closed());
+        }
         state.fail_all(&Error::closed());
+        self.shared.transaction_changed.notify_waiters();
         self.shared.memory.close();
         self.shared.metadata_changed.notify_waiters();
     }
+}
+
+/// Starts the next coordinator request, if there is one. Returns whether a commit or abort is unfinished.
+fn advance_transaction(state: &mut Accumulator, wake_at: &mut WakeAt, start: impl FnOnce(Step)) -> bool {
+    let drained = !state.is_active();
+    let Some(transaction) = state.transaction() else { return false };
+    if let Some(step) = transaction.next_step(Instant::now(), drained) {
+        start(step);
+    }
+    wake_at.include(transaction.retry_at());
+    transaction.is_ending()
 }
 
 async fn init_producer_id(cluster: Cluster, deadline: Instant) -> Result<Identity> {
     let request = |_| Ok(InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: i32::MAX, ..Default::default() });
     cluster
         .call(&Target::Any, deadline, request, |response| {
-            Error::check(response.error_code, None).map(|()| Identity { id: response.producer_id, epoch: response.producer_epoch })
+            Error::check(response.error_code, None).and_then(|()| Identity::new(response.producer_id, response.producer_epoch))
         })
         .await
 }

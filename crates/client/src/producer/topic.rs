@@ -40,7 +40,7 @@ impl Topic {
         self.error = None;
         self.partition_count = partitions.len();
         for partition in (0..).take(partitions.len()).skip(self.queues.len()) {
-            self.queues.push(Queue::new(TopicPartition { topic: name.clone(), partition }, config.client.backoff()));
+            self.queues.push(Queue::new(TopicPartition { topic: name.clone(), partition }, config));
         }
         self.available = (0..partitions.len()).filter(|index| metadata.nodes.contains_key(&partitions[*index].leader)).collect();
         if self.available.is_empty() {

@@ -1,5 +1,6 @@
 //! Request and response framing, without I/O. The broker uses it for connections to other nodes.
 
+mod login;
 mod request;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use milena_protocol::messages::request_header::RequestHeader;
 use milena_protocol::messages::response_header::ResponseHeader;
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder};
 
+pub use login::{Login, LoginError, LoginStep};
 pub use request::Request;
 
 /// The header fields that the sender chooses.

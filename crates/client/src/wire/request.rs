@@ -12,10 +12,24 @@ pub trait Request {
 
     fn encode(&self, out: &mut Encoder, version: i16) -> Result<(), EncodeError>;
     fn decode_response(cursor: &mut Cursor<'_>, version: i16) -> Result<Self::Response, DecodeError>;
+
+    /// How long the client is to send nothing on this connection (KIP-219); 0 if the response has no such field.
+    fn throttle_time_ms(_response: &Self::Response) -> i32 {
+        0
+    }
+}
+
+macro_rules! throttle_time {
+    () => {
+        fn throttle_time_ms(response: &Self::Response) -> i32 {
+            response.throttle_time_ms
+        }
+    };
+    (unthrottled) => {};
 }
 
 macro_rules! answered {
-    ($($request_module:ident :: $request:ident => $response_module:ident :: $response:ident),* $(,)?) => {
+    ($($request_module:ident :: $request:ident => $response_module:ident :: $response:ident $($unthrottled:ident)?),* $(,)?) => {
         $(
             impl Request for messages::$request_module::$request {
                 const KEY: ApiKey = Self::KEY;
@@ -29,6 +43,8 @@ macro_rules! answered {
                 fn decode_response(cursor: &mut Cursor<'_>, version: i16) -> Result<Self::Response, DecodeError> {
                     Self::Response::decode(cursor, version)
                 }
+
+                throttle_time!($($unthrottled)?);
             }
         )*
     };
@@ -48,7 +64,7 @@ answered! {
     sync_group_request::SyncGroupRequest => sync_group_response::SyncGroupResponse,
     describe_groups_request::DescribeGroupsRequest => describe_groups_response::DescribeGroupsResponse,
     list_groups_request::ListGroupsRequest => list_groups_response::ListGroupsResponse,
-    sasl_handshake_request::SaslHandshakeRequest => sasl_handshake_response::SaslHandshakeResponse,
+    sasl_handshake_request::SaslHandshakeRequest => sasl_handshake_response::SaslHandshakeResponse unthrottled,
     api_versions_request::ApiVersionsRequest => api_versions_response::ApiVersionsResponse,
     create_topics_request::CreateTopicsRequest => create_topics_response::CreateTopicsResponse,
     delete_topics_request::DeleteTopicsRequest => delete_topics_response::DeleteTopicsResponse,
@@ -58,7 +74,7 @@ answered! {
     add_partitions_to_txn_request::AddPartitionsToTxnRequest => add_partitions_to_txn_response::AddPartitionsToTxnResponse,
     add_offsets_to_txn_request::AddOffsetsToTxnRequest => add_offsets_to_txn_response::AddOffsetsToTxnResponse,
     end_txn_request::EndTxnRequest => end_txn_response::EndTxnResponse,
-    write_txn_markers_request::WriteTxnMarkersRequest => write_txn_markers_response::WriteTxnMarkersResponse,
+    write_txn_markers_request::WriteTxnMarkersRequest => write_txn_markers_response::WriteTxnMarkersResponse unthrottled,
     txn_offset_commit_request::TxnOffsetCommitRequest => txn_offset_commit_response::TxnOffsetCommitResponse,
     describe_acls_request::DescribeAclsRequest => describe_acls_response::DescribeAclsResponse,
     create_acls_request::CreateAclsRequest => create_acls_response::CreateAclsResponse,
@@ -67,7 +83,7 @@ answered! {
     alter_configs_request::AlterConfigsRequest => alter_configs_response::AlterConfigsResponse,
     alter_replica_log_dirs_request::AlterReplicaLogDirsRequest => alter_replica_log_dirs_response::AlterReplicaLogDirsResponse,
     describe_log_dirs_request::DescribeLogDirsRequest => describe_log_dirs_response::DescribeLogDirsResponse,
-    sasl_authenticate_request::SaslAuthenticateRequest => sasl_authenticate_response::SaslAuthenticateResponse,
+    sasl_authenticate_request::SaslAuthenticateRequest => sasl_authenticate_response::SaslAuthenticateResponse unthrottled,
     create_partitions_request::CreatePartitionsRequest => create_partitions_response::CreatePartitionsResponse,
     create_delegation_token_request::CreateDelegationTokenRequest => create_delegation_token_response::CreateDelegationTokenResponse,
     renew_delegation_token_request::RenewDelegationTokenRequest => renew_delegation_token_response::RenewDelegationTokenResponse,
@@ -83,13 +99,13 @@ answered! {
     alter_client_quotas_request::AlterClientQuotasRequest => alter_client_quotas_response::AlterClientQuotasResponse,
     describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest => describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse,
     alter_user_scram_credentials_request::AlterUserScramCredentialsRequest => alter_user_scram_credentials_response::AlterUserScramCredentialsResponse,
-    vote_request::VoteRequest => vote_response::VoteResponse,
-    begin_quorum_epoch_request::BeginQuorumEpochRequest => begin_quorum_epoch_response::BeginQuorumEpochResponse,
-    end_quorum_epoch_request::EndQuorumEpochRequest => end_quorum_epoch_response::EndQuorumEpochResponse,
-    describe_quorum_request::DescribeQuorumRequest => describe_quorum_response::DescribeQuorumResponse,
+    vote_request::VoteRequest => vote_response::VoteResponse unthrottled,
+    begin_quorum_epoch_request::BeginQuorumEpochRequest => begin_quorum_epoch_response::BeginQuorumEpochResponse unthrottled,
+    end_quorum_epoch_request::EndQuorumEpochRequest => end_quorum_epoch_response::EndQuorumEpochResponse unthrottled,
+    describe_quorum_request::DescribeQuorumRequest => describe_quorum_response::DescribeQuorumResponse unthrottled,
     alter_partition_request::AlterPartitionRequest => alter_partition_response::AlterPartitionResponse,
     update_features_request::UpdateFeaturesRequest => update_features_response::UpdateFeaturesResponse,
-    envelope_request::EnvelopeRequest => envelope_response::EnvelopeResponse,
+    envelope_request::EnvelopeRequest => envelope_response::EnvelopeResponse unthrottled,
     fetch_snapshot_request::FetchSnapshotRequest => fetch_snapshot_response::FetchSnapshotResponse,
     describe_cluster_request::DescribeClusterRequest => describe_cluster_response::DescribeClusterResponse,
     describe_producers_request::DescribeProducersRequest => describe_producers_response::DescribeProducersResponse,
@@ -114,11 +130,11 @@ answered! {
     add_raft_voter_request::AddRaftVoterRequest => add_raft_voter_response::AddRaftVoterResponse,
     remove_raft_voter_request::RemoveRaftVoterRequest => remove_raft_voter_response::RemoveRaftVoterResponse,
     update_raft_voter_request::UpdateRaftVoterRequest => update_raft_voter_response::UpdateRaftVoterResponse,
-    initialize_share_group_state_request::InitializeShareGroupStateRequest => initialize_share_group_state_response::InitializeShareGroupStateResponse,
-    read_share_group_state_request::ReadShareGroupStateRequest => read_share_group_state_response::ReadShareGroupStateResponse,
-    write_share_group_state_request::WriteShareGroupStateRequest => write_share_group_state_response::WriteShareGroupStateResponse,
-    delete_share_group_state_request::DeleteShareGroupStateRequest => delete_share_group_state_response::DeleteShareGroupStateResponse,
-    read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest => read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse,
+    initialize_share_group_state_request::InitializeShareGroupStateRequest => initialize_share_group_state_response::InitializeShareGroupStateResponse unthrottled,
+    read_share_group_state_request::ReadShareGroupStateRequest => read_share_group_state_response::ReadShareGroupStateResponse unthrottled,
+    write_share_group_state_request::WriteShareGroupStateRequest => write_share_group_state_response::WriteShareGroupStateResponse unthrottled,
+    delete_share_group_state_request::DeleteShareGroupStateRequest => delete_share_group_state_response::DeleteShareGroupStateResponse unthrottled,
+    read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest => read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse unthrottled,
     streams_group_heartbeat_request::StreamsGroupHeartbeatRequest => streams_group_heartbeat_response::StreamsGroupHeartbeatResponse,
     streams_group_describe_request::StreamsGroupDescribeRequest => streams_group_describe_response::StreamsGroupDescribeResponse,
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest => describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse,

@@ -155,3 +155,63 @@ async fn the_oldest_supported_versions_work_and_a_missing_api_is_named() {
     let error = within(incremental.recv()).await.unwrap_err();
     assert!(error.kind() == ErrorKind::UnsupportedVersion && error.to_string().contains("ConsumerGroupHeartbeat"), "{error}");
 }
+
+#[tokio::test]
+async fn a_preferred_replica_that_the_metadata_lacks_causes_a_refresh() {
+    let (topic, proxy) = (Topic::create(1).await, Proxy::start(bootstrap()));
+    topic.fill(0..1).await;
+    let (port, mut redirects) = (proxy.extra_port(&topic.leader_address().await), 0);
+    let mut replica_is_known = false;
+    proxy.on_response(move |_, response| match response {
+        AnyResponse::Metadata(response) if redirects > 0 => {
+            let replica = MetadataResponseBroker { node_id: 99, host: "127.0.0.1".into(), port: port.into(), ..Default::default() };
+            response.brokers.push(replica);
+            response.topics[0].partitions[0].replica_nodes.push(99);
+            replica_is_known = true;
+        }
+        AnyResponse::Fetch(response) if !replica_is_known => {
+            for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                (partition.preferred_read_replica, partition.records) = (99, Records::Bytes(Default::default()));
+            }
+            redirects += 1;
+        }
+        _ => {}
+    });
+    assert_eq!(numbers(&take(&mut topic.reader(&proxy.address, &[("client.rack", "east")]), 1).await), [0]);
+}
+
+#[tokio::test]
+async fn an_offset_response_that_omits_a_partition_is_retried() {
+    let (topic, proxy, group) = (Topic::create(1).await, Proxy::start(bootstrap()), unique("group"));
+    topic.fill(0..5).await;
+    let properties = [("group.id", group.as_str()), ("enable.auto.commit", "false")];
+    proxy.script(ApiKey::OffsetCommit, [Action::Respond(Box::new(AnyResponse::OffsetCommit(Default::default())))]);
+    let mut first = topic.reader(&proxy.address, &properties);
+    take(&mut first, 3).await;
+    within(first.commit()).await.unwrap();
+    assert!(proxy.seen(ApiKey::OffsetCommit).len() >= 2, "an empty response counted as a commit");
+
+    proxy.script(ApiKey::OffsetFetch, [Action::Respond(Box::new(AnyResponse::OffsetFetch(Default::default())))]);
+    assert_eq!(numbers(&take(&mut topic.reader(&proxy.address, &properties), 1).await), [3], "an empty response reset the position");
+}
+
+#[tokio::test]
+async fn an_earlier_commit_does_not_overwrite_a_later_one_that_was_cancelled() {
+    let (topic, proxy, group) = (Topic::create(1).await, Proxy::start(bootstrap()), unique("group"));
+    let reader = topic.reader(&proxy.address, &[("group.id", &group), ("enable.auto.commit", "false")]);
+    let commit = |offset| reader.commit_offsets([(topic.partitions[0].clone(), milena_client::CommittedOffset::new(offset))]);
+    within(commit(1)).await.unwrap();
+    let (earlier, later, (sent, on_wire)) = (commit(2), commit(3), tokio::sync::oneshot::channel());
+    let mut sent = Some(sent);
+    proxy.on_request(move |request| {
+        sent.take_if(|_| request.key() == ApiKey::OffsetCommit).map(|sent| sent.send(()));
+        Action::Forward
+    });
+    tokio::select! {
+        biased;
+        _ = on_wire => {}
+        result = later => panic!("{result:?}"),
+    }
+    assert_eq!(within(earlier).await.unwrap_err().kind(), ErrorKind::InvalidState);
+    assert_eq!(reader.committed(&topic.partitions).await.unwrap()[&topic.partitions[0]].offset, 3);
+}

@@ -128,5 +128,5 @@ pub(crate) async fn assert_silent(consumer: &mut Consumer) {
 
 /// The values of `records`, which are numbers as text.
 pub(crate) fn numbers(records: &[ConsumerRecord]) -> Vec<i64> {
-    records.iter().map(|record| str::from_utf8(record.value().unwrap()).unwrap().parse().unwrap()).collect()
+    records.iter().map(|record| str::from_utf8(&record.value_bytes().unwrap()).unwrap().parse().unwrap()).collect()
 }

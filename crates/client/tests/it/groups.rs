@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use milena_client::{Consumer, ErrorCode, ErrorKind, RebalanceKind, SeekTo, TopicPartition};
+use milena_client::{
+    AssignorMember, Consumer, ConsumerConfig, CustomAssignor, ErrorCode, ErrorKind, MemberAssignment, OffsetReset, RebalanceKind, SeekTo,
+    TopicPartition,
+};
 use milena_protocol::ApiKey;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -292,4 +295,53 @@ async fn a_membership_survives_lost_heartbeats_and_commits() {
         consumer.close().await.unwrap();
         assert_eq!((observer.count(0, RebalanceKind::Assigned), observer.count(0, RebalanceKind::Lost)), (1, 0));
     }
+}
+
+/// Gives the partitions below a limit to each member, and echoes its user data, which is that limit.
+#[derive(Debug, Default)]
+struct Limited {
+    limit: Mutex<u8>,
+    received: Mutex<Vec<u8>>,
+}
+
+impl CustomAssignor for Limited {
+    fn name(&self) -> &str {
+        "limited"
+    }
+
+    fn user_data(&self) -> Vec<u8> {
+        vec![*self.limit.lock().unwrap()]
+    }
+
+    fn assign(&self, members: &[AssignorMember], counts: &BTreeMap<String, i32>) -> BTreeMap<String, MemberAssignment> {
+        let (topic, count) = counts.first_key_value().unwrap();
+        let assignment = |member: &AssignorMember| {
+            let partitions = (0..i32::from(member.user_data[0]).min(*count)).map(|index| TopicPartition::new(topic, index));
+            (member.id.clone(), MemberAssignment::new(partitions, vec![member.user_data[0], member.owned.len() as u8]))
+        };
+        members.iter().map(assignment).collect()
+    }
+
+    fn on_assignment(&self, user_data: &[u8]) {
+        *self.received.lock().unwrap() = user_data.to_vec();
+    }
+}
+
+#[tokio::test]
+async fn a_custom_assignor_exchanges_user_data_and_rebalances_on_request() {
+    let (topic, assignor) = (Topic::create(3).await, Arc::new(Limited { limit: Mutex::new(1), ..Limited::default() }));
+    topic.fill(0..5).await;
+    let config = ConsumerConfig::new(bootstrap()).group_id(unique("group")).auto_offset_reset(OffsetReset::Earliest);
+    let mut consumer = Consumer::new(config.custom_assignor(assignor.clone())).unwrap();
+    assert_eq!(consumer.request_rebalance().unwrap_err().kind(), ErrorKind::InvalidState);
+    consumer.subscribe([&topic.name]).unwrap();
+    take(&mut consumer, 2).await;
+    assert_eq!((consumer.current_lag(&topic.partitions[0]), consumer.current_lag(&topic.partitions[1])), (Some(3), None));
+    take(&mut consumer, 3).await;
+    assert_eq!(*assignor.received.lock().unwrap(), [1, 0]);
+
+    *assignor.limit.lock().unwrap() = 9;
+    consumer.request_rebalance().unwrap();
+    assert!(take(&mut consumer, 10).await.iter().all(|record| record.partition() > 0));
+    assert_eq!((assignor.received.lock().unwrap().clone(), consumer.current_lag(&topic.partitions[0])), (vec![9, 1], Some(0)));
 }

@@ -2,6 +2,7 @@
 //!
 //! An external broker must create topics on first use and have no initial rebalance delay; `tests/client/run` starts suitable ones.
 
+mod access;
 mod admin;
 mod bad_input;
 mod consuming;
@@ -12,3 +13,4 @@ mod groups;
 mod produce_faults;
 mod producing;
 mod proxy;
+mod transactions;

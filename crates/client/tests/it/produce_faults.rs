@@ -142,3 +142,12 @@ async fn rebootstrap_required_opens_new_connections() {
     assert_eq!(producer(&proxy.address, &[]).partition_count(&topic.name).await.unwrap(), 1);
     assert!(proxy.seen(ApiKey::ApiVersions).len() >= 2);
 }
+
+#[tokio::test]
+async fn an_invalid_producer_id_is_not_used() {
+    let (topic, proxy) = (Topic::create(1).await, Proxy::start(bootstrap()));
+    proxy.script(ApiKey::InitProducerId, [Action::Respond(Box::new(AnyResponse::InitProducerId(Default::default())))]);
+    let producer = producer(&proxy.address, &[]);
+    within(producer.send(topic.record()).await.unwrap()).await.unwrap();
+    assert!(sent_batches(&proxy).iter().all(|batch| batch.producer_id >= 0));
+}

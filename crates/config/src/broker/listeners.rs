@@ -1,7 +1,7 @@
 //! Options: listeners, connections and the limits that hold strangers in check.
 
 use crate::option::options;
-use crate::reasons::{ADMISSION, CONNECT_TIMEOUT, SASL, THREADS};
+use crate::reasons::{ADMISSION, CONNECT_TIMEOUT, THREADS};
 
 options! { LISTENERS_ROWS:
     /// Where this node listens: a list of `NAME://host:port`. An empty host is every interface, port 0 any free port.
@@ -49,9 +49,9 @@ options! { LISTENERS_ROWS:
     /// A connection that was silent for this long is closed.
     CONNECTIONS_MAX_IDLE_MS: long "connections.max.idle.ms" = "600000", Any, Medium, ReadOnly, Works;
     /// How long the answer to a failed login is held back, to slow down guessing.
-    CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: int "connection.failed.authentication.delay.ms" = "100", AtLeast(0), Low, ReadOnly, Later(SASL);
+    CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: int "connection.failed.authentication.delay.ms" = "100", AtLeast(0), Low, ReadOnly, Works;
     /// How long a login lasts before the client must repeat it; 0 is for ever.
-    CONNECTIONS_MAX_REAUTH_MS: long "connections.max.reauth.ms" = "0", Any, Medium, ReadOnly, Later(SASL);
+    CONNECTIONS_MAX_REAUTH_MS: long "connections.max.reauth.ms" = "0", Any, Medium, ReadOnly, Works;
     /// How long the first attempt to connect to another node may take.
     SOCKET_CONNECTION_SETUP_TIMEOUT_MS: long "socket.connection.setup.timeout.ms" = "10000", Any, Medium, ReadOnly, Never(CONNECT_TIMEOUT);
     /// How long an attempt to connect to another node may take after several have failed.

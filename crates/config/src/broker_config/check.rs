@@ -1,6 +1,6 @@
 //! What must hold between options, and which values this release refuses. Each function adds to the faults; none stops at the first.
 
-use super::{Fault, Warning, cluster, log_dirs, network};
+use super::{Fault, Warning, access, cluster, log_dirs, network};
 use crate::broker::{self, *};
 use crate::option::{Effect, Key};
 use crate::properties::Properties;
@@ -123,27 +123,15 @@ fn not_yet(settings: &Settings, faults: &mut Vec<Fault>) {
 pub(super) fn from_elsewhere(properties: &Properties, providers: &[String]) -> Vec<Fault> {
     let refers = |value: &str| providers.iter().any(|provider| value.contains(&format!("${{{provider}:")));
     let given = properties.iter().filter_map(|(name, value)| Some((broker::row(name)?, value)));
-    let obeyed = given.filter(|(row, value)| row.effect == Effect::Works && refers(value));
+    // Security options are checked by the listeners that use them, which do not print their values.
+    let obeyed = given.filter(|(row, value)| row.effect == Effect::Works && !crate::security::is_known(row.name) && refers(value));
     obeyed.map(|(row, value)| Fault::Refused { option: row.name, value: value.to_owned(), why: PROVIDERS }).collect()
 }
 
 /// Options that name a Java class: Kafka's own names of what we have built in are understood, any other cannot work.
 pub(super) fn java_classes(settings: &Settings, faults: &mut Vec<Fault>, warnings: &mut Vec<Warning>) {
-    const AUTHORIZERS: [&str; 3] = [
-        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "kafka.security.authorizer.AclAuthorizer",
-        "kafka.security.auth.SimpleAclAuthorizer",
-    ];
     const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-    let authorizer = settings.get(AUTHORIZER_CLASS_NAME);
-    if AUTHORIZERS.contains(&authorizer.as_str()) {
-        let instead =
-            "access control does not exist yet, and to start without it would open what you closed; remove the option to start without";
-        faults.push(Fault::NotYet { option: "authorizer.class.name", value: authorizer, instead });
-    } else if !authorizer.is_empty() {
-        let instead = "the built-in one goes by the name org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        faults.push(Fault::JavaClass { option: "authorizer.class.name", class: authorizer, instead });
-    }
+    access::authorizer(settings, faults);
     let instead = "remove the option";
     for key in [CREATE_TOPIC_POLICY_CLASS_NAME, ALTER_CONFIG_POLICY_CLASS_NAME, CLIENT_QUOTA_CALLBACK_CLASS, SSL_ENGINE_FACTORY_CLASS] {
         if let Some(class) = settings.optional(key).filter(|class| !class.is_empty()) {

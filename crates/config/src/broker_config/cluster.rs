@@ -83,6 +83,13 @@ impl BrokerConfig {
         controller_listener(&self.settings, &self.listeners)
     }
 
+    /// The name and protocol of the listener on which this node reaches controllers; `None` if the options name none.
+    pub fn controller_protocol(&self) -> Option<(String, SecurityProtocol)> {
+        let own = self.controller_listener().map(|listener| (listener.name.clone(), listener.protocol));
+        let named = || super::network::first_controller_listener(&self.settings);
+        own.or_else(|| named().map(|(name, protocol)| (name, protocol.unwrap_or(SecurityProtocol::Plaintext))))
+    }
+
     pub fn raft(&self) -> RaftConfig {
         let count = |key: Key<i32>| usize::try_from(self.settings.get(key)).unwrap_or(1);
         RaftConfig {
@@ -172,8 +179,7 @@ fn is_localhost(host: &str) -> bool {
 
 fn controller_listener<'a>(settings: &Settings, listeners: &'a [Listener]) -> Option<&'a Listener> {
     let names = settings.optional(broker::CONTROLLER_LISTENER_NAMES).unwrap_or_default();
-    let served = |listener: &&Listener| listener.controller && listener.protocol == SecurityProtocol::Plaintext;
-    names.iter().find_map(|name| listeners.iter().filter(served).find(|listener| listener.name.eq_ignore_ascii_case(name)))
+    names.iter().find_map(|name| listeners.iter().find(|listener| listener.controller && listener.name.eq_ignore_ascii_case(name)))
 }
 
 fn voters(settings: &Settings) -> Vec<StaticVoter> {
@@ -238,8 +244,6 @@ pub(super) fn complete_listeners(settings: &Settings, listeners: &mut [Listener]
         } else if !listener.controller && !roles.broker {
             refuse("is not in controller.listener.names, and process.roles does not include broker");
             continue;
-        } else if listener.controller && listener.protocol != SecurityProtocol::Plaintext {
-            refuse("is not PLAINTEXT, the only protocol that this release serves");
         }
         let port = listener.advertised.as_ref().map_or(listener.port, |advertised| advertised.port);
         let voter_host = own_voter.as_ref().map(|voter| voter.address.host.clone());

@@ -10,20 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker;
-use crate::listener::{HostPort, Listener, ListenerError, SecurityProtocol};
+use crate::listener::{HostPort, Listener, ListenerError};
 use crate::option::{Effect, Key};
 use crate::properties::{Properties, PropertiesError};
 use crate::retired::{self, Fate};
+use crate::security;
 use crate::settings::{BadValue, Settings, nearest};
 use crate::topic_config::{Overrides, TopicConfig};
 use crate::value::Value;
 
+mod access;
 mod check;
 mod cluster;
 mod network;
 #[cfg(test)]
 mod tests;
 
+pub use access::{AuthorizerConfig, QuotaConfig};
 pub use cluster::{LeadershipConfig, RaftConfig, ReplicationConfig, Roles, StaticVoter};
 
 /// Everything that a broker is told at start.
@@ -279,7 +282,8 @@ pub enum Warning {
     NotYet { name: &'static str, why: &'static str },
     #[error("`{name}` has no effect yet: {}", crate::dynamic::ONE_LISTENER)]
     OneListener { name: String },
-    #[error("the controller listener {listener} is not opened, because this release serves PLAINTEXT only; use `--bootstrap-server`")]
+    /// Not produced: every controller listener is opened.
+    #[error("the controller listener {listener} is not opened")]
     ControllerListener { listener: String },
     #[error("`{name}` has no effect: {why}")]
     WithoutEffect { name: &'static str, why: &'static str },
@@ -356,8 +360,6 @@ impl BrokerConfig {
         let mut listeners = network::listeners(&settings, &mut faults);
         let standalone = cluster::is_standalone(&settings, &listeners);
         cluster::complete_listeners(&settings, &mut listeners, &mut faults);
-        let not_served = listeners.iter().filter(|listener| listener.controller && listener.protocol != SecurityProtocol::Plaintext);
-        warnings.extend(not_served.map(|listener| Warning::ControllerListener { listener: listener.to_string() }));
         let inter_broker_listener = network::inter_broker(&settings, &listeners, &mut faults);
         let metrics_listener = network::metrics_listener(&settings, &mut faults);
         // Its faults are among those of the relations.
@@ -437,8 +439,19 @@ fn take_over(properties: &mut Properties) -> Vec<Warning> {
 
 /// `None`: retired (already told) or of a plug-in.
 fn about_unknown(name: String) -> Option<Warning> {
+    // A line of an inline PEM key that lacks its backslash must not reach the log. The key itself is refused as incomplete.
+    let is_base64 = name.len() >= 32 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
+    if is_base64 || security::is_known(&name) {
+        return None;
+    }
     if crate::dynamic::is_for_one_listener(&name) {
         return Some(Warning::OneListener { name });
+    }
+    if name.contains(".ssl.") || name.contains(".sasl.") {
+        let option = crate::dynamic::listener_rest(&name);
+        if let Some(nearest) = option.map(|option| nearest(option, broker::rows().map(|row| row.name))) {
+            return Some(Warning::Unknown { nearest, name });
+        }
     }
     if retired::find(&name).is_some() || retired::belongs_to_a_plugin(&name) {
         return None;

@@ -57,11 +57,6 @@ pub(super) fn listeners(settings: &Settings, faults: &mut Vec<Fault>) -> Vec<Lis
             faults.push(Fault::UnknownListener { option: "listeners", name, why });
             continue;
         };
-        if protocol != SecurityProtocol::Plaintext && !controller {
-            let value = format!("{name}://{place}");
-            let instead = "this release serves PLAINTEXT only; give the listener that protocol and keep it on a trusted network";
-            faults.push(Fault::NotYet { option: "listeners", value, instead });
-        }
         let everywhere = EVERYWHERE.contains(&place.host.as_str());
         // A bound name is also how others know us; an address that is bound by number or to every interface is told by the connection.
         let known_as = (!everywhere && place.port != 0).then(|| place.clone());
@@ -76,6 +71,12 @@ pub(super) fn listeners(settings: &Settings, faults: &mut Vec<Fault>) -> Vec<Lis
         });
     }
     listeners
+}
+
+/// The first of `controller.listener.names`, which need not be among `listeners`, and its protocol if the map has one.
+pub(super) fn first_controller_listener(settings: &Settings) -> Option<(String, Option<SecurityProtocol>)> {
+    let protocols = Protocols::read(settings, &mut Vec::new());
+    protocols.controllers.first().map(|name| (name.clone(), protocols.of(name)))
 }
 
 fn parse_all(option: &'static str, texts: &[String], faults: &mut Vec<Fault>) -> Vec<(String, HostPort)> {

@@ -169,7 +169,6 @@ fn one_rule_one_fault() {
         ("group.min.session.timeout.ms=1800001", "must not exceed group.max.session.timeout.ms"),
         ("log.cleaner.max.compaction.lag.ms=1\nlog.cleaner.min.compaction.lag.ms=2", "must not exceed log.cleaner.max.compaction.lag.ms=1"),
         ("offsets.topic.compression.codec=5", "offsets.topic.compression.codec=5"),
-        ("listeners=SSL://:9092\nsecurity.inter.broker.protocol=SSL", "this release serves PLAINTEXT only"),
         ("listeners=FOO://:9092\ninter.broker.listener.name=FOO", "is not in listener.security.protocol.map"),
         ("listeners=PLAINTEXT://:1,PLAINTEXT://:2", "is there twice"),
         ("listeners=PLAINTEXT://:1,B://:1\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT", "has the address of another"),
@@ -182,7 +181,6 @@ fn one_rule_one_fault() {
             "is not in advertised.listeners",
         ),
         ("inter.broker.listener.name=X", "is no listener of this broker"),
-        ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "access control does not exist yet"),
         ("authorizer.class.name=a.B", "Java class"),
         ("group.share.assignors=a.B", "the built-in one is simple"),
         ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name=a.B is a Java class"),
@@ -226,14 +224,14 @@ fn what_has_no_effect_is_told_once() {
 }
 
 #[test]
-fn a_standalone_node_skips_a_controller_listener_with_tls() {
-    let warnings = load(
+fn a_controller_listener_may_use_tls() {
+    let loaded = load(
         "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER,ELSEWHERE\n\
                          listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT,ELSEWHERE:PLAINTEXT",
     )
-    .unwrap()
-    .warnings;
-    assert_eq!(warnings, [Warning::ControllerListener { listener: "CONTROLLER://:9093".to_owned() }]);
+    .unwrap();
+    assert_eq!(loaded.warnings, []);
+    assert_eq!(loaded.config.controller_protocol(), Some(("CONTROLLER".to_owned(), crate::listener::SecurityProtocol::Ssl)));
 }
 
 #[test]

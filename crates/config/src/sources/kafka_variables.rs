@@ -5,6 +5,7 @@
 use super::{Notice, synonyms};
 use crate::environment::option_name;
 use crate::properties::Properties;
+use crate::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
 use crate::{broker, dynamic, retired};
 
 /// Highest precedence first.
@@ -14,6 +15,14 @@ const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
 pub(super) fn apply(environment: &[(String, String)], properties: &mut Properties, notices: &mut Vec<Notice>) {
     let mut remaining: Vec<_> = environment.iter().collect();
     remaining.sort();
+    let jaas_file = |(variable, value): &(String, String)| jaas_file_in(value).filter(|_| variable == JVM_VARIABLE).map(str::to_owned);
+    if properties.get(JAAS_FILE).is_none()
+        && let Some(path) = environment.iter().find_map(jaas_file)
+    {
+        properties.set(JAAS_FILE, path);
+        notices.push(Notice::VariableApplied { variable: JVM_VARIABLE.to_owned(), name: JAAS_FILE.to_owned() });
+        remaining.retain(|(variable, _)| variable != JVM_VARIABLE);
+    }
     for prefix in PREFIXES {
         let higher = properties.clone();
         for (variable, value) in remaining.extract_if(.., |(variable, _)| variable.starts_with(prefix)) {

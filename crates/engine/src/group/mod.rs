@@ -53,6 +53,7 @@ pub use consumer::assign::ASSIGNORS;
 pub use consumer::heartbeat::{Beat, ConsumerHeartbeatError};
 pub use consumer::member::{Assigned, Assignment, ClassicMember, Current, Profile, Reconciliation};
 pub use consumer::regex::Resolved;
+pub(crate) use consumer::regex::compile as compile_pattern;
 pub use delete::DeleteGroupError;
 pub use describe::{
     ConsumerDescription, ConsumerMember, DescribeConsumerError, DescribedMember, Description, GroupType, ListFilter, Listed,

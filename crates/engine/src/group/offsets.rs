@@ -53,6 +53,12 @@ impl OpenTransactions {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Committer {
+    Consumer,
+    Transaction,
+}
+
 /// Whether offsets of open transactions may be passed over (KIP-447).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stability {
@@ -197,11 +203,24 @@ impl GroupShard {
         (!dead).then_some(&group.offsets)
     }
 
-    pub(super) fn commit_offsets(&mut self, now: Now, ask: CommitOffsets, decision: &mut Decision) {
+    /// Decides a TxnOffsetCommit. The caller replays the records as part of the producer's transaction.
+    ///
+    /// A producer that names no member is not checked against the group, as before KIP-447. A member may commit during a rebalance.
+    pub fn commit_offsets_in_transaction(&mut self, now: Now, ask: CommitOffsets) -> Decision {
+        let mut decision = Decision::default();
+        self.commit_offsets(now, ask, Committer::Transaction, &mut decision);
+        if !decision.records.is_empty() {
+            self.timers.arm_if_idle(&mut self.retention, now.monotonic + self.options.retention_check, Timer::Retention);
+        }
+        decision
+    }
+
+    pub(super) fn commit_offsets(&mut self, now: Now, ask: CommitOffsets, by: Committer, decision: &mut Decision) {
         let waiter = ask.waiter;
         let member = match self.groups.get(&ask.group).and_then(|group| group.consumer.as_ref()) {
+            Some(_) if by == Committer::Transaction && !names_member(&ask) => Ok(None),
             Some(consumer) => consumer.may_commit(&ask),
-            None => self.may_commit(now, &ask, decision).map(|()| None),
+            None => self.may_commit(now, &ask, by, decision).map(|()| None),
         };
         let reply = member.and_then(|member| {
             let results: Vec<_> = ask.partitions.iter().map(|partition| self.may_commit_partition(partition)).collect();
@@ -230,7 +249,7 @@ impl GroupShard {
     }
 
     /// Rule 51: from outside only while nobody is in the group; else as a member of the current generation.
-    fn may_commit(&mut self, now: Now, ask: &CommitOffsets, decision: &mut Decision) -> Result<(), CommitError> {
+    fn may_commit(&mut self, now: Now, ask: &CommitOffsets, by: Committer, decision: &mut Decision) -> Result<(), CommitError> {
         let Some(group) = self.groups.get_mut(&ask.group) else {
             // A group that only stores offsets begins with its first commit.
             let from_outside = ask.generation < 0;
@@ -241,10 +260,11 @@ impl GroupShard {
             };
         };
         let state = group.seen(|classic| classic.state);
-        let named = ask.generation >= 0 || ask.member.is_some() || ask.instance.is_some();
+        let named = names_member(ask);
         match state {
             State::Dead => return Err(CommitError::Dead),
             State::Empty if ask.generation < 0 => return Ok(()),
+            _ if by == Committer::Transaction && !named => return Ok(()),
             State::Empty | State::PreparingRebalance | State::CompletingRebalance | State::Stable => {}
         }
         let Some(member) = ask.member.as_ref().filter(|_| named) else {
@@ -253,7 +273,7 @@ impl GroupShard {
         let live = group.live();
         live.validate_member(member, ask.instance.as_ref())?;
         live.validate_generation(ask.generation)?;
-        if state == State::CompletingRebalance {
+        if state == State::CompletingRebalance && by == Committer::Consumer {
             return Err(CommitError::RebalanceInProgress);
         }
         // A commit is a sign of life, as a heartbeat is.
@@ -333,6 +353,10 @@ impl ConsumerGroup {
             Ordering::Greater => Err(CommitError::StaleEpoch { asked, current }),
         }
     }
+}
+
+fn names_member(ask: &CommitOffsets) -> bool {
+    ask.generation >= 0 || ask.member.is_some() || ask.instance.is_some()
 }
 
 /// Whether a member that commits by an epoch of before had the partition then (KIP-1251).

@@ -7,6 +7,7 @@ use super::{
     DeletePartitionError, GroupId, HeartbeatError, InstanceId, JoinError, Joined, LeaveError, Left, MemberId, Protocol, SyncError, Synced,
     TopicName,
 };
+use crate::authorizer::Subject;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
 use std::time::Duration;
 
@@ -17,6 +18,8 @@ pub enum Request {
     Heartbeat(Heartbeat),
     Leave(Leave),
     ConsumerHeartbeat(ConsumerHeartbeat),
+    /// From a client that is subject to ACLs: patterns that it resolves match only the topics that it may describe.
+    ConsumerHeartbeatAs(ConsumerHeartbeat, Subject),
     CommitOffsets(CommitOffsets),
     DeleteOffsets(DeleteOffsets),
     DeleteGroup(DeleteGroup),

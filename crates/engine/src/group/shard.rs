@@ -15,11 +15,12 @@ use super::consumer::sessions::Sessions;
 use super::consumer::{ConsumerGroup, ConsumerState, Draft};
 use super::delete::Deletions;
 use super::names::NAME_MAX;
-use super::offsets::{Offsets, OpenTransactions};
+use super::offsets::{Committer, Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
 use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync};
+use crate::authorizer::Subject;
 use crate::metadata::Image;
 use crate::types::{Monotonic, Now, ProducerId};
 use bytes::Bytes;
@@ -203,8 +204,9 @@ impl GroupShard {
             Request::Sync(ask) => self.sync(now, ask, &mut decision),
             Request::Heartbeat(ask) => self.heartbeat(now, &ask, &mut decision),
             Request::Leave(ask) => self.leave(now, ask, &mut decision),
-            Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, &mut decision),
-            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, &mut decision),
+            Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, None, &mut decision),
+            Request::ConsumerHeartbeatAs(ask, subject) => self.consumer_heartbeat(now, &ask, Some(subject), &mut decision),
+            Request::CommitOffsets(ask) => self.commit_offsets(now, ask, Committer::Consumer, &mut decision),
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
@@ -382,11 +384,11 @@ impl GroupShard {
         }
     }
 
-    fn consumer_heartbeat(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) {
+    fn consumer_heartbeat(&mut self, now: Now, ask: &ConsumerHeartbeat, subject: Option<Subject>, decision: &mut Decision) {
         let before = decision.records.len();
         let result = heartbeat::validate(ask, &self.options.consumer.assignors).and_then(|()| match ask.epoch {
-            0 => self.join_consumers(now, ask, decision),
-            1.. => self.beat(now, ask, decision),
+            0 => self.join_consumers(now, ask, subject, decision),
+            1.. => self.beat(now, ask, subject, decision),
             ..0 => self.leave_consumers(now, ask, decision),
         });
         if result.is_err() {
@@ -398,11 +400,17 @@ impl GroupShard {
     }
 
     /// The group begins with its first member; one without members gives way, whatever its kind was, and one with members turns into one.
-    fn join_consumers(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) -> Result<Beat, ConsumerHeartbeatError> {
+    fn join_consumers(
+        &mut self,
+        now: Now,
+        ask: &ConsumerHeartbeat,
+        subject: Option<Subject>,
+        decision: &mut Decision,
+    ) -> Result<Beat, ConsumerHeartbeatError> {
         let id = &ask.group;
         let group = self.groups.entry(id.clone()).or_default();
         if group.consumer.is_some() {
-            return self.beat(now, ask, decision);
+            return self.beat(now, ask, subject, decision);
         }
         if group.is_of_another_kind() || group.is_share() {
             return Err(ConsumerHeartbeatError::OtherKind(id.clone()));
@@ -420,7 +428,7 @@ impl GroupShard {
             Some(classic) => draft.upgrade(classic),
             None => Ok(()),
         };
-        let beat = upgraded.and_then(|()| draft.heartbeat(ask));
+        let beat = upgraded.and_then(|()| draft.heartbeat(ask, subject));
         match (&beat, &mut group.live) {
             (Ok(_), Some(live)) => live.hand_over(&mut turn),
             (Ok(_), None) => {}
@@ -429,9 +437,15 @@ impl GroupShard {
         beat
     }
 
-    fn beat(&mut self, now: Now, ask: &ConsumerHeartbeat, decision: &mut Decision) -> Result<Beat, ConsumerHeartbeatError> {
+    fn beat(
+        &mut self,
+        now: Now,
+        ask: &ConsumerHeartbeat,
+        subject: Option<Subject>,
+        decision: &mut Decision,
+    ) -> Result<Beat, ConsumerHeartbeatError> {
         self.has_consumers(&ask.group)?;
-        self.with_consumers(now, &ask.group, decision, |draft| draft.heartbeat(ask))
+        self.with_consumers(now, &ask.group, decision, |draft| draft.heartbeat(ask, subject))
             .unwrap_or_else(|| Err(ConsumerHeartbeatError::UnknownGroup(ask.group.clone())))
     }
 

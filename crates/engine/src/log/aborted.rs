@@ -13,6 +13,9 @@ use super::Log;
 use super::producers::{ABORTED_ENTRY, AbortedTransaction};
 use crate::types::Offset;
 
+/// A read ends at this many abort markers. Its response would otherwise list every later abort of the segment.
+const MARKERS_PER_READ: usize = 512;
+
 /// See the head of this file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AbortedTransactions {
@@ -60,6 +63,13 @@ impl AbortedTransactions {
 }
 
 impl Log {
+    /// Lowers `up_to` so that a `read_committed` read from `from` covers a bounded number of aborted transactions.
+    pub fn committed_read_end(&self, from: Offset, up_to: Offset) -> Offset {
+        let ended = self.aborted.all();
+        let last = ended.get(ended.partition_point(|aborted| aborted.last_offset < from).saturating_add(MARKERS_PER_READ - 1));
+        last.map_or(up_to, |last| up_to.min(last.last_offset.plus(1)))
+    }
+
     /// The aborted transactions that a reader may meet who is given a slice from `from` on, by their first offsets; none of them ended before.
     /// They are those of the rest of the segment, below `up_to`: more than the slice has do no harm.
     ///
@@ -123,6 +133,19 @@ mod tests {
             partition.roll(roll);
         }
         partition.write(&appended, &bytes);
+    }
+
+    #[test]
+    fn a_read_covers_a_bounded_number_of_aborts() {
+        let mut partition = Partition::new(LogOptions::DEFAULT);
+        for sequence in 0..600 {
+            put(&mut partition, sequence);
+            abort(&mut partition);
+        }
+        let log = &partition.log;
+        let end = log.committed_read_end(Offset(1), log.end());
+        assert_eq!((end, log.aborted_transactions(Offset(1), end).len()), (Offset(1024), MARKERS_PER_READ));
+        assert_eq!(log.committed_read_end(end, log.end()), log.end());
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::producers::{Marker, ProducerError};
 use super::read::RecentBatch;
 use super::segment::Segment;
 use super::{Effects, Log, time_index};
+use crate::planted::Planted;
 use crate::types::{LeaderEpoch, Now, Offset, Timestamp};
 
 /// Index entries that are kept back at most. Fewer than the entries of an index that stay in memory, so that those which are in
@@ -89,6 +90,20 @@ impl Log {
             return Err(AppendError::Offline);
         }
         self.producers.check(header)?;
+        self.append_unsequenced(now, epoch, batch, header)
+    }
+
+    /// As [`Log::append`], without checking the producer's epoch and sequence. The group coordinator's batches have no sequences.
+    pub fn append_unsequenced(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        batch: &mut [u8],
+        header: &BatchHeader,
+    ) -> Result<Appended, AppendError> {
+        if self.is_offline() {
+            return Err(AppendError::Offline);
+        }
         if u32::try_from(header.size()).is_ok_and(|size| size > self.options.segment_bytes) {
             return Err(AppendError::LargerThanSegment { size: header.size(), limit: self.options.segment_bytes });
         }
@@ -117,10 +132,12 @@ impl Log {
         let header = BatchHeader::parse(batch).expect("the coordinator builds whole batches");
         let placed = BatchHeader { base_offset: self.next.get(), partition_leader_epoch: epoch.get(), ..header };
         let appended = self.place(now, &placed)?;
+        let open = self.open_transaction_of(&placed);
         if let Some(aborted) = self.producers.note_marker(&placed, marker) {
             effects.aborted.push((appended.segment, aborted));
             self.aborted.push(aborted);
         }
+        self.note_ending(open, &placed);
         set_base_offset(batch, placed.base_offset);
         set_leader_epoch(batch, epoch.get());
         Ok(appended)
@@ -148,11 +165,13 @@ impl Log {
         let header = batch.header().unwrap_or_else(|_| legacy_header(batch));
         let mut appended = self.append_as_follower(now, &header)?;
         appended.epoch_began |= self.epochs.observe(LeaderEpoch(header.partition_leader_epoch), appended.base_offset, appended.last_offset);
-        if header.is_control()
-            && let Some(aborted) = self.producers.replay(&header, batch)
-        {
-            effects.aborted.push((appended.segment, aborted));
-            self.aborted.push(aborted);
+        if header.is_control() {
+            let open = self.open_transaction_of(&header);
+            if let Some(aborted) = self.producers.replay(&header, batch).filter(|_| !Planted::FollowerForgetsAborts.is_on()) {
+                effects.aborted.push((appended.segment, aborted));
+                self.aborted.push(aborted);
+            }
+            self.note_ending(open, &header);
         }
         Ok(appended)
     }
@@ -207,7 +226,7 @@ impl Log {
         let opened = if last_offset - self.next > i64::from(i32::MAX) { base_offset } else { self.next };
         let rolled = self.must_roll(now, size, timestamp, last_offset).then(|| self.roll_at(now, opened));
         let epoch_began = self.epochs.assign(LeaderEpoch(header.partition_leader_epoch), base_offset);
-        self.producers.note(header);
+        self.producers.note_at(header, Some(now.monotonic));
         let (segment, position) = (self.active().base, self.active().size);
         let batch = RecentBatch { base_offset, last_offset, segment, position, size };
         let (index, time) = self.index(batch, timestamp);

@@ -20,8 +20,8 @@
 //! - L8: after a failure nothing is taken or given until the log is loaded anew.
 //! - L9: recovery keeps everything up to the first byte that is not sound, and nothing behind it.
 //!
-//! Reading order: this file, `segment`, `append`, `read`, `time_index`, `index`, `producers`, `aborted`, `epochs`, `retain`, `compact`,
-//! `recover`, `resume`, `closed`, `relocate`, `checkpoint`, `own_file`, `options`.
+//! Reading order: this file, `segment`, `append`, `read`, `time_index`, `index`, `producers`, `transactions`, `aborted`, `epochs`, `retain`,
+//! `compact`, `recover`, `resume`, `closed`, `relocate`, `checkpoint`, `own_file`, `options`.
 
 mod aborted;
 pub mod append;
@@ -41,6 +41,7 @@ pub mod retain;
 pub mod segment;
 pub mod space;
 pub mod time_index;
+pub mod transactions;
 
 use std::collections::VecDeque;
 
@@ -108,6 +109,8 @@ pub struct Log {
     epochs: Epochs,
     producers: Producers,
     aborted: AbortedTransactions,
+    /// In the order of their markers.
+    ending: VecDeque<transactions::Ending>,
     start: Offset,
     /// Reserved end: the offset that the next batch gets.
     next: Offset,
@@ -157,6 +160,7 @@ impl Log {
             epochs,
             producers,
             aborted: AbortedTransactions::default(),
+            ending: VecDeque::new(),
             start,
             next: end,
             end,
@@ -208,11 +212,6 @@ impl Log {
     /// Everything below is on disk, segments and all; recovery need not look at it.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
-    }
-
-    /// The last stable offset for this high watermark: no transaction below it is open (rule 27).
-    pub fn last_stable(&self, high_watermark: Offset) -> Offset {
-        self.producers.first_unstable().map_or(high_watermark, |first| first.min(high_watermark))
     }
 
     /// Bytes of all segments, with what is reserved.

@@ -16,7 +16,7 @@
 //!
 //! Source: KIP-98, KIP-360; semantics rules 17–19; observed 9. Invariant: L6.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::batch::control::{ControlType, EndTxnMarker};
 use milena_protocol::batch::header::{BatchHeader, HEADER_SIZE, sequence_after};
@@ -25,7 +25,7 @@ use milena_protocol::hash::crc32c;
 use milena_protocol::wire::Cursor;
 
 use crate::planted::Planted;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use crate::types::{Monotonic, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 /// Batches remembered per producer. Part of the contract with clients, which have at most five in flight.
 pub const BATCHES_REMEMBERED: usize = 5;
@@ -66,6 +66,10 @@ pub struct Producer {
     pub last_timestamp: Timestamp,
     /// First offset of the open transaction.
     pub transaction: Option<Offset>,
+    /// When this process appended the open transaction's first batch. Not stored.
+    pub(super) opened: Option<Monotonic>,
+    /// The newest v1 marker that this process appended as the leader. Not stored.
+    pub(super) same_epoch_marker: Option<Offset>,
     batches: [BatchFacts; BATCHES_REMEMBERED],
     remembered: usize,
 }
@@ -73,7 +77,8 @@ pub struct Producer {
 /// What was remembered once and is forgotten makes no difference.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
-        let Self { epoch, coordinator_epoch, last_timestamp, transaction, batches: _, remembered: _ } = self;
+        let Self { epoch, coordinator_epoch, last_timestamp, transaction, opened: _, same_epoch_marker: _, batches: _, remembered: _ } =
+            self;
         (*epoch, *coordinator_epoch, *last_timestamp, *transaction)
             == (other.epoch, other.coordinator_epoch, other.last_timestamp, other.transaction)
             && self.batches() == other.batches()
@@ -89,6 +94,8 @@ impl Producer {
             coordinator_epoch: -1,
             last_timestamp: Timestamp::NONE,
             transaction: None,
+            opened: None,
+            same_epoch_marker: None,
             batches: [BatchFacts::default(); BATCHES_REMEMBERED],
             remembered: 0,
         }
@@ -221,9 +228,16 @@ impl Marker {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Producers {
     known: BTreeMap<ProducerId, Producer>,
+    /// The open transactions by first offset, so that a fetch finds the oldest without visiting every producer.
+    open: BTreeSet<(Offset, ProducerId)>,
 }
 
 impl Producers {
+    fn of(known: BTreeMap<ProducerId, Producer>) -> Self {
+        let open = known.iter().filter_map(|(id, producer)| Some((producer.transaction?, *id))).collect();
+        Self { known, open }
+    }
+
     pub fn get(&self, producer: ProducerId) -> Option<&Producer> {
         self.known.get(&producer)
     }
@@ -269,6 +283,11 @@ impl Producers {
 
     /// Remembers a batch that was given its place; what [`Producers::check`] says has been heeded, or it comes out of the log itself.
     pub fn note(&mut self, header: &BatchHeader) {
+        self.note_at(header, None);
+    }
+
+    /// As [`Producers::note`]. `now` is `None` during recovery.
+    pub(super) fn note_at(&mut self, header: &BatchHeader, now: Option<Monotonic>) {
         if !header.has_producer_id() || header.is_control() {
             return;
         }
@@ -284,6 +303,14 @@ impl Producers {
         });
         if header.is_transactional() && producer.transaction.is_none() {
             producer.transaction = Some(Offset(header.base_offset));
+            producer.opened = now;
+            self.open.insert((Offset(header.base_offset), ProducerId(header.producer_id)));
+        }
+    }
+
+    pub(super) fn note_same_epoch_marker(&mut self, producer: ProducerId, offset: Offset) {
+        if let Some(producer) = self.known.get_mut(&producer) {
+            producer.same_epoch_marker = Some(offset);
         }
     }
 
@@ -305,6 +332,7 @@ impl Producers {
         producer.coordinator_epoch = marker.coordinator_epoch;
         producer.last_timestamp = Timestamp(header.max_timestamp);
         let first_offset = producer.transaction.take()?;
+        self.open.remove(&(first_offset, id));
         if marker.committed {
             return None;
         }
@@ -315,7 +343,11 @@ impl Producers {
 
     /// First offset of the oldest open transaction.
     pub fn first_unstable(&self) -> Option<Offset> {
-        self.known.values().filter_map(|producer| producer.transaction).min()
+        self.oldest_open().map(|(first_offset, _)| first_offset)
+    }
+
+    pub(super) fn oldest_open(&self) -> Option<(Offset, ProducerId)> {
+        self.open.first().copied()
     }
 
     /// Forgets producers that wrote nothing for `idle_ms` and have no open transaction.
@@ -385,7 +417,7 @@ impl Producers {
             producer.take_batches(&mut fields)?;
             producer.remember(newest);
         }
-        Some(Self { known })
+        Some(Self::of(known))
     }
 
     /// Everything that is known, remembered batches too, as resume points hold it.
@@ -413,11 +445,13 @@ impl Producers {
             producer.take_batches(fields)?;
             known.insert(id, producer);
         }
-        fields.check().is_ok().then_some(Self { known })
+        fields.check().is_ok().then(|| Self::of(known))
     }
 
     /// L6.
     pub fn check_invariants(&self) {
+        let open = self.known.iter().filter_map(|(id, producer)| Some((producer.transaction?, *id)));
+        assert_eq!(self.open, open.collect(), "the index of open transactions matches the producers");
         for (id, producer) in &self.known {
             for (before, after) in producer.batches().iter().zip(producer.batches().iter().skip(1)) {
                 assert!(before.last_offset < after.base_offset(), "L6: producer {id}, {before:?} before {after:?}");

@@ -1,11 +1,11 @@
 //! What the metadata log of a Kafka means here: the facts that our log begins with, or everything that stands against it.
 //!
 //! A node alone takes its Kafka's place, so that its own log is all that was ever agreed: what others hold, and what would be promised
-//! and not kept, is refused. What would be opened that was closed (access control lists) is refused too, not forgotten.
+//! and not kept, is refused. ACLs are refused if this node has no authorizer, because what they protect would be open.
 //!
 //! ```text
-//! carried    topics with their ids and epochs, configs of topics, brokers, groups and client metrics, client quotas,
-//!            SCRAM credentials, the next producer id, the broker's registration, feature levels
+//! carried    topics with their ids and epochs, configs of topics, brokers, groups and client metrics, client quotas, ACLs,
+//!            SCRAM credentials, delegation tokens, the next producer id, the broker's registration, feature levels
 //! lowered    feature levels to what this build serves
 //! dropped    settings that this release does not take (`message.format.version`), each by name; registrations of controllers, eligible leader replicas (the one replica is in sync), unfinished metadata transactions
 //! ```
@@ -52,6 +52,7 @@ const RESERVED_IDS: u8 = 100;
 #[derive(Debug, Clone)]
 pub struct Adoption {
     node: BrokerId,
+    has_authorizer: bool,
     state: State,
     /// As it was before the transaction of the log that is open (KIP-868).
     before: Option<Box<State>>,
@@ -62,8 +63,6 @@ pub struct Adoption {
 #[derive(Debug, Clone, Default)]
 struct State {
     image: Image,
-    acls: BTreeSet<[u8; 16]>,
-    tokens: BTreeSet<String>,
     /// Kafka's number of the state of a migration from ZooKeeper.
     migration: i8,
 }
@@ -156,7 +155,12 @@ impl fmt::Display for Carried {
 impl Adoption {
     /// `node`: who is to go on with the log.
     pub fn new(node: BrokerId) -> Self {
-        Self { node, state: State::default(), before: None, voters: None }
+        Self { node, has_authorizer: false, state: State::default(), before: None, voters: None }
+    }
+
+    /// The node enforces ACLs, so they are carried instead of being an obstacle.
+    pub fn enable_acls(&mut self) {
+        self.has_authorizer = true;
     }
 
     /// What `quorum-state` says of the voters; before any record.
@@ -199,18 +203,6 @@ impl Adoption {
             Wire::BeginTransaction(_) => self.before = Some(Box::new(self.state.clone())),
             Wire::EndTransaction(_) => self.before = None,
             Wire::AbortTransaction(_) => self.undo(),
-            Wire::AccessControlEntry(entry) => {
-                self.state.acls.insert(entry.id.0);
-            }
-            Wire::RemoveAccessControlEntry(entry) => {
-                self.state.acls.remove(&entry.id.0);
-            }
-            Wire::DelegationToken(token) => {
-                self.state.tokens.insert(token.token_id);
-            }
-            Wire::RemoveDelegationToken(token) => {
-                self.state.tokens.remove(&token.token_id);
-            }
             Wire::ZkMigrationState(state) => self.state.migration = state.zk_migration_state,
             // What controllers there are is said by the voters; what may lead is the one replica.
             Wire::RegisterController(_) | Wire::ClearElr(_) => {}
@@ -240,6 +232,7 @@ impl Adoption {
         let mut facts = features(&self.state.image, &mut carried.lowered);
         facts.extend(self.state.image.broker(self.node).map(|broker| Record::RegisterBroker(at_rest(broker))));
         self.topics(layout, &mut facts, &mut carried);
+        facts.extend(self.state.image.acls().iter().map(|(id, acl)| Record::Acl { id, acl: Some(acl.as_ref().clone()) }));
         self.settings(&mut facts, &mut carried);
         let next = self.next_producer_id(now);
         carried.next_producer_id = next.get();
@@ -317,6 +310,7 @@ impl Adoption {
                 value: Some(*value),
             }));
         }
+        facts.extend(image.delegation_tokens().cloned().map(Record::DelegationToken));
         for (user, credential) in image.scram_credentials() {
             carried.credentials += 1;
             facts.push(Record::Scram { user: user.clone(), credential: Some(credential.as_ref().clone()) });
@@ -330,7 +324,7 @@ impl Adoption {
     }
 
     fn obstacles(&self, layout: &Layout) -> Vec<Obstacle> {
-        let State { image, acls, tokens, migration } = &self.state;
+        let State { image, migration } = &self.state;
         let brokers: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != self.node).collect();
         let others = |voters: &BTreeSet<BrokerId>| voters.iter().copied().filter(|id| *id != self.node).collect::<Vec<_>>();
         let voters = self.voters.as_ref().map(others).unwrap_or_default();
@@ -341,8 +335,7 @@ impl Adoption {
         found.extend(matches!(migration, 1 | 2).then_some(Obstacle::Migration));
         found.extend((!voters.is_empty()).then_some(Obstacle::Voters { others: voters }));
         found.extend((!brokers.is_empty()).then_some(Obstacle::Brokers { others: brokers }));
-        found.extend((!acls.is_empty()).then_some(Obstacle::Acls { count: acls.len() }));
-        found.extend((!tokens.is_empty()).then_some(Obstacle::DelegationTokens { count: tokens.len() }));
+        found.extend((!self.has_authorizer && !image.acls().is_empty()).then_some(Obstacle::Acls { count: image.acls().len() }));
         found.extend(tiered(image));
         found.extend(image.topics().find_map(|topic| gap(topic)));
         found.extend(self.replicas_elsewhere());

@@ -32,7 +32,7 @@ pub const SUPPORTED: &[SupportedFeature] = &[
     SupportedFeature { name: "metadata.version", lowest: METADATA_LOWEST, highest: METADATA_VERSION },
     SupportedFeature { name: "share.version", lowest: 0, highest: 0 },
     SupportedFeature { name: "streams.version", lowest: 0, highest: 0 },
-    SupportedFeature { name: "transaction.version", lowest: 0, highest: 0 },
+    SupportedFeature { name: "transaction.version", lowest: 0, highest: 2 },
 ];
 
 /// Levels that are to be in force from now on, all or none.

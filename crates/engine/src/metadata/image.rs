@@ -12,7 +12,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::metadata::record::{
     BrokerChange, BrokerRegistration, DirectoryId, PartitionChange, PartitionRegistration, Record, RecoveryState,
 };
-use crate::metadata::{ConfigKind, ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
+use crate::metadata::{Acls, ConfigKind, ConfigResource, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 /// A registered broker.
@@ -29,9 +29,11 @@ pub struct Image {
     topic_ids: RedBlackTreeMapSync<Arc<str>, TopicId>,
     /// Names behind their likeness, so that a new one is held against all others by one look-up.
     topic_likes: RedBlackTreeSetSync<(String, Arc<str>)>,
+    acls: Acls,
     configs: RedBlackTreeMapSync<ConfigResource, Arc<BTreeMap<String, String>>>,
     client_quotas: RedBlackTreeMapSync<QuotaEntity, Arc<BTreeMap<String, QuotaValue>>>,
     scram: RedBlackTreeMapSync<ScramUser, Arc<ScramCredential>>,
+    tokens: RedBlackTreeMapSync<String, DelegationToken>,
     next_producer_id: ProducerId,
 }
 
@@ -85,9 +87,11 @@ impl Default for Image {
             topics: RedBlackTreeMapSync::new_sync(),
             topic_ids: RedBlackTreeMapSync::new_sync(),
             topic_likes: RedBlackTreeSetSync::new_sync(),
+            acls: Acls::default(),
             configs: RedBlackTreeMapSync::new_sync(),
             client_quotas: RedBlackTreeMapSync::new_sync(),
             scram: RedBlackTreeMapSync::new_sync(),
+            tokens: RedBlackTreeMapSync::new_sync(),
             next_producer_id: ProducerId(0),
         }
     }
@@ -153,6 +157,11 @@ impl Image {
         directories.is_empty() || partition.directory(id).is_none_or(has)
     }
 
+    /// The access control lists.
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
     /// Settings made for `resource`; `None`: none were.
     pub fn configs(&self, resource: &ConfigResource) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(resource)
@@ -173,6 +182,11 @@ impl Image {
         self.client_quotas.get(entity)
     }
 
+    /// Whether any entity has a limit.
+    pub fn has_client_quotas(&self) -> bool {
+        !self.client_quotas.is_empty()
+    }
+
     /// Every entity with limits of its own.
     pub fn all_client_quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &Arc<BTreeMap<String, QuotaValue>>)> {
         self.client_quotas.iter()
@@ -181,6 +195,24 @@ impl Image {
     /// Every credential, by user and mechanism.
     pub fn scram_credentials(&self) -> impl Iterator<Item = (&ScramUser, &Arc<ScramCredential>)> {
         self.scram.iter()
+    }
+
+    pub fn scram_credential(&self, user: &ScramUser) -> Option<&Arc<ScramCredential>> {
+        self.scram.get(user)
+    }
+
+    /// An expired token stays until the controller removes it.
+    pub fn delegation_token(&self, id: &str) -> Option<&DelegationToken> {
+        self.tokens.get(id)
+    }
+
+    /// In the order of their ids.
+    pub fn delegation_tokens(&self) -> impl Iterator<Item = &DelegationToken> {
+        self.tokens.values()
+    }
+
+    pub(super) fn delegation_token_count(&self) -> usize {
+        self.tokens.size()
     }
 
     /// Level in force; 0: none.
@@ -216,11 +248,16 @@ impl Image {
             Record::Partition(partition) => self.add_partition(partition),
             Record::PartitionChange(change) => self.change_partition(change),
             Record::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
+            Record::Acl { id, acl } => self.acls.set(*id, acl.as_ref()),
             Record::Config { resource, name, value } => self.set_config(resource, name, value.as_deref()),
             Record::ClientQuota { entity, key, value } => self.set_quota(entity, key, *value),
             Record::Scram { user, credential: Some(credential) } => self.scram.insert_mut(user.clone(), Arc::new(credential.clone())),
             Record::Scram { user, credential: None } => {
                 self.scram.remove_mut(user);
+            }
+            Record::DelegationToken(token) => self.tokens.insert_mut(token.id.clone(), token.clone()),
+            Record::RemoveDelegationToken { id } => {
+                self.tokens.remove_mut(id);
             }
             Record::FeatureLevel { name, level: 0 } => {
                 self.features.remove_mut(name);
@@ -397,10 +434,13 @@ impl Delta {
                     self.removed.insert(*topic_id, Arc::clone(topic));
                 }
             }
+            // The authorizer reads the image.
+            Record::Acl { .. } => {}
             Record::Config { resource, .. } => {
                 self.configs.insert(resource.clone());
             }
             Record::FeatureLevel { .. } => self.features = true,
+            Record::DelegationToken(_) | Record::RemoveDelegationToken { .. } => {}
             Record::ClientQuota { .. } | Record::Scram { .. } | Record::ProducerIds { .. } | Record::NoOp => {}
         }
         image.apply(record);

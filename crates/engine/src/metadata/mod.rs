@@ -4,8 +4,8 @@
 //! cannot fail. The controller's shell replays what it has proposed at once, so this machine runs ahead of the image that the
 //! other rooms read: that one is applied entry by entry as they are committed.
 //!
-//! Deliberately not here: consensus and the bytes of the log (`broker/controller`), who waits on which connection, access
-//! control lists. Broker sessions, timers and reported log positions are soft state, which a new controller rebuilds from heartbeats.
+//! Deliberately not here: consensus and the bytes of the log (`broker/controller`), who waits on which connection, applying
+//! ACLs (`crate::authorizer`). Broker sessions, timers and reported log positions are soft state, which a new controller rebuilds from heartbeats.
 //!
 //! Invariants, cited by assertions and tests:
 //! - M1: a partition's leader is one of its in-sync replicas, and each of those is one of its replicas.
@@ -16,9 +16,10 @@
 //! - M6: every ISR and ELR member holds all committed records, and no replica is in both.
 //!
 //! Reading order: `record`, `image`, `topics`, `placement`, `more_partitions`, `partitions`, `isr`, `elections`, `reassignments`,
-//! `brokers`, `sessions`, `heartbeats`, `recovery`, `timers`, `directories`, `configs`, `quotas`, `scram`, `features`, `producer_ids`;
+//! `brokers`, `sessions`, `heartbeats`, `recovery`, `timers`, `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `producer_ids`;
 //! apart from all: `adoption`.
 
+mod acls;
 pub mod adoption;
 mod brokers;
 mod configs;
@@ -41,6 +42,7 @@ mod scram;
 mod sessions;
 mod snapshot;
 mod timers;
+mod tokens;
 mod topics;
 
 #[cfg(test)]
@@ -55,6 +57,9 @@ use milena_config::settings::Settings;
 
 use crate::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 
+#[cfg(test)]
+pub(crate) use acls::tests as acl_tests;
+pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME};
 pub use brokers::{RegisterBroker, RegisterBrokerError, Registered, UnregisterBrokerError};
 pub use configs::{AlterConfigs, AlterConfigsError, ConfigChange, ConfigKind, ConfigResource};
 pub use directories::{AssignDirectories, AssignDirectoryError, LoseDirectories};
@@ -76,7 +81,8 @@ pub use record::{
     RecoveryState, SecurityProtocol, decode_entry, encode_entry,
 };
 pub use recovery::LogPosition;
-pub use scram::{ScramCredential, ScramMechanism, ScramUser};
+pub use scram::{NoSuchCredential, ScramCredential, ScramMechanism, ScramUser};
+pub use tokens::{DelegationToken, TokenError, TokenRequest};
 pub(crate) use topics::TOPIC_NAME_MAX;
 pub use topics::{
     AssignmentError, ConfigSetting, CreateTopic, CreateTopicError, CreateTopics, CreateTopicsResult, CreatedTopic, DeleteTopicError,
@@ -90,6 +96,9 @@ pub enum Request {
     CreateTopics(CreateTopics),
     DeleteTopics(DeleteTopics),
     CreatePartitions(CreatePartitions),
+    /// Each ACL with a new random id.
+    CreateAcls(Vec<(AclId, Acl)>),
+    DeleteAcls(Vec<AclFilter>),
     AlterConfigs(AlterConfigs),
     AlterClientQuotas(AlterClientQuotas),
     /// A block of ids for the producers of `broker`.
@@ -119,6 +128,9 @@ pub enum Request {
         broker_epoch: i64,
         loss: ConnectionLoss,
     },
+    /// Sets credentials, or deletes them for `None`.
+    AlterScram(Vec<(ScramUser, Option<ScramCredential>)>),
+    DelegationToken(TokenRequest),
 }
 
 /// What a waiter is told when the decision's records are committed.
@@ -131,6 +143,10 @@ pub enum Reply {
     DeleteTopics(Vec<Result<DeletedTopic, DeleteTopicError>>),
     /// One result per topic.
     CreatePartitions(Vec<GrowTopicResult>),
+    /// One result per ACL, in the order asked.
+    CreateAcls(Vec<Result<(), AclError>>),
+    /// The ACLs that each filter deleted, in the order asked.
+    DeleteAcls(Vec<Result<Vec<Arc<Acl>>, AclError>>),
     /// One result per resource, in the order asked.
     AlterConfigs(Vec<Result<(), AlterConfigsError>>),
     /// One result per entity, in the order asked.
@@ -152,6 +168,9 @@ pub enum Reply {
     /// One result per replica, in the order asked.
     AssignDirectoriesInEpoch(Result<Vec<Result<(), AssignDirectoryError>>, BrokerEpochError>),
     ConnectionLost,
+    /// One result per change, in the order asked.
+    AlterScram(Vec<Result<(), NoSuchCredential>>),
+    DelegationToken(Result<DelegationToken, TokenError>),
 }
 
 /// Facts to append as one entry, and who is to be told what once it is committed.
@@ -219,8 +238,12 @@ impl Metadata {
             Request::CreateTopics(ask) => self.create_topics(&ask),
             Request::DeleteTopics(ask) => self.delete_topics(&ask),
             Request::CreatePartitions(ask) => self.create_partitions(&ask),
+            Request::CreateAcls(acls) => self.create_acls(acls),
+            Request::DeleteAcls(filters) => self.delete_acls(&filters),
             Request::AlterConfigs(ask) => self.alter_configs(&ask),
             Request::AlterClientQuotas(ask) => self.alter_client_quotas(&ask),
+            Request::AlterScram(changes) => self.alter_scram(changes),
+            Request::DelegationToken(ask) => self.delegation_token(now.wall, ask),
             Request::AllocateProducerIds { broker, broker_epoch } => self.allocate_producer_ids(broker, broker_epoch),
             Request::ElectLeaders(ask) => self.elect_leaders(&ask),
             Request::ReassignPartitions(ask) => self.reassign_partitions(&ask),

@@ -1,4 +1,4 @@
-//! How much users, clients and addresses may use: stored and told. Nothing is throttled by it yet.
+//! How much users, clients and addresses may use. `crate::quota` applies the limits.
 //!
 //! An entity is one to two of user, client id and address; a name of `None` stands for whoever has no entity of its own (KIP-546).
 //!

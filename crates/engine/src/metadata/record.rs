@@ -1,12 +1,12 @@
 //! The facts of the metadata log, as types. Their bytes are Kafka's metadata records, see `record/codec`.
 //!
-//! A record of a kind that is not here (access control, delegation tokens, …) comes from a newer Milena or from Kafka:
+//! A record of a kind that is not here comes from a newer Milena or from Kafka:
 //! reading it is an error, because a node that skipped a fact would no longer agree with the others. What becomes of Kafka's own
 //! log is decided in `adoption`.
 
 mod codec;
 
-use crate::metadata::{ConfigResource, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
+use crate::metadata::{Acl, AclId, ConfigResource, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 pub use codec::{EntryError, decode_entry, encode_entry};
@@ -28,6 +28,11 @@ pub enum Record {
     PartitionChange(PartitionChange),
     RemoveTopic {
         topic_id: TopicId,
+    },
+    /// `acl: None` deletes it.
+    Acl {
+        id: AclId,
+        acl: Option<Acl>,
     },
     /// `value: None` takes the setting away.
     Config {
@@ -58,6 +63,11 @@ pub enum Record {
         next: ProducerId,
     },
     NoOp,
+    /// Creates a token, or replaces the one with its id.
+    DelegationToken(DelegationToken),
+    RemoveDelegationToken {
+        id: String,
+    },
 }
 
 /// Identity of a log directory (`directory.id` of its meta.properties).

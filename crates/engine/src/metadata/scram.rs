@@ -1,4 +1,4 @@
-//! Credentials of users for SASL/SCRAM: kept as an adopted cluster has them. Nobody asks for them yet.
+//! The credentials of users for SASL/SCRAM.
 //!
 //! A key is as good as a password to whoever speaks to this cluster: none is ever printed.
 //!
@@ -7,6 +7,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+
+use crate::metadata::{Metadata, Record, Reply};
 
 /// Whose credential, and for which exchange.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,25 @@ pub struct ScramCredential {
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[hidden], {} iterations", self.iterations)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the user has no credential for this mechanism")]
+pub struct NoSuchCredential;
+
+impl Metadata {
+    pub(super) fn alter_scram(&self, changes: Vec<(ScramUser, Option<ScramCredential>)>) -> (Vec<Record>, Reply) {
+        let mut records = Vec::new();
+        let decide = |(user, credential): (ScramUser, Option<ScramCredential>)| {
+            if credential.is_none() && self.image.scram_credential(&user).is_none() {
+                return Err(NoSuchCredential);
+            }
+            records.push(Record::Scram { user, credential });
+            Ok(())
+        };
+        let results = changes.into_iter().map(decide).collect();
+        (records, Reply::AlterScram(results))
     }
 }
 

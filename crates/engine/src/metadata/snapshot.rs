@@ -15,6 +15,7 @@ impl Image {
             let partitions = topic.partitions.iter().map(|(index, partition)| Record::Partition(registration(topic.id, *index, partition)));
             std::iter::once(Record::Topic { name: topic.name.to_string(), topic_id: topic.id }).chain(partitions)
         });
+        let acls = self.acls().iter().map(|(id, acl)| Record::Acl { id, acl: Some(acl.as_ref().clone()) });
         let configs = self.all_configs().flat_map(|(resource, settings)| {
             settings.iter().map(|(name, value)| Record::Config {
                 resource: resource.clone(),
@@ -28,8 +29,9 @@ impl Image {
         let credentials = self
             .scram_credentials()
             .map(|(user, credential)| Record::Scram { user: user.clone(), credential: Some(credential.as_ref().clone()) });
+        let credentials = credentials.chain(self.delegation_tokens().cloned().map(Record::DelegationToken));
         let producer_ids = Record::ProducerIds { broker: BrokerId(-1), broker_epoch: -1, next: self.next_producer_id() };
-        features.chain(brokers).chain(topics).chain(configs).chain(quotas).chain(credentials).chain([producer_ids])
+        features.chain(brokers).chain(topics).chain(acls).chain(configs).chain(quotas).chain(credentials).chain([producer_ids])
     }
 }
 

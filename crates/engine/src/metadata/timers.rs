@@ -1,4 +1,5 @@
-//! What the active controller does when time passes: it ends sessions and holds periodic elections. A lone node has no deadline.
+//! What the active controller does when time passes: it ends sessions, holds periodic elections and removes expired delegation
+//! tokens. A lone node without tokens has no deadline.
 
 use std::time::Duration;
 
@@ -14,11 +15,12 @@ const REBALANCE_MAX: usize = 1000;
 /// The pause after a rebalance that reached [`REBALANCE_MAX`].
 const REBALANCE_PAUSE: Duration = Duration::from_millis(100);
 
-/// When the periodic elections are due; `None`: never.
+/// When the periodic tasks are due; `None`: never.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Schedule {
     rebalance: Option<Monotonic>,
     unclean_election: Option<Monotonic>,
+    token_sweep: Option<Monotonic>,
 }
 
 impl Metadata {
@@ -32,6 +34,7 @@ impl Metadata {
             rebalance: rebalances.then(|| now.monotonic + self.rebalance_interval()),
             // At once, because this controller's static options may allow what the last one's did not.
             unclean_election: Some(now.monotonic),
+            token_sweep: Some(now.monotonic),
         };
     }
 
@@ -39,12 +42,12 @@ impl Metadata {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let periodic =
             [self.schedule.rebalance, self.schedule.unclean_election].into_iter().flatten().filter(|_| self.has_several_brokers());
-        periodic.chain(self.sessions.next_deadline()).min()
+        periodic.chain(self.sessions.next_deadline()).chain(self.next_token_sweep()).min()
     }
 
     /// Returns the records that are due, to be appended as one entry.
     pub fn on_timer(&mut self, now: Now) -> Vec<Record> {
-        let now = now.monotonic;
+        let (wall, now) = (now.wall, now.monotonic);
         let is_due = |deadline: Option<Monotonic>| deadline.is_some_and(|deadline| deadline <= now) && self.has_several_brokers();
         let (rebalances, elects) = (is_due(self.schedule.rebalance), is_due(self.schedule.unclean_election));
         let ended = self.end_sessions(now);
@@ -53,7 +56,7 @@ impl Metadata {
             draft.reconcile(None);
         }
         let moved = if rebalances { rebalance(&mut draft) } else { 0 };
-        let records = draft.records;
+        let mut records = draft.records;
         if rebalances {
             self.schedule.rebalance = Some(now + if moved == REBALANCE_MAX { REBALANCE_PAUSE } else { self.rebalance_interval() });
         }
@@ -61,7 +64,16 @@ impl Metadata {
             let interval_ms = self.options.settings.get(broker::UNCLEAN_LEADER_ELECTION_INTERVAL_MS);
             self.schedule.unclean_election = Some(now + Duration::from_millis(interval_ms.unsigned_abs()));
         }
+        if self.next_token_sweep().is_some_and(|deadline| deadline <= now) {
+            records.extend(self.remove_expired_tokens(wall));
+            let interval_ms = self.options.settings.get(broker::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
+            self.schedule.token_sweep = Some(now + Duration::from_millis(interval_ms.unsigned_abs()));
+        }
         records
+    }
+
+    fn next_token_sweep(&self) -> Option<Monotonic> {
+        self.schedule.token_sweep.filter(|_| self.image.delegation_token_count() > 0)
     }
 
     pub(super) fn session_timeout(&self) -> Duration {

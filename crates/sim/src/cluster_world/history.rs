@@ -10,6 +10,8 @@ pub type Partition = (&'static str, i32);
 /// The topic with `cleanup.policy=compact`.
 pub const COMPACTED_TOPIC: &str = "table";
 pub const PARTITIONS: [Partition; 3] = [("events", 0), ("events", 1), (COMPACTED_TOPIC, 0)];
+/// Written only in transactions. The second is compacted, and every key is unique, so compaction may remove only aborted records.
+pub const TRANSACTIONAL_PARTITIONS: [Partition; 2] = [("ledger", 0), ("accounts", 0)];
 
 /// Identifies a record. Its key and value follow from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,8 +136,61 @@ pub struct CommitRead {
     pub at: Duration,
 }
 
+/// One thing that a transaction writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Write {
+    Record(Partition, RecordId),
+    /// The offset commit of the transaction at this place in [`Transactions::started`].
+    Offset(usize),
+}
+
+impl Write {
+    /// Each transaction has its own group, so that no later commit hides what became of its offset.
+    pub fn group_of(place: usize) -> String {
+        format!("transaction-{place}")
+    }
+}
+
+/// What a producer knows about the end of its transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It never asked to commit.
+    Aborted,
+    /// It asked to commit and got no acknowledgement.
+    Unknown,
+    Committed,
+}
+
+#[derive(Debug, Clone)]
+pub struct Transaction {
+    /// Everything that the producer tried to write. It asks to commit only if all of it was acknowledged.
+    pub writes: Vec<Write>,
+    pub fate: Fate,
+}
+
+/// A record that a `read_committed` consumer received.
+#[derive(Debug, Clone, Copy)]
+pub struct CommittedRead {
+    pub write: Write,
+    pub offset: i64,
+    pub node: i32,
+    pub at: Duration,
+}
+
+#[derive(Debug, Default)]
+pub struct Transactions {
+    pub started: Vec<Transaction>,
+    /// Includes the final read of every in-sync replica.
+    pub reads: Vec<CommittedRead>,
+    /// What the leaders and group coordinators show at the end. `None` if the final read did not complete.
+    pub visible: Option<Vec<Write>>,
+    /// What the final read was still waiting for when its time ran out.
+    pub stuck: Option<String>,
+}
+
 #[derive(Debug, Default)]
 pub struct History {
+    pub transactions: Transactions,
     pub partitions: BTreeMap<Partition, PartitionHistory>,
     pub commit_reads: Vec<CommitRead>,
     /// The log (`topic-index`), leader epoch and leader of every leadership that any node reported.

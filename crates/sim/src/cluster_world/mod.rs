@@ -3,10 +3,12 @@
 //! A run starts the cluster, injects faults for [`FAULT_TIME`] while the clients work, repairs everything, waits for the cluster to
 //! recover, reads the logs back and applies the [checks](crate::check::cluster).
 //!
-//! Not modelled: group membership, transactions, changes of the voter set, several log directories, and races between threads of one node.
+//! Not modelled: group membership, changes of the voter set, several log directories, and races between threads of one node.
 //!
-//! Reading order: `plan`, `faults`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `operator`).
+//! Reading order: `plan`, `faults`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `transactor`,
+//! `committed_reader`, `operator`).
 
+mod committed_reader;
 mod committer;
 mod consumer;
 mod faults;
@@ -16,6 +18,7 @@ mod operator;
 mod plan;
 mod producers;
 mod session;
+mod transactor;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,13 +28,15 @@ use milena_os::entropy::Random;
 use milena_testkit::{TestCluster, simulate, simulation};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
+use self::committed_reader::CommittedReader;
 use self::committer::Committer;
 use self::consumer::Consumer;
 use self::faults::Faults;
-use self::history::{COMPACTED_TOPIC, PARTITIONS};
+use self::history::{COMPACTED_TOPIC, PARTITIONS, TRANSACTIONAL_PARTITIONS};
 use self::plan::{Mode, Plan};
 use self::producers::Producer;
 use self::session::{Session, Shared};
+use self::transactor::{Protocol, TransactionalProducer};
 use crate::check;
 use crate::outcome::Outcome;
 use crate::table::Table;
@@ -55,7 +60,10 @@ async fn run_plan(plan: &Plan, mut random: Random) -> Outcome {
     let index_bytes = plan.index_bytes.to_string();
     let segments = ("segment.index.bytes", index_bytes.as_str());
     cluster.create_topic(PARTITIONS[0].0, 2, 3, &[segments]).await;
-    cluster.create_topic(COMPACTED_TOPIC, 1, 3, &[segments, ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.1")]).await;
+    cluster.create_topic(TRANSACTIONAL_PARTITIONS[0].0, 1, 3, &[segments]).await;
+    for topic in [COMPACTED_TOPIC, TRANSACTIONAL_PARTITIONS[1].0] {
+        cluster.create_topic(topic, 1, 3, &[segments, ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.1")]).await;
+    }
     cluster.network().set_delay(plan.network_delay.clone());
     let shared = Rc::new(Shared {
         os: cluster.os().clone(),
@@ -94,7 +102,12 @@ fn start_clients(shared: &Rc<Shared>, random: &mut Random) -> Vec<Client> {
     let mut clients = vec![
         ("the offset committer".to_owned(), spawn_local(Committer::new(session()).run())),
         ("the operator".to_owned(), spawn_local(operator::run(session()))),
+        ("the read_committed consumer".to_owned(), spawn_local(CommittedReader { session: session() }.run())),
     ];
+    for protocol in [Protocol::V1, Protocol::V2] {
+        clients
+            .push((format!("the transactional {protocol:?} producer"), spawn_local(TransactionalProducer::new(session(), protocol).run())));
+    }
     for partition in PARTITIONS {
         let idempotent = if partition == PARTITIONS[0] { 1..=2 } else { 1..=1 };
         for number in idempotent {
@@ -133,6 +146,9 @@ async fn read_logs(cluster: &TestCluster, shared: &Rc<Shared>, random: &mut Rand
             }
         }
         shared.history.borrow_mut().partition(partition).end = Some(log);
+    }
+    if shared.mode != Mode::Lossy {
+        CommittedReader { session: Session::new(shared, random) }.read_all().await;
     }
     Ok(())
 }

@@ -81,6 +81,8 @@ impl Plan {
             ("metadata.log.max.record.bytes.between.snapshots", &self.snapshot_bytes.to_string()),
             ("controller.quorum.fetch.snapshot.max.bytes", "1000"),
             ("offsets.topic.num.partitions", "2"),
+            ("transaction.state.log.num.partitions", "1"),
+            ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
             ("log.index.interval.bytes", "200"),
             ("log.roll.ms", "4000"),
             ("log.cleaner.backoff.ms", "1000"),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use milena_os::Os;
 use milena_os::entropy::Random;
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::MetadataResponsePartition;
 use milena_testkit::{CallError, Client, Request};
@@ -105,6 +106,13 @@ impl Session {
             }
             self.idle(200).await;
         }
+    }
+
+    /// Asks any one broker, whose answer may be stale.
+    pub(super) async fn find_coordinator(&mut self, request: &FindCoordinatorRequest) -> Option<i32> {
+        let node = self.any_broker();
+        let found = self.call(node, request, 4, METADATA_TIMEOUT).await?.coordinators.pop()?;
+        (found.error_code == 0).then_some(found.node_id)
     }
 
     /// Returns `None` if the connection fails or `timeout` passes.

@@ -91,6 +91,8 @@ impl ClusterBuilder {
             ("controller.quorum.voters", voters.join(",")),
             ("offsets.topic.replication.factor", brokers.clamp(1, 3).to_string()),
             ("offsets.topic.num.partitions", "3".to_owned()),
+            ("transaction.state.log.replication.factor", brokers.clamp(1, 3).to_string()),
+            ("transaction.state.log.num.partitions", "3".to_owned()),
         ];
         let options = defaults.into_iter().map(|(name, value)| (None, name.to_owned(), value)).chain(self.options).collect();
         let mut cluster = TestCluster { os, nodes, options, disk_latency: self.disk_latency, isolated: BTreeSet::new() };

@@ -1,14 +1,18 @@
 //! `milena doctor`: follows the steps that a client takes to reach a cluster, and says which one fails.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use milena_client::wire::LoginError;
 use milena_protocol::ApiKey;
 use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};
+use milena_security::ClientSecurity;
+use milena_security::tls::is_refusal;
 use serde_json::json;
 
 use crate::arguments::{Output, join, plural};
-use crate::connect::DEFAULT_BOOTSTRAP;
+use crate::connect::{Connection, DEFAULT_BOOTSTRAP};
 use crate::context::Context;
 use crate::failure::{Result, rejected, usage};
 use crate::probe::{self, Link, Problem};
@@ -20,13 +24,16 @@ const FIX_ADVERTISED: &str = "Clients connect to the address that a broker adver
 
 /// Check that clients on this machine can reach the cluster, and explain how to fix what fails.
 ///
-/// For each bootstrap address it checks name resolution, the connection, the protocol versions and the metadata. It then does the same
+/// For each bootstrap address it checks name resolution, the connection, TLS, the protocol versions, SASL and the metadata. It then does the same
 /// for the address that each broker advertises. It changes nothing.
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Arguments {
     /// The addresses that your clients are configured with, separated by commas.
     #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_BOOTSTRAP)]
     bootstrap_server: String,
+    /// The properties file of your clients, for its TLS and SASL options.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
     /// How long each step may take.
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
@@ -44,6 +51,7 @@ struct Check {
 
 struct Examination<'a> {
     limit: Duration,
+    security: ClientSecurity,
     checks: Vec<Check>,
     /// Prints each check as it completes.
     context: Option<&'a mut Context>,
@@ -54,8 +62,10 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     if addresses.is_empty() {
         return usage("--bootstrap-server has no address");
     }
+    let security = Connection { bootstrap_server: None, command_config: arguments.command_config }.settings(context, &[])?.security()?;
     let live = (!arguments.output.is_json()).then_some(&mut *context);
-    let mut examination = Examination { limit: Duration::from_millis(arguments.timeout.into()), checks: Vec::new(), context: live };
+    let mut examination =
+        Examination { limit: Duration::from_millis(arguments.timeout.into()), security, checks: Vec::new(), context: live };
     examination.cluster(&addresses).await;
     let checks = examination.checks;
     if arguments.output.is_json() {
@@ -109,13 +119,21 @@ impl Examination<'_> {
         let resolved = self.step(subject, "dns", resolved, fix, |all| join(all.iter().map(|it| it.ip()), ", "))?;
         let stream = probe::connect(&resolved, self.limit).await;
         let stream = self.step(subject, "connect", stream, fix, |it| it.peer_addr().map(|peer| peer.to_string()).unwrap_or_default())?;
-        let link = Link::handshake(stream, self.limit).await.and_then(check_versions);
+        let mut stream = probe::encrypt(stream, address, self.security.tls.as_ref(), self.limit).await;
+        if self.security.tls.is_some() {
+            stream = Ok(self.step(subject, "tls", stream, None, |it| it.tls_parameters().unwrap_or_default())?);
+        }
+        let link = async { Link::handshake(stream?, self.limit).await.and_then(check_versions) }.await;
         let mut link = self.step(subject, "versions", link, None, |it| format!("{} APIs", it.versions.api_keys.len()))?;
+        if let Some(credentials) = self.security.sasl.clone() {
+            let mechanism = credentials.mechanism();
+            self.step(subject, "sasl", link.log_in(credentials).await, None, |()| format!("logged in with {mechanism}"))?;
+        }
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let metadata = link.call(&request, MetadataRequest::HIGHEST).await;
-        if matches!(metadata, Err(Problem::Closed)) && link.versions.api_keys.iter().any(|api| api.api_key == ApiKey::SaslHandshake.code())
-        {
-            let fix = "The listener probably requires SASL, which these tools do not support. Use a PLAINTEXT listener.";
+        let knows_sasl = link.versions.api_keys.iter().any(|api| api.api_key == ApiKey::SaslHandshake.code());
+        if matches!(metadata, Err(Problem::Closed)) && knows_sasl && self.security.sasl.is_none() {
+            let fix = "The listener probably requires SASL. Pass --command-config with security.protocol, sasl.mechanism and credentials.";
             self.record(subject, "metadata", Problem::Closed.to_string(), Some(fix));
             return None;
         }
@@ -182,7 +200,16 @@ fn advice(problem: &Problem) -> &'static str {
         Problem::Closed => {
             "The listener may require TLS, a connection limit may be reached, or a proxy may have no backend. Look at the broker's log."
         }
-        Problem::Tls => "Use a PLAINTEXT listener.",
+        Problem::Tls => "Pass --command-config with security.protocol=SSL or SASL_SSL, and a trust store.",
+        Problem::Handshake(error) if is_refusal(error) => {
+            "The trust store must have the broker's CA, and the broker's certificate must be current and name this host. If the broker \
+             sent an alert, it needs a client certificate that it trusts, or other TLS versions or cipher suites."
+        }
+        Problem::Handshake(_) => "The listener probably does not use TLS. Compare security.protocol with listener.security.protocol.map.",
+        Problem::Credentials(_) => "Check the token endpoint, and the client id and secret.",
+        Problem::Login(LoginError::Mechanism { .. }) => "Set sasl.mechanism to one that the listener offers.",
+        Problem::Login(LoginError::NoSasl) => "Set security.protocol to PLAINTEXT or SSL, or use a SASL listener.",
+        Problem::Login(_) => "Check the credentials. A SCRAM user needs one for this very mechanism. The broker logs the reason.",
         Problem::Http | Problem::Malformed(_) => "The port belongs to another service. Use a port from the broker's `listeners` option.",
         Problem::Unsupported(_) => "This is a controller listener, or a broker older than Kafka 0.11. Use a broker listener.",
     }

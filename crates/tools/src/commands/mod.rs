@@ -2,6 +2,7 @@
 //!
 //! Lines that scripts parse (tables, `Created topic t.`) are Kafka's, character for character. Help, warnings and explanations are not.
 
+pub(crate) mod acls;
 pub(crate) mod api_versions;
 pub(crate) mod client_metrics;
 pub(crate) mod cluster;
@@ -11,6 +12,7 @@ pub(crate) mod console_consumer;
 pub(crate) mod console_producer;
 pub(crate) mod consumer_groups;
 pub(crate) mod consumer_perf;
+pub(crate) mod delegation_tokens;
 pub(crate) mod delete_records;
 pub(crate) mod doctor;
 pub(crate) mod dump_log;
@@ -27,6 +29,8 @@ pub(crate) mod reassign;
 pub(crate) mod replica_verification;
 pub(crate) mod server_start;
 pub(crate) mod server_stop;
+pub(crate) mod streams_reset;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod verifiable_consumer;
 pub(crate) mod verifiable_producer;

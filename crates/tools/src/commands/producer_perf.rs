@@ -17,6 +17,7 @@ use crate::{files, progress};
 /// Random payloads are consecutive pieces of a pool. It is larger than a batch, so compression finds no repetition.
 const POOL_BYTES: usize = 2 << 20;
 const MAX_RECORD_BYTES: i64 = 256 << 20;
+const DEFAULT_TRANSACTION_MS: u64 = 3000;
 
 /// Measure the throughput and latency of producing.
 #[derive(Debug, clap::Parser)]
@@ -60,9 +61,11 @@ pub(crate) struct Arguments {
     producer_config: Option<PathBuf>,
     #[arg(long, hide = true)]
     print_metrics: bool,
-    #[arg(long, hide = true)]
+    /// Send in transactions with this ID.
+    #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    #[arg(long, hide = true)]
+    /// Send in transactions, and commit each after this time. The default is 3000 with a transactional ID.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
     transaction_duration_ms: Option<u64>,
 }
 
@@ -89,13 +92,10 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     if arguments.print_metrics {
         return usage("--print-metrics is not supported: it prints the metrics of the Java client");
     }
-    if arguments.transactional_id.is_some() || arguments.transaction_duration_ms.is_some() {
-        return usage("transactions are not supported");
-    }
     if arguments.warmup_records >= arguments.num_records {
         return usage("--warmup-records must be less than --num-records");
     }
-    let mut payloads = Payloads::new(&arguments)?;
+    let payloads = Payloads::new(&arguments)?;
     let connection = &mut arguments.connection;
     connection.command_config =
         renamed(context, ["--command-config", "--producer.config"], connection.command_config.take(), arguments.producer_config.take())?;
@@ -103,7 +103,16 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let properties = renamed(context, ["--command-property", "--producer-props"], current, old)?;
     let mut settings = connection.settings(context, &properties)?;
     settings.set_default("client.id", "perf-producer-client");
+    settings.set("transactional.id", arguments.transactional_id.as_ref());
+    if arguments.transaction_duration_ms.is_some() {
+        settings.set_default("transactional.id", format!("performance-producer-{:016x}", fastrand::u64(..)));
+    }
+    let duration = Duration::from_millis(arguments.transaction_duration_ms.unwrap_or(DEFAULT_TRANSACTION_MS));
+    let transaction = settings.get("transactional.id").map(|_| duration);
     let producer = Producer::new(settings.configure::<ProducerConfig>(context).await?).map_err(setup)?;
+    if transaction.is_some() {
+        producer.init_transactions().await?;
+    }
     if arguments.warmup_records > 0 {
         outln!(
             context,
@@ -113,18 +122,38 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     }
     // Bounded by the producer's buffer, because the receiver runs whenever the sender yields.
     let (sender, receiver) = mpsc::unbounded_channel();
-    let send = async {
-        let (sender, pace) = (sender, Pace::new(arguments.throughput));
-        for number in 0..arguments.num_records {
-            pace.wait(number).await;
-            let (payload, at) = (payloads.get(number), Instant::now());
-            let delivery = producer.send(ProducerRecord::new(&arguments.topic).value(payload)).await?;
-            // The receiver ends early only with an error, which cancels this future.
-            let _ = sender.send(Sent { at, bytes: payload.len(), delivery });
+    let result = tokio::try_join!(send(&arguments, &producer, payloads, transaction, sender), measure(&arguments, receiver, context));
+    if result.is_err() && transaction.is_some() {
+        // Otherwise the transaction would block readers until it times out. The first error is the one to report.
+        drop(producer.close().await);
+    }
+    result.map(drop)
+}
+
+/// Sends all records, in transactions of the given duration if there is one.
+async fn send(
+    arguments: &Arguments,
+    producer: &Producer,
+    mut payloads: Payloads,
+    transaction: Option<Duration>,
+    sent: mpsc::UnboundedSender<Sent>,
+) -> Result<()> {
+    let (pace, mut began) = (Pace::new(arguments.throughput), None);
+    for number in 0..arguments.num_records {
+        pace.wait(number).await;
+        let (payload, at) = (payloads.get(number), Instant::now());
+        if transaction.is_some() && began.is_none() {
+            producer.begin_transaction()?;
+            began = Some(at);
         }
-        Ok(producer.flush().await?)
-    };
-    tokio::try_join!(send, measure(&arguments, receiver, context)).map(drop)
+        let delivery = producer.send(ProducerRecord::new(&arguments.topic).value(payload)).await?;
+        // The receiver ends early only with an error, which cancels this future.
+        let _ = sent.send(Sent { at, bytes: payload.len(), delivery });
+        if began.take_if(|began| Some(at - *began) >= transaction).is_some() {
+            producer.commit_transaction().await?;
+        }
+    }
+    Ok(if began.is_some() { producer.commit_transaction().await } else { producer.flush().await }?)
 }
 
 async fn measure(arguments: &Arguments, mut records: mpsc::UnboundedReceiver<Sent>, context: &mut Context) -> Result<()> {

@@ -30,6 +30,9 @@ pub(crate) struct Arguments {
     /// Brokers to connect to, separated by commas. `milena` defaults to localhost:9092.
     #[arg(long, value_name = "HOST:PORT", visible_alias = "bootstrap-server")]
     broker_list: Option<String>,
+    /// A properties file with client options.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<std::path::PathBuf>,
     /// A regular expression for the topics.
     #[arg(long, value_name = "REGEX", default_value = ".*")]
     topics_include: String,
@@ -54,11 +57,13 @@ struct Position {
 }
 
 pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<()> {
-    let admin = Connection { bootstrap_server: arguments.broker_list.clone(), command_config: None }.admin(context).await?;
+    let connection = Connection { bootstrap_server: arguments.broker_list.clone(), command_config: arguments.command_config.clone() };
+    let settings = connection.settings(context, &[])?;
+    let (security, admin) = (settings.security()?, settings.admin(context).await?);
     let mut positions = start_positions(&arguments, &admin).await?;
     let mut links = BTreeMap::new();
     for node in admin.describe_cluster().await?.nodes {
-        let link = Link::open(&probe::address(&node.host, node.port), RESPONSE_TIMEOUT).await;
+        let link = Link::open(&probe::address(&node.host, node.port), &security, RESPONSE_TIMEOUT).await;
         links.insert(node.id, link.map_err(|problem| Failure::Rejected(format!("broker {}: {problem}", node.id)))?);
     }
     if let Some(offline) = positions.values().flat_map(|position| &position.replicas).find(|id| !links.contains_key(id)) {

@@ -1,4 +1,4 @@
-//! `kafka-server-start -daemon`. Without that flag, `dispatch` continues with `milena server`.
+//! `-daemon` of `kafka-server-start` and the Connect scripts. Without that flag, `dispatch` continues with the binary's own command.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,16 +11,16 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::files;
 
-/// Starts `words`, a `milena server` command line, in the background. Its log goes to `$LOG_DIR/kafkaServer.out`, as Kafka's does.
-pub(crate) fn daemon(context: &mut Context, words: &[OsString]) -> Result<()> {
+/// Starts `words`, a `milena` command line, in the background. Its log goes to the file `log` in `$LOG_DIR`, as Kafka's does.
+pub(crate) fn daemon(context: &mut Context, words: &[OsString], log: &str) -> Result<()> {
     let directory = std::env::var_os("LOG_DIR").map_or_else(|| PathBuf::from("logs"), PathBuf::from);
-    let path = directory.join("kafkaServer.out");
+    let path = directory.join(log);
     let open = || File::options().create(true).append(true).open(&path).map_err(|error| files::invalid(&path, error));
     fs::create_dir_all(&directory).map_err(|error| files::invalid(&directory, error))?;
     let mut command = Command::new(this_binary()?);
     // In a process group of its own, the terminal's signals do not reach it.
     command.args(&words[1..]).stdin(Stdio::null()).stdout(open()?).stderr(open()?).process_group(0);
-    let broker = command.spawn().map_err(|error| Failure::Setup(format!("cannot start the broker: {error}")))?;
-    context.note(format!("started process {}; its log is {}", broker.id(), path.display()));
+    let process = command.spawn().map_err(|error| Failure::Setup(format!("cannot start the process: {error}")))?;
+    context.note(format!("started process {}; its log is {}", process.id(), path.display()));
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! Maps errors of the group, metadata, configuration and telemetry APIs to Kafka error codes.
+//! Maps errors of the group, metadata, configuration, telemetry and transaction APIs to Kafka error codes.
 
 mod configs;
 mod group;
 mod metadata;
 mod telemetry;
+pub(super) mod transaction;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use milena_engine::metadata::{DirectoryId, Record};
+use milena_engine::metadata::{DirectoryId, Image, Record};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 use milena_protocol::batch::RawBatch;
@@ -15,7 +15,7 @@ use crate::controller::entry;
 use crate::controller::log_file::{self, LogFile};
 use crate::controller::snapshot::{self, Snapshot};
 use crate::controller::state_files::{self, Bootstrap, LogState};
-use crate::controller::types::{Ballot, Facts, Identity, LogId, Membership, RaftEntry, Voter, end_of};
+use crate::controller::types::{Ballot, Facts, Identity, LogId, Membership, RaftEntry, Voter, end_of, place};
 
 const FIRST_TERM: u64 = 1;
 
@@ -85,8 +85,11 @@ pub(crate) fn has_decisions(os: &Os, directory: &Path) -> Result<bool, StoreErro
     }
     let mut decided = os.disk.exists(&folder.join(snapshot::FILE)).map_err(failed)?;
     let visit = |batch: RawBatch<'_>| {
-        decided |= match entry::decode(batch)?.payload {
-            EntryPayload::Normal(facts) => facts.0.iter().any(|fact| !matches!(fact, Record::FeatureLevel { .. })),
+        let entry = entry::decode(batch)?;
+        let is_of_format =
+            |fact: &Record| matches!(fact, Record::FeatureLevel { .. }) || entry.log_id.index == 1 && matches!(fact, Record::Scram { .. });
+        decided |= match &entry.payload {
+            EntryPayload::Normal(facts) => !facts.0.iter().all(is_of_format),
             EntryPayload::Membership(membership) => membership.nodes().count() > 1,
             EntryPayload::Blank => false,
         };
@@ -98,17 +101,35 @@ pub(crate) fn has_decisions(os: &Os, directory: &Path) -> Result<bool, StoreErro
 
 /// The directories that hold partitions of `node`, according to the metadata log in `directory`.
 pub(crate) fn directories_in_use(os: &Os, directory: &Path, node: BrokerId) -> Result<BTreeSet<DirectoryId>, StoreError> {
+    let image = stored_image(os, directory)?;
+    let partitions = image.topics().flat_map(|topic| topic.partitions.values());
+    Ok(partitions.filter_map(|partition| partition.directory(node)).filter(|id| *id != DirectoryId::UNASSIGNED).collect())
+}
+
+/// The image after every entry of the log in `directory`, committed or not. Before the cluster's first decision, it has the credentials
+/// that the format left for it.
+pub(crate) fn stored_image(os: &Os, directory: &Path) -> Result<Image, StoreError> {
     let folder = directory.join(METADATA_FOLDER);
     let failed = |source| StoreError::Io { path: folder.clone(), source };
     let mut state = Snapshot::read(&os.disk, &folder).map_err(failed)?.map(|snapshot| snapshot.state).unwrap_or_default();
     let start = end_of(state.log_id);
     let visit = |batch: RawBatch<'_>| {
-        if let EntryPayload::Normal(facts) = entry::decode(batch)?.payload {
+        let entry = entry::decode(batch)?;
+        if let EntryPayload::Normal(facts) = entry.payload {
             facts.0.iter().for_each(|fact| state.image.apply(fact));
         }
+        state.log_id = Some(entry.log_id);
         Ok(())
     };
     log_file::scan(&os.disk, &folder, start, visit).map_err(failed)?;
-    let partitions = state.image.topics().flat_map(|topic| topic.partitions.values());
-    Ok(partitions.filter_map(|partition| partition.directory(node)).filter(|id| *id != DirectoryId::UNASSIGNED).collect())
+    if let Some((offset, epoch)) = state.log_id.as_ref().map(place).transpose().map_err(failed)?
+        && offset > state.image.offset()
+    {
+        state.image.end_entry(offset, epoch);
+    }
+    if state.image.features().next().is_none() {
+        let log = state_files::read_log_state(&os.disk, &folder)?.unwrap_or_default();
+        log.bootstrap.credentials.iter().for_each(|record| state.image.apply(record));
+    }
+    Ok(state.image)
 }

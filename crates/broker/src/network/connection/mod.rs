@@ -11,10 +11,12 @@
 //! once warm on the produce and fetch path.
 //!
 //! Invariants: C1: replies leave in the order of their requests. C2: staged writes are performed before anything is awaited.
-//! C3: an append turn is never held across an await.
+//! C3: an append turn is never held across an await. C4: a throttled connection begins no request until its throttle time is over.
 
 pub mod head;
+mod login;
 pub mod receive;
+mod sasl;
 mod scope;
 mod scratch;
 
@@ -31,15 +33,18 @@ use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::{DecodeError, EncodeError};
 
 use self::head::{Head, HeadError};
+pub use self::login::AuthenticationError;
 use self::receive::{FrameError, Receive, Room};
 pub(crate) use self::scope::Scope;
-use crate::api::context::{Broker, Context, Facts, ListenerKind};
+use crate::api::access::{Operation, Resource};
+use crate::api::context::{Broker, Caller, Context, Facts, ListenerKind, Principal, RequestInfo};
 use crate::api::produce::NoReply;
 use crate::api::reply::{Output, ReplyHead};
-use crate::api::{self, Handler, fetch, produce};
+use crate::api::{self, fetch, produce};
 use crate::controller::is_quorum_request;
 use crate::replica::partition::turn::Turns;
 use crate::runtime::shutdown::Stopping;
+use crate::runtime::transport::Transport;
 use crate::runtime::waiters::{Registration, Signal};
 
 /// Requests of one connection that may wait for their reply at once (Java clients send five).
@@ -80,12 +85,17 @@ pub enum End {
     UnansweredFailure,
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Authentication(#[from] AuthenticationError),
 }
 
 impl End {
     /// Whether the client did something that an operator may want to see.
     pub fn is_clients_fault(&self) -> bool {
-        matches!(self, Self::Frame(_) | Self::Head(_) | Self::Decode { .. } | Self::NotServed(_) | Self::Stalled { .. })
+        matches!(
+            self,
+            Self::Frame(_) | Self::Head(_) | Self::Decode { .. } | Self::NotServed(_) | Self::Stalled { .. } | Self::Authentication(_)
+        )
     }
 }
 
@@ -126,19 +136,27 @@ enum Stopped {
     Here,
     /// This frame's request is handled alone.
     AtSingle(Range<usize>),
+    /// The next frame is a Produce request that cannot begin until the transaction coordinator has responded.
+    AtVerification(Box<produce::Plan>),
 }
 
 pub(crate) struct Connection {
     broker: Arc<Broker>,
     scope: Scope,
     facts: Facts,
-    stream: Stream,
+    caller: Caller,
+    /// `None` on a listener without SASL.
+    sasl: Option<Box<login::Sasl>>,
+    /// From then on, requests go to `login`.
+    session_ends: Monotonic,
+    stream: Transport,
     signal: Arc<Signal>,
     registration: Registration,
     receive: Receive,
     output: Output,
     ring: VecDeque<Pending>,
     turns: Turns,
+    verifier: produce::Verifier,
     /// What was read last began a Produce: before more is read, the journals must have room.
     produced: bool,
     /// How many Produce requests have begun; `None`: a batch was refused or corrected, which ends sampling.
@@ -167,13 +185,17 @@ impl Connection {
             broker,
             scope,
             facts,
-            stream,
+            caller: Caller::new(Principal::ANONYMOUS),
+            sasl: None,
+            session_ends: login::NEVER,
+            stream: Transport::plain(stream),
             signal,
             registration,
             receive,
             output: Output::default(),
             ring: VecDeque::new(),
             turns,
+            verifier: produce::Verifier::default(),
             produced: false,
             produce_requests: Some(0),
             last_heard,
@@ -225,11 +247,18 @@ impl Connection {
     }
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, End> {
+        if self.broker.cluster.security.is_secured(&self.facts.listener) {
+            Box::pin(self.log_in()).await?;
+        }
         loop {
             // Who always has more to say lets the others of this thread have their turn too.
             tokio::task::coop::consume_budget().await;
             match self.begin_frames()? {
                 Stopped::Here => {}
+                Stopped::AtVerification(plan) => {
+                    self.verify_transaction(*plan).await?;
+                    continue;
+                }
                 Stopped::AtSingle(frame) => {
                     self.handle_single(frame).await?;
                     if self.output.len() < OUTPUT_MAX {
@@ -242,17 +271,32 @@ impl Connection {
                 continue;
             }
             self.send().await?;
-            if !self.may_begin_more() {
+            if self.ring.is_empty() && self.caller.meters().is_muted() {
+                self.wait_while_muted().await?;
+            } else if !self.may_begin_more() {
                 self.wait().await?;
             }
         }
+    }
+
+    /// C4. Nothing is read meanwhile, so only the idle limit ends the connection of a client that is gone.
+    async fn wait_while_muted(&mut self) -> Result<(), End> {
+        let Some(until) = self.caller.meters().unmute() else { return Ok(()) };
+        tokio::select! {
+            biased;
+            _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
+            () = self.broker.os.clock.sleep_until(until.0) => {}
+            () = silence(&self.broker, self.broker.config.connections.max_idle) => return Err(End::Idle),
+        }
+        (self.last_heard, self.just_read) = (self.broker.monotonic(), None);
+        Ok(())
     }
 
     /// Sends what is made. A client that takes nothing is not waited for longer than one that says nothing, and not by a broker that
     /// stops.
     async fn send(&mut self) -> Result<(), End> {
         let Self { broker, scope, output, stream, last_heard, .. } = self;
-        output.send_now(stream)?;
+        output.send_now_on(stream)?;
         if output.is_empty() {
             return Ok(());
         }
@@ -260,7 +304,7 @@ impl Connection {
             let limit = broker.config.connections.max_idle;
             tokio::select! {
                 biased;
-                sent = output.send_piece(stream, broker) => sent?,
+                sent = output.send_piece_on(stream, broker) => sent?,
                 () = last_words(broker, scope.stopping(broker)) => return Err(End::Stopping),
                 () = silence(broker, limit) => return Err(End::Idle),
             }
@@ -271,8 +315,10 @@ impl Connection {
 
     /// Begins every whole frame whose turn it is, then performs the writes that were staged (C2).
     fn begin_frames(&mut self) -> Result<Stopped, End> {
+        let started = self.caller.meters().start_timer(&self.broker);
         let stopped = self.begin_until_stopped();
         self.turns.perform(self.receive.bytes(), &self.broker);
+        self.caller.meters().stop_timer(&self.broker, started);
         stopped
     }
 
@@ -281,10 +327,14 @@ impl Connection {
         scratch.lend_ring(&mut self.ring);
         // One moment for all that one read has brought.
         let now = self.just_read.take().unwrap_or_else(|| self.broker.now());
-        while self.ring.len() < RING_MAX {
+        while self.ring.len() < RING_MAX && !self.caller.meters().is_muted() {
             let Some(range) = self.receive.next_frame()? else { break };
-            if self.scope.kind() == ListenerKind::Controller {
-                return Ok(Stopped::AtSingle(range));
+            if self.scope.kind() == ListenerKind::Controller || now.monotonic >= self.session_ends {
+                if self.ring.is_empty() {
+                    return Ok(Stopped::AtSingle(range));
+                }
+                self.receive.untake(&range);
+                break;
             }
             let frame = &mut self.receive.bytes()[range.clone()];
             let head = Head::parse(frame)?;
@@ -292,10 +342,15 @@ impl Connection {
             let reply = ReplyHead { correlation_id, version, began: now.monotonic };
             let by = self.registration.waiter();
             if key == ApiKey::Produce && !matches!(self.ring.back(), Some(Pending::Fetch(_))) {
+                self.caller.begin_request(&self.broker, head.client_id);
                 let admin = head.client_id == produce::ADMIN_CLIENT;
-                let number = self.produce_requests.unwrap_or(0);
-                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer: &self.facts.peer };
-                let pending = produce::begin(&self.broker, request, &mut scratch.produce, &mut self.turns)
+                if let Some(plan) = self.verifier.plan(&self.broker, &mut self.caller, &self.facts.peer, version, &frame[body..]) {
+                    self.receive.untake(&range);
+                    return Ok(Stopped::AtVerification(plan));
+                }
+                let (number, peer, verified) = (self.produce_requests.unwrap_or(0), &self.facts.peer, self.verifier.take());
+                let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer, verified };
+                let pending = produce::begin(&self.broker, &mut self.caller, request, &mut scratch.produce, &mut self.turns)
                     .map_err(|error| End::Decode { key, version, error })?;
                 self.broker.metrics.requests.count(key, version);
                 self.produced = true;
@@ -305,7 +360,9 @@ impl Connection {
                 self.receive.untake(&range);
                 break;
             } else if key == ApiKey::Fetch {
-                let pending = fetch::begin(&self.broker, reply, &frame[body..], &mut scratch.fetch, by).map_err(|error| End::Decode {
+                self.caller.begin_request(&self.broker, head.client_id);
+                let request = fetch::Request { reply, body: &frame[body..], by, peer: &self.facts.peer };
+                let pending = fetch::begin(&self.broker, &mut self.caller, request, &mut scratch.fetch).map_err(|error| End::Decode {
                     key,
                     version,
                     error,
@@ -319,29 +376,49 @@ impl Connection {
         Ok(Stopped::Here)
     }
 
+    async fn verify_transaction(&mut self, plan: produce::Plan) -> Result<(), End> {
+        self.receive.rest();
+        self.answer_ready()?;
+        self.send().await?;
+        tokio::select! {
+            biased;
+            () = self.verifier.verify(&self.broker, plan) => Ok(()),
+            _ = self.broker.stopping.begun() => Err(End::Stopping),
+        }
+    }
+
     /// Handles a request that is alone: everything before it is answered, nothing after it has begun.
     async fn handle_single(&mut self, range: Range<usize>) -> Result<(), End> {
         // It may wait for long (a JoinGroup until its members are there), and is charged as long; the shared buffer goes back first.
         let frame = self.receive.take_out(range);
         // What is answered already does not wait with it.
         self.send().await?;
-        if self.scope.kind() == ListenerKind::Controller && is_quorum_request(frame.content()) {
-            return self.handle_quorum_request(frame.content()).await;
+        match frame.content() {
+            frame if self.is_for_login(frame) => Box::pin(self.on_login_frame(frame)).await,
+            frame if self.scope.kind() == ListenerKind::Controller && is_quorum_request(frame) => self.handle_quorum_request(frame).await,
+            frame => self.handle_frame(frame).await,
         }
-        let Self { broker, scope, facts, output, last_heard, .. } = self;
-        let head = Head::parse(frame.content())?;
+    }
+
+    async fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
+        let Self { broker, scope, facts, caller, output, last_heard, .. } = self;
+        let head = Head::parse(frame)?;
+        // ApiVersions has no quota, and is served before the login.
+        if head.key != ApiKey::ApiVersions {
+            caller.begin_request(broker, head.client_id);
+        }
         let (key, asked_version) = (head.key, head.version);
-        let Some(Handler::Single(handle)) = api::handler(key, scope.kind()) else { return Err(End::NotServed(key)) };
+        let Some(handle) = api::handler(key, scope.kind()) else { return Err(End::NotServed(key)) };
         // A version of ApiVersions that we do not know is answered in version 0 (rule 1).
         let known = (wire::info(key).accepts.0..=wire::info(key).accepts.1).contains(&asked_version);
         let version = if known { asked_version } else { 0 };
         output.begin_frame(head.correlation_id, wire::response_header_version(key, version));
-        let context = Context { broker, facts, client_id: head.client_id, version: asked_version };
+        let context = Context { request: RequestInfo { broker, facts, client_id: head.client_id, version: asked_version }, caller };
         let began = broker.now().monotonic;
         broker.metrics.requests.count(key, asked_version);
         let handled = tokio::select! {
             biased;
-            handled = handle(&context, &frame.content()[head.body..], output.encoder()) => handled,
+            handled = handle(&context, &frame[head.body..], output.encoder()) => handled,
             // Who waits for others (a group, an acknowledgement) is not waited for by a broker that stops.
             _ = scope.stopping(broker).begun() => return Err(End::Stopping),
         };
@@ -355,7 +432,7 @@ impl Connection {
                 *last_heard = broker.monotonic();
                 let took = *last_heard - began;
                 broker.metrics.request_time.of(key).observe(took);
-                tell_answered(facts, key, asked_version, head.correlation_id, took);
+                tell_answered(facts, caller, key, asked_version, head.correlation_id, took);
                 Ok(())
             }
             Err(api::HandleError::Decode(error)) => Err(End::Decode { key, version, error }),
@@ -364,6 +441,9 @@ impl Connection {
     }
 
     async fn handle_quorum_request(&mut self, frame: &[u8]) -> Result<(), End> {
+        if !self.caller.allows(&self.broker, &self.facts.peer, Operation::ClusterAction, Resource::CLUSTER) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "quorum requests need ClusterAction on the cluster").into());
+        }
         let correlation_id = frame.get(4..).and_then(<[u8]>::first_chunk).ok_or(HeadError::Malformed)?;
         let body = self.output.begin_frame(i32::from_be_bytes(*correlation_id), 0);
         self.broker.cluster.controller.serve_quorum_request(frame, body).await?;
@@ -376,6 +456,7 @@ impl Connection {
     fn answer_ready(&mut self) -> Result<bool, End> {
         let mut scratch = scratch::borrow();
         let now = self.broker.monotonic();
+        let started = self.caller.meters().start_timer(&self.broker);
         let mut answered = false;
         while let Some(pending) = self.ring.front_mut() {
             let ready = pending.is_ready(now);
@@ -395,13 +476,14 @@ impl Connection {
             if let Some(head) = head {
                 let took = now - head.began;
                 self.broker.metrics.request_time.of(key).observe(took);
-                tell_answered(&self.facts, key, head.version, head.correlation_id, took);
+                tell_answered(&self.facts, &self.caller, key, head.version, head.correlation_id, took);
             }
             let finished = match self.ring.pop_front() {
                 Some(Pending::Produce(pending)) => {
                     produce::finish(&self.broker, &self.facts, pending, &mut scratch.produce, &mut self.output)
                 }
-                Some(Pending::Fetch(pending)) => {
+                Some(Pending::Fetch(mut pending)) => {
+                    fetch::apply_quotas(&self.broker, &mut self.caller, &mut pending);
                     fetch::finish(&self.broker, &self.facts, pending, &mut scratch.fetch, &mut self.output, self.registration.waiter())
                         .map_err(NoReply::Encode)
                 }
@@ -413,6 +495,7 @@ impl Connection {
             })?;
         }
         scratch.take_ring_back(&mut self.ring);
+        self.caller.meters().stop_timer(&self.broker, started);
         Ok(answered)
     }
 
@@ -429,7 +512,8 @@ impl Connection {
         if self.scope.stopping(&self.broker).has_begun() {
             return Err(End::Stopping);
         }
-        let may_read = self.may_read();
+        // A throttled client takes no more request memory.
+        let may_read = self.may_read() && (self.receive.is_charged() || !self.caller.meters().is_muted());
         let deadline = self.next_deadline();
         let read = tokio::select! {
             biased;
@@ -554,8 +638,8 @@ impl Connection {
 }
 
 /// The line a request of `log.level=debug`.
-fn tell_answered(facts: &Facts, key: ApiKey, version: i16, correlation_id: i32, took: Duration) {
-    tracing::debug!(peer = %facts.peer, principal = %facts.principal(), api = ?key, version, correlation_id, took_us = took.as_micros(), "request_answered");
+fn tell_answered(facts: &Facts, caller: &Caller, key: ApiKey, version: i16, correlation_id: i32, took: Duration) {
+    tracing::debug!(peer = %facts.peer, principal = %caller.principal(), api = ?key, version, correlation_id, took_us = took.as_micros(), "request_answered");
 }
 
 /// Returns when the broker stops and has waited for the client for `LAST_WORDS_MAX`.

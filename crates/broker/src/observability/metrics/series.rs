@@ -62,6 +62,8 @@ labelled! {
     ByTopic = "topic";
     /// One for each partition.
     ByPartition = "topic, partition";
+    /// One for each partition that has an open transaction.
+    ByTransaction = "topic, partition, producer_id";
     /// One for each log directory.
     ByDirectory = "directory";
     /// One for each type and state of groups.

@@ -1,6 +1,5 @@
 //! A follower's side of replication: its fetch position, and what it does with the leader's response.
 
-use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
@@ -70,33 +69,29 @@ impl Partition {
     }
 
     /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.
-    ///
-    /// Errors: the transaction index could not be written.
     pub(crate) fn copy(
         self: &Arc<Self>,
         broker: &Replicas,
         (now, by): (Now, Waiter),
         (sent, response): (Position, Response<'_>),
         turns: &mut Turns,
-    ) -> io::Result<()> {
-        let Some(mut state) = self.lock_at(sent) else { return Ok(()) };
+    ) {
+        let Some(mut state) = self.lock_at(sent) else { return };
         state.leader_start = (sent.leader_epoch, response.log_start);
-        let mut effects = log::Effects::default();
         if let Some(records) = response.records {
             if records.first < sent.end {
                 // An empty log starts at the leader's log start offset, which may be inside a batch.
                 let truncation = follower::truncate_to(&state.log, records.first);
                 self.queue_truncation(broker, state, truncation);
-                return Ok(());
+                return;
             }
-            self.stage_copies(&mut state, (now, by), (records, response.frame), turns, &mut effects);
+            self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
         }
         state.replica.on_leader_high_watermark(response.high_watermark);
         let mut woken = Vec::new();
         self.on_ends(&mut state, &mut woken);
         drop(state);
         broker.waiters.wake(&woken);
-        if effects.aborted.is_empty() { Ok(()) } else { self.perform(&effects).map(drop) }
     }
 
     fn stage_copies(
@@ -105,14 +100,14 @@ impl Partition {
         (now, by): (Now, Waiter),
         (records, frame): (Fetched<'_>, &[u8]),
         turns: &mut Turns,
-        effects: &mut log::Effects,
     ) {
+        let mut effects = log::Effects::default();
         let bypasses_journal = self.journaled && !records.is_journalable(state.log.reserved_end());
         if bypasses_journal {
             self.unjournaled_end.store(records.end.get(), Ordering::Release);
         }
         for batch in records.batches() {
-            let appended = state.log.append_copy(now, batch, effects).expect("verified batches continue the log, which is in service");
+            let appended = state.log.append_copy(now, batch, &mut effects).expect("verified batches continue the log, which is in service");
             let sync = bypasses_journal || (state.log.flush_is_due() && !self.journaled);
             let (segment, position, counts_at) = (appended.segment, appended.position, appended.last_offset.plus(1));
             let place = Place { segment, position, roll: appended.rolled, epoch_began: appended.epoch_began, sync, counts_at };
@@ -123,6 +118,7 @@ impl Partition {
                 Taken::Anothers => state.turn.queue(place, bytes, None),
             }
         }
+        state.unindexed_aborts.append(&mut effects.aborted);
     }
 
     /// Queues the truncation that `decide` derives from the log, unless the response to `sent` is outdated.

@@ -13,7 +13,8 @@
 //! Where it lies may change while it is served (`moving`): who appends has the turn, who changes files otherwise holds [`Partition::stay`],
 //! readers plan anew where files were taken.
 //!
-//! Reading order: this file, `turn`, `read`, `role`, `leading`, `following`, `truncating`, `committed`, `syncing`, `moving`, `table`, `figures`.
+//! Reading order: this file, `turn`, `read`, `role`, `leading`, `following`, `truncating`, `transactions`, `committed`, `syncing`, `moving`,
+//! `table`, `figures`.
 
 pub(crate) mod committed;
 pub mod figures;
@@ -27,6 +28,7 @@ pub mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod time;
+pub(crate) mod transactions;
 pub(crate) mod truncating;
 pub mod turn;
 
@@ -40,7 +42,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::{ArcSwap, Guard};
 use milena_config::TopicConfig;
 use milena_config::topic_config;
-use milena_engine::log::{self, ClosedLog, Durability, Log, LogOptions, ProducerError, ResumePoint};
+use milena_engine::log::transactions::TransactionError;
+use milena_engine::log::{self, AbortedTransaction, ClosedLog, Durability, Log, LogOptions, ProducerError, ResumePoint};
 use milena_engine::replica::follower::Truncation;
 use milena_engine::replica::leader::{self, Leader, TooFewReplicas, UpTo};
 use milena_engine::replica::state::Replica;
@@ -52,6 +55,7 @@ use milena_protocol::batch::validate::Checked;
 
 use self::moving::{Moving, Stays};
 use self::role::Status;
+use self::transactions::Origin;
 use self::turn::{Place, Turn, Turns};
 use crate::log::PartitionFiles;
 use crate::log::closing::Left;
@@ -127,6 +131,8 @@ struct State {
     /// The fetcher that waits for the last append to become durable.
     awaits_flush: Option<Waiter>,
     turn: Turn,
+    /// The `.txnindex` entries, with their segments, of abort markers that are reserved and not written yet.
+    unindexed_aborts: Vec<(Offset, AbortedTransaction)>,
     appended: figures::Appended,
     /// Used again for every event.
     released: leader::Effects,
@@ -189,6 +195,8 @@ pub(crate) enum LeaderAppendError {
     NotLeader,
     #[error(transparent)]
     Append(#[from] AppendError),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
 }
 
 /// Who must have a batch before it counts.
@@ -256,6 +264,7 @@ impl Partition {
                 truncation: None,
                 awaits_flush: None,
                 turn: Turn::default(),
+                unindexed_aborts: Vec::new(),
                 appended: figures::Appended::default(),
                 released: leader::Effects::default(),
             }),
@@ -314,7 +323,13 @@ impl Partition {
     ///
     /// `incoming.bytes` is patched in place. After this the caller performs `turns` before it awaits anything.
     /// Errors: nothing has changed.
-    pub(crate) fn append(self: &Arc<Self>, now: Now, incoming: Incoming<'_>, turns: &mut Turns) -> Result<Appended, LeaderAppendError> {
+    pub(crate) fn append(
+        self: &Arc<Self>,
+        now: Now,
+        incoming: Incoming<'_>,
+        origin: Origin,
+        turns: &mut Turns,
+    ) -> Result<Appended, LeaderAppendError> {
         let mut state = self.lock().map_err(AppendError::from)?;
         let State { log, replica, turn, appended: counted, .. } = &mut *state;
         if !replica.is_leader() {
@@ -324,7 +339,13 @@ impl Partition {
         if let Acks::All { min_insync_replicas } = incoming.acks {
             leader.accepts_acks_all(min_insync_replicas).map_err(AppendError::from)?;
         }
-        let appended = match log.append(now, leader.epoch(), incoming.bytes, &incoming.checked.header) {
+        let (Origin::Client(verification) | Origin::Coordinator(verification)) = origin;
+        log.check_transaction(leader.epoch(), &incoming.checked.header, verification)?;
+        let appended = match origin {
+            Origin::Client(_) => log.append(now, leader.epoch(), incoming.bytes, &incoming.checked.header),
+            Origin::Coordinator(_) => log.append_unsequenced(now, leader.epoch(), incoming.bytes, &incoming.checked.header),
+        };
+        let appended = match appended {
             Ok(appended) => appended,
             // A repeat is answered like the first time, once its offsets count (rule 17).
             Err(log::AppendError::Producer(ProducerError::Duplicate { base_offset, last_offset, timestamp })) => {
@@ -437,6 +458,7 @@ impl Partition {
         let State { log, replica, released, awaits_flush, .. } = state;
         released.clear();
         replica.on_log(log, released);
+        log.on_high_watermark(replica.high_watermark());
         woken.append(&mut released.wake);
         woken.extend(awaits_flush.take_if(|_| log.acknowledgeable() == log.reserved_end()));
         self.high_watermark.store(replica.high_watermark().get(), Ordering::Release);

@@ -68,7 +68,7 @@ pub(crate) enum WakeOn {
 enum Planned {
     Nothing,
     Diverging(LeaderEpoch, Offset),
-    /// `closed`: the position lies in a segment that will not grow.
+    /// `closed`: the range that is read will not grow.
     Plan {
         search: Search,
         closed: bool,
@@ -168,7 +168,8 @@ fn plan(log: &Log, view: View, ask: Ask, from: Offset) -> Result<Planned, Refusa
         }
     }
     view.check_offset(ask.want.fetch_offset)?;
-    let up_to = view.end(ask.isolation);
+    let visible = view.end(ask.isolation);
+    let up_to = if ask.isolation == Isolation::ReadCommitted { log.committed_read_end(from, visible) } else { visible };
     if from >= up_to || (ask.max_bytes == 0 && !ask.one_at_least) {
         return Ok(Planned::Nothing);
     }
@@ -179,5 +180,5 @@ fn plan(log: &Log, view: View, ask: Ask, from: Offset) -> Result<Planned, Refusa
         Isolation::ReadCommitted => log.aborted_transactions(from, up_to),
         Isolation::ReadUncommitted | Isolation::Replica => Vec::new(),
     };
-    Ok(Planned::Plan { search, closed: log.is_in_older_segment(from), aborted })
+    Ok(Planned::Plan { search, closed: up_to < visible || log.is_in_older_segment(from), aborted })
 }

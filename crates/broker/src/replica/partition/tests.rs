@@ -5,12 +5,14 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
 use milena_engine::log::FileKind;
+use milena_engine::log::transactions::Verification;
 use milena_os::Os;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 
 use super::*;
 use crate::api::context::Broker;
 use crate::cluster::forward::Patience;
+use crate::replica::partition::transactions::Origin;
 use crate::runtime::waiters::Signal;
 use crate::server::{self, Server};
 
@@ -69,7 +71,7 @@ pub(crate) fn append_with(
     };
     let acks = Acks::All { min_insync_replicas: 1 };
     let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by };
-    partition.append(broker.now(), incoming, turns).expect("appended")
+    partition.append(broker.now(), incoming, Origin::Client(Verification::None), turns).expect("appended")
 }
 
 #[tokio::test]

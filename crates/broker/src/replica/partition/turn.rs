@@ -328,12 +328,19 @@ impl Partition {
 
     /// Counts what was written. Returns what queued meanwhile, for which the turn is kept; `None`: it is free, or another's.
     fn count(&self, broker: &Replicas, written: Written, effects: &mut Effects, woken: &mut Vec<Waiter>) -> io::Result<Option<Queue>> {
-        if written.sync {
-            self.sync(broker, effects)?;
-        }
-        effects.clear();
         {
             let mut state = self.lock().map_err(io::Error::other)?;
+            // Indexed before the log end passes their markers, so that every fsync that covers a marker covers its entry.
+            let aborts = state.take_unindexed_aborts(written.up_to);
+            if written.sync || !aborts.is_empty() {
+                drop(state);
+                self.index_aborts(broker, aborts)?;
+                if written.sync {
+                    self.sync(broker, effects)?;
+                }
+                state = self.lock().map_err(io::Error::other)?;
+            }
+            effects.clear();
             state.log.on_written(written.up_to, effects);
             if written.sync {
                 state.log.on_records_flushed(written.up_to);

@@ -8,7 +8,7 @@
 //!
 //! Not here: counting (`metrics` and who does something), serving the text (`metrics_listener`).
 //!
-//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`.
+//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`, `transactions`.
 
 mod cluster;
 mod groups;
@@ -16,6 +16,7 @@ mod lags;
 mod remote;
 mod replication;
 mod topics;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -140,6 +141,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     metrics.request_memory_limit.set(broker.admission.total());
     metrics.fetch_sessions.set_count(broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).len());
     let image = broker.image();
+    metrics.acls.set_count(image.acls().len());
     metrics.metadata_topics.set_count(image.topics().count());
     metrics.metadata_applied_offset.set(image.offset().get());
     broker.cluster.controller.report(metrics);
@@ -148,7 +150,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     let topics_left_out = topics::look(broker, limits, &mut directories);
     directories.tell(broker);
     let groups_left_out = groups::look(broker, limits, lags);
-    metrics.left_out.set_count(topics_left_out + groups_left_out);
+    metrics.left_out.set_count(topics_left_out + groups_left_out + transactions::report(broker));
     metrics.scrape_time.observe(broker.now().monotonic - began);
     metrics.text()
 }

@@ -42,7 +42,7 @@ pub(super) async fn ask(broker: &Arc<Broker>, committed: BTreeSet<Place>, previo
     let mut asking = JoinSet::new();
     for (leader, places) in by_leader {
         let Some(address) = broker.cluster.peer_address(&image, leader) else { continue };
-        let peer = Peer::new(broker.os.clone(), address, "group-lag");
+        let peer = Peer::new(broker.cluster.security.to_brokers(), address, "group-lag");
         let (mut leader, previous) =
             (Leader { broker: Arc::clone(broker), image: Arc::clone(&image), peer, deadline }, Arc::clone(&previous));
         asking.spawn(async move { leader.ask(&places, &previous).await });

@@ -83,12 +83,13 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> AdoptError {
 
 /// Takes the node's directories over if a Kafka left them, or ends what an earlier start has begun; does nothing to directories of ours.
 ///
-/// `places`: formatted ones, whose locks are held, with that of the metadata log among them at `metadata`. Ids that were missing are
+/// `places`: formatted ones, whose locks are held, with that of the metadata log among them. Ids that were missing are
 /// there afterwards.
-pub(crate) fn take_over(os: &Os, node: BrokerId, metadata: &Path, places: &mut [Place]) -> Result<(), AdoptError> {
+pub(crate) fn take_over(os: &Os, config: &BrokerConfig, places: &mut [Place]) -> Result<(), AdoptError> {
+    let metadata = &config.metadata_log_dir;
     match whose(&os.disk, metadata)? {
         Whose::Ours => keep(&os.disk, metadata),
-        Whose::Kafkas => adopt(os, node, metadata, places),
+        Whose::Kafkas => adopt(os, config, places),
         Whose::Between => {
             let failed = failed(metadata);
             os.disk.rename(&metadata.join(PREPARED), &metadata.join(METADATA_FOLDER)).map_err(&failed)?;
@@ -120,7 +121,7 @@ fn look(os: &Os, config: &BrokerConfig) -> Result<Carried, HomeError> {
             places.push(Place { path: path.clone(), id: meta.directory_id });
         }
     }
-    Ok(examine(os, node, &config.metadata_log_dir, &with_ids(os, &places))?.carried)
+    Ok(examine(os, config, &with_ids(os, &places))?.carried)
 }
 
 /// Who has written the metadata log in the directory `metadata`.
@@ -143,10 +144,11 @@ fn keep(disk: &Disk, metadata: &Path) -> Result<(), AdoptError> {
     Ok(())
 }
 
-fn adopt(os: &Os, node: BrokerId, metadata: &Path, places: &mut [Place]) -> Result<(), AdoptError> {
+fn adopt(os: &Os, config: &BrokerConfig, places: &mut [Place]) -> Result<(), AdoptError> {
+    let (node, metadata) = (BrokerId(config.node_id), config.metadata_log_dir.as_path());
     let io = failed(metadata);
     let known = with_ids(os, places);
-    let Adopted { facts, carried } = examine(os, node, metadata, &known)?;
+    let Adopted { facts, carried } = examine(os, config, &known)?;
     for (place, (_, id)) in places.iter_mut().zip(&known) {
         if place.id.is_none() {
             lifecycle::add_directory_id(&os.disk, &place.path, *id).map_err(failed(&place.path))?;
@@ -159,7 +161,7 @@ fn adopt(os: &Os, node: BrokerId, metadata: &Path, places: &mut [Place]) -> Resu
     store::write_new(os, &metadata.join(PREPARED), voter, id, &decisions)?;
     put_in_place(&os.disk, metadata).map_err(&io)?;
     keep(&os.disk, metadata)?;
-    tell(metadata, &carried);
+    tell(metadata, &carried, facts.iter().filter(|fact| matches!(fact, Record::Acl { .. })).count());
     Ok(())
 }
 
@@ -184,12 +186,15 @@ fn put_in_place(disk: &Disk, metadata: &Path) -> io::Result<()> {
 }
 
 /// Reads and checks everything; changes nothing.
-fn examine(os: &Os, node: BrokerId, metadata: &Path, places: &[(PathBuf, DirectoryId)]) -> Result<Adopted, AdoptError> {
-    let disk = &os.disk;
+fn examine(os: &Os, config: &BrokerConfig, places: &[(PathBuf, DirectoryId)]) -> Result<Adopted, AdoptError> {
+    let (disk, metadata) = (&os.disk, config.metadata_log_dir.as_path());
     if disk.exists(&metadata.join(KEPT)).map_err(failed(metadata))? {
         return Err(AdoptError::InTheWay { path: metadata.to_owned() });
     }
-    let mut adoption = Adoption::new(node);
+    let mut adoption = Adoption::new(BrokerId(config.node_id));
+    if config.authorizer().is_some() {
+        adoption.enable_acls();
+    }
     kafka_log::read(disk, metadata, &metadata.join(METADATA_FOLDER), &mut adoption)?;
     let found = layout::scan(disk, places)?;
     if !adoption.has_begun() && !found.folders.is_empty() {
@@ -213,12 +218,13 @@ fn with_ids(os: &Os, places: &[Place]) -> Vec<(PathBuf, DirectoryId)> {
     places.iter().map(|place| (place.path.clone(), id(place))).collect()
 }
 
-fn tell(metadata: &Path, carried: &Carried) {
+fn tell(metadata: &Path, carried: &Carried, acls: usize) {
     tracing::info!(
         directory = %metadata.display(),
         topics = carried.topics,
         partitions = carried.partitions,
         configured = carried.configured,
+        acls,
         quotas = carried.quotas,
         credentials = carried.credentials,
         metadata_version = carried.metadata_version,

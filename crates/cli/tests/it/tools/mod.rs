@@ -9,6 +9,8 @@ mod interruptions;
 mod json;
 mod links;
 mod records;
+mod streams_reset;
+mod transactions;
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};

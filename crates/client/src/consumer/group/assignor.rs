@@ -75,23 +75,11 @@ impl Assignor {
             Self::Sticky => (previous.generation >= 0).then(|| encode_claim(previous)),
             Self::CooperativeSticky => Some(Bytes::copy_from_slice(&previous.generation.to_be_bytes())),
         };
-        let owned =
-            grouped(owned).into_iter().map(|(topic, partitions)| consumer_protocol_subscription::TopicPartition { topic, partitions });
-        let subscription = ConsumerProtocolSubscription {
-            topics: topics.to_vec(),
-            user_data,
-            owned_partitions: owned.collect(),
-            generation_id: previous.generation,
-            rack_id: rack.map(str::to_owned),
-        };
-        let mut out = Encoder::new();
-        subscription.encode_framed(&mut out, VERSION).map_err(Error::encode)?;
-        Ok(out.buf.into())
+        encode_subscription(topics, owned, previous.generation, rack, user_data)
     }
 
     pub(super) fn decode_member(self, member: &JoinGroupResponseMember) -> Result<Member> {
-        let subscription = decode(&member.metadata, ConsumerProtocolSubscription::decode)
-            .map_err(|error| malformed(&format!("subscription of member {}", member.member_id), error))?;
+        let subscription = decode_subscription(member)?;
         let user_data = subscription.user_data.unwrap_or_default();
         let claim = if self == Self::Sticky {
             decode_claim(&user_data).unwrap_or_default()
@@ -110,23 +98,49 @@ impl Assignor {
     }
 }
 
-pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>) -> Result<Bytes> {
+pub(super) fn encode_subscription(
+    topics: &[String],
+    owned: &BTreeSet<TopicPartition>,
+    generation_id: i32,
+    rack: Option<&str>,
+    user_data: Option<Bytes>,
+) -> Result<Bytes> {
+    let owned = grouped(owned).into_iter().map(|(topic, partitions)| consumer_protocol_subscription::TopicPartition { topic, partitions });
+    let subscription = ConsumerProtocolSubscription {
+        topics: topics.to_vec(),
+        user_data,
+        owned_partitions: owned.collect(),
+        generation_id,
+        rack_id: rack.map(str::to_owned),
+    };
+    let mut out = Encoder::new();
+    subscription.encode_framed(&mut out, VERSION).map_err(Error::encode)?;
+    Ok(out.buf.into())
+}
+
+pub(super) fn decode_subscription(member: &JoinGroupResponseMember) -> Result<ConsumerProtocolSubscription> {
+    decode(&member.metadata, ConsumerProtocolSubscription::decode)
+        .map_err(|error| malformed(&format!("subscription of member {}", member.member_id), error))
+}
+
+pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>, user_data: Option<Bytes>) -> Result<Bytes> {
     let topics =
         grouped(partitions).into_iter().map(|(topic, partitions)| consumer_protocol_assignment::TopicPartition { topic, partitions });
     let mut out = Encoder::new();
-    ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None }
+    ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data }
         .encode_framed(&mut out, VERSION)
         .map_err(Error::encode)?;
     Ok(out.buf.into())
 }
 
-/// The coordinator sends no bytes to a member that the leader left out.
-pub(super) fn decode_assignment(bytes: &[u8]) -> Result<BTreeSet<TopicPartition>> {
+/// The partitions and the user data. The coordinator sends no bytes to a member that the leader left out.
+pub(super) fn decode_assignment(bytes: &[u8]) -> Result<(BTreeSet<TopicPartition>, Bytes)> {
     if bytes.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(Default::default());
     }
     let assignment = decode(bytes, ConsumerProtocolAssignment::decode).map_err(|error| malformed("assignment", error))?;
-    Ok(flattened(assignment.assigned_partitions.into_iter().map(|topic| (topic.topic, topic.partitions))))
+    let partitions = flattened(assignment.assigned_partitions.into_iter().map(|topic| (topic.topic, topic.partitions)));
+    Ok((partitions, assignment.user_data.unwrap_or_default()))
 }
 
 fn range(members: &[Member], counts: &PartitionCounts) -> Vec<BTreeSet<TopicPartition>> {

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::assignor::{self, Claim, Member, PartitionCounts};
+use super::custom::{self, MemberAssignment};
 use super::{End, Group, Subscription};
 use crate::backoff::deadline_after;
 use crate::cluster::{Lane, Metadata, Route};
@@ -61,6 +62,7 @@ impl Classic {
                     biased;
                     () = std::future::ready(()), if rejoin => {}
                     () = rebalancing.notified() => {}
+                    () = group.shared.rebalance_requested.notified() => {}
                     () = group.subscription_change(&generation.subscription) => {}
                     () = metadata_change(group, &generation) => {}
                 }
@@ -142,7 +144,10 @@ impl Classic {
         };
         let synced = cluster.attempt(&route, |_| Ok(request)).await?;
         Error::check(synced.error_code, None)?;
-        let assignment = assignor::decode_assignment(&synced.assignment)?;
+        let (assignment, user_data) = assignor::decode_assignment(&synced.assignment)?;
+        if let Some(own) = &config.custom_assignor {
+            own.on_assignment(&user_data);
+        }
         self.previous = Claim { partitions: assignment.clone(), generation: joined.generation_id };
         Ok(Generation { id: joined.generation_id, assignment, subscription, topics, counts, has_missing_topics })
     }
@@ -153,6 +158,14 @@ impl Classic {
             let metadata = assignor.encode_subscription(topics, &owned, &self.previous, config.rack.as_deref())?;
             Ok(JoinGroupRequestProtocol { name: assignor.name().into(), metadata, ..Default::default() })
         };
+        let protocols = match &config.custom_assignor {
+            Some(own) => {
+                let (generation, user_data) = (self.previous.generation, Some(own.user_data().into()));
+                let metadata = assignor::encode_subscription(topics, &owned, generation, config.rack.as_deref(), user_data)?;
+                vec![JoinGroupRequestProtocol { name: own.name().into(), metadata, ..Default::default() }]
+            }
+            None => config.assignor_list().iter().map(protocol).collect::<Result<_>>()?,
+        };
         Ok(JoinGroupRequest {
             group_id: group.id.clone(),
             session_timeout_ms: wire_millis(config.session_timeout()),
@@ -160,7 +173,7 @@ impl Classic {
             member_id: self.member_id.clone(),
             group_instance_id: config.instance_id.clone(),
             protocol_type: PROTOCOL_TYPE.into(),
-            protocols: config.assignor_list().iter().map(protocol).collect::<Result<_>>()?,
+            protocols,
             ..Default::default()
         })
     }
@@ -196,18 +209,25 @@ async fn lead(
     subscription: &Subscription,
     joined: &JoinGroupResponse,
 ) -> Result<(Vec<SyncGroupRequestAssignment>, PartitionCounts)> {
+    let config = &group.shared.config;
     let chosen = joined.protocol_name.as_deref().unwrap_or_default();
-    let assignor = group.shared.config.assignor_list().iter().find(|assignor| assignor.name() == chosen);
+    let assignor = config.assignor_list().iter().find(|assignor| config.custom_assignor.is_some() || assignor.name() == chosen);
     let assignor =
         assignor.ok_or_else(|| Error::new(ErrorKind::Protocol, format!("the coordinator chose the unknown assignor `{chosen}`")))?;
     let members = joined.members.iter().map(|member| assignor.decode_member(member)).collect::<Result<Vec<Member>>>()?;
     let topics: BTreeSet<String> = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
     let topics: Vec<String> = topics.into_iter().collect();
     let counts = partition_counts(&topics, &*group.metadata(subscription, &topics).await?);
-    // A static leader that returns to a stable group only needs to know what to watch (KIP-814).
-    let assigned = if joined.skip_assignment { BTreeMap::new() } else { assignor.assign(members, &counts) };
-    let encode = |(member_id, partitions)| {
-        Ok(SyncGroupRequestAssignment { member_id, assignment: assignor::encode_assignment(&partitions)?, ..Default::default() })
+    let plain = |(member_id, partitions)| (member_id, MemberAssignment { partitions, user_data: None });
+    let assigned = match &config.custom_assignor {
+        // A static leader that returns to a stable group only needs to know what to watch (KIP-814).
+        _ if joined.skip_assignment => BTreeMap::new(),
+        Some(own) => own.assign(&joined.members.iter().map(custom::decode_member).collect::<Result<Vec<_>>>()?, &counts),
+        None => assignor.assign(members, &counts).into_iter().map(plain).collect(),
+    };
+    let encode = |(member_id, MemberAssignment { partitions, user_data })| {
+        let assignment = assignor::encode_assignment(&partitions, user_data.map(Into::into))?;
+        Ok(SyncGroupRequestAssignment { member_id, assignment, ..Default::default() })
     };
     Ok((assigned.into_iter().map(encode).collect::<Result<_>>()?, counts))
 }

@@ -3,10 +3,11 @@
 //! A protocol's `participate` runs for one membership and returns why it ended. The task then reports the partitions as lost and joins
 //! again after the application's next poll.
 //!
-//! Reading order: this file, `classic` with `assignor` and `sticky`, `incremental` (KIP-848).
+//! Reading order: this file, `classic` with `assignor`, `sticky` and `custom`, `incremental` (KIP-848).
 
 mod assignor;
 mod classic;
+mod custom;
 mod incremental;
 mod sticky;
 
@@ -20,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::classic::Classic;
+pub use self::custom::{AssignorMember, CustomAssignor, MemberAssignment};
 use self::incremental::Incremental;
 use super::rebalance::Notice;
 use super::state::Membership;
@@ -211,7 +213,9 @@ impl Group {
     }
 
     fn set_member(&self, id: &str, generation: i32) {
-        lock(&self.shared.state).membership = Membership::Member { id: id.to_owned(), generation };
+        let mut state = lock(&self.shared.state);
+        state.membership = Membership::Member { id: id.to_owned(), generation };
+        state.last_member = Some((id.to_owned(), generation));
     }
 
     /// Adds `partitions`, and starts reading them after the application's callback.
@@ -271,6 +275,7 @@ impl Group {
     fn lose_all(&self) -> Vec<TopicPartition> {
         let mut state = lock(&self.shared.state);
         let lost = state.partitions.keys().cloned().collect();
+        state.lost_positions = state.positions(|_, _| true);
         state.retain(|_| false);
         (state.membership, state.notice) = (Membership::Lost, None);
         lost

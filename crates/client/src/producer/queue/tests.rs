@@ -1,7 +1,5 @@
 //! Runs a queue against a model of a broker's sequence checks, with random faults.
 
-use std::time::Duration;
-
 use tokio::sync::Semaphore;
 
 use super::*;
@@ -81,12 +79,13 @@ impl World {
 
 #[tokio::test]
 async fn acknowledged_batches_are_stored_once_and_in_order() {
+    let config = ProducerConfig::new("a:1").set("retry.backoff.ms", "0").unwrap().validated().unwrap();
     for seed in 0..1000 {
         let mut world = World {
             random: fastrand::Rng::with_seed(seed),
-            config: ProducerConfig::new("a:1").validated().unwrap(),
+            config: config.clone(),
             builders: Builders::new(100),
-            queue: Queue::new(TopicPartition::new("t", 0), Backoff::new(Duration::ZERO, Duration::ZERO)),
+            queue: Queue::new(TopicPartition::new("t", 0), &config),
             identity: None,
             producer_ids: 0,
             in_flight: VecDeque::new(),

@@ -3,6 +3,7 @@
 use regex::Regex;
 
 use super::{ConsumerGroup, sessions::Sessions};
+use crate::authorizer::Subject;
 use crate::group::records::{ConsumerFact, Record};
 use crate::group::turn::Turn;
 use crate::metadata::Image;
@@ -14,11 +15,13 @@ pub(in crate::group) struct Draft<'a, 't> {
     pub(in crate::group) turn: &'a mut Turn<'t>,
     /// The pattern that the request brings, compiled once.
     pub(super) brought: Option<(String, Regex)>,
+    /// The client of the request, if ACLs restrict it.
+    pub(super) subject: Option<Subject>,
 }
 
 impl<'a, 't> Draft<'a, 't> {
     pub(in crate::group) fn new(group: ConsumerGroup, sessions: &'a mut Sessions, image: &'a Image, turn: &'a mut Turn<'t>) -> Self {
-        Self { group, sessions, image, turn, brought: None }
+        Self { group, sessions, image, turn, brought: None, subject: None }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::member::{self, AWAY, Assignment, Current, Member, Profile, Reconciliation};
 use super::reconcile::Step;
 use super::{Draft, regex, target};
+use crate::authorizer::Subject;
 use crate::group::cause::Cause;
 use crate::group::names::NAME_MAX;
 use crate::group::records::ConsumerFact;
@@ -103,7 +104,12 @@ pub(in crate::group) fn validate(ask: &ConsumerHeartbeat, offered: &[String]) ->
 }
 
 impl Draft<'_, '_> {
-    pub(in crate::group) fn heartbeat(&mut self, ask: &ConsumerHeartbeat) -> Result<Beat, ConsumerHeartbeatError> {
+    pub(in crate::group) fn heartbeat(
+        &mut self,
+        ask: &ConsumerHeartbeat,
+        subject: Option<Subject>,
+    ) -> Result<Beat, ConsumerHeartbeatError> {
+        self.subject = subject;
         let settings = self.turn.options.consumer.of(self.image, self.turn.id);
         self.refuse_if_full(&ask.member)?;
         self.refuse_bad_regex(ask)?;
@@ -239,10 +245,12 @@ impl Draft<'_, '_> {
         if new_regex {
             self.drop_regex_of(id);
         }
+        // A classic member has no pattern, and its request brings no subject by which to resolve those of others.
+        let resolves = !profile.is_classic();
         if was != Some(&profile) {
             self.fact(ConsumerFact::Member(id.clone(), Some(profile)));
         }
-        let resolved_anew = self.resolve_regexes(new_regex);
+        let resolved_anew = resolves && self.resolve_regexes(new_regex);
         // A new pattern counts whatever it stands for: what the one before stood for is not read any more.
         new_topics || new_regex || resolved_anew
     }

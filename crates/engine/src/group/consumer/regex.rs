@@ -5,14 +5,17 @@
 //! refused by name below, or is accepted by one of them only.
 //!
 //! A pattern is resolved at the heartbeat that brings it, and again when topics have come or gone, though not more often than every
-//! 10 s, and every `group.consumer.regex.refresh.interval.ms` in any case.
+//! 10 s, and every `group.consumer.regex.refresh.interval.ms` in any case. It matches only the topics that the client of that heartbeat
+//! may describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_protocol::enums::AclOperation;
 use regex::{Regex, RegexBuilder};
 
 use super::{ConsumerGroup, Draft};
+use crate::authorizer::{Resource, Subject};
 use crate::group::records::ConsumerFact;
 use crate::group::{MemberId, TopicName};
 use crate::metadata::Image;
@@ -42,7 +45,7 @@ pub struct Resolved {
 /// The pattern, to be held against whole names.
 ///
 /// Errors: in words, what is wrong with it.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     let pattern = &without_quotes(pattern);
     foreign_syntax(pattern)?;
     let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(SIZE_LIMIT).dfa_size_limit(SIZE_LIMIT).nest_limit(NEST_LIMIT).build();
@@ -134,8 +137,9 @@ fn flags(chars: impl Iterator<Item = char>) -> Result<(), String> {
     }
 }
 
-fn resolve(image: &Image, pattern: &Regex) -> BTreeSet<TopicName> {
-    image.topics().filter(|topic| pattern.is_match(&topic.name)).map(|topic| TopicName::from(&*topic.name)).collect()
+fn resolve(image: &Image, pattern: &Regex, subject: Option<&Subject>) -> BTreeSet<TopicName> {
+    let is_visible = |name: &&str| subject.is_none_or(|subject| subject.may(image.acls(), AclOperation::Describe, Resource::topic(name)));
+    image.topics().map(|topic| &*topic.name).filter(|name| pattern.is_match(name)).filter(is_visible).map(TopicName::from).collect()
 }
 
 impl ConsumerGroup {
@@ -178,7 +182,7 @@ impl Draft<'_, '_> {
                 let brought = self.brought.take_if(|(pattern, _)| *pattern == regex).map(|(_, compiled)| compiled);
                 // One of a log of Kafka that cannot be compiled here stands for nothing.
                 let compiled = brought.or_else(|| compile(&regex).ok());
-                let topics = compiled.map(|compiled| resolve(self.image, &compiled)).unwrap_or_default();
+                let topics = compiled.map(|compiled| resolve(self.image, &compiled, self.subject.as_ref())).unwrap_or_default();
                 found.insert(regex, topics);
             }
         }

@@ -29,10 +29,11 @@ pub enum Obstacle {
     )]
     Brokers { others: Vec<BrokerId> },
     #[error(
-        "there are {count} access control entries, which this release cannot enforce: what they closed would be open; remove them with kafka-acls.sh first, if that is meant"
+        "there are {count} access control entries, and without an authorizer what they protect would be open; set authorizer.class.name, or remove them with kafka-acls.sh first"
     )]
     Acls { count: usize },
-    #[error("there are {count} delegation tokens, which this release does not have; expire them with kafka-delegation-tokens.sh first")]
+    /// Not produced: tokens are carried.
+    #[error("there are {count} delegation tokens")]
     DelegationTokens { count: usize },
     #[error(
         "records of {} are in tiered storage (remote.storage.enable), which this release cannot read; bring them back, or delete the topics, first",
@@ -48,10 +49,8 @@ pub enum Obstacle {
     Replicas { first: String, replicas: Vec<BrokerId>, partitions: usize },
     #[error("{partitions} partitions lie in a directory that log.dirs does not name, {first} in the one with directory.id={}; name all of Kafka's directories", Uuid(directory.0))]
     Directory { first: String, directory: DirectoryId, partitions: usize },
-    #[error(
-        "transactions of {} are open, and this release cannot end them; start Kafka again until they have ended, or abort them with kafka-transactions.sh",
-        list(transactional_ids)
-    )]
+    /// No longer reported: open transactions are adopted.
+    #[error("transactions of {} are open", list(transactional_ids))]
     Transactions { transactional_ids: Vec<String> },
     #[error(
         "a transaction that no coordinator knows of is open in {}, and readers of committed records would wait for its end for ever; start Kafka again, find it with kafka-transactions.sh find-hanging, and end it with kafka-transactions.sh abort",

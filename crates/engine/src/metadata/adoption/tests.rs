@@ -2,12 +2,13 @@ use milena_protocol::batch::{BatchBuilder, BatchOptions, batches};
 use milena_protocol::records::cluster_metadata as wire;
 use milena_protocol::records::control::voters_record::Voter;
 use milena_protocol::records::transaction_state::transaction_log_key::TransactionLogKey;
-use milena_protocol::records::transaction_state::transaction_log_value::TransactionLogValue;
+use milena_protocol::records::transaction_state::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use milena_protocol::{Encoder, Uuid};
 
 use super::transactions::Transactions;
 use super::*;
 use crate::log::Producers;
+use crate::metadata::{AclId, acl_tests};
 use crate::metadata::{ConfigResource, QuotaPart, ScramMechanism, ScramUser};
 
 const NODE: BrokerId = BrokerId(1);
@@ -97,6 +98,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     records.extend([
         feature("group.version", 1),
         feature("transaction.version", 2),
+        feature("share.version", 1),
         config(ConfigKind::Topic, "orders", "retention.ms", "-1"),
         config(ConfigKind::Broker, "", "min.insync.replicas", "1"),
         config(ConfigKind::Group, "g", "consumer.session.timeout.ms", "50000"),
@@ -130,7 +132,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     let adopted = adopted(records).unwrap();
     let image = image(&adopted);
     let levels: Vec<_> = image.features().collect();
-    assert_eq!(levels, [("group.version", 1), (METADATA, 30)]);
+    assert_eq!(levels, [("group.version", 1), (METADATA, 30), ("transaction.version", 2)]);
     assert_eq!(image.topic("orders").map(|topic| topic.id), Some(TopicId(ORDERS)));
     assert_eq!(image.topic_configs("orders").map(|settings| settings["retention.ms"].as_str()), Some("-1"));
     assert_eq!(image.configs(&ConfigResource::cluster()).map(|settings| settings.len()), Some(1));
@@ -148,7 +150,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
         credentials: 1,
         metadata_version: 30,
         next_producer_id: NOW.get() << 10,
-        lowered: vec![Lowered { feature: "transaction.version".to_owned(), from: 2, to: 0 }],
+        lowered: vec![Lowered { feature: "share.version".to_owned(), from: 1, to: 0 }],
         left_out: BTreeMap::new(),
         without_folder: vec![],
     };
@@ -234,7 +236,7 @@ fn what_is_taken_back_is_not_in_the_way() {
     let mut records = small();
     let id = Uuid([9; 16]);
     records.extend([
-        Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord { id, ..Default::default() }),
+        access_control_entry(id),
         Wire::RemoveAccessControlEntry(wire::remove_access_control_entry_record::RemoveAccessControlEntryRecord {
             id,
             ..Default::default()
@@ -244,6 +246,27 @@ fn what_is_taken_back_is_not_in_the_way() {
         Wire::ZkMigrationState(wire::zk_migration_state_record::ZkMigrationStateRecord { zk_migration_state: 3, ..Default::default() }),
     ]);
     assert!(adopted(records).is_ok());
+}
+
+fn access_control_entry(id: Uuid) -> Wire {
+    Wire::from(&Record::Acl { id: AclId(id.0), acl: Some(acl_tests::acl("DENY User:mallory ALL TOPIC orders~")) })
+}
+
+#[test]
+fn acls_are_carried_to_a_node_with_an_authorizer() {
+    let mut adoption = read([small(), vec![access_control_entry(Uuid([9; 16]))]].concat()).unwrap();
+    adoption.enable_acls();
+    let image = image(&adoption.finish(&layout(), NOW).unwrap());
+    let carried: Vec<_> = image.acls().iter().map(|(id, acl)| (id, acl.as_ref().clone())).collect();
+    assert_eq!(carried, [(AclId([9; 16]), acl_tests::acl("DENY User:mallory ALL TOPIC orders~"))]);
+}
+
+#[test]
+fn delegation_tokens_are_carried() {
+    let token =
+        wire::delegation_token_record::DelegationTokenRecord { token_id: "t".to_owned(), expiration_timestamp: 7, ..Default::default() };
+    let adoption = read([small(), vec![Wire::DelegationToken(token.clone())]].concat()).unwrap();
+    assert_eq!(image(&adoption.finish(&layout(), NOW).unwrap()).delegation_token("t"), Some(&token.into()));
 }
 
 #[test]
@@ -256,17 +279,7 @@ fn every_obstacle_is_told_with_what_to_do() {
         (with(vec![feature(METADATA, 31)]), "of a Kafka after 4.3"),
         (with(vec![feature("time.travel.version", 1)]), "feature time.travel.version is at level 1"),
         (with(vec![broker(2), broker(3)]), "broker 2, 3 is registered too"),
-        (
-            with(vec![Wire::AccessControlEntry(wire::access_control_entry_record::AccessControlEntryRecord { id, ..Default::default() })]),
-            "1 access control entries",
-        ),
-        (
-            with(vec![Wire::DelegationToken(wire::delegation_token_record::DelegationTokenRecord {
-                token_id: "t".to_owned(),
-                ..Default::default()
-            })]),
-            "1 delegation tokens",
-        ),
+        (with(vec![access_control_entry(id)]), "1 access control entries"),
         (with(vec![config(ConfigKind::Topic, "orders", TIERED, "true")]), "records of orders are in tiered storage"),
         (with(vec![Wire::Partition(partition(1, &[1, 2]))]), "1 partitions have replicas on other nodes, orders-1 on 1, 2"),
         (with(vec![Wire::Partition(partition(7, &[1]))]), "not numbered without gaps"),
@@ -373,14 +386,17 @@ fn partitions_without_a_folder_are_named() {
 }
 
 #[test]
-fn open_transactions_are_found() {
+fn only_hanging_transactions_are_obstacles() {
     let mut transactions = Transactions::default();
     let mut write = |id: &str, producer_id, status: Option<i8>| {
         let mut key = Encoder::new();
         TransactionLogKey { transactional_id: id.to_owned() }.encode_framed(&mut key).unwrap();
         let value = status.map(|transaction_status| {
             let mut value = Encoder::new();
-            TransactionLogValue { producer_id, transaction_status, ..TransactionLogValue::default() }.encode_framed(&mut value, 1).unwrap();
+            let topic = PartitionsSchema { topic: "a".to_owned(), partition_ids: vec![0, 1, 2], ..Default::default() };
+            let state =
+                TransactionLogValue { producer_id, transaction_status, transaction_partitions: Some(vec![topic]), ..Default::default() };
+            state.encode_framed(&mut value, 1).unwrap();
             value.buf
         });
         transactions.on_record(&key.buf, value.as_deref())
@@ -399,7 +415,7 @@ fn open_transactions_are_found() {
     assert_eq!(transactions.on_record(&[0, 9], None), Ok(()), "of another kind");
     assert!(transactions.on_record(&[0, 0, 0], None).is_err());
 
-    for (partition, producer) in [("a-0", 4), ("b-1", 1), ("b-0", 9)] {
+    for (partition, producer) in [("a-0", 4), ("a-1", 5), ("a-2", 6), ("a-3", 4), ("b-1", 1), ("b-0", 9)] {
         let mut producers = Producers::default();
         for (producer_id, transactional) in [(producer, true), (100, false)] {
             let mut batch = BatchBuilder::new(BatchOptions {
@@ -417,10 +433,7 @@ fn open_transactions_are_found() {
         transactions.on_partition(partition, &producers);
     }
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-    let expected = [
-        Obstacle::Transactions { transactional_ids: names(&["decided", "fencing", "ongoing"]) },
-        Obstacle::HangingTransactions { partitions: names(&["b-0", "b-1"]) },
-    ];
+    let expected = [Obstacle::HangingTransactions { partitions: names(&["a-3", "b-0", "b-1"]) }];
     assert_eq!(transactions.obstacles(), expected, "what its coordinator knows of does not hang");
     assert_eq!(Transactions::default().obstacles(), []);
 }

@@ -3,7 +3,7 @@
 //! One that is open holds up its readers until a coordinator ends it, and one that was decided may lack some of its markers. One that hangs is open in a partition,
 //! and no coordinator knows of it: before KIP-890 what a producer had under way could arrive behind the marker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::records::transaction_state::TransactionStateKey;
 use milena_protocol::records::transaction_state::transaction_log_value::TransactionLogValue;
@@ -19,8 +19,8 @@ const AT_REST: [i8; 4] = [0, 4, 5, 6];
 /// What is open: the partitions of `__transaction_state`, read record by record, and all partitions, in any order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Transactions {
-    /// By transactional id, as the coordinators have it.
-    open: BTreeMap<String, ProducerId>,
+    /// By transactional id, as the coordinators have it: the producer, and the directory names of the partitions.
+    open: BTreeMap<String, (ProducerId, BTreeSet<String>)>,
     /// Partitions with an open transaction, and whose it is.
     unended: Vec<(String, ProducerId)>,
 }
@@ -32,7 +32,11 @@ impl Transactions {
         let id = key.transactional_id;
         let value = value.map(|value| TransactionLogValue::decode_framed(&mut Cursor::new(value))).transpose()?;
         match value.filter(|value| !AT_REST.contains(&value.transaction_status)) {
-            Some(open) => self.open.insert(id, ProducerId(open.producer_id)),
+            Some(open) => {
+                let topics = open.transaction_partitions.iter().flatten();
+                let names = topics.flat_map(|topic| topic.partition_ids.iter().map(|index| format!("{}-{index}", topic.topic)));
+                self.open.insert(id, (ProducerId(open.producer_id), names.collect()))
+            }
             None => self.open.remove(&id),
         };
         Ok(())
@@ -44,14 +48,12 @@ impl Transactions {
         self.unended.extend(open.map(|(id, _)| (name.to_owned(), id)));
     }
 
-    /// What has to end in Kafka first.
+    /// The hanging transactions, which have to be aborted in Kafka first. The transaction coordinator ends all others.
     pub fn obstacles(self) -> Vec<Obstacle> {
-        let known = |id: &ProducerId| self.open.values().any(|open| open == id);
-        let mut hanging: Vec<String> = self.unended.into_iter().filter(|(_, id)| !known(id)).map(|(name, _)| name).collect();
+        let known = |name: &str, id: ProducerId| self.open.values().any(|(producer, names)| *producer == id && names.contains(name));
+        let mut hanging: Vec<String> = self.unended.into_iter().filter(|(name, id)| !known(name, *id)).map(|(name, _)| name).collect();
         hanging.sort();
         hanging.dedup();
-        let open: Vec<String> = self.open.into_keys().collect();
-        let open = (!open.is_empty()).then_some(Obstacle::Transactions { transactional_ids: open });
-        open.into_iter().chain((!hanging.is_empty()).then_some(Obstacle::HangingTransactions { partitions: hanging })).collect()
+        (!hanging.is_empty()).then_some(Obstacle::HangingTransactions { partitions: hanging }).into_iter().collect()
     }
 }

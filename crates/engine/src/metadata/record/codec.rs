@@ -11,6 +11,8 @@
 //! Facts are written in the highest version of their schema (metadata.version 30). Tagged fields make room for later ones.
 
 use milena_protocol::records::cluster_metadata::ClusterMetadataRecord as Wire;
+use milena_protocol::records::cluster_metadata::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use milena_protocol::records::cluster_metadata::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use milena_protocol::records::cluster_metadata::{
     broker_registration_change_record::BrokerRegistrationChangeRecord, client_quota_record as quota, config_record::ConfigRecord,
     feature_level_record::FeatureLevelRecord, no_op_record::NoOpRecord, partition_change_record::PartitionChangeRecord,
@@ -24,7 +26,7 @@ use super::{
     BrokerChange, BrokerFeature, BrokerRegistration, DirectoryId, Endpoint, PartitionChange, PartitionRegistration, Record, RecoveryState,
     SecurityProtocol,
 };
-use crate::metadata::{ConfigKind, ConfigResource, QuotaPart, QuotaValue, ScramCredential, ScramMechanism, ScramUser};
+use crate::metadata::{Acl, AclId, ConfigKind, ConfigResource, QuotaPart, QuotaValue, ScramCredential, ScramMechanism, ScramUser};
 use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
 /// Version of the list.
@@ -115,6 +117,10 @@ impl From<&Record> for Wire {
             Record::Partition(partition) => Self::Partition(partition.into()),
             Record::PartitionChange(change) => Self::PartitionChange(change.into()),
             Record::RemoveTopic { topic_id } => Self::RemoveTopic(RemoveTopicRecord { topic_id: Uuid(topic_id.0), ..Default::default() }),
+            Record::Acl { id, acl: Some(acl) } => Self::AccessControlEntry(acl.to_record(*id)),
+            Record::Acl { id, acl: None } => {
+                Self::RemoveAccessControlEntry(RemoveAccessControlEntryRecord { id: Uuid(id.0), ..Default::default() })
+            }
             Record::Config { resource, name, value } => Self::Config(ConfigRecord {
                 resource_type: resource.kind as i8,
                 resource_name: resource.name.clone(),
@@ -152,6 +158,10 @@ impl From<&Record> for Wire {
                 next_producer_id: next.get(),
                 ..Default::default()
             }),
+            Record::DelegationToken(token) => Self::DelegationToken(token.clone().into()),
+            Record::RemoveDelegationToken { id } => {
+                Self::RemoveDelegationToken(RemoveDelegationTokenRecord { token_id: id.clone(), ..Default::default() })
+            }
             Record::NoOp => Self::NoOp(NoOpRecord::default()),
         }
     }
@@ -175,6 +185,8 @@ impl TryFrom<Wire> for Record {
             Wire::Partition(partition) => Self::Partition(partition.try_into()?),
             Wire::PartitionChange(change) => Self::PartitionChange(change.try_into()?),
             Wire::RemoveTopic(gone) => Self::RemoveTopic { topic_id: TopicId(gone.topic_id.0) },
+            Wire::AccessControlEntry(entry) => Self::Acl { id: AclId(entry.id.0), acl: Some(Acl::from_record(entry)?) },
+            Wire::RemoveAccessControlEntry(gone) => Self::Acl { id: AclId(gone.id.0), acl: None },
             Wire::Config(config) => Self::Config {
                 resource: ConfigResource { kind: config_kind(config.resource_type)?, name: config.resource_name },
                 name: config.name,
@@ -204,14 +216,12 @@ impl TryFrom<Wire> for Record {
                 Self::Scram { user: ScramUser { name: wire.name, mechanism: scram_mechanism(wire.mechanism)? }, credential: None }
             }
             Wire::NoOp(_) => Self::NoOp,
-            Wire::DelegationToken(_)
-            | Wire::AccessControlEntry(_)
-            | Wire::RemoveAccessControlEntry(_)
-            | Wire::ZkMigrationState(_)
+            Wire::DelegationToken(token) => Self::DelegationToken(token.into()),
+            Wire::RemoveDelegationToken(gone) => Self::RemoveDelegationToken { id: gone.token_id },
+            Wire::ZkMigrationState(_)
             | Wire::BeginTransaction(_)
             | Wire::EndTransaction(_)
             | Wire::AbortTransaction(_)
-            | Wire::RemoveDelegationToken(_)
             | Wire::RegisterController(_)
             | Wire::ClearElr(_) => return Err(EntryError::UnknownKind),
         })

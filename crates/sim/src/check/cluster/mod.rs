@@ -1,17 +1,21 @@
 //! The invariants of the cluster world, one per file. Each returns its first violation.
 
 mod commits_survive;
+mod no_aborted_reads;
 mod no_duplicates;
 mod nodes_stay_up;
 mod one_leader_per_epoch;
 mod one_value_per_offset;
 mod order_is_kept;
 mod progress;
+mod readers_are_not_stuck;
 mod records_survive;
 mod replicas_are_equal;
 mod responses_are_valid;
 #[cfg(test)]
 mod tests;
+mod transactions_are_atomic;
+mod transactions_survive;
 
 use super::Violation;
 use crate::cluster_world::history::{History, Partition, PartitionHistory};
@@ -20,12 +24,16 @@ type Check = (&'static str, fn(&History) -> Result<(), String>);
 
 /// The checks that hold as long as the faults stay within the promise of the durability mode.
 pub fn durability(history: &History) -> Vec<Violation> {
-    let checks: [Check; 5] = [
+    let checks: [Check; 9] = [
         ("records_survive", |history| each_partition(history, records_survive::check)),
         ("commits_survive", commits_survive::check),
         ("one_value_per_offset", |history| each_partition(history, one_value_per_offset::check)),
         ("no_duplicates", |history| each_partition(history, no_duplicates::check)),
         ("order_is_kept", |history| each_partition(history, order_is_kept::check)),
+        ("no_aborted_reads", no_aborted_reads::check),
+        ("transactions_are_atomic", transactions_are_atomic::check),
+        ("transactions_survive", transactions_survive::check),
+        ("readers_are_not_stuck", readers_are_not_stuck::check),
     ];
     apply(&checks, history)
 }

@@ -1,7 +1,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::cluster_world::history::{CommitRead, Commits, Entry, FinalLog, Observation, PARTITIONS, RecordId, Source};
+use crate::cluster_world::history::{
+    CommitRead, Commits, CommittedRead, Entry, Fate, FinalLog, Observation, PARTITIONS, RecordId, Source, Transaction, Write,
+};
 
 const PLAIN: Partition = PARTITIONS[0];
 const COMPACTED: Partition = PARTITIONS[2];
@@ -75,4 +77,30 @@ fn a_commit_may_only_be_replaced_by_an_uncertain_one() {
         violated(|history| history.commit_reads.push(read)).is_empty()
     };
     assert_eq!([None, Some(3), Some(4), Some(5), Some(6)].map(read), [false, true, false, true, true]);
+}
+
+#[test]
+fn transactions_are_visible_whole_and_only_if_they_may_have_committed() {
+    let writes = vec![Write::Record(PLAIN, record(0)), Write::Offset(0)];
+    let with = |fate, visible: &[usize], was_read: bool| {
+        violated(|history| {
+            history.transactions.started.push(Transaction { writes: writes.clone(), fate });
+            history.transactions.visible = Some(visible.iter().map(|place| writes[*place]).collect());
+            history.transactions.reads.extend(was_read.then_some(CommittedRead {
+                write: writes[0],
+                offset: 0,
+                node: 1,
+                at: Duration::ZERO,
+            }));
+        })
+    };
+    let valid = [with(Fate::Committed, &[0, 1], true), with(Fate::Unknown, &[0, 1], true), with(Fate::Unknown, &[], false)];
+    assert!(valid.iter().all(Vec::is_empty) && with(Fate::Aborted, &[], false).is_empty());
+    assert_eq!(
+        [with(Fate::Aborted, &[0, 1], false), with(Fate::Aborted, &[], true), with(Fate::Unknown, &[], true)],
+        [["no_aborted_reads"]; 3]
+    );
+    assert_eq!([with(Fate::Unknown, &[1], false), with(Fate::Committed, &[0, 0, 1], false)], [["transactions_are_atomic"]; 2]);
+    assert_eq!(with(Fate::Committed, &[], false), ["transactions_survive"]);
+    assert_eq!(violated(|history| history.transactions.stuck = Some(String::new())), ["readers_are_not_stuck"]);
 }

@@ -2,6 +2,7 @@
 
 mod entity;
 mod quotas;
+mod scram;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ const ACTIONS: ActionTable = &[("describe", &["all", "output"]), ("alter", &["ad
 /// The new value of each option; `None` deletes it.
 type Changes = BTreeMap<String, Option<String>>;
 
-/// Describe or change the dynamic options of topics, brokers and groups, and client quotas.
+/// Describe or change the dynamic options of topics, brokers and groups, client quotas and SCRAM credentials.
 #[derive(Debug, clap::Parser)]
 #[command(actions(ACTIONS))]
 pub(crate) struct Arguments {
@@ -64,6 +65,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     }
     match entity.kind.resource_type() {
         Some(kind) => alter(&admin, &ConfigResource::new(kind, entity.name.text()), &changes).await?,
+        None if changes.keys().any(|name| scram::is_credential(name)) => scram::alter(&admin, &entities, &changes).await?,
         None => quotas::alter(&admin, &entities, &changes).await?,
     }
     match &entity.name {
@@ -97,7 +99,8 @@ fn changes(arguments: &Arguments, context: &mut Context) -> Result<Changes> {
 
 /// Parses `a=1,b=[2,3]`. Commas and equals signs inside brackets belong to the value.
 fn assignments(text: &str) -> Result<Vec<(String, String)>> {
-    let malformed = || Failure::Usage(format!("--add-config: expected NAME=VALUE or NAME=[VALUE,VALUE] items, found '{text}'"));
+    let shown = if ["password", "secret", "jaas", "SCRAM", "ssl."].iter().any(|word| text.contains(word)) { "[hidden]" } else { text };
+    let malformed = || Failure::Usage(format!("--add-config: expected NAME=VALUE or NAME=[VALUE,VALUE] items, found '{shown}'"));
     let items = split_outside_brackets(text, ',').ok_or_else(malformed)?;
     let assignment = |item: &str| match split_outside_brackets(item, '=').as_deref() {
         Some([name, value]) if !name.trim().is_empty() => {

@@ -26,9 +26,6 @@ pub(super) async fn alter(admin: &Admin, entities: &[Entity], changes: &Changes)
     let known: &[&str] = if entities[0].kind == Kind::Ips { &IP_QUOTAS } else { &CLIENT_QUOTAS };
     let mut quotas = BTreeMap::new();
     for (name, value) in changes {
-        if name.starts_with("SCRAM-") {
-            return rejected("this tool cannot change SCRAM credentials");
-        }
         if !known.contains(&name.as_str()) {
             return rejected(format!("'{name}' is not a quota of {}; use {}", entities[0].kind.plural(), known.join(", ")));
         }

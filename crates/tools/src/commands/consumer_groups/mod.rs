@@ -1,7 +1,7 @@
 //! `milena consumer-groups`, `kafka-consumer-groups`.
 
 mod describe;
-mod reset;
+pub(super) mod reset;
 
 use std::collections::BTreeSet;
 

@@ -33,9 +33,9 @@ pub(super) struct Options {
     scenario: Scenario,
 }
 
-#[derive(Debug, Default, PartialEq, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 #[group(multiple = false)]
-struct Scenario {
+pub(crate) struct Scenario {
     /// Move to the first record.
     #[arg(long)]
     to_earliest: bool,
@@ -74,6 +74,30 @@ impl Options {
             return usage("--reset-offsets requires --topic or --all-topics");
         }
         Ok(())
+    }
+}
+
+impl Scenario {
+    pub(crate) fn latest() -> Self {
+        Self { to_latest: true, ..Self::default() }
+    }
+
+    pub(crate) fn or_earliest(&self) -> Self {
+        Self { to_earliest: self.to_earliest || *self == Self::default(), ..self.clone() }
+    }
+
+    /// The new offsets of `group` for all partitions of `topics`. A file must have a row for each of them.
+    pub(crate) async fn offsets(&self, admin: &Admin, group: &str, topics: &[String], context: &mut Context) -> Result<Offsets> {
+        if topics.is_empty() {
+            return Ok(Offsets::new());
+        }
+        let mut offsets = plan(self, admin, group, &Vec::from_iter(topics.iter().map(|topic| (topic.clone(), None))), context).await?;
+        let Some(path) = &self.from_file else { return Ok(offsets) };
+        let listed = read_plan(path, &BTreeSet::from([group.to_owned()]))?.remove(group).unwrap_or_default();
+        for (partition, offset) in &mut offsets {
+            *offset = *listed.get(partition).ok_or_else(|| files::invalid(path, format!("it has no offset for {partition}")))?;
+        }
+        within_log(admin, offsets, context).await
     }
 }
 

@@ -85,7 +85,7 @@ fn the_later_generation_wins_a_disputed_partition_and_a_tie_withholds_it() {
 #[test]
 fn subscriptions_round_trip_and_damaged_ones_do_not_panic() {
     let claim = Claim { partitions: partitions_of("a", 2).chain(partitions_of("b", 1)).collect(), generation: 5 };
-    assert_eq!(decode_assignment(&encode_assignment(&claim.partitions).unwrap()).unwrap(), claim.partitions);
+    assert_eq!(decode_assignment(&encode_assignment(&claim.partitions, None).unwrap()).unwrap().0, claim.partitions);
     let mut random = fastrand::Rng::with_seed(1);
     for assignor in ALL {
         let encoded = assignor.encode_subscription(&["a".into()], &claim.partitions, &claim, Some("rack")).unwrap();

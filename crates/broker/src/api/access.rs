@@ -1,0 +1,230 @@
+//! Authorization of requests: who the caller is, and whether the ACLs allow what it asks for.
+//!
+//! Deliberately not here: the rules (`engine/authorizer`), and the permission that each API needs (the table in `mod.rs`).
+//!
+//! Invariants
+//! - A1: until this node has caught up with the metadata log, only super users are allowed anything. A stale image could lack a DENY.
+//! - A2: a check uses an image at least as new as the one published when its request began.
+//!
+//! Budget: without an authorizer, one branch. For a topic that a connection has used since the last metadata change, Produce and Fetch
+//! pay one atomic load and a binary search.
+
+mod denials;
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use milena_config::BrokerConfig;
+use milena_config::broker_config::AuthorizerConfig;
+pub(crate) use milena_engine::authorizer::Resource;
+use milena_engine::authorizer::Subject;
+use milena_engine::types::TopicId;
+use milena_protocol::ErrorCode;
+pub(crate) use milena_protocol::enums::AclOperation as Operation;
+use milena_protocol::enums::AclResourceType;
+
+use self::denials::Denials;
+use super::context::{Broker, Context, Principal};
+use super::quotas::Meters;
+use crate::replica::partition::table::HostedTopic;
+use crate::runtime::refusal::Refusal;
+
+/// The most topic permissions that one connection remembers. Further ones are looked up for each request.
+const GRANTS_MAX: usize = 1024;
+
+/// The broker's authorizer.
+#[derive(Debug)]
+pub(crate) struct Access {
+    /// `None` if everything is allowed.
+    config: Option<AuthorizerConfig>,
+    is_loaded: AtomicBool,
+    denials: Denials,
+}
+
+impl Access {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        Self { config: config.authorizer(), is_loaded: AtomicBool::new(false), denials: Denials::default() }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.config.is_some()
+    }
+}
+
+/// A1. Once true, it stays true.
+fn are_acls_loaded(broker: &Broker) -> bool {
+    let is_loaded = &broker.access.is_loaded;
+    if !is_loaded.load(Ordering::Acquire) && broker.cluster.has_caught_up() {
+        is_loaded.store(true, Ordering::Release);
+    }
+    is_loaded.load(Ordering::Acquire)
+}
+
+/// The client of one connection or of one forwarded request: its principal, and its cached permissions and quotas.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    principal: Principal,
+    /// A node that acts on its own behalf. It is subject to neither ACLs nor quotas.
+    is_node: bool,
+    /// `None` inside for a super user.
+    subject: OnceLock<Option<Subject>>,
+    grants: Grants,
+    /// Locked only because handlers share the caller; no other task uses it.
+    meters: Mutex<Meters>,
+}
+
+/// What was allowed under one image.
+#[derive(Debug, Default)]
+struct Grants {
+    generation: u64,
+    /// Sorted. An id names the same topic for ever.
+    topics: Vec<(Operation, TopicId)>,
+    transactional_id: Option<Box<str>>,
+}
+
+impl Caller {
+    pub(crate) fn new(principal: Principal) -> Self {
+        Self { principal, is_node: false, subject: OnceLock::new(), grants: Grants::default(), meters: Mutex::default() }
+    }
+
+    pub(crate) fn node() -> Self {
+        Self { is_node: true, ..Self::new(Principal::ANONYMOUS) }
+    }
+
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        self.is_node
+    }
+
+    pub(crate) fn meters(&mut self) -> &mut Meters {
+        self.meters.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn lock_meters(&self) -> MutexGuard<'_, Meters> {
+        self.meters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Finds the quotas for the request that begins.
+    pub(crate) fn begin_request(&mut self, broker: &Broker, client_id: &[u8]) {
+        if !self.is_node {
+            self.meters.get_mut().unwrap_or_else(PoisonError::into_inner).select(broker, &self.principal.name, client_id);
+        }
+    }
+
+    /// Logs a denial. `peer` is the same in every call.
+    pub(crate) fn allows(&self, broker: &Broker, peer: &SocketAddr, operation: Operation, resource: Resource<'_>) -> bool {
+        let is_allowed = self.is_allowed(broker, peer, operation, resource);
+        if !is_allowed {
+            broker.access.denials.log(broker, &self.principal, peer, operation, resource);
+        }
+        is_allowed
+    }
+
+    /// As [`Caller::allows`], and remembers a permission until the metadata changes.
+    pub(super) fn allows_topic(&mut self, broker: &Broker, peer: &SocketAddr, operation: Operation, topic: &HostedTopic) -> bool {
+        if self.subject(broker, peer).is_none() {
+            return true;
+        }
+        let Err(place) = self.grants(broker).topics.binary_search(&(operation, topic.id)) else { return true };
+        let is_allowed = self.allows(broker, peer, operation, Resource::topic(&topic.name));
+        if is_allowed && self.grants.topics.len() < GRANTS_MAX {
+            self.grants.topics.insert(place, (operation, topic.id));
+        }
+        is_allowed
+    }
+
+    /// Whether it may write with this transactional id. Remembers the last one that was allowed.
+    pub(super) fn allows_transactional_id(&mut self, broker: &Broker, peer: &SocketAddr, id: &str) -> bool {
+        if self.subject(broker, peer).is_none() || self.grants(broker).transactional_id.as_deref() == Some(id) {
+            return true;
+        }
+        let is_allowed = self.allows(broker, peer, Operation::Write, Resource::transactional_id(id));
+        self.grants.transactional_id = is_allowed.then(|| id.into());
+        is_allowed
+    }
+
+    /// The generation is read before the image, so a grant is never filed under a later generation than its image's (A2).
+    fn grants(&mut self, broker: &Broker) -> &Grants {
+        let generation = broker.cluster.published.generation();
+        if self.grants.generation != generation {
+            self.grants.generation = generation;
+            self.grants.topics.clear();
+            self.grants.transactional_id = None;
+        }
+        &self.grants
+    }
+
+    fn is_allowed(&self, broker: &Broker, peer: &SocketAddr, operation: Operation, resource: Resource<'_>) -> bool {
+        self.subject(broker, peer).is_none_or(|subject| are_acls_loaded(broker) && subject.may(broker.image().acls(), operation, resource))
+    }
+
+    /// `None` if it may do everything.
+    fn subject(&self, broker: &Broker, peer: &SocketAddr) -> Option<&Subject> {
+        let config = broker.access.config.as_ref().filter(|_| !self.is_node)?;
+        self.subject.get_or_init(|| Subject::new(config, &Arc::from(self.principal.to_string()), peer.ip())).as_ref()
+    }
+}
+
+impl Context<'_> {
+    /// Whether the caller may perform the operation. A denial is logged and counted.
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.caller.allows(self.broker, &self.facts.peer, operation, resource)
+    }
+
+    /// As [`Context::allows`] without logging: for filtering a list, or where another permission also suffices.
+    pub(crate) fn allows_silently(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.caller.is_allowed(self.broker, &self.facts.peer, operation, resource)
+    }
+
+    /// As [`Context::allows`].
+    ///
+    /// Errors: the authorization error of the resource's type.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
+        if self.allows(operation, resource) { Ok(()) } else { Err(denial(operation, resource.kind)) }
+    }
+
+    /// What a transactional producer needs to commit a group's offsets.
+    pub(super) fn authorize_offsets_in_transaction(&self, transactional_id: &str, group: &str) -> Result<(), Refusal> {
+        self.authorize(Operation::Write, Resource::transactional_id(transactional_id))?;
+        self.authorize(Operation::Read, Resource::group(group))
+    }
+
+    /// Create on the cluster or on the topic.
+    pub(super) fn authorize_topic_creation(&self, name: &str) -> Result<(), Refusal> {
+        if self.allows_silently(Operation::Create, Resource::CLUSTER) {
+            Ok(())
+        } else {
+            self.authorize(Operation::Create, Resource::topic(name))
+        }
+    }
+
+    /// Write on any topic, or IdempotentWrite on the cluster (KIP-679).
+    pub(super) fn authorize_idempotence(&self) -> Result<(), Refusal> {
+        let may_write = |subject: &Subject| subject.may_on_any(self.broker.image().acls(), Operation::Write, AclResourceType::Topic);
+        if self.subject().is_none_or(may_write) { Ok(()) } else { self.authorize(Operation::IdempotentWrite, Resource::CLUSTER) }
+    }
+
+    /// The caller as the engine's authorizer takes it; `None` if it may do everything. For broker listeners, which open after A1 holds.
+    pub(super) fn subject(&self) -> Option<&Subject> {
+        self.caller.subject(self.broker, &self.facts.peer)
+    }
+}
+
+/// The message omits the resource's name, which a client that sent a topic id may not learn.
+pub(super) fn denial(operation: Operation, kind: AclResourceType) -> Refusal {
+    let (error, noun) = match kind {
+        AclResourceType::Topic => (ErrorCode::TopicAuthorizationFailed, "this topic"),
+        AclResourceType::Group => (ErrorCode::GroupAuthorizationFailed, "this group"),
+        AclResourceType::TransactionalId => (ErrorCode::TransactionalIdAuthorizationFailed, "this transactional id"),
+        AclResourceType::DelegationToken => (ErrorCode::DelegationTokenAuthorizationFailed, "this token"),
+        AclResourceType::User => (ErrorCode::DelegationTokenAuthorizationFailed, "this user"),
+        AclResourceType::Cluster | AclResourceType::Any | AclResourceType::Unknown => {
+            (ErrorCode::ClusterAuthorizationFailed, "the cluster")
+        }
+    };
+    Refusal::because(error, &format_args!("authorization failed: {} on {noun} is not allowed", operation.name()))
+}

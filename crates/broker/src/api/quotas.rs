@@ -1,0 +1,291 @@
+//! Enforces client quotas: charges what requests use, and decides throttle times.
+//!
+//! A client that exceeds a quota gets its response at once, with a throttle time, and its connection begins no further request until that
+//! time is over (KIP-219). If several quotas are exceeded, the longest time applies. Each broker counts alone.
+//!
+//! Deliberately not here: precedence and the bucket's arithmetic (`engine/quota`), and the wait itself (`network/connection`).
+//!
+//! Budget: without quotas, one atomic load and a few branches per request. With one, a short lock and a clock read; nothing is allocated.
+//!
+//! Source: KIP-13, KIP-124, KIP-219, KIP-599, KIP-612; semantics rules 5, 72-74.
+
+mod buckets;
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use milena_config::BrokerConfig;
+use milena_config::broker_config::QuotaConfig;
+use milena_engine::quota::{self, Bucket, QuotaKind};
+use milena_engine::types::Monotonic;
+use milena_protocol::ErrorCode;
+
+use self::buckets::{Buckets, Owner};
+use super::access::{Operation, Resource};
+use super::context::{Broker, Context};
+use crate::runtime::refusal::Refusal;
+
+/// Request time is counted in microseconds.
+const MICROS_PER_PERCENT: f64 = 10_000.0;
+/// The longest that a new connection waits for its address's quota (KIP-612).
+const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Older debt for bytes and request time is forgiven. Otherwise a client that reconnects for each request could silence its user for hours.
+const DEBT_MAX: Duration = Duration::from_secs(60);
+/// The most that one topic reserves of the mutation quota. A larger partition count is probably refused.
+const RESERVATION_MAX: usize = 10_000;
+/// The kinds that depend on user and client id.
+const CLIENT_KINDS: [QuotaKind; 4] = [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::RequestTime, QuotaKind::Mutation];
+
+/// The usage of all clients of this broker.
+#[derive(Debug)]
+pub(crate) struct Quotas {
+    config: QuotaConfig,
+    buckets: Buckets,
+}
+
+impl Quotas {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        Self { config: config.quotas(), buckets: Buckets::default() }
+    }
+
+    fn meter(&self, now: Monotonic, kind: QuotaKind, user: &str, owner: Owner, limit: f64) -> Meter {
+        let per_second = if kind == QuotaKind::RequestTime { limit * MICROS_PER_PERCENT } else { limit };
+        let burst = if kind == QuotaKind::Mutation { self.config.mutation_burst } else { self.config.burst };
+        Meter { bucket: self.buckets.get(now, kind, user, owner, || Bucket::new(now, per_second, burst)), per_second }
+    }
+}
+
+/// Waits until the connection rate of `address` allows a new connection. Returns `false` if that takes too long, and it is to be closed.
+pub(crate) async fn admit_connection(broker: &Broker, address: IpAddr) -> bool {
+    let Some(limit) = quota::connection_limit(&broker.image(), address) else { return true };
+    let meter = broker.quotas.meter(broker.monotonic(), QuotaKind::Connection, "", Owner::Address(address.to_canonical()), limit);
+    let admitted = meter.with(broker, |bucket, now| {
+        // A connection that is closed is not charged.
+        let delay = bucket.clone().charge(now, 1.0);
+        (delay <= CONNECTION_DELAY_MAX).then(|| bucket.charge(now, 1.0))
+    });
+    // One that is refused is held too, which slows down a client that reconnects in a loop.
+    let delay = admitted.unwrap_or(CONNECTION_DELAY_MAX);
+    if !observed(broker, QuotaKind::Connection, delay).is_zero() {
+        broker.os.clock.sleep(delay).await;
+    }
+    admitted.is_some()
+}
+
+/// A bucket, and its rate under the image in which it was selected.
+#[derive(Debug, Clone)]
+struct Meter {
+    bucket: Arc<Mutex<Bucket>>,
+    per_second: f64,
+}
+
+impl Meter {
+    fn with<T>(&self, broker: &Broker, use_bucket: impl FnOnce(&mut Bucket, Monotonic) -> T) -> T {
+        let now = broker.monotonic();
+        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        bucket.set_rate(now, self.per_second);
+        use_bucket(&mut bucket, now)
+    }
+
+    fn charge(&self, broker: &Broker, amount: f64) -> Duration {
+        self.with(broker, |bucket, now| {
+            bucket.limit_debt(DEBT_MAX);
+            bucket.charge(now, amount)
+        })
+    }
+}
+
+/// The quotas of one connection's current request.
+#[derive(Debug, Default)]
+pub(crate) struct Meters {
+    /// Of the image in which they were selected.
+    generation: u64,
+    /// For which they were selected; `None` if that image has no quotas.
+    client_id: Option<Box<[u8]>>,
+    /// In the order of `CLIENT_KINDS`.
+    meters: [Option<Meter>; CLIENT_KINDS.len()],
+    /// Request time that is not charged yet.
+    busy: Duration,
+    /// The current request is between nodes.
+    is_exempt: bool,
+    /// The previous fetch got an empty response and a throttle time.
+    has_waited: bool,
+    muted_until: Option<Monotonic>,
+}
+
+impl Meters {
+    pub(super) fn select(&mut self, broker: &Broker, user: &str, client_id: &[u8]) {
+        let generation = broker.cluster.published.generation();
+        if generation == self.generation && self.client_id.as_deref().is_none_or(|known| known == client_id) {
+            return;
+        }
+        let image = broker.image();
+        self.generation = generation;
+        self.client_id = image.has_client_quotas().then(|| client_id.into());
+        self.meters = CLIENT_KINDS.map(|kind| {
+            let client_id = String::from_utf8_lossy(self.client_id.as_deref()?);
+            let (limit, sharing) = quota::client_limit(&image, kind, user, &client_id)?;
+            Some(broker.quotas.meter(broker.monotonic(), kind, user, Owner::client(sharing, user, &client_id), limit))
+        });
+    }
+
+    /// Whether the connection must not begin a request before [`Meters::unmute`].
+    pub(crate) fn is_muted(&self) -> bool {
+        self.muted_until.is_some()
+    }
+
+    /// Returns until when the connection still has to wait.
+    pub(crate) fn unmute(&mut self) -> Option<Monotonic> {
+        self.muted_until.take()
+    }
+
+    /// Starts to measure request time, if that is limited.
+    pub(crate) fn start_timer(&self, broker: &Broker) -> Option<Monotonic> {
+        self.of(QuotaKind::RequestTime).map(|_| broker.monotonic())
+    }
+
+    /// The time is charged with the next response.
+    pub(crate) fn stop_timer(&mut self, broker: &Broker, started: Option<Monotonic>) {
+        if let Some(started) = started {
+            self.busy += broker.monotonic() - started;
+        }
+    }
+
+    /// Forgets the time of a request between nodes.
+    pub(super) fn exempt(&mut self) {
+        self.busy = Duration::ZERO;
+    }
+
+    /// Charges for work that is done, and returns the delay that this quota demands.
+    pub(super) fn charge(&self, broker: &Broker, kind: QuotaKind, amount: usize) -> Duration {
+        let Some(meter) = self.of(kind) else { return Duration::ZERO };
+        observed(broker, kind, meter.charge(broker, amount as f64))
+    }
+
+    /// The most bytes of records in one Fetch response: the burst. A lower limit would waste more of the quota on the partial
+    /// batch at the end of each response.
+    pub(super) fn fetch_limit(&self, broker: &Broker) -> u64 {
+        self.of(QuotaKind::Fetch).map_or(u64::MAX, |meter| (meter.per_second * broker.quotas.config.burst.as_secs_f64()) as u64)
+    }
+
+    /// Charges for the records of a Fetch response, unless the quota is in debt. A connection that has waited out a refusal is served in any
+    /// case, so that other consumers of the same quota cannot starve it.
+    ///
+    /// Errors: the delay after which they may be sent; nothing is charged.
+    pub(super) fn admit_fetch(&mut self, broker: &Broker, bytes: impl FnOnce() -> u64) -> Result<(), Duration> {
+        let has_waited = std::mem::take(&mut self.has_waited);
+        let Some(meter) = self.of(QuotaKind::Fetch) else { return Ok(()) };
+        let delay = if has_waited { Duration::ZERO } else { meter.with(broker, |bucket, now| bucket.charge(now, 0.0)) };
+        if delay.is_zero() {
+            meter.charge(broker, bytes() as f64);
+            return Ok(());
+        }
+        self.has_waited = true;
+        Err(observed(broker, QuotaKind::Fetch, delay))
+    }
+
+    /// Ends a request: charges its time, and mutes the connection for the longer of that delay and `other`. Returns `throttle_time_ms`.
+    pub(super) fn throttle(&mut self, broker: &Broker, other: Duration) -> i32 {
+        let busy = std::mem::take(&mut self.busy);
+        let is_exempt = std::mem::take(&mut self.is_exempt);
+        let delay = self.of(QuotaKind::RequestTime).filter(|_| !is_exempt).map_or(other, |meter| {
+            let delay = meter.charge(broker, busy.as_secs_f64() * 1e6);
+            // A thread that was descheduled must not silence a client until its session expires.
+            observed(broker, QuotaKind::RequestTime, delay.min(broker.quotas.config.window)).max(other)
+        });
+        if delay.is_zero() {
+            return 0;
+        }
+        self.muted_until = self.muted_until.max(Some(broker.monotonic() + delay));
+        millis(delay)
+    }
+
+    fn of(&self, kind: QuotaKind) -> Option<&Meter> {
+        self.meters.get(kind as usize)?.as_ref()
+    }
+}
+
+impl Context<'_> {
+    /// Runs a handler, and counts the time that it occupies a thread as request time. Waiting is free.
+    pub(super) async fn timed<F: Future>(&self, mut handler: Pin<&mut F>) -> F::Output {
+        if self.caller.lock_meters().of(QuotaKind::RequestTime).is_none() {
+            return handler.await;
+        }
+        let poll = |waker: &mut std::task::Context<'_>| {
+            let started = self.broker.monotonic();
+            let polled = handler.as_mut().poll(waker);
+            self.caller.lock_meters().stop_timer(self.broker, Some(started));
+            polled
+        };
+        std::future::poll_fn(poll).await
+    }
+
+    /// For a request from a node.
+    pub(super) fn exempt_from_quotas(&self) {
+        self.caller.lock_meters().is_exempt = true;
+    }
+
+    /// Ends a request of an `exempt` row of the API table. Only a node is exempt; any other client is muted without a throttle time.
+    pub(super) fn end_exempt(&self) {
+        if self.allows_silently(Operation::ClusterAction, Resource::CLUSTER) {
+            self.exempt_from_quotas();
+        }
+        self.throttle(0);
+    }
+
+    /// As [`Meters::throttle`]. `throttle_time_ms` is what the handler, or the controller that decided the request, has set.
+    pub(super) fn throttle(&self, throttle_time_ms: i32) -> i32 {
+        self.caller.lock_meters().throttle(self.broker, Duration::from_millis(u64::try_from(throttle_time_ms).unwrap_or(0)))
+    }
+
+    /// The controller mutation quota for one request. Versions before `refuses_from` cannot be refused, and are only throttled.
+    pub(super) fn mutations(&self, refuses_from: i16, validate_only: bool) -> Mutations<'_> {
+        let meter = self.caller.lock_meters().of(QuotaKind::Mutation).filter(|_| !validate_only).cloned();
+        Mutations { broker: self.broker, meter, may_refuse: self.version >= refuses_from, reserved: 0 }
+    }
+}
+
+/// Admits the topics of one request while the quota is not in debt (KIP-599). Each is charged at once, so that concurrent requests see it,
+/// and refunded if it fails.
+pub(super) struct Mutations<'a> {
+    broker: &'a Broker,
+    meter: Option<Meter>,
+    may_refuse: bool,
+    reserved: usize,
+}
+
+impl Mutations<'_> {
+    /// `partitions` is 0 for a topic that will fail anyway, so that it gets its own error.
+    pub(super) fn admit(&mut self, partitions: usize) -> Result<(), Refusal> {
+        let Some(meter) = self.meter.as_ref().filter(|_| partitions > 0) else { return Ok(()) };
+        let (partitions, may_refuse) = (partitions.min(RESERVATION_MAX), self.may_refuse);
+        let reserve = |bucket: &mut Bucket, now| (!may_refuse || bucket.balance(now) >= 0.0).then(|| bucket.charge(now, partitions as f64));
+        if meter.with(self.broker, reserve).is_none() {
+            let why = "controller_mutation_rate is exceeded; retry after the throttle time";
+            return Err(Refusal::because(ErrorCode::ThrottlingQuotaExceeded, &why));
+        }
+        self.reserved += partitions;
+        Ok(())
+    }
+
+    /// Returns `throttle_time_ms`. `changed` counts the partitions that were created or deleted; `None` if the request timed out, and may
+    /// still take effect.
+    pub(super) fn settle(self, changed: Option<usize>) -> i32 {
+        let Some(meter) = &self.meter else { return 0 };
+        let correction = changed.map_or(0.0, |changed| changed as f64 - self.reserved as f64);
+        millis(observed(self.broker, QuotaKind::Mutation, meter.with(self.broker, |bucket, now| bucket.charge(now, correction))))
+    }
+}
+
+fn observed(broker: &Broker, kind: QuotaKind, delay: Duration) -> Duration {
+    if !delay.is_zero() {
+        broker.metrics.quota_throttle_time.of(kind).observe(delay);
+    }
+    delay
+}
+
+fn millis(delay: Duration) -> i32 {
+    i32::try_from(delay.as_millis()).unwrap_or(i32::MAX)
+}

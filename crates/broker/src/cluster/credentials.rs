@@ -1,0 +1,49 @@
+//! Finds the metadata that SCRAM logins are checked against.
+//!
+//! A controller learns what is committed only from the quorum, and other controllers must log in before a quorum can form. So until its
+//! image has caught up with the log that it started with, it uses that log, including entries that may be uncommitted.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use milena_config::BrokerConfig;
+use milena_engine::metadata::Image;
+use milena_os::Os;
+use milena_security::sasl::Mechanism;
+
+use crate::controller::store::{StoreError, stored_image};
+use crate::runtime::image::Published;
+use crate::runtime::security::Security;
+
+#[derive(Debug)]
+pub(crate) struct Credentials {
+    published: Arc<Published>,
+    at_startup: Mutex<Option<Arc<Image>>>,
+}
+
+impl Credentials {
+    /// Reads the log in `directory`, which must not be open yet, if a controller listener offers SCRAM.
+    pub(super) fn load(
+        os: &Os,
+        config: &BrokerConfig,
+        security: &Security,
+        directory: &Path,
+        published: &Arc<Published>,
+    ) -> Result<Self, StoreError> {
+        let is_controller = |name: &str| config.listeners.iter().any(|listener| listener.controller && listener.name == name);
+        let mut offered = security.listeners().filter(|(name, _)| is_controller(name));
+        let has_scram = offered.any(|(_, loaded)| loaded.mechanisms.iter().any(|offer| matches!(offer.mechanism, Mechanism::Scram(_))));
+        let at_startup = has_scram.then(|| stored_image(os, directory).map(Arc::new)).transpose()?;
+        Ok(Self { published: Arc::clone(published), at_startup: Mutex::new(at_startup) })
+    }
+
+    pub(crate) fn image(&self) -> Arc<Image> {
+        let image = self.published.image();
+        let mut at_startup = self.at_startup.lock().unwrap_or_else(PoisonError::into_inner);
+        // Entries at the end of the stored log may have been replaced by fewer of a later epoch.
+        at_startup.take_if(|stored| {
+            image.features().next().is_some() && (image.offset() >= stored.offset() || image.leader_epoch() > stored.leader_epoch())
+        });
+        at_startup.clone().unwrap_or(image)
+    }
+}

@@ -1,0 +1,136 @@
+//! Combines the calls that tasks make to the same broker into batched requests, over a few connections.
+//!
+//! There is no background task. A caller that gets a free connection sends its own call together with those that have queued.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_client::wire::Request;
+use milena_engine::types::BrokerId;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::replica::Replicas;
+use crate::runtime::peer::Peer;
+
+/// Connections to each broker. With one, a request that waits for a slow partition would hold up all others.
+const CONNECTIONS: usize = 4;
+/// Calls in one request.
+const BATCH_MAX: usize = 128;
+/// How often a request in flight checks whether its destination has been fenced.
+const LIVENESS_CHECK: Duration = Duration::from_millis(250);
+
+/// One entry of a batched request.
+pub(super) trait Call: Debug + Send + Sized {
+    type Request: Request<Response: Send> + Send + Sync;
+    type Result: Debug + Send;
+    const VERSION: i16;
+
+    fn timeout(broker: &Replicas) -> Duration;
+    fn request(calls: Vec<Self>) -> Self::Request;
+    /// In the order of the calls.
+    fn results(response: <Self::Request as Request>::Response) -> Vec<Self::Result>;
+}
+
+#[derive(Debug)]
+pub(super) struct Batcher<C: Call> {
+    lanes: Mutex<BTreeMap<BrokerId, Arc<Lane<C>>>>,
+}
+
+#[derive(Debug)]
+struct Lane<C: Call> {
+    state: Mutex<LaneState<C>>,
+    connections: Semaphore,
+}
+
+#[derive(Debug)]
+struct LaneState<C: Call> {
+    /// Bounded by the callers, each of which waits for its entry.
+    queue: VecDeque<(C, oneshot::Sender<C::Result>)>,
+    /// How many calls have left the queue.
+    taken: usize,
+    idle: Vec<Peer>,
+}
+
+impl<C: Call> Default for Batcher<C> {
+    fn default() -> Self {
+        Self { lanes: Mutex::default() }
+    }
+}
+
+impl<C: Call> Batcher<C> {
+    /// Makes one attempt. `None` means that there is no response, and the outcome is unknown.
+    pub(super) async fn call(&self, broker: &Replicas, to: BrokerId, call: C) -> Option<C::Result> {
+        let lane = Arc::clone(self.lanes.lock().unwrap_or_else(PoisonError::into_inner).entry(to).or_insert_with(Lane::new));
+        let (sender, mut result) = oneshot::channel();
+        let ticket = {
+            let mut state = lane.lock();
+            state.queue.push_back((call, sender));
+            state.taken + state.queue.len()
+        };
+        while lane.lock().taken < ticket {
+            tokio::select! {
+                biased;
+                result = &mut result => return result.ok(),
+                _connection = lane.connections.acquire() => lane.send_up_to(broker, to, ticket).await,
+            }
+        }
+        result.await.ok()
+    }
+}
+
+impl<C: Call> Lane<C> {
+    fn new() -> Arc<Self> {
+        let state = LaneState { queue: VecDeque::new(), taken: 0, idle: Vec::new() };
+        Arc::new(Self { state: Mutex::new(state), connections: Semaphore::new(CONNECTIONS) })
+    }
+
+    /// Sends the oldest calls, unless another task has already taken that of `ticket`.
+    async fn send_up_to(&self, broker: &Replicas, to: BrokerId, ticket: usize) {
+        let (idle, (calls, senders)): (_, (Vec<_>, Vec<_>)) = {
+            let mut state = self.lock();
+            if state.taken >= ticket {
+                return;
+            }
+            let count = state.queue.len().min(BATCH_MAX);
+            state.taken += count;
+            (state.idle.pop(), state.queue.drain(..count).unzip())
+        };
+        let Some(address) = broker.cluster.peer_address(&broker.image(), to) else { return };
+        let idle = idle.filter(|peer| *peer.address() == address);
+        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, "transaction-coordinator"));
+        let request = C::request(calls);
+        let response = tokio::select! {
+            biased;
+            response = peer.call(&request, C::VERSION, C::timeout(broker)) => response,
+            () = fenced(broker, to) => return,
+        };
+        match response {
+            Ok(response) => {
+                self.lock().idle.push(peer);
+                // A caller may have been cancelled.
+                senders.into_iter().zip(C::results(response)).for_each(|(sender, result)| drop(sender.send(result)));
+            }
+            Err(error) => {
+                // The other connections have most likely failed in the same way.
+                self.lock().idle.clear();
+                tracing::debug!(broker = to.get(), api = ?<C::Request as Request>::KEY, %error, "transaction_request_failed");
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LaneState<C>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns once the metadata shows that `id` leads nothing any more.
+async fn fenced(broker: &Replicas, id: BrokerId) {
+    loop {
+        broker.os.clock.sleep(LIVENESS_CHECK).await;
+        if broker.image().broker(id).is_none_or(|registered| registered.fenced) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Transaction markers: their delivery by the coordinator, and the leader's append.
+//!
+//! A delivery repeats until each partition has committed its marker or has been deleted, and then completes the transaction. It stops
+//! early only when its shard is reloaded or moves, because the next coordinator delivers all the markers again.
+//!
+//! Source: KIP-98, KIP-1228; semantics rules 62, 129.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_engine::log::transactions::MarkerEpoch;
+use milena_engine::transaction::{Identity, Markers, Outcome, Partitions, Protocol, Request};
+use milena_engine::types::{BrokerId, Offset, PartitionIndex};
+use milena_protocol::ErrorCode;
+use milena_protocol::batch::EndTxnMarker;
+use milena_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
+use milena_protocol::messages::write_txn_markers_response::{WritableTxnMarkerResult, WriteTxnMarkersResponse};
+
+use super::batcher::Call;
+use super::outbox::Committed;
+use super::shard::one_writer;
+use super::{Coordinator, OFFSETS_TOPIC};
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::role::Tenure;
+use crate::replica::partition::transactions::IncomingMarker;
+use crate::replica::partition::turn::Turns;
+use crate::runtime::refusal::Refusal;
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+const LAST_BACKOFF: Duration = Duration::from_millis(500);
+/// How long a leader waits for a marker to be committed. Loss of leadership or of the minimum ISR ends the wait sooner.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The failed attempt after which a delivery is reported as delayed, about ten seconds in.
+const WARN_AFTER_ATTEMPTS: u32 = 25;
+
+/// What a marker says.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Marker {
+    pub(crate) producer: Identity,
+    pub(crate) outcome: Outcome,
+    pub(crate) protocol: Protocol,
+    pub(crate) coordinator_epoch: i32,
+}
+
+/// A marker that is appended and may not be committed yet.
+#[derive(Debug)]
+pub(crate) struct AppendedMarker {
+    partition: Arc<Partition>,
+    tenure: Tenure,
+    end: Offset,
+}
+
+/// The markers of one transaction, ready to be sent.
+#[derive(Debug)]
+pub(crate) struct Delivery(Committed<Markers>);
+
+/// The result of one partition.
+type Written = (Arc<str>, PartitionIndex, ErrorCode);
+
+impl Coordinator {
+    /// Waits for transactions whose outcome is committed. Cancel-safe.
+    pub(crate) async fn next_deliveries(&self) -> impl Iterator<Item = Delivery> + use<> {
+        self.transactions.outbox.take().await.into_iter().map(Delivery)
+    }
+
+    pub(crate) async fn deliver(&self, broker: &Replicas, Delivery(committed): Delivery) {
+        let Committed { effect: Markers { id, producer, outcome, protocol, mut partitions }, partition, coordinator_epoch, lease } =
+            committed;
+        let marker = Marker { producer, outcome, protocol, coordinator_epoch: coordinator_epoch.get() };
+        let mut backoff = FIRST_BACKOFF;
+        for attempt in 1.. {
+            if !lease.is_valid() {
+                return;
+            }
+            let error = self.attempt(broker, marker, &mut partitions).await;
+            let Some(topic) = partitions.keys().next() else { break };
+            if attempt == WARN_AFTER_ATTEMPTS {
+                let error = error.map_or("no leader or no response", ErrorCode::name);
+                tracing::warn!(transactional_id = ?id, producer_id = producer.id.get(), %topic, error, "transaction_markers_delayed");
+            }
+            broker.os.clock.sleep(backoff).await;
+            backoff = LAST_BACKOFF.min(backoff * 2);
+        }
+        match outcome {
+            Outcome::Commit => broker.metrics.transactions_committed.increment(),
+            Outcome::Abort => broker.metrics.transactions_aborted.increment(),
+        }
+        if let Ok(shard) = self.transactions.get(partition) {
+            shard.submit(broker, &lease, Request::MarkersWritten { id });
+        }
+    }
+
+    /// Sends the marker to the current leaders, and removes the partitions that need it no more. Returns an error of the others.
+    async fn attempt(&self, broker: &Replicas, marker: Marker, remaining: &mut Partitions) -> Option<ErrorCode> {
+        let mut by_leader: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
+        let image = broker.image();
+        for (topic, indexes) in remaining.iter_mut() {
+            indexes.retain(|index| {
+                let Some(partition) = image.partition(topic, *index) else { return false };
+                if let Some(leader) = partition.leader {
+                    by_leader.entry(leader).or_default().entry(Arc::clone(topic)).or_default().insert(*index);
+                }
+                true
+            });
+        }
+        drop(image);
+        let results = join_all(by_leader.into_iter().map(|(leader, partitions)| self.write_at(broker, leader, marker, partitions))).await;
+        let mut failure = None;
+        for (topic, index, code) in results.into_iter().flatten() {
+            // With a later producer epoch, the partition has already ended this transaction.
+            if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
+                remaining.get_mut(&topic).map(|indexes| indexes.remove(&index));
+            } else {
+                failure = Some(code);
+            }
+        }
+        remaining.retain(|_, indexes| !indexes.is_empty());
+        failure
+    }
+
+    async fn write_at(&self, broker: &Replicas, leader: BrokerId, marker: Marker, partitions: Partitions) -> Vec<Written> {
+        if leader != broker.cluster.node {
+            return self.marker_requests.call(broker, leader, RemoteMarker { marker, partitions }).await.unwrap_or_default();
+        }
+        let all = || partitions.iter().flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic, *index)));
+        let mut turns = Turns::of(broker);
+        let appended: Vec<_> = all().map(|(topic, index)| self.append_marker(broker, marker, (topic, index), &mut turns)).collect();
+        turns.perform(&[], broker);
+        drop(turns);
+        let codes = wait_for_markers(broker, appended).await;
+        all().zip(codes).map(|((topic, index), code)| (Arc::clone(topic), index, code)).collect()
+    }
+
+    /// Appends a marker to a partition that this broker leads. The caller performs `turns` before it awaits anything.
+    pub(crate) fn append_marker(
+        &self,
+        broker: &Replicas,
+        marker: Marker,
+        (topic, index): (&str, PartitionIndex),
+        turns: &mut Turns,
+    ) -> Result<AppendedMarker, Refusal> {
+        let hosted = broker.partitions.hosted();
+        let hosted = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
+        let now = broker.now();
+        let incoming = IncomingMarker {
+            marker: EndTxnMarker {
+                committed: marker.outcome == Outcome::Commit,
+                producer_id: marker.producer.id.get(),
+                producer_epoch: marker.producer.epoch.get(),
+                coordinator_epoch: marker.coordinator_epoch,
+                timestamp: now.wall.get(),
+            },
+            epoch: if marker.protocol == Protocol::V2 { MarkerEpoch::Bumped } else { MarkerEpoch::Same },
+            min_insync_replicas: usize::try_from(hosted.config().min_insync_replicas).unwrap_or(1),
+            by: one_writer(),
+        };
+        let partition = hosted.led(index)?;
+        if topic == OFFSETS_TOPIC {
+            let shard = self.groups.get(index)?;
+            let end = shard.append_marker(broker, incoming, turns)?;
+            return Ok(AppendedMarker { partition: Arc::clone(&shard.partition), tenure: shard.tenure, end });
+        }
+        // Read before the append, so that any later loss of leadership is noticed.
+        let tenure = partition.tenure().ok_or(Refusal::of(ErrorCode::NotLeaderOrFollower))?;
+        Ok(AppendedMarker { end: partition.append_marker(now, incoming, turns)?, partition: Arc::clone(partition), tenure })
+    }
+}
+
+/// Waits until the markers are committed, and returns the result of each.
+pub(crate) async fn wait_for_markers(broker: &Replicas, appended: Vec<Result<AppendedMarker, Refusal>>) -> Vec<ErrorCode> {
+    let deadline = broker.monotonic() + COMMIT_TIMEOUT;
+    let mut codes = Vec::with_capacity(appended.len());
+    for appended in appended {
+        codes.push(match appended {
+            Err(refusal) => refusal.error,
+            Ok(AppendedMarker { partition, tenure, end }) => match partition.wait_committed(broker, (tenure, end), deadline).await {
+                Ok(true) => ErrorCode::None,
+                Ok(false) => ErrorCode::RequestTimedOut,
+                Err(why) => why.into(),
+            },
+        });
+    }
+    codes
+}
+
+/// One transaction's entry in a WriteTxnMarkers request.
+#[derive(Debug)]
+pub(super) struct RemoteMarker {
+    marker: Marker,
+    partitions: Partitions,
+}
+
+impl Call for RemoteMarker {
+    type Request = WriteTxnMarkersRequest;
+    type Result = Vec<Written>;
+    const VERSION: i16 = 2;
+
+    /// Longer than the leader's wait, so that a slow marker is not overtaken by its retry.
+    fn timeout(_: &Replicas) -> Duration {
+        COMMIT_TIMEOUT + Duration::from_secs(5)
+    }
+
+    fn request(calls: Vec<Self>) -> WriteTxnMarkersRequest {
+        let topic = |(name, indexes): (&Arc<str>, &std::collections::BTreeSet<PartitionIndex>)| WritableTxnMarkerTopic {
+            name: name.to_string(),
+            partition_indexes: indexes.iter().map(|index| index.get()).collect(),
+            ..WritableTxnMarkerTopic::default()
+        };
+        let entry = |Self { marker, partitions }| WritableTxnMarker {
+            producer_id: marker.producer.id.get(),
+            producer_epoch: marker.producer.epoch.get(),
+            transaction_result: marker.outcome == Outcome::Commit,
+            topics: partitions.iter().map(topic).collect(),
+            coordinator_epoch: marker.coordinator_epoch,
+            transaction_version: if marker.protocol == Protocol::V2 { 2 } else { 0 },
+            ..WritableTxnMarker::default()
+        };
+        WriteTxnMarkersRequest { markers: calls.into_iter().map(entry).collect(), ..WriteTxnMarkersRequest::default() }
+    }
+
+    fn results(response: WriteTxnMarkersResponse) -> Vec<Vec<Written>> {
+        let of_marker = |marker: WritableTxnMarkerResult| {
+            let mut written = Vec::new();
+            for topic in marker.topics {
+                let name: Arc<str> = topic.name.into();
+                written.extend(topic.partitions.iter().map(|partition| {
+                    let code = ErrorCode::from_i16(partition.error_code).unwrap_or(ErrorCode::UnknownServerError);
+                    (Arc::clone(&name), PartitionIndex(partition.partition_index), code)
+                }));
+            }
+            written
+        };
+        response.markers.into_iter().map(of_marker).collect()
+    }
+}

@@ -1,0 +1,80 @@
+//! Transactional writes to a group shard: pending offsets, and the markers that commit or discard them.
+//!
+//! Both take the shard's lock, so that the state machine sees them in log order (B2).
+
+use milena_engine::group::records::Written;
+use milena_engine::group::{CommitOffsets, GroupShard, Reply};
+use milena_engine::log::transactions::Verification;
+use milena_engine::transaction::Identity;
+use milena_engine::types::{Offset, ProducerId};
+use milena_protocol::batch::BatchOptions;
+
+use super::{Refused, Shard, Writer};
+use crate::coordinator::CoordinatorError;
+use crate::replica::Replicas;
+use crate::replica::partition::LeaderAppendError;
+use crate::replica::partition::transactions::IncomingMarker;
+use crate::replica::partition::turn::Turns;
+use crate::runtime::refusal::Refusal;
+
+impl Shard<GroupShard> {
+    /// Writes offsets in the transaction of `producer`, and waits until the write is committed.
+    pub(crate) async fn commit_in_transaction(
+        &self,
+        broker: &Replicas,
+        (producer, verification): (Identity, Verification),
+        offsets: CommitOffsets,
+    ) -> Result<Reply, Refusal> {
+        let mut turns = Turns::of(broker);
+        let reply = self.append_pending(broker, (producer, verification), offsets, &mut turns);
+        turns.perform(&[], broker);
+        self.read(|_| ()).await?;
+        reply
+    }
+
+    fn append_pending(
+        &self,
+        broker: &Replicas,
+        (producer, verification): (Identity, Verification),
+        offsets: CommitOffsets,
+        turns: &mut Turns,
+    ) -> Result<Reply, Refusal> {
+        let now = broker.now();
+        let mut stage = self.lock();
+        let active = stage.active()?;
+        active.machine.see(broker.image());
+        let mut decision = active.machine.commit_offsets_in_transaction(now, offsets);
+        active.wake_task_if_too_late(&self.signal);
+        if !decision.records.is_empty() {
+            let (producer_id, producer_epoch) = (producer.id.get(), producer.epoch.get());
+            let batch = BatchOptions { producer_id, producer_epoch, base_sequence: 0, transactional: true, ..active.batch };
+            // Deciding on offsets changes no soft state, so a failed append leaves nothing to take back.
+            self.append_as(active, broker, now, (&decision.records, Writer { batch, verification }), turns).map_err(refusal_of)?;
+        }
+        decision.records.into_iter().for_each(|record| active.machine.replay(record, Written::InTransactionOf(producer.id)));
+        Ok(decision.replies.pop().expect("a commit has one reply").1)
+    }
+
+    /// Appends a marker and applies it to the pending offsets. Returns the offset after it.
+    pub(in crate::coordinator) fn append_marker(
+        &self,
+        broker: &Replicas,
+        incoming: IncomingMarker,
+        turns: &mut Turns,
+    ) -> Result<Offset, Refusal> {
+        let now = broker.now();
+        let mut stage = self.lock();
+        let active = stage.active()?;
+        active.end = self.partition.append_marker(now, incoming, turns)?;
+        active.machine.replay_end_of_transaction(ProducerId(incoming.marker.producer_id), incoming.marker.committed);
+        Ok(active.end)
+    }
+}
+
+fn refusal_of(refused: Refused) -> Refusal {
+    use milena_engine::log::transactions::TransactionError::Unverified;
+    match refused {
+        Refused::Append(LeaderAppendError::Transaction(error)) if error != Unverified => error.into(),
+        refused => refused.of_the_decision_alone().unwrap_or(CoordinatorError::NotCoordinator).into(),
+    }
+}

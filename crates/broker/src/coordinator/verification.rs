@@ -1,0 +1,192 @@
+//! The coordinator's confirmation that partitions belong to a transaction, which a leader needs before the first batch (KIP-890).
+//!
+//! Under v1 the producer has added the partitions, and the leader only checks. Under v2 the leader adds them.
+//!
+//! Source: semantics rules 61, 127, 128.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::broker as options;
+use milena_engine::log::transactions::{Verification, VerificationGuard};
+use milena_engine::planted::Planted;
+use milena_engine::transaction::{Identity, Operation, Partitions, Protocol};
+use milena_engine::types::PartitionIndex;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use milena_protocol::messages::add_partitions_to_txn_response::{AddPartitionsToTxnResponse, AddPartitionsToTxnResult};
+
+use super::batcher::Call;
+use super::transactions::{code_of, duration, feature_level, retry_limit, transaction_code};
+use super::{Coordinator, TRANSACTIONS_TOPIC, partition_of};
+use crate::replica::Replicas;
+
+/// One transaction's part of AddPartitionsToTxn.
+#[derive(Debug, Clone)]
+pub(crate) struct Enlistment {
+    pub(crate) id: String,
+    pub(crate) producer: Identity,
+    pub(crate) partitions: Partitions,
+    pub(crate) verify_only: bool,
+}
+
+/// The result of each partition of an [`Enlistment`].
+#[derive(Debug, Clone)]
+pub(crate) struct Enlisted {
+    exceptions: BTreeMap<Arc<str>, BTreeMap<PartitionIndex, ErrorCode>>,
+    others: ErrorCode,
+}
+
+impl Enlisted {
+    pub(crate) fn all(code: ErrorCode) -> Self {
+        Self { exceptions: BTreeMap::new(), others: code }
+    }
+
+    fn except(partitions: Partitions, code: ErrorCode, others: ErrorCode) -> Self {
+        let codes = partitions.into_iter().map(|(topic, indexes)| (topic, indexes.into_iter().map(|index| (index, code)).collect()));
+        Self { exceptions: codes.collect(), others }
+    }
+
+    pub(crate) fn code(&self, topic: &str, index: PartitionIndex) -> ErrorCode {
+        self.exceptions.get(topic).and_then(|codes| codes.get(&index)).copied().unwrap_or(self.others)
+    }
+
+    fn is_temporary(&self) -> bool {
+        self.exceptions.values().flat_map(BTreeMap::values).chain([&self.others]).any(|code| is_temporary(*code))
+    }
+}
+
+/// Whether a verification that failed with `code` may succeed when it is repeated.
+pub(crate) fn is_temporary(code: ErrorCode) -> bool {
+    code.retriable() || code == ErrorCode::OperationNotAttempted
+}
+
+/// Whether leaders ask the coordinator before a producer of `protocol` opens a transaction.
+pub(crate) fn is_enabled(broker: &Replicas, protocol: Protocol) -> bool {
+    let is_configured = || broker.options.config().settings.get(options::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
+    protocol == Protocol::V2 || (is_configured() && !Planted::SkipVerification.is_on())
+}
+
+/// What a partition may rely on after a successful verification.
+pub(crate) fn confirmed(broker: &Replicas, protocol: Protocol, guard: VerificationGuard) -> Verification {
+    if protocol == Protocol::V2 && feature_level(broker) >= 2 {
+        Verification::ConfirmedFromZero(guard)
+    } else {
+        Verification::Confirmed(guard)
+    }
+}
+
+impl Coordinator {
+    /// Asks the transaction's coordinator, wherever it is. Temporary errors are retried for a short time.
+    ///
+    /// A coordinator below `min_epoch` is not asked: it has been deposed, and this broker's metadata is behind.
+    pub(crate) async fn verify(&self, broker: &Replicas, enlistment: Enlistment, min_epoch: i32) -> Enlisted {
+        let started = broker.monotonic();
+        loop {
+            let image = broker.image();
+            let topic = image.topic(TRANSACTIONS_TOPIC);
+            let partition = topic.and_then(|topic| topic.partitions.get(&partition_of(topic, &enlistment.id)));
+            let leader = partition.filter(|partition| partition.leader_epoch.get() >= min_epoch).and_then(|partition| partition.leader);
+            drop(image);
+            let enlisted = match leader {
+                None => None,
+                Some(leader) if leader == broker.cluster.node => Some(self.enlist(broker, enlistment.clone()).await),
+                Some(leader) => self.verification_requests.call(broker, leader, RemoteVerification(enlistment.clone())).await,
+            };
+            let enlisted = enlisted.unwrap_or_else(|| Enlisted::all(ErrorCode::CoordinatorNotAvailable));
+            if !enlisted.is_temporary() {
+                return enlisted;
+            }
+            let backoff = duration(broker, options::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
+            if broker.monotonic() + backoff > started + retry_limit(broker) {
+                return enlisted;
+            }
+            broker.os.clock.sleep(backoff).await;
+        }
+    }
+
+    /// Serves an enlistment as the coordinator. Either all partitions are added, or none.
+    pub(crate) async fn enlist(&self, broker: &Replicas, enlistment: Enlistment) -> Enlisted {
+        let Enlistment { id, producer, partitions, verify_only } = enlistment;
+        let unknown = unknown_partitions(broker, &partitions);
+        if !unknown.is_empty() {
+            return Enlisted::except(unknown, ErrorCode::UnknownTopicOrPartition, ErrorCode::OperationNotAttempted);
+        }
+        if id.is_empty() {
+            return Enlisted::all(ErrorCode::InvalidRequest);
+        }
+        if !verify_only {
+            return Enlisted::all(
+                self.transact(broker, &id, Operation::Add { producer, partitions }).await.err().unwrap_or(ErrorCode::None),
+            );
+        }
+        let missing = async { self.transaction_shard(broker, &id)?.read(|machine| machine.verify(&id, producer, &partitions)).await };
+        match missing.await {
+            Ok(Ok(missing)) => Enlisted::except(missing, ErrorCode::TransactionAbortable, ErrorCode::None),
+            Ok(Err(error)) => Enlisted::all(transaction_code(error)),
+            Err(error) => Enlisted::all(code_of(error)),
+        }
+    }
+}
+
+fn unknown_partitions(broker: &Replicas, partitions: &Partitions) -> Partitions {
+    let (image, mut unknown) = (broker.image(), Partitions::new());
+    for (topic, indexes) in partitions {
+        for index in indexes.iter().filter(|index| image.partition(topic, **index).is_none()) {
+            unknown.entry(Arc::clone(topic)).or_default().insert(*index);
+        }
+    }
+    unknown
+}
+
+#[derive(Debug)]
+pub(super) struct RemoteVerification(Enlistment);
+
+impl Call for RemoteVerification {
+    type Request = AddPartitionsToTxnRequest;
+    type Result = Enlisted;
+    const VERSION: i16 = 5;
+
+    /// Longer than the coordinator waits for its own write.
+    fn timeout(broker: &Replicas) -> Duration {
+        broker.config.groups.offsets.commit_timeout + retry_limit(broker) + Duration::from_secs(1)
+    }
+
+    fn request(calls: Vec<Self>) -> AddPartitionsToTxnRequest {
+        let entry = |Self(Enlistment { id, producer, partitions, verify_only })| {
+            let topics = partitions.into_iter().map(|(name, indexes)| AddPartitionsToTxnTopic {
+                name: name.to_string(),
+                partitions: indexes.into_iter().map(PartitionIndex::get).collect(),
+                ..AddPartitionsToTxnTopic::default()
+            });
+            AddPartitionsToTxnTransaction {
+                transactional_id: id,
+                producer_id: producer.id.get(),
+                producer_epoch: producer.epoch.get(),
+                verify_only,
+                topics: topics.collect(),
+                ..AddPartitionsToTxnTransaction::default()
+            }
+        };
+        AddPartitionsToTxnRequest { transactions: calls.into_iter().map(entry).collect(), ..AddPartitionsToTxnRequest::default() }
+    }
+
+    fn results(response: AddPartitionsToTxnResponse) -> Vec<Enlisted> {
+        let of_transaction = |result: AddPartitionsToTxnResult| {
+            let topics = result.topic_results.into_iter().map(|topic| {
+                let code = |code| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
+                let codes = topic.results_by_partition.iter().map(|it| (PartitionIndex(it.partition_index), code(it.partition_error_code)));
+                (Arc::from(topic.name.as_str()), codes.collect())
+            });
+            // Not temporary, because every requested partition is listed.
+            Enlisted { exceptions: topics.collect(), others: ErrorCode::UnknownServerError }
+        };
+        if response.error_code != 0 {
+            tracing::warn!(error_code = response.error_code, "transaction_verification_refused");
+        }
+        response.results_by_transaction.into_iter().map(of_transaction).collect()
+    }
+}

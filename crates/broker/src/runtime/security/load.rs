@@ -1,0 +1,256 @@
+//! Builds one listener's TLS and SASL configuration from its options and files.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::broker::CONFIG_PROVIDERS;
+use milena_config::listener::SecurityProtocol;
+use milena_config::{BrokerConfig, Levels};
+use milena_os::Os;
+use milena_security::oauth::Validator;
+use milena_security::sasl::{Mechanism, plain, scram};
+use milena_security::tls::{ClientTls, ServerTls};
+use milena_security::{ClientSecurity, ConfigError, MAX_FILE_BYTES, Options, ReadFile, jaas};
+
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const VALIDATOR_HANDLERS: [&str; 2] = [
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+];
+const PRINCIPAL_BUILDER: &str = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+
+/// What this node does with a listener name.
+#[derive(Debug)]
+pub(super) struct Use {
+    pub(super) name: String,
+    protocol: SecurityProtocol,
+    accepts: bool,
+    /// If this node connects to that listener of other nodes, the option that names its SASL mechanism.
+    mechanism_option: Option<&'static str>,
+    /// A standalone node connects to no other, so it may lack the credentials for that.
+    is_standalone: bool,
+}
+
+/// The listeners that are not PLAINTEXT. A broker that is no controller uses a controller listener that it does not have.
+pub(super) fn uses(config: &BrokerConfig) -> Vec<Use> {
+    let controller = config.controller_protocol();
+    let own = config.listeners.iter().map(|listener| (listener.name.clone(), listener.protocol));
+    let protocols: BTreeMap<String, SecurityProtocol> = own.chain(controller.clone()).collect();
+    let to_use = |(name, protocol): (String, SecurityProtocol)| {
+        let mechanism_option = match &controller {
+            Some((controller, _)) if *controller == name => Some("sasl.mechanism.controller.protocol"),
+            _ => (name == config.inter_broker_listener).then_some("sasl.mechanism.inter.broker.protocol"),
+        };
+        let accepts = config.listeners.iter().any(|listener| listener.name == name);
+        Use { name, protocol, accepts, mechanism_option, is_standalone: config.is_standalone() }
+    };
+    protocols.into_iter().filter(|(_, protocol)| *protocol != SecurityProtocol::Plaintext).map(to_use).collect()
+}
+
+/// One listener's configuration.
+#[derive(Debug)]
+pub(crate) struct Loaded {
+    pub(crate) tls: Option<ServerTls>,
+    /// Empty for a listener without SASL.
+    pub(crate) mechanisms: Vec<ServerMechanism>,
+    /// `sasl.server.max.receive.size`.
+    pub(crate) max_login_bytes: usize,
+    pub(super) client: Result<ClientSecurity, ConfigError>,
+    /// On a listener that nodes use among themselves: their TLS client, without the host name check.
+    probe: Option<ClientTls>,
+    /// What it was built from. The options include those with a mechanism prefix.
+    options: Options,
+    files: BTreeMap<PathBuf, u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ServerMechanism {
+    pub(crate) mechanism: Mechanism,
+    pub(crate) verifier: Verifier,
+    /// `connections.max.reauth.ms`.
+    pub(crate) max_session: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Verifier {
+    Plain(plain::Users),
+    /// The credentials are in the metadata.
+    Scram(scram::Hash),
+    OAuthBearer(Arc<Validator>),
+}
+
+impl Loaded {
+    /// Blocks. `previous` is the configuration that it would replace.
+    pub(super) fn load(os: &Os, usage: &Use, levels: &Levels, previous: Option<&Self>) -> Result<Self, ConfigError> {
+        let files = RefCell::new(BTreeMap::new());
+        let read_and_note =
+            |path: &Path| read(os, path).inspect(|bytes| _ = files.borrow_mut().insert(path.to_owned(), fingerprint(bytes)));
+        let loader = Loader { os, usage, levels, read: &read_and_note, previous };
+        let options = loader.options(None)?;
+        options.require_built_in("principal.builder.class", &[PRINCIPAL_BUILDER])?;
+        let tls = (usage.accepts && usage.protocol.has_tls()).then(|| loader.tls(options.clone())).transpose()?;
+        let mechanisms = if usage.accepts && usage.protocol.has_sasl() { loader.mechanisms(&options)? } else { Vec::new() };
+        // A standalone node never logs in. It may lack credentials, but may not name a mechanism that cannot work.
+        if let Some(option) = usage.mechanism_option.filter(|option| usage.protocol.has_sasl() && options.get(option).is_some()) {
+            loader.client_mechanism(option, &options, &mechanisms)?;
+        }
+        let client = match loader.client(&options, &mechanisms) {
+            Err(error) if usage.mechanism_option.is_some() && !usage.is_standalone => return Err(error),
+            client => client,
+        };
+        let max_login_bytes = usize::try_from(options.number("sasl.server.max.receive.size", 512 << 10)?).unwrap_or(usize::MAX);
+        let is_peer = tls.is_some() && usage.mechanism_option.is_some() && !usage.is_standalone;
+        let probe = is_peer.then(|| loader.probe(options.clone())).transpose()?;
+        let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take() };
+        // An old certificate that fails by itself, for example because it has expired, proves nothing.
+        if previous.is_some_and(|old| old.reaches(old) && !(old.reaches(&loaded) && loaded.reaches(old))) {
+            let reason = "nodes with the old and the new stores would not trust each other; first add a new CA to every trust store";
+            return Err(ConfigError::new("ssl.keystore.location", reason));
+        }
+        Ok(loaded)
+    }
+
+    /// Whether a node with this configuration can complete a TLS handshake with one that has `server`.
+    fn reaches(&self, server: &Self) -> bool {
+        self.probe.as_ref().zip(server.tls.as_ref()).is_some_and(|(client, server)| server.accepts(client))
+    }
+
+    /// Whether the options and files are those that it was built from. Blocks.
+    pub(super) fn is_current(&self, os: &Os, listener: &str, levels: &Levels) -> bool {
+        self.options == levels.security_options(listener, None).into_iter().collect()
+            && self.files.iter().all(|(path, known)| read(os, path).is_ok_and(|bytes| fingerprint(&bytes) == *known))
+    }
+}
+
+struct Loader<'a> {
+    os: &'a Os,
+    usage: &'a Use,
+    levels: &'a Levels,
+    read: ReadFile<'a>,
+    previous: Option<&'a Loaded>,
+}
+
+impl Loader<'_> {
+    fn options(&self, mechanism: Option<Mechanism>) -> Result<Options, ConfigError> {
+        let options = self.levels.security_options(&self.usage.name, mechanism.map(Mechanism::name));
+        options.iter().try_for_each(|(name, value)| refuse_providers(self.levels, name, value))?;
+        Ok(options.into_iter().collect())
+    }
+
+    fn tls(&self, mut options: Options) -> Result<ServerTls, ConfigError> {
+        // As in Kafka, only the listener's own option makes SASL clients present certificates (KIP-684).
+        if self.usage.protocol.has_sasl() && !self.levels.prefixed_options(&self.usage.name).contains_key("ssl.client.auth") {
+            if self.previous.is_none() && options.get("ssl.client.auth").is_some_and(|value| value != "none") {
+                let reason = "on a SASL_SSL listener it counts only with the prefix listener.name.NAME.";
+                tracing::warn!(listener = %self.usage.name, option = "ssl.client.auth", reason, "option_without_effect");
+            }
+            options.set("ssl.client.auth", "none");
+        }
+        let tls = ServerTls::load(&options, self.read)?;
+        if let Some(old) = self.previous.and_then(|previous| previous.tls.as_ref()) {
+            tls.check_replaces(old, &options)?;
+        }
+        if tls.expires_at() < self.os.clock.now().0 / 1000 {
+            tracing::warn!(listener = %self.usage.name, "listener_certificate_expired");
+        }
+        Ok(tls)
+    }
+
+    fn probe(&self, mut options: Options) -> Result<ClientTls, ConfigError> {
+        options.set("ssl.endpoint.identification.algorithm", "");
+        ClientTls::load(&options, self.read)
+    }
+
+    fn mechanisms(&self, options: &Options) -> Result<Vec<ServerMechanism>, ConfigError> {
+        let names: Vec<&str> = if options.list(MECHANISMS).count() > 0 { options.list(MECHANISMS).collect() } else { vec!["GSSAPI"] };
+        names.into_iter().map(|name| self.mechanism(name.parse().map_err(|error| ConfigError::new(MECHANISMS, error))?)).collect()
+    }
+
+    fn mechanism(&self, mechanism: Mechanism) -> Result<ServerMechanism, ConfigError> {
+        let (options, section) = (self.options(Some(mechanism))?, self.jaas_section());
+        let handlers: &[&str] = if mechanism == Mechanism::OAuthBearer { &VALIDATOR_HANDLERS } else { &[] };
+        options.require_built_in("sasl.server.callback.handler.class", handlers)?;
+        options.require_built_in("sasl.login.class", &[])?;
+        let entry = || jaas::find(&options, mechanism, &[&section, "KafkaServer"], self.read);
+        let verifier = match mechanism {
+            Mechanism::Plain => {
+                let option = format!("listener.name.{}.plain.sasl.jaas.config", self.usage.name.to_lowercase());
+                let missing = || ConfigError::new(&option, "PLAIN needs its users here, or in the KafkaServer section of a JAAS file");
+                Verifier::Plain(plain::Users::new(&entry()?.ok_or_else(missing)?))
+            }
+            Mechanism::Scram(hash) => Verifier::Scram(hash),
+            Mechanism::OAuthBearer => Verifier::OAuthBearer(self.validator(&options, entry()?)?),
+        };
+        let max_session = match options.get("connections.max.reauth.ms") {
+            Some(text) if text.parse::<i64>().is_ok_and(|ms| ms < 0) => Duration::ZERO,
+            _ => options.millis("connections.max.reauth.ms", 0)?,
+        };
+        Ok(ServerMechanism { mechanism, verifier, max_session: Some(max_session).filter(|limit| !limit.is_zero()) })
+    }
+
+    /// Keeps the previous validator if it can, so that a certificate can be replaced while the identity provider is down.
+    fn validator(&self, options: &Options, entry: Option<jaas::Entry>) -> Result<Arc<Validator>, ConfigError> {
+        let module = entry.map(|entry| entry.options).unwrap_or_default();
+        let previous = self.previous.iter().flat_map(|previous| &previous.mechanisms).find_map(|known| match &known.verifier {
+            Verifier::OAuthBearer(validator) => Some(validator).filter(|validator| validator.is_for(options, &module)),
+            Verifier::Plain(_) | Verifier::Scram(_) => None,
+        });
+        let load = || Validator::load(self.os.clock.now().0, options, &module, &|path| read(self.os, path)).map(Arc::new);
+        previous.map_or_else(load, |validator| Ok(Arc::clone(validator)))
+    }
+
+    fn client(&self, options: &Options, accepted: &[ServerMechanism]) -> Result<ClientSecurity, ConfigError> {
+        let option =
+            self.usage.mechanism_option.ok_or_else(|| ConfigError::new("inter.broker.listener.name", "it names another listener"))?;
+        let mut client = options.clone();
+        if self.usage.protocol.has_sasl() {
+            let mechanism = self.client_mechanism(option, options, accepted)?;
+            client = self.options(Some(mechanism))?;
+            client.set("sasl.mechanism", mechanism.name());
+        }
+        client.set("security.protocol", self.usage.protocol.name());
+        ClientSecurity::load_with_sections(&client, &[&self.jaas_section(), "KafkaServer"], self.read)
+    }
+
+    fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<Mechanism, ConfigError> {
+        let mechanism = options.get(option).unwrap_or("GSSAPI").parse().map_err(|error| ConfigError::new(option, error))?;
+        if self.usage.accepts && !accepted.iter().any(|accepted| accepted.mechanism == mechanism) {
+            return Err(ConfigError::new(option, format_args!("{mechanism} is not in the listener's {MECHANISMS}")));
+        }
+        Ok(mechanism)
+    }
+
+    fn jaas_section(&self) -> String {
+        format!("{}.KafkaServer", self.usage.name.to_lowercase())
+    }
+}
+
+/// A reference to a config provider would otherwise become the password.
+pub(super) fn refuse_providers(levels: &Levels, option: &str, value: &str) -> Result<(), ConfigError> {
+    match levels.file.get(CONFIG_PROVIDERS).iter().find(|provider| value.contains(&format!("${{{provider}:"))) {
+        Some(provider) => {
+            Err(ConfigError::new(option, format_args!("config provider `{provider}` is not supported; write the value itself")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn read(os: &Os, path: &Path) -> io::Result<Vec<u8>> {
+    // A device or a pipe has no length, and may have no end.
+    match os.disk.metadata(path)?.len {
+        0 => Ok(Vec::new()),
+        1..=MAX_FILE_BYTES => os.disk.read(path),
+        _ => Err(io::ErrorKind::FileTooLarge.into()),
+    }
+}
+
+fn fingerprint(bytes: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    bytes.hash(&mut hasher);
+    hasher.finish()
+}

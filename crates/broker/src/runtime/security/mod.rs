@@ -1,0 +1,265 @@
+//! This node's TLS and SASL configuration, for the connections that it accepts and for those that it opens.
+//!
+//! A listener's configuration is rebuilt when its dynamic options or one of its files have changed. New connections trigger the
+//! check, so an idle node has no timer. Open connections keep the configuration that they started with.
+//!
+//! Invariants
+//! - A1: startup fails if a listener's options cannot be honoured. A failed reload keeps the previous configuration.
+//! - A2: after startup, files and identity providers are read only on the `security` thread.
+//!
+//! Reading order: this file, `load`, `dialer`.
+
+mod dialer;
+mod load;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use milena_config::broker::DELEGATION_TOKEN_SECRET_KEY;
+use milena_config::topic_config::Overrides;
+use milena_config::{BrokerConfig, Levels};
+use milena_engine::metadata::ConfigResource;
+use milena_engine::types::BrokerId;
+use milena_os::Os;
+use milena_os::thread::Worker;
+use milena_security::delegation::TokenKey;
+use milena_security::oauth::Validator;
+use milena_security::sasl::Mechanism;
+use milena_security::sasl::scram::{Hash, Keys};
+use milena_security::{ConfigError, Secret};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub(crate) use self::dialer::Dialer;
+pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
+use self::load::{Use, uses};
+use super::image::Published;
+use super::interval::Interval;
+
+/// How often new connections make a listener compare its files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a connection waits for that check before it uses the previous configuration.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const WORKER_DEPTH: usize = 16;
+/// What the frames of one listener's logins may take together, beyond [`FREE_LOGIN_BYTES`] each.
+const LOGIN_MEMORY_BYTES: usize = 32 << 20;
+const FREE_LOGIN_BYTES: usize = 16 << 10;
+/// Above what the live tokens can need, so only expired ones make the cache start over.
+const MAX_CACHED_TOKEN_KEYS: usize = 50_000;
+
+/// A listener whose security options cannot be honoured.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecurityError {
+    #[error("listener {listener}: {source}")]
+    Listener { listener: String, source: ConfigError },
+    #[error(transparent)]
+    Tokens(ConfigError),
+    #[error("the security thread: {0}")]
+    Thread(String),
+}
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Security(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    os: Os,
+    /// The listeners that are not PLAINTEXT.
+    listeners: BTreeMap<String, Arc<Listener>>,
+    inter_broker: Option<Arc<Listener>>,
+    controller: Option<Arc<Listener>>,
+    token_key: Option<TokenKey>,
+    token_keys: Mutex<BTreeMap<(String, &'static str), Keys>>,
+    levels: Mutex<Levels>,
+    worker: Worker,
+}
+
+#[derive(Debug)]
+struct Listener {
+    usage: Use,
+    loaded: ArcSwap<Loaded>,
+    checks: Interval,
+    login_memory: Arc<Semaphore>,
+    /// Limits the log of failed outbound logins.
+    refusals: Interval,
+    /// Why the last reload failed, so that it is logged once.
+    failure: Mutex<Option<ConfigError>>,
+}
+
+impl Security {
+    /// Reads key stores and JAAS files and fetches key sets. A node with only PLAINTEXT listeners does no I/O and starts no thread.
+    pub(crate) async fn load(os: &Os, config: &BrokerConfig) -> Result<Self, SecurityError> {
+        let (uses, levels) = (uses(config), Levels::of_file(Arc::clone(&config.settings)));
+        let thread = |error: &dyn ToString| SecurityError::Thread(error.to_string());
+        let worker = if uses.is_empty() { Worker::Inline } else { os.worker("security", WORKER_DEPTH).map_err(|error| thread(&error))? };
+        let mut listeners = BTreeMap::new();
+        for usage in uses {
+            let (os, levels, listener) = (os.clone(), levels.clone(), usage.name.clone());
+            let (loaded, usage) =
+                worker.run(move || (Loaded::load(&os, &usage, &levels, None), usage)).await.map_err(|lost| thread(&lost))?;
+            let loaded = ArcSwap::from_pointee(loaded.map_err(|source| SecurityError::Listener { listener: listener.clone(), source })?);
+            let (checks, refusals, failure) = Default::default();
+            let login_memory = Arc::new(Semaphore::new(LOGIN_MEMORY_BYTES));
+            listeners.insert(listener, Arc::new(Listener { usage, loaded, checks, login_memory, refusals, failure }));
+        }
+        let secret = config.settings.optional(DELEGATION_TOKEN_SECRET_KEY).map(|secret| secret.reveal().trim().to_owned());
+        let name = DELEGATION_TOKEN_SECRET_KEY.row.name;
+        load::refuse_providers(&levels, name, secret.as_deref().unwrap_or_default()).map_err(SecurityError::Tokens)?;
+        Ok(Self(Arc::new(Shared {
+            os: os.clone(),
+            inter_broker: listeners.get(&config.inter_broker_listener).cloned(),
+            controller: config.controller_protocol().and_then(|(name, _)| listeners.get(&name).cloned()),
+            listeners,
+            token_key: secret.filter(|secret| !secret.is_empty()).map(|secret| TokenKey::new(&secret)),
+            token_keys: Mutex::default(),
+            levels: Mutex::new(levels),
+            worker,
+        })))
+    }
+
+    /// Opens connections to the inter-broker listeners of other nodes.
+    pub(crate) fn to_brokers(&self) -> Dialer {
+        Dialer::new(self.clone(), self.0.inter_broker.clone())
+    }
+
+    /// Opens connections to controller listeners.
+    pub(crate) fn to_controllers(&self) -> Dialer {
+        Dialer::new(self.clone(), self.0.controller.clone())
+    }
+
+    pub(crate) fn is_secured(&self, listener: &str) -> bool {
+        self.0.listeners.contains_key(listener)
+    }
+
+    /// The configuration for a new connection of `listener`; `None` for PLAINTEXT.
+    pub(crate) async fn of_listener(&self, listener: &str) -> Option<Arc<Loaded>> {
+        Some(self.current(self.0.listeners.get(listener)?).await)
+    }
+
+    /// Every secured listener's configuration as last loaded.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&str, Arc<Loaded>)> {
+        self.0.listeners.iter().map(|(name, listener)| (name.as_str(), listener.loaded.load_full()))
+    }
+
+    /// Reserves memory for a frame of an unauthenticated client until the result is dropped; `None` if there is none.
+    pub(crate) fn reserve_login_memory(&self, listener: &str, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let memory = Arc::clone(&self.0.listeners.get(listener)?.login_memory);
+        memory.try_acquire_many_owned(u32::try_from(bytes.saturating_sub(FREE_LOGIN_BYTES)).ok()?).ok()
+    }
+
+    /// `None` if delegation tokens are disabled.
+    pub(crate) fn token_key(&self) -> Option<&TokenKey> {
+        self.0.token_key.as_ref()
+    }
+
+    /// The SCRAM keys of a live token. They are cached, because anyone who knows its id can make the node need them.
+    pub(crate) fn token_keys(&self, id: &str, hash: Hash, derive: impl FnOnce() -> Keys) -> Keys {
+        let key = (id.to_owned(), Mechanism::Scram(hash).name());
+        if let Some(keys) = lock(&self.0.token_keys).get(&key) {
+            return keys.clone();
+        }
+        let (keys, mut cache) = (derive(), lock(&self.0.token_keys));
+        if cache.len() >= MAX_CACHED_TOKEN_KEYS {
+            cache.clear();
+        }
+        cache.insert(key, keys.clone());
+        keys
+    }
+
+    /// Applies the dynamic options that the metadata holds. Startup calls it before clients can connect, so that none is admitted by
+    /// rules that those options replace.
+    pub(crate) async fn apply_dynamic_options(&self) -> Result<(), SecurityError> {
+        for (name, listener) in &self.0.listeners {
+            let (os, levels, listener) = (self.0.os.clone(), lock(&self.0.levels).clone(), Arc::clone(listener));
+            let apply = move || match listener.loaded.load_full().is_current(&os, &listener.usage.name, &levels) {
+                true => Ok(()),
+                false => Loaded::load(&os, &listener.usage, &levels, None).map(|new| listener.loaded.store(Arc::new(new))),
+            };
+            let applied = self.0.worker.run(apply).await.map_err(|lost| SecurityError::Thread(lost.to_string()))?;
+            applied.map_err(|source| SecurityError::Listener { listener: name.clone(), source })?;
+        }
+        Ok(())
+    }
+
+    /// Follows the dynamic options of `node`. A change applies from the next connection.
+    pub(crate) fn follow(&self, node: BrokerId, published: &Published) {
+        let (shared, resource) = (Arc::clone(&self.0), ConfigResource::broker(node));
+        published.subscribe(Box::new(move |image, delta| {
+            if delta.configs.contains(&resource) {
+                lock(&shared.levels).broker = image.configs(&resource).cloned().unwrap_or_default();
+                shared.listeners.values().for_each(|listener| listener.checks.reset());
+            }
+        }));
+    }
+
+    /// Checks that the listeners would load with `options` as this node's dynamic options. It also makes the next connection look for
+    /// changed files, because setting a store's location to its old value is Kafka's way to reload it.
+    pub(crate) async fn check_dynamic_options(&self, options: Overrides) -> Result<(), SecurityError> {
+        let levels = Levels { broker: Arc::new(options), ..lock(&self.0.levels).clone() };
+        for (name, listener) in &self.0.listeners {
+            listener.checks.reset();
+            let (os, levels, listener) = (self.0.os.clone(), levels.clone(), Arc::clone(listener));
+            let check = move || Loaded::load(&os, &listener.usage, &levels, Some(&listener.loaded.load_full())).map(drop);
+            let checked = self.0.worker.run(check).await.map_err(|lost| SecurityError::Thread(lost.to_string()))?;
+            checked.map_err(|source| SecurityError::Listener { listener: name.clone(), source })?;
+        }
+        Ok(())
+    }
+
+    /// Fetches the key set of `validator` again if it is old or lacks the key of `token`.
+    pub(crate) async fn refresh_keys(&self, validator: &Arc<Validator>, token: &Secret) {
+        let (os, validator) = (self.0.os.clone(), Arc::clone(validator));
+        if validator.claim_refresh(os.clock.now().0, token) {
+            let refresh = move || {
+                if let Err(error) = validator.refresh(os.clock.now().0, &|path| load::read(&os, path)) {
+                    tracing::warn!(%error, "key_set_refresh_failed");
+                }
+            };
+            self.run_briefly(refresh, 3 * CHECK_TIMEOUT).await;
+        }
+    }
+
+    async fn current(&self, listener: &Arc<Listener>) -> Arc<Loaded> {
+        if listener.checks.claim(self.0.os.clock.monotonic(), CHECK_INTERVAL) {
+            let (os, levels, listener) = (self.0.os.clone(), lock(&self.0.levels).clone(), Arc::clone(listener));
+            self.run_briefly(move || listener.reload(&os, &levels), CHECK_TIMEOUT).await;
+        }
+        listener.loaded.load_full()
+    }
+
+    /// Waits for `job` for at most `limit`, after which it continues in the background.
+    async fn run_briefly(&self, job: impl FnOnce() + Send + 'static, limit: Duration) {
+        tokio::select! {
+            biased;
+            _ = self.0.worker.run(job) => {}
+            () = self.0.os.clock.sleep(limit) => {}
+        }
+    }
+}
+
+impl Listener {
+    fn reload(&self, os: &Os, levels: &Levels) {
+        let (old, listener) = (self.loaded.load_full(), &self.usage.name);
+        let failure = match old.is_current(os, listener, levels) {
+            true => None,
+            false => match Loaded::load(os, &self.usage, levels, Some(&old)) {
+                Ok(new) => {
+                    self.loaded.store(Arc::new(new));
+                    tracing::info!(%listener, "listener_security_reloaded");
+                    None
+                }
+                Err(error) => Some(error),
+            },
+        };
+        let previous = std::mem::replace(&mut *lock(&self.failure), failure.clone());
+        if let Some(error) = failure.filter(|error| previous.as_ref() != Some(error)) {
+            tracing::warn!(%listener, %error, "listener_security_reload_failed");
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

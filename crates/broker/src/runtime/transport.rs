@@ -1,0 +1,67 @@
+//! A connection with or without TLS.
+
+use std::io;
+
+use milena_os::net::Stream;
+
+use super::tls::{CHUNK_BYTES, TlsSession};
+
+#[derive(Debug)]
+pub(crate) struct Transport {
+    pub(crate) stream: Stream,
+    pub(crate) tls: Option<Box<TlsSession>>,
+}
+
+impl Transport {
+    pub(crate) fn plain(stream: Stream) -> Self {
+        Self { stream, tls: None }
+    }
+
+    /// As [`Stream::readable`].
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        match &self.tls {
+            None => self.stream.readable().await,
+            Some(tls) => tls.readable(&self.stream).await,
+        }
+    }
+
+    /// As [`Stream::try_read`].
+    pub(crate) fn try_read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.stream.try_read(room),
+            Some(tls) => tls.try_read(&self.stream, room),
+        }
+    }
+
+    /// As [`Stream::read_exact`].
+    pub(crate) async fn read_exact(&mut self, mut room: &mut [u8]) -> io::Result<()> {
+        while !room.is_empty() {
+            self.readable().await?;
+            match self.try_read(room) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(count) => room = &mut room[count..],
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`Stream::write_all`].
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return self.stream.write_all(bytes).await };
+        for chunk in bytes.chunks(CHUNK_BYTES) {
+            tls.encrypt(chunk)?;
+            tls.flush(&self.stream).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.close(&self.stream);
+        }
+    }
+}

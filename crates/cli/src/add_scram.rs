@@ -1,0 +1,77 @@
+//! Parses `storage format --add-scram` (KIP-900). Errors never quote the argument, which contains a password.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use milena_engine::metadata::{ScramCredential, ScramMechanism, ScramUser};
+use milena_os::Os;
+use milena_security::sasl::Nonce;
+use milena_security::sasl::scram::{self, Hash, ITERATIONS};
+
+const FORM: &str = "expected SCRAM-SHA-256=[name=USER,password=PASSWORD] or the same with SCRAM-SHA-512";
+const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
+
+pub(crate) fn parse(os: &Os, argument: &str) -> anyhow::Result<(ScramUser, ScramCredential)> {
+    let (mechanism, hash, list) = match argument.trim().split_once('=') {
+        Some(("SCRAM-SHA-256", list)) => (ScramMechanism::Sha256, Hash::Sha256, list),
+        Some(("SCRAM-SHA-512", list)) => (ScramMechanism::Sha512, Hash::Sha512, list),
+        _ => bail!(FORM),
+    };
+    let fields = fields(list)?;
+    let name = fields.get("name").context(FORM)?;
+    let iterations = fields.get("iterations").map_or(Some(scram::DEFAULT_ITERATIONS), |text| text.parse().ok());
+    let iterations = iterations.filter(|count| ITERATIONS.contains(count));
+    let iterations = iterations.with_context(|| format!("iterations must be from {} to {}", ITERATIONS.start(), ITERATIONS.end()))?;
+    let decoded =
+        |field: &str| fields.get(field).map(|text| STANDARD.decode(text).ok().with_context(|| format!("{field} is not in base64")));
+    let salt = decoded("salt").transpose()?.unwrap_or_else(|| {
+        let mut random = Nonce::default();
+        os.entropy.fill(&mut random);
+        scram::new_salt(&random)
+    });
+    let salted = match (fields.get("password"), decoded("saltedpassword").transpose()?) {
+        (Some(password), None) => hash.salted_password(password.as_bytes(), &salt, iterations),
+        (None, Some(salted)) if fields.contains_key("salt") && salted.len() == hash.output_bytes() => salted,
+        _ => bail!("give either a password, or a salt and a saltedpassword of {} bytes", hash.output_bytes()),
+    };
+    let (keys, iterations) = (hash.keys(&salted), iterations.cast_signed());
+    let credential =
+        ScramCredential { salt: salt.into(), stored_key: keys.stored_key.into(), server_key: keys.server_key.into(), iterations };
+    Ok((ScramUser { name: (*name).to_owned(), mechanism }, credential))
+}
+
+fn fields(list: &str) -> anyhow::Result<BTreeMap<&str, &str>> {
+    let mut fields = BTreeMap::new();
+    for field in list.strip_prefix('[').and_then(|list| list.strip_suffix(']')).context(FORM)?.split(',') {
+        let known = field.split_once('=').filter(|(name, _)| FIELDS.contains(&name.trim()));
+        let (name, value) = known.with_context(|| format!("the fields are {}; a value cannot contain a comma", FIELDS.join(", ")))?;
+        let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
+        ensure!(!value.is_empty() && fields.insert(name.trim(), value).is_none(), "{} is empty or repeated", name.trim());
+    }
+    Ok(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_and_its_salted_form_give_the_same_credential() {
+        let salted = STANDARD.encode(Hash::Sha512.salted_password(b"a=b", b"salt", 8192));
+        let with =
+            |secret: &str| parse(&Os::real(), &format!("SCRAM-SHA-512=[name=\"ann\",iterations=8192,salt=c2FsdA==,{secret}]")).unwrap();
+        assert_eq!(with("password=a=b"), with(&format!("saltedpassword={salted}")));
+        assert_eq!(with("password=x").0.name, "ann");
+    }
+
+    #[test]
+    fn errors_do_not_quote_the_password() {
+        let lists =
+            ["name=a,password=x,hunter2", "password=hunter2", "name=a,password=hunter2,iterations=10", "name=a,saltedpassword=hunter2"];
+        for argument in lists.map(|list| format!("SCRAM-SHA-256=[{list}]")).into_iter().chain(["hunter2".to_owned()]) {
+            assert!(!format!("{:#}", parse(&Os::real(), &argument).unwrap_err()).contains("hunter2"), "{argument}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The requests of a SASL login or re-authentication, without I/O.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
+use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use milena_protocol::{Encoder, ErrorCode};
+use milena_security::sasl::{Exchange, Mechanism, SaslError};
+
+use super::{Header, Request, ResponseError, decode_response, encode_request};
+
+/// Version 0 would switch the connection to frames without headers.
+const HANDSHAKE_VERSION: i16 = 1;
+
+/// One login. Its requests are sent one at a time, all with the correlation id [`Login::CORRELATION_ID`].
+#[derive(Debug)]
+pub struct Login {
+    exchange: Exchange,
+    header: Header,
+    has_mechanism: bool,
+}
+
+/// What to do after a response.
+pub enum LoginStep {
+    /// Send this frame, which includes its size.
+    Send(Vec<u8>),
+    /// The connection is authenticated. If the session has a lifetime, log in again before a request that follows `renew_after`.
+    Done { renew_after: Option<Duration> },
+}
+
+/// Why a login failed. The connection cannot be used afterwards.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LoginError {
+    #[error("the listener does not offer the SASL mechanism {mechanism}, but {}", .offered.join(", "))]
+    Mechanism { mechanism: Mechanism, offered: Vec<String> },
+    #[error("the listener does not use SASL; check security.protocol")]
+    NoSasl,
+    #[error("{message}")]
+    Refused { code: i16, message: String },
+    #[error(transparent)]
+    Sasl(#[from] SaslError),
+    #[error(transparent)]
+    Response(#[from] ResponseError),
+}
+
+impl Login {
+    /// The newest version of SaslAuthenticate.
+    pub const HIGHEST_VERSION: i16 = SaslAuthenticateRequest::HIGHEST;
+    pub const CORRELATION_ID: i32 = i32::MAX;
+
+    /// Also returns the first frame to send. `version` is that of SaslAuthenticate.
+    pub fn new(exchange: Exchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
+        let header = Header { version: version.clamp(0, Self::HIGHEST_VERSION), correlation_id: Self::CORRELATION_ID, client_id };
+        let login = Self { exchange, header, has_mechanism: false };
+        let request = SaslHandshakeRequest { mechanism: login.exchange.mechanism().name().to_owned(), ..Default::default() };
+        let frame = encode(&login.handshake_header(), &request);
+        (login, frame)
+    }
+
+    /// Takes the response to the last frame, without its size.
+    pub fn on_response(&mut self, frame: &Bytes) -> Result<LoginStep, LoginError> {
+        if !self.has_mechanism {
+            let response = decode_response::<SaslHandshakeRequest>(frame, &self.handshake_header())?;
+            match ErrorCode::from_i16(response.error_code) {
+                Some(ErrorCode::UnsupportedSaslMechanism) => {
+                    return Err(LoginError::Mechanism { mechanism: self.exchange.mechanism(), offered: response.mechanisms });
+                }
+                Some(ErrorCode::IllegalSaslState) => return Err(LoginError::NoSasl),
+                _ => check(response.error_code, None)?,
+            }
+            self.has_mechanism = true;
+            return Ok(self.send(self.exchange.first_message().to_vec()));
+        }
+        let response = decode_response::<SaslAuthenticateRequest>(frame, &self.header)?;
+        check(response.error_code, response.error_message)?;
+        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+        Ok(match self.exchange.step(&response.auth_bytes)? {
+            Some(message) => self.send(message),
+            // After OAUTHBEARER's default of 80 %, so that the next login has a new token.
+            None => LoginStep::Done { renew_after: lifetime.map(|lifetime| lifetime / 100 * 85) },
+        })
+    }
+
+    fn send(&self, message: Vec<u8>) -> LoginStep {
+        LoginStep::Send(encode(&self.header, &SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() }))
+    }
+
+    fn handshake_header(&self) -> Header {
+        Header { version: HANDSHAKE_VERSION, ..self.header.clone() }
+    }
+}
+
+fn check(code: i16, message: Option<String>) -> Result<(), LoginError> {
+    let fallback = || ErrorCode::from_i16(code).map_or_else(|| format!("error code {code}"), |known| known.meaning().to_owned());
+    if code == 0 {
+        Ok(())
+    } else {
+        Err(LoginError::Refused { code, message: message.filter(|text| !text.is_empty()).unwrap_or_else(fallback) })
+    }
+}
+
+fn encode<R: Request>(header: &Header, request: &R) -> Vec<u8> {
+    let mut out = Encoder::new();
+    encode_request(&mut out, header, request).expect("the version exists, and the client id has been sent before or is the broker's own");
+    out.buf
+}

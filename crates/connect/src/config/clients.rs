@@ -1,0 +1,111 @@
+//! Builds producers, consumers and admin clients from layers of properties.
+
+use milena_client::admin::Admin;
+use milena_client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
+
+use super::{Config, Properties};
+use crate::Result;
+
+/// Prefixes of the properties that every kind of client takes.
+const CONNECTION_PREFIXES: &[&str] = &[
+    "bootstrap.servers",
+    "client.id",
+    "security.protocol",
+    "ssl.",
+    "sasl.",
+    "java.security.auth.login.config",
+    "request.timeout.ms",
+    "default.api.timeout.ms",
+    "socket.connection.setup.timeout.ms",
+    "connections.max.idle.ms",
+    "reconnect.backoff.",
+    "retry.backoff.",
+    "metadata.max.age.ms",
+    "metadata.recovery.",
+    "send.buffer.bytes",
+    "receive.buffer.bytes",
+];
+
+/// Client properties. A later layer overrides an earlier one. No `Debug`, because they hold passwords.
+#[derive(Clone, Default)]
+pub(crate) struct ClientProperties(Properties);
+
+pub(crate) fn is_connection_property(name: &str) -> bool {
+    CONNECTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+impl ClientProperties {
+    /// The address, security and retry options among those of `config`.
+    pub(crate) fn connection(config: &Config) -> Self {
+        config.iter().filter(|(name, _)| is_connection_property(name)).fold(Self::default(), |all, (name, value)| all.set(name, value))
+    }
+
+    pub(crate) fn set(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.0.insert(name.to_owned(), value.into());
+        self
+    }
+
+    pub(crate) fn without(mut self, name: &str) -> Self {
+        self.0.remove(name);
+        self
+    }
+
+    /// Adds the options of `config` that start with `prefix`.
+    pub(crate) fn layer(mut self, config: &Config, prefix: &str) -> Self {
+        // `producer.override.acks` is not the property `override.acks` under `producer.`.
+        self.0.extend(config.section(prefix).values.into_iter().filter(|(name, _)| !name.starts_with("override.")));
+        self
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|value| value.trim())
+    }
+
+    pub(crate) fn client_config(&self) -> Result<ClientConfig> {
+        Ok(self.0.iter().try_fold(ClientConfig::default(), |config, (name, value)| config.set(name, value))?)
+    }
+
+    pub(crate) fn producer_config(&self) -> Result<ProducerConfig> {
+        Ok(self.0.iter().try_fold(ProducerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+    }
+
+    pub(crate) fn consumer_config(&self) -> Result<ConsumerConfig> {
+        Ok(self.0.iter().try_fold(ConsumerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+    }
+
+    pub(crate) fn admin(&self) -> Result<Admin> {
+        Ok(Admin::new(self.client_config()?)?)
+    }
+
+    pub(crate) fn producer(&self) -> Result<Producer> {
+        Ok(Producer::new(self.producer_config()?)?)
+    }
+
+    pub(crate) fn consumer(&self) -> Result<Consumer> {
+        Ok(Consumer::new(self.consumer_config()?)?)
+    }
+}
+
+/// The clients that read and write one cluster.
+#[derive(Clone)]
+pub(crate) struct Clients {
+    pub(crate) admin: ClientProperties,
+    pub(crate) producer: ClientProperties,
+    pub(crate) consumer: ClientProperties,
+}
+
+impl Clients {
+    pub(crate) fn uniform(properties: ClientProperties) -> Self {
+        Self { admin: properties.clone(), producer: properties.clone(), consumer: properties }
+    }
+
+    /// Adds `{before}producer.{after}` and so on.
+    pub(crate) fn layer(self, config: &Config, before: &str, after: &str) -> Self {
+        let prefix = |client| format!("{before}{client}.{after}");
+        Self {
+            admin: self.admin.layer(config, &prefix("admin")),
+            producer: self.producer.layer(config, &prefix("producer")),
+            consumer: self.consumer.layer(config, &prefix("consumer")),
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Keeps the target's topics, partitions, topic options and ACLs in step with the source's, and divides the partitions among tasks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_client::ErrorCode;
+use milena_client::admin::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermissionType, AclResource, AclResourceType, Admin, ConfigChange, ConfigResource,
+    ConfigSource,
+};
+
+use regex::Regex;
+
+use super::flow::{End, Flow, SECONDS, TopicFilter};
+use super::source::ASSIGNED_PARTITIONS;
+use crate::storage::topics::{self, Replication};
+use crate::{Error, ErrorKind, Key, Kind, Planner, Properties, Result};
+
+const EXCLUDED_OPTIONS: &str = concat!(
+    r"follower\.replication\.throttled\.replicas, leader\.replication\.throttled\.replicas, message\.timestamp\.difference\.max\.ms, ",
+    r"(log\.)?message\.timestamp\.before\.max\.ms, (log\.)?message\.timestamp\.after\.max\.ms, message\.timestamp\.type, ",
+    r"unclean\.leader\.election\.enable, min\.insync\.replicas",
+);
+const OPTION_FILTERS: Kind = Kind::Choice(&["org.apache.kafka.connect.mirror.DefaultConfigPropertyFilter"]);
+
+pub(super) const OPTIONS: &[Key] = &[
+    Key::with_default("replication.factor", Kind::TOPIC_SIZE, "2", "The replication factor of new topics in the target."),
+    Key::with_default("refresh.topics.enabled", Kind::Boolean, "true", "Whether new topics and partitions are looked for."),
+    Key::with_default("refresh.topics.interval.seconds", SECONDS, "600", "How often."),
+    Key::with_default("sync.topic.configs.enabled", Kind::Boolean, "true", "Whether changes to topic options are copied."),
+    Key::with_default("sync.topic.configs.interval.seconds", SECONDS, "600", "How often."),
+    Key::with_default("config.properties.exclude", Kind::Patterns, EXCLUDED_OPTIONS, "The topic options not to copy."),
+    Key::optional("config.property.filter.class", OPTION_FILTERS, "Only the default exists."),
+    Key::with_default(
+        "use.defaults.from",
+        Kind::Choice(&["source", "target"]),
+        "target",
+        "Whose defaults apply to options a topic does not set.",
+    ),
+    Key::with_default("sync.topic.acls.enabled", Kind::Boolean, "true", "Whether the ACLs of topics are copied."),
+    Key::with_default("sync.topic.acls.interval.seconds", SECONDS, "600", "How often."),
+    Key::optional("reverse.topics", Kind::Patterns, "The topics that the opposite flow copies under the same names. They are refused."),
+    Key::optional("reverse.topics.exclude", Kind::Patterns, "The exceptions to reverse.topics."),
+];
+
+struct Mirror<'a> {
+    flow: &'a Flow,
+    source: Admin,
+    target: Admin,
+    filter: TopicFilter,
+    reverse: TopicFilter,
+    excluded_options: Regex,
+}
+
+/// Runs until it fails, unless all periodic activities are disabled.
+pub(super) async fn maintain(flow: &Flow, planner: &Planner) -> Result<()> {
+    let mirror = Mirror {
+        flow,
+        source: flow.clients(End::Source).admin.admin()?,
+        target: flow.clients(End::Target).admin.admin()?,
+        filter: TopicFilter::new(&flow.config, "")?,
+        reverse: TopicFilter::new(&flow.config, "reverse.")?,
+        excluded_options: flow.config.patterns("config.properties.exclude")?,
+    };
+    mirror.refresh_topics(planner).await?;
+    let refresh = async {
+        while let Some(interval) = flow.interval("refresh.topics") {
+            tokio::time::sleep(interval).await;
+            mirror.refresh_topics(planner).await?;
+        }
+        Ok(())
+    };
+    let options = repeat(flow.interval("sync.topic.configs"), "topic options", || mirror.sync_options());
+    let acls = repeat(flow.interval("sync.topic.acls"), "ACLs", || mirror.sync_acls());
+    tokio::try_join!(refresh, options, acls).map(drop)
+}
+
+/// A failure is only logged, because records can be copied without this activity.
+async fn repeat<F: Future<Output = Result<()>>>(interval: Option<Duration>, what: &str, sync: impl Fn() -> F) -> Result<()> {
+    let Some(interval) = interval else { return Ok(()) };
+    loop {
+        if let Err(error) = sync().await {
+            tracing::warn!(what, %error, "mirror_sync_failed");
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+impl Mirror<'_> {
+    /// A topic that cannot be prepared is left out and logged, so that it does not hold up the others.
+    async fn refresh_topics(&self, planner: &Planner) -> Result<()> {
+        let source = partition_counts(&self.source, &self.topics().await?).await?;
+        let target = partition_counts(&self.target, &source.keys().map(|topic| self.flow.remote_name(topic)).collect::<Vec<_>>()).await?;
+        let (mut partitions, mut failure) = (Vec::new(), None);
+        for (topic, count) in &source {
+            match self.prepare(topic, *count, target.get(&self.flow.remote_name(topic)).copied()).await {
+                Ok(()) => partitions.extend((0..*count).map(|index| format!("{topic}-{index}"))),
+                Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
+                Err(error) => {
+                    tracing::error!(topic, %error, "topic_not_mirrored");
+                    failure = Some(error);
+                }
+            }
+        }
+        if let Some(error) = failure.filter(|_| partitions.is_empty()) {
+            return Err(error);
+        }
+        let count = planner.max_tasks().min(partitions.len());
+        let share = |task| partitions.iter().skip(task).step_by(count).map(String::as_str).collect::<Vec<_>>().join(",");
+        planner.set_tasks((0..count).map(|task| [(ASSIGNED_PARTITIONS.to_owned(), share(task))].into()).collect());
+        Ok(())
+    }
+
+    async fn prepare(&self, topic: &str, count: i32, existing: Option<i32>) -> Result<()> {
+        let remote = self.flow.remote_name(topic);
+        if remote == topic && self.reverse.matches(topic) {
+            return Err(Error::config(format_args!("both directions would copy {topic} under the same name, in an endless loop")));
+        }
+        match existing {
+            None => {
+                let options = self.source_options(&[topic.to_owned()]).await?.remove(topic).unwrap_or_default();
+                topics::create(&self.target, &remote, count, &Replication::new(&self.flow.config, "replication.factor")?, &options).await
+            }
+            Some(existing) if existing < count => Ok(self.target.create_partitions(&remote, count, None).await?),
+            Some(_) => Ok(()),
+        }
+    }
+
+    async fn sync_options(&self) -> Result<()> {
+        let wanted = self.source_options(&self.topics().await?).await?;
+        let remote_names: Vec<String> = wanted.keys().map(|topic| self.flow.remote_name(topic)).collect();
+        let current = self.options(&self.target, &remote_names, false).await?;
+        for (remote, wanted) in remote_names.iter().zip(wanted.values()) {
+            let Some(current) = current.get(remote) else { continue };
+            let set =
+                wanted.iter().filter(|(name, value)| current.get(*name) != Some(value)).map(|(name, value)| ConfigChange::set(name, value));
+            let changes: Vec<_> = set.chain(current.keys().filter(|name| !wanted.contains_key(*name)).map(ConfigChange::delete)).collect();
+            if !changes.is_empty()
+                && let Err(error) = self.target.alter_configs(&ConfigResource::topic(remote), &changes).await
+            {
+                tracing::warn!(topic = remote, %error, "topic_options_not_mirrored");
+            }
+        }
+        Ok(())
+    }
+
+    /// Only the mirror may write to a copy, so permission to write is left out and `ALL` becomes `READ`.
+    async fn sync_acls(&self) -> Result<()> {
+        let acls = match self.source.describe_acls(&AclFilter::any().resource_type(AclResourceType::Topic)).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => return Ok(()),
+            acls => acls?,
+        };
+        let copy = |mut acl: Acl| {
+            let AclResource { pattern, name, .. } = &acl.resource;
+            if *pattern != AclPatternType::Literal || name == "*" || !self.flow.copies(&self.filter, name) {
+                return None;
+            }
+            acl.resource.name = self.flow.remote_name(name);
+            match (acl.permission, acl.operation) {
+                (AclPermissionType::Allow, AclOperation::Write) => return None,
+                (AclPermissionType::Allow, AclOperation::All) => acl.operation = AclOperation::Read,
+                _ => {}
+            }
+            Some(acl)
+        };
+        let copies: Vec<Acl> = acls.into_iter().filter_map(copy).collect();
+        if copies.is_empty() {
+            return Ok(());
+        }
+        Ok(self.target.create_acls(&copies).await?.into_values().collect::<Result<(), _>>()?)
+    }
+
+    async fn topics(&self) -> Result<Vec<String>> {
+        let listed = self.source.list_topics().await?.into_iter();
+        Ok(listed.filter(|topic| !topic.internal && self.flow.copies(&self.filter, &topic.name)).map(|topic| topic.name).collect())
+    }
+
+    async fn source_options(&self, topics: &[String]) -> Result<BTreeMap<String, Properties>> {
+        self.options(&self.source, topics, self.flow.config.is("use.defaults.from", "source")).await
+    }
+
+    /// The options that are copied, for those of `topics` that exist.
+    async fn options(&self, admin: &Admin, topics: &[String], with_defaults: bool) -> Result<BTreeMap<String, Properties>> {
+        let mut options = BTreeMap::new();
+        for (topic, entries) in admin.describe_configs(&topics.iter().map(ConfigResource::topic).collect::<Vec<_>>()).await? {
+            let Some(entries) = unless_unknown(entries)? else { continue };
+            let copied = entries.into_iter().filter(|entry| {
+                (with_defaults || entry.source == ConfigSource::Topic) && !entry.read_only && !self.excluded_options.is_match(&entry.name)
+            });
+            options.insert(topic.name, copied.filter_map(|entry| Some((entry.name, entry.value?))).collect());
+        }
+        Ok(options)
+    }
+}
+
+/// For those of `topics` that exist.
+async fn partition_counts(admin: &Admin, topics: &[String]) -> Result<BTreeMap<String, i32>> {
+    let mut counts = BTreeMap::new();
+    for (name, described) in admin.describe_topics(topics).await? {
+        counts.extend(unless_unknown(described)?.map(|topic| (name, topic.partitions.len().try_into().unwrap_or(i32::MAX))));
+    }
+    Ok(counts)
+}
+
+fn unless_unknown<T>(result: milena_client::Result<T>) -> Result<Option<T>> {
+    result.map(Some).or_else(|error| if error.code() == Some(ErrorCode::UnknownTopicOrPartition) { Ok(None) } else { Err(error.into()) })
+}

@@ -1,0 +1,76 @@
+//! What applies to every request: authentication, a time limit, and JSON bodies for errors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use subtle::{Choice, ConstantTimeEq};
+
+use super::Failure;
+use crate::{Config, Error, Result, read_properties};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+const USERS_FILE: &str = "rest.basic.auth.file";
+
+/// The accepted `user:password` pairs. `None` admits everybody.
+#[derive(Clone)]
+pub(super) struct Users(Option<Arc<Vec<String>>>);
+
+impl Users {
+    pub(super) fn load(config: &Config) -> Result<Self> {
+        let extensions = config.list("rest.extension.classes");
+        if !extensions.iter().all(|class| class.ends_with("BasicAuthSecurityRestExtension")) {
+            return Err(
+                config.invalid("rest.extension.classes", format_args!("none, because Java extensions cannot be loaded; see {USERS_FILE}"))
+            );
+        }
+        let path = match config.get(USERS_FILE) {
+            Some(path) => path.as_ref(),
+            None if extensions.is_empty() => return Ok(Self(None)),
+            None => return Err(Error::config(format_args!("basic authentication needs {USERS_FILE}, a file of user=password lines"))),
+        };
+        let users = read_properties(path)?;
+        if users.is_empty() || users.values().any(|password| password.trim().is_empty()) {
+            return Err(Error::file(path, "expected at least one user, and a password for each"));
+        }
+        Ok(Self(Some(Arc::new(users.iter().map(|(user, password)| format!("{user}:{}", password.trim())).collect()))))
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.0.is_none()
+    }
+
+    fn admits(&self, authorization: Option<&HeaderValue>) -> bool {
+        let Some(users) = &self.0 else { return true };
+        let encoded =
+            authorization.and_then(|value| value.to_str().ok()?.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
+        let given = encoded.and_then(|(_, encoded)| BASE64_STANDARD.decode(encoded.trim()).ok()).unwrap_or_default();
+        users.iter().fold(Choice::from(0), |found, user| found | user.as_bytes().ct_eq(&given)).into()
+    }
+}
+
+pub(super) async fn guard(State(users): State<Users>, request: Request, next: Next) -> Response {
+    if !users.admits(request.headers().get(header::AUTHORIZATION)) {
+        let failure = Failure(StatusCode::UNAUTHORIZED, "a valid user name and password are required".to_owned());
+        return ([(header::WWW_AUTHENTICATE, "Basic realm=\"connect\"")], failure).into_response();
+    }
+    let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await else {
+        let message = format!("the request did not finish within {REQUEST_TIMEOUT:?}; it may still take effect");
+        return Failure(StatusCode::INTERNAL_SERVER_ERROR, message).into_response();
+    };
+    let (status, is_json) =
+        (response.status(), response.headers().get(header::CONTENT_TYPE).is_some_and(|media| media == "application/json"));
+    // The router's own refusals, such as for an unknown path.
+    if status.is_client_error() && !is_json { Failure(status, format!("HTTP {status}")).into_response() } else { response }
+}
+
+/// Kafka treats `/connectors/` like `/connectors`, and many scripts rely on it.
+pub(super) fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
+    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty())?;
+    format!("{path}?{}", uri.query().unwrap_or_default()).parse().ok()
+}

@@ -1,0 +1,253 @@
+//! Runs one connector or task on its own thread, and restarts it after a failure.
+//!
+//! Each attempt gets a new single-threaded tokio runtime. Dropping it ends the attempt's clients, so a failed attempt cannot keep
+//! writing, and a plugin that blocks or panics affects no other job.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::setup::{RESTART, Setup};
+use super::{Shared, planning, sink_task, source_task};
+use crate::plugins::Role;
+use crate::storage::Job;
+use crate::storage::configs::Target;
+use crate::storage::statuses::{State, topic_entry};
+use crate::{Config, Error, ErrorKind, Properties, Result, TaskContext};
+
+/// An attempt that ran this long resets the back-off. It exceeds the clients' timeouts, so that waiting is not taken for working.
+const STABLE_AFTER: Duration = Duration::from_secs(300);
+/// Keeps a status well below the size limit of a record.
+const MAX_TRACE_CHARS: usize = 8000;
+
+/// A job restarts when this changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Spec {
+    /// The offset of the connector's record, or of the tasks' commit record.
+    pub(super) version: i64,
+    pub(super) target: Target,
+}
+
+/// Dropping it stops the job.
+pub(super) struct RunningJob {
+    pub(super) spec: Spec,
+    stop: watch::Sender<()>,
+    finished: oneshot::Receiver<()>,
+}
+
+/// What a job's thread knows.
+pub(super) struct JobContext {
+    pub(super) shared: Arc<Shared>,
+    pub(super) job: Job,
+    pub(super) spec: Spec,
+    /// With unresolved placeholders.
+    pub(super) raw: Properties,
+    /// Closed to stop the job.
+    stop: watch::Receiver<()>,
+}
+
+impl RunningJob {
+    pub(super) fn start(shared: Arc<Shared>, job: Job, spec: Spec, raw: Properties) -> Self {
+        let ((stop, stop_receiver), (finished_sender, finished)) = (watch::channel(()), oneshot::channel());
+        let context = JobContext { shared: shared.clone(), job: job.clone(), spec, raw, stop: stop_receiver };
+        let name = if job.task.is_some() { "connect-task" } else { "connector" };
+        let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            context.run_with_restarts();
+            drop((context, finished_sender));
+        });
+        if let Err(error) = spawned {
+            shared.report(&job, State::Failed, Some(format!("cannot start a thread: {error}")));
+        }
+        Self { spec, stop, finished }
+    }
+
+    /// Signals the job at once. The future resolves when its thread has ended.
+    pub(super) fn stop(self) -> oneshot::Receiver<()> {
+        drop(self.stop);
+        self.finished
+    }
+}
+
+impl JobContext {
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop.has_changed().is_err()
+    }
+
+    pub(super) async fn stopping(&self) {
+        let _ = self.stop.clone().changed().await;
+    }
+
+    /// Runs `work`, unless the job is stopped first.
+    pub(super) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.stopping() => None,
+            done = work => Some(done),
+        }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.shared.configs.read(|state| state.target(&self.job.connector) != Target::Started)
+    }
+
+    /// Waits until `is_paused` returns `paused`.
+    pub(super) async fn paused(&self, paused: bool) {
+        let mut configs = self.shared.configs.subscribe();
+        drop(configs.wait_for(|state| (state.target(&self.job.connector) != Target::Started) == paused).await);
+    }
+
+    pub(super) fn report(&self, state: State) {
+        self.report_with(state, None);
+    }
+
+    pub(super) fn task_context(&self, setup: &Setup) -> TaskContext {
+        TaskContext { connector: self.job.connector.clone(), task: self.job.task.unwrap_or_default(), config: setup.config.clone() }
+    }
+
+    /// Records that the connector uses `topics` (KIP-558). A failure is left to the next batch.
+    pub(super) async fn track_topics(&self, topics: &BTreeSet<&str>) {
+        let (statuses, settings) = (&self.shared.statuses, &self.shared.settings);
+        if topics.is_empty() || !settings.config.flag("topic.tracking.enable") || self.is_stopping() {
+            return;
+        }
+        let entries: Vec<_> = statuses.read(|state| {
+            let known = state.topics.get(&self.job.connector);
+            topics
+                .iter()
+                .filter(|topic| known.is_none_or(|known| !known.contains(**topic)))
+                .map(|topic| topic_entry(&self.job, topic))
+                .collect()
+        });
+        if !entries.is_empty() && !matches!(timeout(settings.flush_timeout, statuses.apply(&entries)).await, Ok(Ok(()))) {
+            tracing::warn!("topic_tracking_failed");
+        }
+    }
+
+    /// Once the job is stopping, its status belongs to the supervisor.
+    fn report_with(&self, state: State, trace: Option<String>) {
+        if !self.is_stopping() {
+            self.shared.report(&self.job, state, trace);
+        }
+    }
+
+    fn run_with_restarts(&self) {
+        let _span = tracing::error_span!("job", name = %self.job).entered();
+        let config = self.shared.settings.providers.resolve(&self.raw).unwrap_or_default();
+        let (mut restarts, mut delay) = (Restarts::new(&config.with_keys(RESTART)), Duration::ZERO);
+        loop {
+            let started = Instant::now() + delay;
+            let Err(error) = self.attempt(delay) else { return };
+            let cause: String = error.to_string().chars().take(MAX_TRACE_CHARS).collect();
+            if self.is_stopping() {
+                return tracing::warn!(cause, "job_stop_failed");
+            }
+            let Some(next) = restarts.after(error.kind(), started.elapsed()) else {
+                tracing::error!(cause, "job_failed");
+                return self
+                    .report_with(State::Failed, Some(format!("{cause}\nerrors.restart.max.attempts is used up; restart it manually")));
+            };
+            tracing::warn!(cause, restart_in = ?next, "job_failed");
+            self.report_with(State::Failed, Some(format!("{cause}\nautomatic restart {} follows after {next:?}", restarts.in_a_row)));
+            delay = next;
+        }
+    }
+
+    /// Returns `Ok` only if the job was stopped.
+    fn attempt(&self, delay: Duration) -> Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::retriable)?;
+        if runtime.block_on(self.unless_stopped(async { sleep(delay).await })).is_none() {
+            return Ok(());
+        }
+        let setup = Setup::new(&self.shared, &self.raw)?;
+        let bounded = async {
+            tokio::select! {
+                biased;
+                result = Box::pin(self.run(&setup)) => result,
+                () = async { self.stopping().await; sleep(self.shared.settings.stop_timeout).await } => {
+                    Err(Error::failed("cancelled after task.shutdown.graceful.timeout.ms"))
+                }
+            }
+        };
+        let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(bounded))).unwrap_or_else(|panic| {
+            let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(Error::failed(format_args!("panic: {}", message.unwrap_or("no message"))))
+        });
+        // A blocking call, such as a read from standard input, must not hold up the restart.
+        runtime.shutdown_background();
+        result.map_err(|error| Error::new(error.kind(), setup.config.redact(&error.to_string())))
+    }
+
+    async fn run(&self, setup: &Setup) -> Result<()> {
+        setup.config.clone().checked(&setup.keys)?;
+        if self.job.task.is_none() {
+            return self.unless_stopped(planning::run(self, setup)).await.unwrap_or(Ok(()));
+        }
+        if self.is_paused() {
+            self.report(State::Paused);
+        }
+        if self.unless_stopped(self.paused(false)).await.is_none() {
+            return Ok(());
+        }
+        match &setup.plugin.role {
+            Role::Source(connector) => source_task::run(self, setup, &**connector).await,
+            Role::Sink(connector) => sink_task::run(self, setup, &**connector).await,
+        }
+    }
+}
+
+/// Decides whether and when a failed job starts again.
+#[derive(Debug)]
+struct Restarts {
+    max_attempts: i64,
+    first_delay: Duration,
+    max_delay: Duration,
+    in_a_row: u32,
+    /// Those of `in_a_row` that count towards `max_attempts`.
+    counted: i64,
+}
+
+impl Restarts {
+    /// With invalid options, which only another writer of the config topic can have stored, the job does not restart.
+    fn new(config: &Config) -> Self {
+        let parsed = (config.number(RESTART[0].name), config.millis(RESTART[1].name), config.millis(RESTART[2].name));
+        let (max_attempts, first_delay, max_delay) = match parsed {
+            (Ok(attempts), Ok(first), Ok(max)) if config.problems(RESTART).is_empty() => (attempts, first, max),
+            _ => Default::default(),
+        };
+        Self { max_attempts, first_delay, max_delay, in_a_row: 0, counted: 0 }
+    }
+
+    fn after(&mut self, kind: ErrorKind, ran_for: Duration) -> Option<Duration> {
+        if ran_for >= STABLE_AFTER {
+            (self.in_a_row, self.counted) = (0, 0);
+        }
+        self.counted += i64::from(kind != ErrorKind::Retriable);
+        let delay = self.first_delay.saturating_mul(1 << self.in_a_row.min(30)).min(self.max_delay);
+        self.in_a_row = self.in_a_row.saturating_add(1);
+        (self.max_attempts < 0 || self.max_attempts > 0 && self.counted <= self.max_attempts).then_some(delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::properties;
+
+    #[test]
+    fn restarts_back_off_and_only_permanent_failures_use_up_attempts() {
+        let restarts = |attempts| Restarts::new(&Config::new(properties(&[("errors.restart.max.attempts", attempts)]), RESTART));
+        let mut two = restarts("2");
+        let mut after = |kind, ran_for| two.after(kind, ran_for).map(|delay| delay.as_secs());
+        let delays: Vec<_> = (0..40).map(|_| after(ErrorKind::Retriable, Duration::ZERO).unwrap()).collect();
+        assert_eq!((&delays[..8], delays[39]), (&[1, 2, 4, 8, 16, 32, 60, 60][..], 60));
+        assert_eq!(
+            [STABLE_AFTER, Duration::ZERO, Duration::ZERO].map(|ran_for| after(ErrorKind::Failed, ran_for)),
+            [Some(1), Some(2), None]
+        );
+        assert_eq!(restarts("0").after(ErrorKind::Retriable, Duration::ZERO), None);
+    }
+}

@@ -1,0 +1,80 @@
+//! Runs connectors and tasks.
+//!
+//! Workers do not call each other. Any worker writes a request to the config topic, and every worker reacts to what it reads there.
+//! The group leader only assigns jobs, that is, connectors and tasks.
+//!
+//! Reading order: `settings` and `setup` (options); `member` and `assignor` (which jobs run here); `supervisor` and `job` (their
+//! threads); `planning`, `source_task` and `sink_task` (what the threads do); `publisher` (statuses); `control` and `offsets` (what
+//! the REST API calls).
+
+mod assignor;
+pub(crate) mod control;
+mod dead_letters;
+mod job;
+pub(crate) mod log_levels;
+pub(crate) mod member;
+pub(crate) mod offsets;
+mod pipeline;
+mod planning;
+pub(crate) mod publisher;
+pub(crate) mod settings;
+pub(crate) mod setup;
+mod sink_task;
+mod source_task;
+pub(crate) mod supervisor;
+mod topic_creation;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use milena_client::admin::Admin;
+use tokio::sync::{Mutex, watch};
+
+use self::log_levels::LogLevels;
+use self::settings::Settings;
+use crate::Plugins;
+use crate::storage::configs::ConfigState;
+use crate::storage::offsets::OffsetStore;
+use crate::storage::statuses::{State, Status, StatusState};
+use crate::storage::{Job, Log};
+
+/// The version of the worker and of its plugins.
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// What the parts of a worker share.
+pub(crate) struct Shared {
+    pub(crate) settings: Settings,
+    pub(crate) plugins: Plugins,
+    pub(crate) worker_id: String,
+    pub(crate) cluster_id: String,
+    pub(crate) configs: Log<ConfigState>,
+    pub(crate) statuses: Log<StatusState>,
+    pub(crate) offsets: OffsetStore,
+    pub(crate) log_levels: LogLevels,
+    /// The statuses of this worker's jobs, which `publisher` copies to `statuses`.
+    pub(crate) local: watch::Sender<BTreeMap<Job, Status>>,
+    pub(crate) health: watch::Sender<Health>,
+    pub(crate) generation: AtomicI32,
+    /// Makes this worker's changes to connectors take turns.
+    pub(crate) control: Mutex<()>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Health {
+    Starting,
+    Healthy,
+    Unhealthy(String),
+}
+
+impl Shared {
+    fn report(&self, job: &Job, state: State, trace: Option<String>) {
+        let (worker_id, generation) = (self.worker_id.clone(), self.generation.load(Ordering::Relaxed));
+        let status = Status { state, trace, worker_id, generation, version: Some(VERSION.to_owned()) };
+        self.local.send_modify(|local| drop(local.insert(job.clone(), status)));
+    }
+}
+
+/// The ID of the cluster that `admin` connects to.
+pub(crate) async fn cluster_id(admin: Admin) -> crate::Result<String> {
+    Ok(admin.describe_cluster().await.map_err(|error| crate::Error::from(error).context("cannot reach bootstrap.servers"))?.id)
+}

@@ -1,0 +1,189 @@
+//! The converters and transforms of a task, and what happens to a record that fails in them.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_client::{ConsumerRecord, ProducerRecord};
+use tokio::time::Instant;
+
+use super::Shared;
+use crate::transform::Chain;
+use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Header, Record, Result};
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
+
+pub(super) struct Pipeline {
+    key: Stage,
+    value: Stage,
+    header: Stage,
+    transforms: Chain,
+    /// The last consumed topic, so that its records share the name.
+    topic: Arc<str>,
+}
+
+pub(super) struct Stage {
+    name: &'static str,
+    class: String,
+    converter: Box<dyn Converter>,
+}
+
+/// A record's failure. The stage has Kafka's name for it.
+pub(super) struct Rejection {
+    pub(super) stage: &'static str,
+    pub(super) class: String,
+    pub(super) error: Error,
+}
+
+/// A serialized record. The ranges refer to its batch's buffer.
+pub(super) struct Serialized {
+    pub(super) topic: Arc<str>,
+    partition: Option<i32>,
+    timestamp: Option<i64>,
+    key: Option<Range<usize>>,
+    value: Option<Range<usize>>,
+    headers: Vec<(String, Option<Range<usize>>)>,
+}
+
+impl Pipeline {
+    pub(super) fn new(shared: &Shared, config: &Config) -> Result<Self> {
+        Ok(Self {
+            key: Self::converter(shared, config, "key.converter")?,
+            value: Self::converter(shared, config, "value.converter")?,
+            header: Self::converter(shared, config, "header.converter")?,
+            transforms: Chain::new(config, &shared.plugins)?,
+            topic: "".into(),
+        })
+    }
+
+    /// The connector's converter with the connector's options, or else the worker's with the worker's.
+    pub(super) fn converter(shared: &Shared, connector: &Config, option: &str) -> Result<Stage> {
+        let config = if connector.get(option).is_some() { connector } else { &shared.settings.config };
+        let factory = shared.plugins.converter(config.string(option)?).map_err(|error| error.context(option))?;
+        let converter = factory.build(config.section(&format!("{option}."))).map_err(|error| error.context(option))?;
+        let name = match option {
+            "key.converter" => "KEY_CONVERTER",
+            "value.converter" => "VALUE_CONVERTER",
+            _ => "HEADER_CONVERTER",
+        };
+        Ok(Stage { name, class: factory.class.clone(), converter })
+    }
+
+    /// Transforms a source's record and appends its bytes to `buffer`. `None` if it was filtered out.
+    pub(super) fn serialize(&mut self, record: Record, buffer: &mut Vec<u8>) -> Result<Option<Serialized>, Rejection> {
+        let Some(Record { topic, partition, timestamp, key, value, headers, .. }) = self.transform(record)? else { return Ok(None) };
+        let (key, value) = (self.key.encode(&topic, &key, buffer)?, self.value.encode(&topic, &value, buffer)?);
+        let headers = headers.into_iter().map(|header| Ok((header.name, self.header.encode(&topic, &header.value, buffer)?)));
+        Ok(Some(Serialized { headers: headers.collect::<Result<_, _>>()?, topic, partition, timestamp, key, value }))
+    }
+
+    /// Deserializes and transforms a sink's record. `None` if it was filtered out.
+    pub(super) fn deserialize(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, Rejection> {
+        let topic = consumed.topic();
+        if *self.topic != *topic {
+            self.topic = topic.into();
+        }
+        let header = |(name, value): (&[u8], Option<&[u8]>)| {
+            Ok(Header { name: crate::lossy_text(name), value: self.header.decode(topic, value.map(Bytes::copy_from_slice))? })
+        };
+        let record = Record {
+            topic: self.topic.clone(),
+            partition: Some(consumed.partition()),
+            offset: Some(consumed.offset()),
+            timestamp: Some(consumed.timestamp()).filter(|millis| *millis >= 0),
+            key: self.key.decode(topic, consumed.key_bytes())?,
+            value: self.value.decode(topic, consumed.value_bytes())?,
+            headers: consumed.headers().map(header).collect::<Result<_, _>>()?,
+        };
+        self.transform(record)
+    }
+
+    fn transform(&mut self, record: Record) -> Result<Option<Record>, Rejection> {
+        self.transforms.apply(record).map_err(|(class, error)| Rejection { stage: "TRANSFORMATION", class, error })
+    }
+}
+
+impl Stage {
+    fn encode(&mut self, topic: &str, data: &Data, buffer: &mut Vec<u8>) -> Result<Option<Range<usize>>, Rejection> {
+        let start = buffer.len();
+        let encoded = self.converter.encode(topic, data, buffer).map_err(|error| self.reject(error))?;
+        Ok((encoded == Encoded::Written).then_some(start..buffer.len()))
+    }
+
+    fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data, Rejection> {
+        self.converter.decode(topic, bytes).map_err(|error| self.reject(error))
+    }
+
+    fn reject(&self, error: Error) -> Rejection {
+        Rejection { stage: self.name, class: self.class.clone(), error }
+    }
+}
+
+impl Serialized {
+    pub(super) fn record<'a>(&'a self, buffer: &'a [u8]) -> ProducerRecord<'a> {
+        let bytes = |range: &Option<Range<usize>>| range.clone().map(|range| &buffer[range]);
+        let record = self.partition.into_iter().fold(ProducerRecord::new(&self.topic), ProducerRecord::partition);
+        let record = self.timestamp.into_iter().fold(record, ProducerRecord::timestamp);
+        let record = bytes(&self.key).into_iter().fold(record, ProducerRecord::key);
+        let record = bytes(&self.value).into_iter().fold(record, ProducerRecord::value);
+        self.headers.iter().fold(record, |record, (name, value)| record.header(name, bytes(value)))
+    }
+}
+
+/// The `errors.*` options of a task.
+pub(super) struct Tolerance {
+    config: Config,
+    retry_timeout: Duration,
+    max_retry_delay: Duration,
+    /// Records skipped since the last report.
+    skipped: u64,
+}
+
+/// The retries of one call.
+#[derive(Default)]
+pub(super) struct Retries(Option<(Instant, Duration)>);
+
+impl Tolerance {
+    pub(super) fn new(config: &Config) -> Result<Self> {
+        // -1 is unlimited.
+        let retry_timeout = Duration::from_millis(config.number::<i64>("errors.retry.timeout")?.cast_unsigned());
+        Ok(Self { config: config.clone(), retry_timeout, max_retry_delay: config.millis("errors.retry.delay.max.ms")?, skipped: 0 })
+    }
+
+    /// Succeeds if the record is to be skipped. Only a fault of the record itself can be, never an outage.
+    pub(super) fn skip(&mut self, rejection: &Rejection, record: fmt::Arguments<'_>) -> Result<()> {
+        let Rejection { stage, class, error } = rejection;
+        if self.config.flag("errors.log.enable") {
+            let record = self.config.flag("errors.log.include.messages").then(|| record.to_string());
+            tracing::error!(stage, class, record, cause = self.config.redact(&error.to_string()), "record_failed");
+        }
+        if error.kind() != ErrorKind::Data || !self.config.is("errors.tolerance", "all") {
+            return Err(error.clone().context(format_args!("{record} failed in {stage}")));
+        }
+        self.skipped += 1;
+        Ok(())
+    }
+
+    /// Logs how many records were skipped, so that none disappears silently.
+    pub(super) fn report(&mut self) {
+        if self.skipped > 0 {
+            tracing::warn!(count = std::mem::take(&mut self.skipped), "records_skipped");
+        }
+    }
+
+    /// Waits before the next try of a call that failed with `error`, or returns the error.
+    pub(super) async fn retry(&self, retries: &mut Retries, error: Error) -> Result<()> {
+        let (since, delay) = retries.0.get_or_insert_with(|| (Instant::now(), FIRST_RETRY_DELAY));
+        let left = self.retry_timeout.saturating_sub(since.elapsed());
+        if error.kind() != ErrorKind::Retriable || left.is_zero() {
+            return Err(error);
+        }
+        tracing::warn!(cause = self.config.redact(&error.to_string()), "call_retried");
+        *delay = self.max_retry_delay.min(*delay);
+        tokio::time::sleep(left.min(*delay)).await;
+        *delay *= 2;
+        Ok(())
+    }
+}

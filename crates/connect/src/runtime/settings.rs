@@ -1,0 +1,183 @@
+//! The worker's options.
+
+use std::time::Duration;
+
+use crate::config::clients::{ClientProperties, Clients, is_connection_property};
+use crate::config::providers::Providers;
+use crate::storage::topics::{InternalTopic, Replication};
+use crate::{Config, Error, Key, Kind, Plugins, Properties, Result};
+
+const POLICIES: Kind = Kind::Choice(&["All", "None", "Principal", "Allowlist"]);
+const OVERRIDE_POLICY: &str = "connector.client.config.override.policy";
+const OVERRIDE_ALLOWLIST: &str = "connector.client.config.override.allowlist";
+pub(super) const ALLOWED_LOCATIONS: &str = "connector.client.allowed.locations";
+
+const OPTIONS: &[Key] = &[
+    Key::required("bootstrap.servers", Kind::List, "The brokers to contact first."),
+    Key::required("key.converter", Kind::Class, "The default converter for keys."),
+    Key::required("value.converter", Kind::Class, "The default converter for values."),
+    Key::with_default("header.converter", Kind::Class, "SimpleHeaderConverter", "The default converter for headers."),
+    Key::with_default("offset.flush.interval.ms", Kind::NON_NEGATIVE, "60000", "How often tasks commit offsets."),
+    Key::with_default("offset.flush.timeout.ms", Kind::POSITIVE, "5000", "How long a commit may take before it is left to the next one."),
+    Key::with_default("task.shutdown.graceful.timeout.ms", Kind::NON_NEGATIVE, "5000", "How long a task may take to stop."),
+    Key::with_default("topic.creation.enable", Kind::Boolean, "true", "Whether source connectors may create their topics."),
+    Key::with_default("topic.tracking.enable", Kind::Boolean, "true", "Whether the topics of each connector are recorded."),
+    Key::with_default("topic.tracking.allow.reset", Kind::Boolean, "true", "Whether that record may be reset."),
+    Key::with_default(OVERRIDE_POLICY, POLICIES, "All", "Which client properties a connector may override."),
+    Key::optional(OVERRIDE_ALLOWLIST, Kind::List, "The client properties that the policy Allowlist allows."),
+    Key::optional(ALLOWED_LOCATIONS, Kind::List, "The token endpoints and JAAS files that a connector's options may name."),
+    Key::with_default(
+        "exactly.once.source.support",
+        Kind::Choice(&["disabled", "preparing", "enabled"]),
+        "disabled",
+        "Transactional sources.",
+    ),
+];
+
+const STANDALONE: &[Key] = &[Key::required("offset.storage.file.filename", Kind::String, "The file that stores source offsets.")];
+
+const DISTRIBUTED: &[Key] = &[
+    Key::required("group.id", Kind::String, "The group that the workers of one Connect cluster share."),
+    Key::required("config.storage.topic", Kind::String, "The topic that stores connector configurations."),
+    Key::required("offset.storage.topic", Kind::String, "The topic that stores source offsets."),
+    Key::required("status.storage.topic", Kind::String, "The topic that stores statuses."),
+    Key::with_default("config.storage.replication.factor", Kind::TOPIC_SIZE, "3", "Used when the topic is created."),
+    Key::with_default("status.storage.replication.factor", Kind::TOPIC_SIZE, "3", "Used when the topic is created."),
+    Key::with_default("status.storage.partitions", Kind::TOPIC_SIZE, "5", "Used when the topic is created."),
+    Key::with_default("offset.storage.replication.factor", Kind::TOPIC_SIZE, "3", "Used when the topic is created."),
+    Key::with_default("offset.storage.partitions", Kind::TOPIC_SIZE, "25", "Used when the topic is created."),
+    Key::with_default("session.timeout.ms", Kind::POSITIVE, "10000", "How long a silent worker stays in the group."),
+    Key::with_default("heartbeat.interval.ms", Kind::POSITIVE, "3000", "How often the worker sends a heartbeat."),
+    Key::with_default("rebalance.timeout.ms", Kind::POSITIVE, "60000", "How long a rebalance waits for a worker."),
+    Key::with_default("scheduled.rebalance.max.delay.ms", Kind::NON_NEGATIVE, "300000", "How long a lost worker's tasks wait for it."),
+];
+
+/// Prefixes of the options that other modules read.
+const SECTIONS: &[&str] = &[
+    "key.converter.",
+    "value.converter.",
+    "header.converter.",
+    "producer.",
+    "consumer.",
+    "admin.",
+    "config.providers",
+    "listeners",
+    "rest.advertised.host.name",
+    "rest.advertised.port",
+    "rest.basic.auth.file",
+    "rest.extension.classes",
+];
+const TOPIC_SECTIONS: &[&str] = &["config.storage.", "offset.storage.", "status.storage."];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Standalone,
+    Distributed,
+}
+
+pub(crate) struct Settings {
+    pub(crate) mode: Mode,
+    pub(crate) config: Config,
+    pub(crate) providers: Providers,
+    pub(crate) flush_interval: Duration,
+    pub(crate) flush_timeout: Duration,
+    pub(crate) stop_timeout: Duration,
+}
+
+impl Settings {
+    pub(crate) fn new(mode: Mode, properties: &Properties, plugins: &Plugins) -> Result<Self> {
+        let providers = Providers::new(properties)?;
+        let keys = [OPTIONS, if mode == Mode::Standalone { STANDALONE } else { DISTRIBUTED }].concat();
+        let config = providers.resolve(properties)?.checked(&keys)?;
+        for name in properties.keys().filter(|name| !is_option(mode, name)) {
+            tracing::warn!(option = name, "worker_option_ignored");
+        }
+        for option in ["key.converter", "value.converter", "header.converter"] {
+            let built = plugins.converter(config.string(option)?).and_then(|factory| factory.build(config.section(&format!("{option}."))));
+            built.map_err(|error| error.context(option))?;
+        }
+        let settings = Self {
+            mode,
+            providers,
+            flush_interval: config.millis("offset.flush.interval.ms")?,
+            flush_timeout: config.millis("offset.flush.timeout.ms")?,
+            stop_timeout: config.millis("task.shutdown.graceful.timeout.ms")?,
+            config,
+        };
+        settings.check().map(|()| settings)
+    }
+
+    /// Whether source tasks write in transactions.
+    pub(crate) fn exactly_once(&self) -> bool {
+        self.config.is("exactly.once.source.support", "enabled")
+    }
+
+    /// Whether a change of tasks fences the producers of the previous ones.
+    pub(crate) fn fences(&self) -> bool {
+        !self.config.is("exactly.once.source.support", "disabled")
+    }
+
+    pub(crate) fn transactional_id(&self, connector: &str, task: u32) -> String {
+        format!("{}-{connector}-{task}", self.config.get("group.id").unwrap_or_default())
+    }
+
+    /// The settings of the worker's own clients.
+    pub(crate) fn connection(&self) -> ClientProperties {
+        ClientProperties::connection(&self.config)
+    }
+
+    /// Adds the worker's `producer.`, `consumer.` and `admin.` options to `defaults`. As in Kafka, connectors inherit the worker's
+    /// address but not its credentials.
+    pub(crate) fn connector_clients(&self, defaults: impl FnOnce(Clients) -> Clients) -> Clients {
+        let address = ClientProperties::default().set("bootstrap.servers", self.config.get("bootstrap.servers").unwrap_or_default());
+        let mut clients = defaults(Clients::uniform(address)).layer(&self.config, "", "");
+        // An option of the REST server, not of the admin client.
+        clients.admin = clients.admin.without("listeners");
+        clients
+    }
+
+    pub(crate) fn allows_override(&self, property: &str) -> bool {
+        let is = |policy| self.config.is(OVERRIDE_POLICY, policy);
+        is("All")
+            || is("Principal") && ["security.protocol", "sasl.mechanism", "sasl.jaas.config"].contains(&property)
+            || is("Allowlist") && self.config.list(OVERRIDE_ALLOWLIST).contains(&property)
+    }
+
+    /// `kind` is `config`, `offset` or `status`.
+    pub(crate) fn internal_topic(&self, kind: &str) -> Result<InternalTopic> {
+        let mut configs = self.config.section(&format!("{kind}.storage.")).properties().clone();
+        configs.retain(|name, _| !["topic", "partitions", "replication.factor", "file.filename"].contains(&name.as_str()));
+        Ok(InternalTopic {
+            name: self.config.string(&format!("{kind}.storage.topic"))?.to_owned(),
+            partitions: if kind == "config" { 1 } else { self.config.number(&format!("{kind}.storage.partitions"))? },
+            replication: Replication::new(&self.config, &format!("{kind}.storage.replication.factor"))?,
+            configs,
+            require_compaction: true,
+        })
+    }
+
+    fn check(&self) -> Result<()> {
+        let (config, clients) = (&self.config, self.connector_clients(|defaults| defaults));
+        clients.producer.producer_config().map_err(|error| error.context("producer"))?;
+        clients.consumer.consumer_config().map_err(|error| error.context("consumer"))?;
+        clients.admin.client_config().map_err(|error| error.context("admin"))?;
+        if self.mode == Mode::Standalone {
+            return if self.fences() { Err(Error::config("exactly.once.source.support needs a distributed worker")) } else { Ok(()) };
+        }
+        if config.millis("heartbeat.interval.ms")? >= config.millis("session.timeout.ms")? {
+            return Err(config.invalid("heartbeat.interval.ms", "less than session.timeout.ms"));
+        }
+        let [configs, offsets, statuses] = ["config", "offset", "status"].map(|kind| config.get(&format!("{kind}.storage.topic")));
+        if configs == offsets || offsets == statuses || statuses == configs {
+            return Err(Error::config("config.storage.topic, offset.storage.topic and status.storage.topic must differ"));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn is_option(mode: Mode, name: &str) -> bool {
+    let (keys, sections) = if mode == Mode::Standalone { (STANDALONE, &[][..]) } else { (DISTRIBUTED, TOPIC_SECTIONS) };
+    OPTIONS.iter().chain(keys).any(|key| key.name == name)
+        || is_connection_property(name)
+        || SECTIONS.iter().chain(sections).any(|prefix| name.starts_with(prefix))
+}

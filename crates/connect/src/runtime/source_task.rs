@@ -1,0 +1,299 @@
+//! Runs a source task: polls it, sends its records and stores its offsets.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use milena_client::{Delivery, ErrorKind as ClientErrorKind, Producer};
+use tokio::time::{Instant, timeout};
+
+use super::job::JobContext;
+use super::pipeline::{Pipeline, Rejection, Retries, Serialized, Tolerance};
+use super::setup::Setup;
+use super::topic_creation::TopicCreation;
+use crate::config::clients::Clients;
+use crate::storage::offsets::OffsetStore;
+use crate::storage::statuses::State;
+use crate::{Error, Record, Result, Source, SourceBatch, SourceConnector, SourceOffsets};
+
+/// Bounds how late a task notices a pause, an acknowledgement or a due commit.
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+/// Bounds the bookkeeping for small records, of which `buffer.memory` holds millions.
+const MAX_UNACKNOWLEDGED_RECORDS: usize = 50_000;
+/// How long a transaction may stay open beyond its interval.
+const TRANSACTION_MARGIN: Duration = Duration::from_secs(60);
+
+struct SourceTask<'a> {
+    context: &'a JobContext,
+    source: Box<dyn Source>,
+    pipeline: Pipeline,
+    tolerance: Tolerance,
+    producer: Producer,
+    topics: TopicCreation,
+    store: OffsetStore,
+    guarantee: Guarantee,
+    /// Batches whose records have not all been acknowledged, or whose transaction is open.
+    in_flight: VecDeque<Sent>,
+    /// What the next commit stores.
+    offsets: SourceOffsets,
+    in_transaction: bool,
+    commit_at: Instant,
+    buffer: Vec<u8>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Guarantee {
+    AtLeastOnce(Duration),
+    /// Transactions that end after this interval, which is zero for `transaction.boundary=poll`.
+    Transactions(Duration),
+    ConnectorTransactions,
+}
+
+struct Sent {
+    deliveries: Vec<Option<Delivery>>,
+    offsets: SourceOffsets,
+}
+
+pub(super) async fn run(context: &JobContext, setup: &Setup, connector: &dyn SourceConnector) -> Result<()> {
+    let Some(task) = context.unless_stopped(SourceTask::start(context, setup, connector)).await else { return Ok(()) };
+    let mut task = task?;
+    context.report(State::Running);
+    let result = task.copy().await;
+    let finished = match (&result, task.guarantee) {
+        (Ok(()), Guarantee::AtLeastOnce(_) | Guarantee::Transactions(_)) => task.commit(true).await,
+        // Storing the offsets of the batches before the failure keeps the restart from repeating them.
+        (Err(_), Guarantee::AtLeastOnce(_)) => task.salvage().await,
+        (_, Guarantee::Transactions(_) | Guarantee::ConnectorTransactions) => task.abort().await,
+    };
+    task.tolerance.report();
+    result.and(finished)?;
+    task.source.stop().await;
+    Ok(())
+}
+
+impl<'a> SourceTask<'a> {
+    async fn start(context: &'a JobContext, setup: &Setup, connector: &dyn SourceConnector) -> Result<Self> {
+        let (shared, config) = (&*context.shared, &setup.config);
+        let guarantee = match shared.settings.flush_interval {
+            interval if !shared.settings.exactly_once() => Guarantee::AtLeastOnce(interval),
+            _ if config.is("transaction.boundary", "poll") => Guarantee::Transactions(Duration::ZERO),
+            _ if config.is("transaction.boundary", "connector") => Guarantee::ConnectorTransactions,
+            interval => Guarantee::Transactions(config.millis("transaction.boundary.interval.ms").unwrap_or(interval)),
+        };
+        let clients = setup.clients(shared, |defaults| guarantee.client_defaults(context, defaults))?;
+        let rules = if shared.settings.config.flag("topic.creation.enable") { TopicCreation::rules(config)? } else { Vec::new() };
+        let (pipeline, store) = (Pipeline::new(shared, config)?, setup.offset_store(shared).await?);
+        let producer = match guarantee {
+            Guarantee::AtLeastOnce(_) => clients.producer.without("transactional.id").producer()?,
+            Guarantee::Transactions(_) | Guarantee::ConnectorTransactions => transactional_producer(context, &clients).await?,
+        };
+        let source = connector.start(context.task_context(setup), store.read(&context.job.connector).await?).await?;
+        Ok(Self {
+            context,
+            source,
+            pipeline,
+            tolerance: Tolerance::new(config)?,
+            producer,
+            topics: TopicCreation::new(clients.admin.admin()?, rules),
+            store,
+            guarantee,
+            in_flight: VecDeque::new(),
+            offsets: SourceOffsets::default(),
+            in_transaction: false,
+            commit_at: Instant::now() + guarantee.interval(),
+            buffer: Vec::new(),
+        })
+    }
+
+    /// Returns when the task is stopped.
+    async fn copy(&mut self) -> Result<()> {
+        let context = self.context;
+        loop {
+            // The connector's transaction must end first, because it would time out during the pause.
+            if context.is_paused() && !(self.guarantee == Guarantee::ConnectorTransactions && self.in_transaction) {
+                self.commit(true).await?;
+                context.report(State::Paused);
+                context.unless_stopped(context.paused(false)).await;
+                context.report(State::Running);
+            }
+            let Some(batch) = context.unless_stopped(self.poll()).await else { return Ok(()) };
+            let SourceBatch { records, offsets, commit } = batch?;
+            if !records.is_empty() || !offsets.is_empty() {
+                self.send(records, offsets).await?;
+            }
+            if !self.in_transaction {
+                self.acknowledge(MAX_UNACKNOWLEDGED_RECORDS).await?;
+            }
+            let due = match self.guarantee {
+                Guarantee::AtLeastOnce(_) => commit || Instant::now() >= self.commit_at,
+                Guarantee::Transactions(_) => Instant::now() >= self.commit_at,
+                Guarantee::ConnectorTransactions => commit,
+            };
+            if due {
+                self.commit(commit).await?;
+            }
+            // A source that never waits must not starve the producer, which shares its thread.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn poll(&mut self) -> Result<SourceBatch> {
+        let mut retries = Retries::default();
+        loop {
+            match self.source.poll(POLL_TIMEOUT).await {
+                Ok(batch) => return Ok(batch),
+                Err(error) => self.tolerance.retry(&mut retries, error).await?,
+            }
+        }
+    }
+
+    async fn send(&mut self, records: Vec<Record>, mut offsets: SourceOffsets) -> Result<()> {
+        let serialized = self.serialize(records)?;
+        let transactional = !matches!(self.guarantee, Guarantee::AtLeastOnce(_));
+        if transactional && !self.in_transaction {
+            self.producer.begin_transaction()?;
+            self.in_transaction = true;
+        }
+        let (mut deliveries, mut topics, mut last_topic) = (Vec::with_capacity(serialized.len()), BTreeSet::new(), None);
+        for record in &serialized {
+            let Some(record) = record else {
+                deliveries.push(None);
+                continue;
+            };
+            if last_topic != Some(&record.topic) {
+                self.topics.ensure(&record.topic).await?;
+            }
+            deliveries.push(match self.producer.send(record.record(&self.buffer)).await {
+                Ok(delivery) => {
+                    if last_topic.replace(&record.topic) != Some(&record.topic) {
+                        topics.insert(&*record.topic);
+                    }
+                    Some(delivery)
+                }
+                Err(error) if matches!(error.kind(), ClientErrorKind::RecordTooLarge | ClientErrorKind::InvalidArgument) => {
+                    let rejection = Rejection { stage: "KAFKA_PRODUCE", class: String::new(), error: Error::data(error) };
+                    self.tolerance.skip(&rejection, format_args!("a record for the topic {:?}", record.topic))?;
+                    None
+                }
+                Err(error) => return Err(error.into()),
+            });
+        }
+        self.context.track_topics(&topics).await;
+        // A transaction's commit fails if any of its records has, so their deliveries need not be kept.
+        if transactional {
+            self.offsets.merge(std::mem::take(&mut offsets));
+        }
+        if !transactional || self.source.wants_metadata() {
+            self.in_flight.push_back(Sent { deliveries, offsets });
+        }
+        Ok(())
+    }
+
+    /// The whole batch is serialized before any of it is sent. Otherwise, each restart would repeat the records before a bad one.
+    fn serialize(&mut self, records: Vec<Record>) -> Result<Vec<Option<Serialized>>> {
+        self.buffer.clear();
+        let mut serialized = Vec::with_capacity(records.len());
+        for record in records {
+            let topic = record.topic.clone();
+            serialized.push(match self.pipeline.serialize(record, &mut self.buffer) {
+                Ok(record) => record,
+                Err(rejection) => self.tolerance.skip(&rejection, format_args!("a record for the topic {topic:?}")).map(|()| None)?,
+            });
+        }
+        Ok(serialized)
+    }
+
+    /// Completes the acknowledged batches in order, and waits for others until at most `limit` records are left.
+    async fn acknowledge(&mut self, limit: usize) -> Result<()> {
+        let mut left: usize = self.in_flight.iter().map(|sent| sent.deliveries.len().max(1)).sum();
+        while let Some(sent) =
+            self.in_flight.pop_front_if(|sent| left > limit || sent.deliveries.iter().flatten().rev().all(Delivery::is_done))
+        {
+            left -= sent.deliveries.len().max(1);
+            // Taken out meanwhile, so that after a failure or cancellation no later batch can advance the offsets.
+            let later = std::mem::take(&mut self.in_flight);
+            let mut stored = Vec::with_capacity(sent.deliveries.len());
+            for delivery in sent.deliveries {
+                stored.push(match delivery {
+                    Some(delivery) => Some(delivery.await?),
+                    None => None,
+                });
+            }
+            if !stored.is_empty() && self.source.wants_metadata() {
+                self.source.acknowledged(&stored).await?;
+            }
+            self.offsets.merge(sent.offsets);
+            self.in_flight = later;
+        }
+        Ok(())
+    }
+
+    /// Outside a transaction, it covers the unacknowledged batches only if `wait` is set.
+    async fn commit(&mut self, wait: bool) -> Result<()> {
+        let (connector, flush_timeout) = (&self.context.job.connector, self.context.shared.settings.flush_timeout);
+        self.commit_at = Instant::now() + self.guarantee.interval();
+        self.tolerance.report();
+        if self.in_transaction {
+            let topic = self.store.topic().expect("transactions need a distributed worker, whose offsets are in a topic");
+            for entry in self.store.prepare(connector, &self.offsets).await? {
+                self.producer.send(entry.record(topic)).await?;
+            }
+            self.producer.commit_transaction().await?;
+            self.in_transaction = false;
+            self.acknowledge(0).await?;
+        } else {
+            self.acknowledge(if wait { 0 } else { usize::MAX }).await?;
+            match timeout(flush_timeout, self.store.write(connector, &self.offsets)).await {
+                Ok(written) => written?,
+                Err(_) => {
+                    tracing::warn!("offset_commit_timed_out");
+                    return Ok(());
+                }
+            }
+        }
+        let offsets = std::mem::take(&mut self.offsets);
+        if offsets.is_empty() { Ok(()) } else { self.source.committed(&offsets).await }
+    }
+
+    async fn salvage(&mut self) -> Result<()> {
+        let flush_timeout = self.context.shared.settings.flush_timeout;
+        // The failure that led here is the one to report.
+        let _ = timeout(flush_timeout, self.acknowledge(0)).await;
+        timeout(flush_timeout, self.store.write(&self.context.job.connector, &self.offsets)).await.map_err(Error::retriable)?
+    }
+
+    /// If this fails, the next task or the transaction's timeout aborts it.
+    async fn abort(&mut self) -> Result<()> {
+        Ok(timeout(self.context.shared.settings.flush_timeout, self.producer.abort_transaction()).await.map_err(Error::retriable)??)
+    }
+}
+
+impl Guarantee {
+    fn interval(self) -> Duration {
+        match self {
+            Self::AtLeastOnce(interval) | Self::Transactions(interval) => interval,
+            Self::ConnectorTransactions => Duration::ZERO,
+        }
+    }
+
+    fn client_defaults(self, context: &JobContext, mut clients: Clients) -> Clients {
+        clients.producer = clients.producer.set("client.id", format!("connector-producer-{}", context.job)).set("batch.size", "65536");
+        if let Self::Transactions(interval) = self {
+            clients.producer = clients.producer.set("transaction.timeout.ms", (interval + TRANSACTION_MARGIN).as_millis().to_string());
+        }
+        clients
+    }
+}
+
+/// Fences this task's predecessor, and fails if this task has itself been replaced meanwhile.
+async fn transactional_producer(context: &JobContext, clients: &Clients) -> Result<Producer> {
+    let (shared, job) = (&context.shared, &context.job);
+    let id = shared.settings.transactional_id(&job.connector, job.task.unwrap_or_default());
+    let producer = clients.producer.clone().set("transactional.id", id).set("enable.idempotence", "true").set("acks", "all").producer()?;
+    producer.init_transactions().await?;
+    // A fencing round that came before `init_transactions` has missed this producer.
+    shared.configs.read_to_end().await?;
+    if shared.configs.read(|state| state.current_tasks(&job.connector).is_none_or(|tasks| tasks.generation != context.spec.version)) {
+        return Err(Error::retriable("the task's configuration has been replaced"));
+    }
+    Ok(producer)
+}

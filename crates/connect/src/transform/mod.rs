@@ -1,0 +1,158 @@
+//! Single-message transforms and predicates, with Kafka's class names and options.
+//!
+//! Reading order: this file, `fields` (one view of structs and maps), then the transforms by subject.
+
+mod cast;
+mod fields;
+mod headers;
+mod predicates;
+mod routing;
+mod structure;
+mod time_format;
+mod timestamp;
+
+use crate::{Config, Data, Error, Key, Kind, Plugins, Record, Result};
+
+const PACKAGE: &str = "org.apache.kafka.connect.transforms";
+const NULL_TO_DEFAULT: Key =
+    Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null field is replaced by its schema's default.");
+
+/// Changes or drops one record at a time.
+pub trait Transform: Send + 'static {
+    /// Returns `None` to drop the record.
+    fn apply(&mut self, record: Record) -> Result<Option<Record>>;
+}
+
+/// Selects the records to which a transform applies.
+pub trait Predicate: Send + 'static {
+    fn test(&mut self, record: &Record) -> bool;
+}
+
+/// The transforms of one task, in order.
+pub(crate) struct Chain(Vec<Step>);
+
+struct Step {
+    alias: String,
+    class: String,
+    transform: Box<dyn Transform>,
+    /// With the result for which the transform applies.
+    predicate: Option<(Box<dyn Predicate>, bool)>,
+}
+
+impl Chain {
+    pub(crate) fn new(config: &Config, plugins: &Plugins) -> Result<Self> {
+        config.list("transforms").into_iter().map(|alias| Step::new(alias, config, plugins)).collect::<Result<_>>().map(Self)
+    }
+
+    /// A failure comes with the class of the transform.
+    pub(crate) fn apply(&mut self, mut record: Record) -> Result<Option<Record>, (String, Error)> {
+        for step in &mut self.0 {
+            if step.predicate.as_mut().is_some_and(|(predicate, wanted)| predicate.test(&record) != *wanted) {
+                continue;
+            }
+            match step.transform.apply(record) {
+                Ok(Some(changed)) => record = changed,
+                Ok(None) => return Ok(None),
+                Err(error) => return Err((step.class.clone(), error.context(format_args!("transform {}", step.alias)))),
+            }
+        }
+        Ok(Some(record))
+    }
+}
+
+impl Step {
+    fn new(alias: &str, config: &Config, plugins: &Plugins) -> Result<Self> {
+        const CONDITION: &[Key] = &[Key::optional("negate", Kind::Boolean, "")];
+        let prefix = format!("transforms.{alias}.");
+        let about = |error: Error| error.context(format_args!("transform {alias}"));
+        let factory = plugins.transform(config.string(&format!("{prefix}type"))?).map_err(about)?;
+        let options = config.section(&prefix).checked(CONDITION).map_err(about)?;
+        let predicate = match options.get("predicate") {
+            Some(name) if config.list("predicates").contains(&name) => {
+                let prefix = format!("predicates.{name}.");
+                let built = plugins.predicate(config.string(&format!("{prefix}type"))?).and_then(|it| it.build(config.section(&prefix)));
+                Some((built.map_err(|error| error.context(format_args!("predicate {name}")))?, !options.flag("negate")))
+            }
+            Some(_) => return Err(config.invalid(&format!("{prefix}predicate"), "an alias listed in predicates")),
+            None if options.flag("negate") => return Err(about(Error::config("negate needs a predicate"))),
+            None => None,
+        };
+        Ok(Self { alias: alias.to_owned(), class: factory.class.clone(), transform: factory.build(options).map_err(about)?, predicate })
+    }
+}
+
+/// The part of a record that a `$Key` or `$Value` transform changes.
+#[derive(Debug, Clone, Copy)]
+enum Side {
+    Key,
+    Value,
+}
+
+/// A transform that has a `$Key` and a `$Value` class.
+trait Sided: Sized + Send + 'static {
+    const NAME: &str;
+    const OPTIONS: &[Key];
+
+    fn new(config: &Config) -> Result<Self>;
+
+    /// Returns the replacement for `data`, which has been taken out of `record`. It is never null.
+    fn apply(&self, data: Data, record: &mut Record) -> Result<Data>;
+
+    fn apply_to_null(&self, data: Data) -> Result<Data> {
+        Ok(data)
+    }
+}
+
+struct OnSide<T>(Side, T);
+
+impl<T: Sided> Transform for OnSide<T> {
+    fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
+        let data = std::mem::take(self.0.of(&mut record));
+        let changed = if data.value == crate::Value::Null { self.1.apply_to_null(data) } else { self.1.apply(data, &mut record) };
+        *self.0.of(&mut record) = changed?;
+        Ok(Some(record))
+    }
+}
+
+impl Side {
+    fn of(self, record: &mut Record) -> &mut Data {
+        match self {
+            Self::Key => &mut record.key,
+            Self::Value => &mut record.value,
+        }
+    }
+}
+
+pub(crate) fn register(plugins: &mut Plugins) {
+    register_sided::<cast::Cast>(plugins);
+    register_sided::<headers::HeaderFrom>(plugins);
+    register_sided::<structure::ExtractField>(plugins);
+    register_sided::<structure::Flatten>(plugins);
+    register_sided::<structure::HoistField>(plugins);
+    register_sided::<structure::InsertField>(plugins);
+    register_sided::<structure::MaskField>(plugins);
+    register_sided::<structure::ReplaceField>(plugins);
+    register_sided::<structure::SetSchemaMetadata>(plugins);
+    register_sided::<timestamp::TimestampConverter>(plugins);
+    let class = |name| format!("{PACKAGE}.{name}");
+    plugins.add_transform(&class("DropHeaders"), headers::DropHeaders::OPTIONS, headers::DropHeaders::new);
+    plugins.add_transform(&class("InsertHeader"), headers::InsertHeader::OPTIONS, headers::InsertHeader::new);
+    plugins.add_transform(&class("Filter"), &[], |_| Ok(routing::Filter));
+    plugins.add_transform(&class("RegexRouter"), routing::RegexRouter::OPTIONS, routing::RegexRouter::new);
+    plugins.add_transform(&class("TimestampRouter"), routing::TimestampRouter::OPTIONS, routing::TimestampRouter::new);
+    plugins.add_transform(&class("ValueToKey"), routing::ValueToKey::OPTIONS, routing::ValueToKey::new);
+    predicates::register(plugins);
+}
+
+fn register_sided<T: Sided>(plugins: &mut Plugins) {
+    for side in [Side::Key, Side::Value] {
+        plugins.add_transform(&format!("{PACKAGE}.{}${side:?}", T::NAME), T::OPTIONS, move |config| Ok(OnSide(side, T::new(config)?)));
+    }
+}
+
+fn owned_list(config: &Config, name: &str) -> Vec<String> {
+    config.list(name).into_iter().map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests;

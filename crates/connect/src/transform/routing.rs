@@ -1,0 +1,111 @@
+//! Transforms that decide where a record goes: to which topic, under which key, or nowhere.
+
+use regex::Regex;
+
+use super::fields::Fields;
+use super::time_format::TimeFormat;
+use super::{NULL_TO_DEFAULT, Transform, owned_list};
+use crate::{Config, Error, Key, Kind, Record, Result, Schema, Type, Value};
+
+pub(super) struct Filter;
+
+impl Transform for Filter {
+    fn apply(&mut self, _: Record) -> Result<Option<Record>> {
+        Ok(None)
+    }
+}
+
+pub(super) struct RegexRouter {
+    pattern: Regex,
+    /// In the syntax of the `regex` crate.
+    replacement: String,
+}
+
+impl RegexRouter {
+    pub(super) const OPTIONS: &[Key] = &[
+        Key::required("regex", Kind::Pattern, "The regular expression that the whole topic name must match."),
+        Key::required("replacement", Kind::String, "The new name, in which $1 or ${name} is a group."),
+    ];
+
+    /// Java ends a group number at the first other character, where the `regex` crate would read `$1_new` as a name.
+    pub(super) fn new(config: &Config) -> Result<Self> {
+        let pattern = config.pattern("regex")?;
+        let invalid = || config.invalid("replacement", "text in which each $ refers to a group of regex");
+        let (mut replacement, mut rest) = (String::new(), config.string("replacement")?);
+        while let Some((before, after)) = rest.split_once('$') {
+            let (group, tail) = match after.strip_prefix('{') {
+                Some(braced) => braced.split_once('}').ok_or_else(invalid)?,
+                None => {
+                    let digits = after.bytes().take_while(u8::is_ascii_digit).count();
+                    let exists = |length: &usize| after[..*length].parse().is_ok_and(|index: usize| index < pattern.captures_len());
+                    after.split_at((1..=digits).rev().find(exists).ok_or_else(invalid)?)
+                }
+            };
+            if !group.parse().is_ok_and(|index: usize| index < pattern.captures_len())
+                && !pattern.capture_names().any(|name| name == Some(group))
+            {
+                return Err(invalid());
+            }
+            replacement.extend([before, "${", group, "}"]);
+            rest = tail;
+        }
+        // A backslash only escapes the next character, and cannot be part of a topic name.
+        Ok(Self { pattern, replacement: (replacement + rest).replace('\\', "") })
+    }
+}
+
+impl Transform for RegexRouter {
+    fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
+        record.topic = self.pattern.replace(&record.topic, &self.replacement).into();
+        Ok(Some(record))
+    }
+}
+
+pub(super) struct TimestampRouter {
+    topic: String,
+    format: TimeFormat,
+}
+
+impl TimestampRouter {
+    pub(super) const OPTIONS: &[Key] = &[
+        Key::with_default("topic.format", Kind::String, "${topic}-${timestamp}", "The new topic name."),
+        Key::with_default("timestamp.format", Kind::String, "yyyyMMdd", "The date pattern for the record's timestamp, in UTC."),
+    ];
+
+    pub(super) fn new(config: &Config) -> Result<Self> {
+        Ok(Self { topic: config.string("topic.format")?.to_owned(), format: TimeFormat::new(config, "timestamp.format")? })
+    }
+}
+
+impl Transform for TimestampRouter {
+    fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
+        let time = self.format.format(record.timestamp.ok_or_else(|| Error::data("the record has no timestamp"))?)?;
+        record.topic = self.topic.replace("${timestamp}", &time).replace("${topic}", &record.topic).into();
+        Ok(Some(record))
+    }
+}
+
+pub(super) struct ValueToKey {
+    fields: Vec<String>,
+    null_to_default: bool,
+}
+
+impl ValueToKey {
+    pub(super) const OPTIONS: &[Key] =
+        &[Key::required("fields", Kind::List, "The fields of the value that form the key."), NULL_TO_DEFAULT];
+
+    pub(super) fn new(config: &Config) -> Result<Self> {
+        Ok(Self { fields: owned_list(config, "fields"), null_to_default: config.flag(NULL_TO_DEFAULT.name) })
+    }
+}
+
+impl Transform for ValueToKey {
+    fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
+        if record.value.value != Value::Null {
+            let value = Fields::of(record.value.clone(), self.null_to_default)?;
+            let entries = self.fields.iter().map(|name| Ok((name.clone(), value.copy(name)?))).collect::<Result<_>>()?;
+            record.key = Fields { schema: value.schema.map(|_| Schema::new(Type::Struct(Vec::new()))), entries }.into_data()?;
+        }
+        Ok(Some(record))
+    }
+}

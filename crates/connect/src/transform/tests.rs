@@ -1,0 +1,124 @@
+use super::*;
+use crate::config::properties;
+use crate::{Converter, Properties};
+
+const NESTED: &str = concat!(
+    r#"{"schema":{"type":"struct","name":"Order","fields":[{"type":"int32","field":"id"},{"type":"struct","optional":true,"field":"buyer","#,
+    r#""fields":[{"type":"string","field":"name"}]}]},"payload":{"id":1,"buyer":null}}"#
+);
+
+/// `options` are `name=value` pairs of the transform, separated by semicolons.
+fn chain(class: &str, options: &str) -> Result<Chain> {
+    let pairs = options.split(';').filter_map(|pair| pair.split_once('='));
+    let mut config: Properties = pairs.map(|(name, value)| (format!("transforms.t.{name}"), value.to_owned())).collect();
+    config.extend(properties(&[("transforms", "t"), ("transforms.t.type", class)]));
+    config.extend(properties(&[("predicates", "p"), ("predicates.p.type", "TopicNameMatches"), ("predicates.p.pattern", "ord.*")]));
+    Chain::new(&Config::new(config, &[]), &Plugins::builtin())
+}
+
+fn json(envelope: bool) -> Box<dyn Converter> {
+    Plugins::builtin().converter("Json").unwrap().build(Config::new(properties(&[("schemas.enable", &envelope.to_string())]), &[])).unwrap()
+}
+
+fn apply(class: &str, options: &str, value: &str) -> Result<Option<Record>> {
+    let value = json(value.contains("payload")).decode("", Some(value.to_owned().into())).unwrap();
+    let record = Record { partition: Some(2), offset: Some(9), timestamp: Some(86_400_000), ..Record::new("orders", value) };
+    chain(class, options).unwrap().apply(record).map_err(|(_, error)| error)
+}
+
+fn text(data: &Data, envelope: bool) -> String {
+    let mut out = Vec::new();
+    json(envelope).encode("", data, &mut out).unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+#[test]
+fn values_are_transformed() {
+    let cases = [
+        ("Cast$Value", "spec=a:int8,b:string,c:boolean,x:int8", r#"{"a":"12","b":1.5,"c":0}"#, r#"{"a":12,"b":"1.5","c":false}"#),
+        ("Cast$Value", "spec=float64", "3", "3.0"),
+        ("ExtractField$Value", "field=a.b", r#"{"a.b":1,"a":{"b":2}}"#, "1"),
+        ("ExtractField$Value", "field=a.`b.c`;field.syntax.version=V2", r#"{"a":{"b.c":2}}"#, "2"),
+        ("Flatten$Value", "delimiter=_", r#"{"a":{"b":{"c":1}},"d":[{"e":2}]}"#, r#"{"a_b_c":1,"d":[{"e":2}]}"#),
+        ("Flatten$Value", "", NESTED, r#"{"id":1,"buyer.name":null}"#),
+        ("HoistField$Value", "field=line", "\"x\"", r#"{"line":"x"}"#),
+        ("InsertField$Value", "topic.field=t!;offset.field=o;static.field=s;static.value=v", "{}", r#"{"t":"orders","o":9,"s":"v"}"#),
+        ("InsertField$Value", "timestamp.field=at", NESTED, r#"{"id":1,"buyer":null,"at":86400000}"#),
+        ("MaskField$Value", "fields=a,b,c", r#"{"a":"x","b":5,"c":true,"d":1}"#, r#"{"a":"","b":0,"c":false,"d":1}"#),
+        ("MaskField$Value", "fields=id;replacement=-1", NESTED, r#"{"id":-1,"buyer":null}"#),
+        ("ReplaceField$Value", "exclude=buyer;renames=id:key", NESTED, r#"{"key":1}"#),
+        ("ReplaceField$Key", "include=a", r#"{"a":1,"b":2}"#, r#"{"a":1,"b":2}"#),
+        ("TimestampConverter$Value", "target.type=string;format=yyyy-MM-dd'T'HH:mm:ss.SSSXXX", "1500", "\"1970-01-01T00:00:01.500Z\""),
+        (
+            "TimestampConverter$Value",
+            "target.type=unix;unix.precision=seconds;format=d MMM yy h:mm a X",
+            "\"2 Jan 70 1:00 PM +01\"",
+            "129600",
+        ),
+        ("TimestampConverter$Value", "target.type=Date;field=a;format=yyyyMMdd", r#"{"a":"19700111"}"#, r#"{"a":10}"#),
+    ];
+    for (class, options, input, expected) in cases {
+        assert_eq!(text(&apply(class, options, input).unwrap().unwrap().value, false), expected, "{class} {options}");
+        let tombstone = apply(class, options, "null").unwrap().unwrap();
+        assert_eq!(tombstone.value == Data::default(), class != "HoistField$Value", "{class}");
+    }
+}
+
+#[test]
+fn schemas_follow_the_values() {
+    let schema = |class, options| apply(class, options, NESTED).unwrap().unwrap().value.schema.unwrap();
+    let flat = schema("Flatten$Value", "");
+    assert_eq!((flat.name(), flat.fields()[1].schema.is_optional()), (Some("Order"), true));
+    assert_eq!(schema("Cast$Value", "spec=id:string").fields()[0].schema.kind().name(), "string");
+    let renamed = schema("SetSchemaMetadata$Value", "schema.name=New;schema.version=3");
+    assert_eq!((renamed.name(), renamed.version()), (Some("New"), Some(3)));
+    let key = apply("ValueToKey", "fields=id", NESTED).unwrap().unwrap().key;
+    let expected =
+        r#"{"schema":{"type":"struct","fields":[{"type":"int32","optional":false,"field":"id"}],"optional":false},"payload":{"id":1}}"#;
+    assert_eq!(text(&key, true), expected);
+}
+
+#[test]
+fn records_are_routed_and_filtered() {
+    let topic = |class, options| apply(class, options, "1").unwrap().map(|record| record.topic.to_string());
+    assert_eq!(topic("RegexRouter", "regex=(o.*)s;replacement=$1_v2").as_deref(), Some("order_v2"));
+    assert_eq!(topic("RegexRouter", "regex=order;replacement=x").as_deref(), Some("orders"));
+    assert_eq!(topic("TimestampRouter", "").as_deref(), Some("orders-19700102"));
+    assert_eq!(topic("Filter", "predicate=p"), None);
+    assert_eq!(topic("Filter", "predicate=p;negate=true").as_deref(), Some("orders"));
+}
+
+#[test]
+fn headers_are_added_and_removed() {
+    let moved = apply("HeaderFrom$Value", "fields=a;headers=h;operation=move", r#"{"a":1,"b":2}"#).unwrap().unwrap();
+    assert_eq!(text(&moved.value, false), r#"{"b":2}"#);
+    let added = chain("InsertHeader", "header=i;value.literal=v").unwrap().apply(moved).unwrap().unwrap();
+    assert_eq!(added.headers.iter().map(|header| format!("{}={}", header.name, header.value.value)).collect::<Vec<_>>(), ["h=1", "i=v"]);
+    assert_eq!(chain("DropHeaders", "headers=h").unwrap().apply(added).unwrap().unwrap().headers.len(), 1);
+}
+
+#[test]
+fn bad_options_and_records_are_errors() {
+    let options = [
+        ("Cast$Value", "spec=a:decimal"),
+        ("Filter", "predicate=unknown"),
+        ("Filter", "negate=true"),
+        ("RegexRouter", "regex=a;replacement=$1"),
+        ("ReplaceField$Value", "blacklist=a"),
+        ("TimestampRouter", "timestamp.format=YYYY-ww"),
+        ("InsertField$Value", ""),
+    ];
+    for (class, options) in options {
+        assert!(chain(class, options).is_err(), "{class} {options}");
+    }
+    let records = [
+        ("Cast$Value", "spec=int8", "\"300\""),
+        ("ExtractField$Value", "field=missing", NESTED),
+        ("Flatten$Value", "", r#"{"a":{"b":1},"a.b":2}"#),
+        ("MaskField$Value", "fields=a", "\"text\""),
+        ("TimestampConverter$Value", "target.type=unix;format=yyyy-MM-dd", "\"2024-02-30\""),
+    ];
+    for (class, options, input) in records {
+        assert_eq!(apply(class, options, input).unwrap_err().kind(), crate::ErrorKind::Data, "{class} {options}");
+    }
+}

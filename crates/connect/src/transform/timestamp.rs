@@ -1,0 +1,97 @@
+//! `TimestampConverter`: converts between text, Unix times and the logical date and time types.
+
+use super::fields::{Fields, retype};
+use super::time_format::TimeFormat;
+use super::{NULL_TO_DEFAULT, Sided};
+use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
+
+const NANOS_PER_MILLI: i128 = 1_000_000;
+
+pub(super) struct TimestampConverter {
+    field: Option<String>,
+    target: Schema,
+    format: Option<TimeFormat>,
+    /// The unit of Unix times.
+    unit_nanos: i128,
+    null_to_default: bool,
+}
+
+impl Sided for TimestampConverter {
+    const NAME: &str = "TimestampConverter";
+    const OPTIONS: &[Key] = &[
+        Key::required("target.type", Kind::Choice(&["string", "unix", "Date", "Time", "Timestamp"]), "The new representation."),
+        Key::with_default("field", Kind::String, "", "The field to convert. If empty, the whole value is converted."),
+        Key::with_default("format", Kind::String, "", "The date pattern with which text is written and read."),
+        Key::with_default(
+            "unix.precision",
+            Kind::Choice(&["seconds", "milliseconds", "microseconds", "nanoseconds"]),
+            "milliseconds",
+            "The unit of Unix times.",
+        ),
+        NULL_TO_DEFAULT,
+    ];
+
+    fn new(config: &Config) -> Result<Self> {
+        let target = match config.string("target.type")?.to_lowercase().as_str() {
+            "string" => Schema::new(Type::String),
+            "unix" => Schema::new(Type::Int64),
+            "date" => Schema::date(),
+            "time" => Schema::time(),
+            _ => Schema::timestamp(),
+        };
+        let unit_nanos = match config.string("unix.precision")?.to_lowercase().as_str() {
+            "seconds" => 1_000_000_000,
+            "microseconds" => 1000,
+            "nanoseconds" => 1,
+            _ => NANOS_PER_MILLI,
+        };
+        let has_format = config.get("format").is_some() || *target.kind() == Type::String;
+        let format = has_format.then(|| TimeFormat::new(config, "format")).transpose()?;
+        Ok(Self {
+            field: config.get("field").map(str::to_owned),
+            target,
+            format,
+            unit_nanos,
+            null_to_default: config.flag(NULL_TO_DEFAULT.name),
+        })
+    }
+
+    fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
+        let convert = |data| retype(data, self.target.clone(), |value| self.write(self.read(value)?));
+        let Some(name) = &self.field else { return convert(data) };
+        let mut fields = Fields::of(data, self.null_to_default)?;
+        if let Some(data) = fields.get_mut(name) {
+            *data = convert(std::mem::take(data)).map_err(|error| error.context(format_args!("field {name}")))?;
+        }
+        fields.into_data()
+    }
+}
+
+impl TimestampConverter {
+    /// Returns milliseconds since 1970.
+    fn read(&self, value: &Value) -> Result<i64> {
+        match (value, &self.format) {
+            (Value::String(text), Some(format)) => format.parse(text),
+            (Value::String(_), None) => Err(Error::data("reading a timestamp from text needs the option format")),
+            (Value::Int64(units), _) => narrow(i128::from(*units) * self.unit_nanos / NANOS_PER_MILLI),
+            (Value::Date(days), _) => Ok(i64::from(*days) * Value::MILLIS_PER_DAY),
+            (Value::Time(millis), _) => Ok((*millis).into()),
+            (Value::Timestamp(millis), _) => Ok(*millis),
+            (other, _) => Err(Error::data(format_args!("cannot read a timestamp from {}", other.type_name()))),
+        }
+    }
+
+    fn write(&self, millis: i64) -> Result<Value> {
+        match (self.target.name(), &self.format) {
+            (Some(Schema::DATE), _) => narrow(millis.div_euclid(Value::MILLIS_PER_DAY).into()).map(Value::Date),
+            (Some(Schema::TIME), _) => narrow(millis.rem_euclid(Value::MILLIS_PER_DAY).into()).map(Value::Time),
+            (Some(_), _) => Ok(Value::Timestamp(millis)),
+            (None, Some(format)) if *self.target.kind() == Type::String => format.format(millis).map(Value::String),
+            (None, _) => narrow(i128::from(millis) * NANOS_PER_MILLI / self.unit_nanos).map(Value::Int64),
+        }
+    }
+}
+
+fn narrow<T: TryFrom<i128>>(number: i128) -> Result<T> {
+    number.try_into().map_err(|_| Error::data("the timestamp is out of range"))
+}

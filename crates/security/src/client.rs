@@ -1,0 +1,80 @@
+//! How the connecting side secures a connection.
+
+use std::sync::Arc;
+
+use milena_config::listener::SecurityProtocol;
+
+use crate::sasl::Credentials;
+use crate::tls::ClientTls;
+use crate::{ConfigError, Options, ReadFile};
+
+/// The TLS configuration and SASL credentials of a client. The default is plaintext. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ClientSecurity {
+    pub tls: Option<ClientTls>,
+    pub sasl: Option<Arc<Credentials>>,
+}
+
+impl ClientSecurity {
+    /// The client properties that [`ClientSecurity::load`] reads, besides `security.protocol`.
+    pub const PROPERTIES: &[&str] = &[
+        crate::jaas::FILE_OPTION,
+        "sasl.client.callback.handler.class",
+        "sasl.jaas.config",
+        "sasl.login.callback.handler.class",
+        "sasl.login.class",
+        "sasl.login.connect.timeout.ms",
+        "sasl.login.read.timeout.ms",
+        "sasl.login.refresh.buffer.seconds",
+        "sasl.login.refresh.min.period.seconds",
+        "sasl.login.refresh.window.factor",
+        "sasl.login.retry.backoff.max.ms",
+        "sasl.login.retry.backoff.ms",
+        "sasl.mechanism",
+        "sasl.oauthbearer.assertion.file",
+        "sasl.oauthbearer.assertion.private.key.file",
+        "sasl.oauthbearer.client.credentials.client.id",
+        "sasl.oauthbearer.client.credentials.client.secret",
+        "sasl.oauthbearer.header.urlencode",
+        "sasl.oauthbearer.jwt.retriever.class",
+        "sasl.oauthbearer.scope",
+        "sasl.oauthbearer.token.endpoint.url",
+        "sasl.password",
+        "sasl.username",
+        "security.providers",
+        "ssl.cipher.suites",
+        "ssl.enabled.protocols",
+        "ssl.endpoint.identification.algorithm",
+        "ssl.engine.factory.class",
+        "ssl.key.password",
+        "ssl.keymanager.algorithm",
+        "ssl.keystore.certificate.chain",
+        "ssl.keystore.key",
+        "ssl.keystore.location",
+        "ssl.keystore.password",
+        "ssl.keystore.type",
+        "ssl.protocol",
+        "ssl.provider",
+        "ssl.trustmanager.algorithm",
+        "ssl.truststore.certificates",
+        "ssl.truststore.location",
+        "ssl.truststore.password",
+        "ssl.truststore.type",
+    ];
+
+    /// From a client's properties. It reads key stores and JAAS files, but makes no network request.
+    pub fn load(options: &Options, read: ReadFile<'_>) -> Result<Self, ConfigError> {
+        Self::load_with_sections(options, &["KafkaClient"], read)
+    }
+
+    /// As [`ClientSecurity::load`], with the credentials from the first of `sections` that the JAAS file has.
+    pub fn load_with_sections(options: &Options, sections: &[&str], read: ReadFile<'_>) -> Result<Self, ConfigError> {
+        let name = options.get("security.protocol").unwrap_or("PLAINTEXT");
+        let unknown = || ConfigError::new("security.protocol", format_args!("`{name}` is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"));
+        let protocol = SecurityProtocol::parse(&name.to_ascii_uppercase()).ok_or_else(unknown)?;
+        let tls = protocol.has_tls().then(|| ClientTls::load(options, read)).transpose()?;
+        let sasl = protocol.has_sasl().then(|| Credentials::load(options, sections, read)).transpose()?;
+        Ok(Self { tls, sasl: sasl.map(Arc::new) })
+    }
+}

@@ -1,0 +1,24 @@
+//! TLS and SASL for the broker and the client, configured by Kafka's option names.
+//!
+//! Callers pass in the time, SASL nonces and a function that reads files, so the broker can take them from its `Os`. Two things
+//! bypass that: rustls uses the system's clock and randomness, and `oauth` makes blocking HTTP requests.
+//!
+//! Deliberately absent: Kafka's request framing, stored credentials, access control, and Kerberos.
+//!
+//! Invariants
+//! - S1: no error message or `Debug` output contains a password, key or token.
+//! - S2: an option that cannot be honoured is an error, never a weaker setting.
+//! - S3: parsers of untrusted input do not panic, and run in time linear in its length.
+//!
+//! Reading order: [`Options`], [`ClientSecurity`], [`tls`], [`jaas`], [`sasl`], [`oauth`], [`delegation`].
+
+mod client;
+pub mod delegation;
+pub mod jaas;
+pub mod oauth;
+mod options;
+pub mod sasl;
+pub mod tls;
+
+pub use client::ClientSecurity;
+pub use options::{ConfigError, MAX_FILE_BYTES, Options, ReadFile, Secret, read_file};

@@ -1,0 +1,136 @@
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rcgen::{KeyPair, SigningKey};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{Options, Secret, read_file};
+
+const NOW_MS: i64 = 1_000_000;
+
+fn key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap()
+}
+
+fn key_set(id: &str, key: &KeyPair) -> Vec<u8> {
+    let signing = json!({"kty": "OKP", "crv": "Ed25519", "kid": id, "x": URL_SAFE_NO_PAD.encode(key.public_key_raw())});
+    json!({"keys": [{"kty": "future"}, {"kty": "oct", "kid": id, "k": "c2VjcmV0"}, signing]}).to_string().into()
+}
+
+fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Secret {
+    let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    Secret::new(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(sign(signed.as_bytes()))))
+}
+
+fn claims() -> Value {
+    json!({"sub": "ann", "aud": ["other", "kafka"], "iss": "idp", "exp": 1100})
+}
+
+fn signed(id: &str, key: &KeyPair, claims: &Value) -> Secret {
+    token(&json!({"alg": "EdDSA", "kid": id}), claims, |bytes| key.sign(bytes).unwrap())
+}
+
+fn validator(key: &KeyPair, audience: &str) -> Validator {
+    let options = [
+        ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys"),
+        ("sasl.oauthbearer.expected.audience", audience),
+        ("sasl.oauthbearer.expected.issuer", "idp"),
+    ];
+    Validator::load(NOW_MS, &options.into_iter().collect(), &Options::default(), &|_| Ok(key_set("1", key))).unwrap()
+}
+
+#[test]
+fn every_claim_is_checked() {
+    let key = key();
+    let validator = validator(&key, "kafka");
+    let subject = Subject { name: "ann".to_owned(), expires_at_ms: 1_130_000 };
+    assert_eq!(validator.validate(NOW_MS, &signed("1", &key, &claims())), Ok(subject));
+    let cases = [
+        ("aud", json!("other"), TokenError::Audience),
+        ("aud", Value::Null, TokenError::Audience),
+        ("iss", json!("other"), TokenError::Issuer),
+        ("iss", Value::Null, TokenError::Issuer),
+        ("exp", json!(970), TokenError::Expired),
+        ("exp", Value::Null, TokenError::Expired),
+        ("nbf", json!(1031), TokenError::NotYetValid),
+        ("sub", json!(" "), TokenError::NoSubject),
+    ];
+    for (name, value, error) in cases {
+        let mut claims = claims();
+        claims[name] = value;
+        assert_eq!(validator.validate(NOW_MS, &signed("1", &key, &claims)), Err(error), "{claims}");
+    }
+    assert_eq!(self::validator(&key, "").validate(NOW_MS, &signed("1", &key, &claims())), Err(TokenError::Audience));
+}
+
+#[test]
+fn only_a_signature_by_a_listed_private_key_counts() {
+    let validator = validator(&key(), "kafka");
+    let hmac =
+        |bytes: &[u8]| aws_lc_rs::hmac::sign(&aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, b"secret"), bytes).as_ref().to_vec();
+    let cases = [
+        (token(&json!({"alg": "none", "kid": "1"}), &claims(), |_| Vec::new()), TokenError::Malformed),
+        (token(&json!({"alg": "HS256", "kid": "1"}), &claims(), hmac), TokenError::Malformed),
+        (token(&json!({"alg": "EdDSA"}), &claims(), |_| Vec::new()), TokenError::Signature),
+        (token(&json!({"alg": "RS256", "kid": "1"}), &claims(), |_| vec![0; 256]), TokenError::UnknownKey),
+        (signed("1", &key(), &claims()), TokenError::Signature),
+        (Secret::new("[".repeat(1 << 20)), TokenError::Malformed),
+    ];
+    for (token, error) in cases {
+        assert_eq!(validator.validate(NOW_MS, &token), Err(error));
+    }
+}
+
+#[test]
+fn an_unknown_key_refreshes_the_set_at_a_bounded_rate() {
+    let (old, new) = (key(), key());
+    let (validator, known, rotated) = (validator(&old, "kafka"), signed("1", &old, &claims()), signed("2", &new, &claims()));
+    assert!(!validator.claim_refresh(NOW_MS, &known));
+    assert_eq!([0, 9_999, 10_000].map(|ms| validator.claim_refresh(NOW_MS + ms, &rotated)), [true, false, true]);
+    assert!(validator.refresh(NOW_MS, &|_| Ok(b"{\"keys\":[]}".to_vec())).is_err() && validator.validate(NOW_MS, &known).is_ok());
+    validator.refresh(NOW_MS, &|_| Ok(key_set("2", &new))).unwrap();
+    assert!(validator.validate(NOW_MS, &rotated).is_ok());
+    assert_eq!(validator.validate(NOW_MS, &known), Err(TokenError::UnknownKey));
+    assert!(validator.claim_refresh(NOW_MS + 3_600_000, &rotated));
+}
+
+/// Serves one response per connection. Returns its URL, and a thread that ends with the requests.
+fn endpoint(responses: Vec<(u16, &'static str)>) -> (String, std::thread::JoinHandle<Vec<String>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/token", listener.local_addr().unwrap());
+    let serve = move |(status, body): (u16, &str)| {
+        let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+        while stream.read_line(&mut request).unwrap() > 2 {}
+        let length = request.to_lowercase().lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap();
+        stream.by_ref().take(length).read_to_string(&mut request).unwrap();
+        write!(stream.get_mut(), "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len()).unwrap();
+        request
+    };
+    (url, std::thread::spawn(move || responses.into_iter().map(serve).collect()))
+}
+
+#[test]
+fn a_token_is_cached_renewed_and_kept_while_the_endpoint_fails() {
+    let (first, second) = (r#"{"access_token":"one","expires_in":100}"#, r#"{"access_token":"two","expires_in":100}"#);
+    let (url, server) = endpoint(vec![(503, ""), (200, first), (500, ""), (200, second), (401, "hunter2")]);
+    let options = [("sasl.oauthbearer.token.endpoint.url", url.as_str()), ("sasl.login.retry.backoff.ms", "1")].into_iter().collect();
+    let module = [("clientId", "id"), ("clientSecret", "hunter2"), ("scope", "a&b")].into_iter().collect();
+    let source = TokenSource::load(&options, &module, &read_file).unwrap();
+    let token_at = |seconds: i64| source.token(seconds * 1000, &read_file).map(|token| token.expose().to_owned());
+    assert_eq!([0, 79, 80, 81, 90].map(|seconds| token_at(seconds).unwrap()), ["one", "one", "one", "one", "two"]);
+    let refused = token_at(190).unwrap_err();
+    assert_eq!((refused.to_string().as_str(), refused.is_transient()), ("sasl.oauthbearer.token.endpoint.url: HTTP status 401", false));
+    let request = &server.join().unwrap()[0];
+    assert!(request.contains("Basic aWQ6aHVudGVyMg==") && request.ends_with("grant_type=client_credentials&scope=a%26b"), "{request}");
+}
+
+#[test]
+fn a_token_file_holds_one_token() {
+    let options = [("sasl.oauthbearer.token.endpoint.url", "file:token")].into_iter().collect();
+    let source = TokenSource::load(&options, &Options::default(), &read_file).unwrap();
+    assert_eq!(source.token(0, &|_| Ok("\u{feff}a.b.c\r\n".into())).unwrap().expose(), "a.b.c");
+    assert!(source.token(0, &|_| Ok("a\x01b=c".into())).is_err() && source.token(0, &|_| Ok(Vec::new())).is_err());
+}

@@ -1,0 +1,130 @@
+//! The client side of SASL: credentials from the options, and one exchange with them.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::scram::{self, Hash};
+use super::{Mechanism, Nonce, SaslError, oauthbearer};
+use crate::oauth::{FetchError, TokenSource};
+use crate::{ConfigError, Options, ReadFile, Secret, jaas};
+
+const LOGIN_HANDLERS: [&str; 2] = [
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+];
+
+/// What a client logs in with.
+#[derive(Debug)]
+pub struct Credentials(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    Plain { user: String, password: Secret },
+    Scram { hash: Hash, user: String, password: Secret, is_token: bool },
+    OAuthBearer { source: Box<TokenSource>, extensions: Vec<(String, Secret)> },
+}
+
+impl Credentials {
+    pub(crate) fn load(options: &Options, sections: &[&str], read: ReadFile<'_>) -> Result<Self, ConfigError> {
+        let mechanism = options.get("sasl.mechanism").unwrap_or("GSSAPI").to_ascii_uppercase().parse::<Mechanism>();
+        let mechanism = mechanism.map_err(|error| ConfigError::new("sasl.mechanism", error))?;
+        options.require_built_in("sasl.login.class", &[])?;
+        options.require_built_in("sasl.client.callback.handler.class", &[])?;
+        options.require_built_in("sasl.login.callback.handler.class", &LOGIN_HANDLERS)?;
+        let module = jaas::find(options, mechanism, sections, read)?.map(|entry| entry.options).unwrap_or_default();
+        let value = |option: &str, name: &str| {
+            let missing = || ConfigError::new("sasl.jaas.config", format_args!("{mechanism} needs a JAAS entry with a {name}"));
+            options.get(option).or(module.verbatim(name)).filter(|value| !value.is_empty()).map(str::to_owned).ok_or_else(missing)
+        };
+        let (user, password) = (value("sasl.username", "username"), value("sasl.password", "password").map(Secret::new));
+        Ok(Self(match mechanism {
+            Mechanism::Plain => Kind::Plain { user: user?, password: password? },
+            Mechanism::Scram(hash) => {
+                let is_token = module.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+                Kind::Scram { hash, user: user?, password: password?, is_token }
+            }
+            Mechanism::OAuthBearer => {
+                Kind::OAuthBearer { source: Box::new(TokenSource::load(options, &module, read)?), extensions: extensions(&module)? }
+            }
+        }))
+    }
+
+    pub fn mechanism(&self) -> Mechanism {
+        match &self.0 {
+            Kind::Plain { .. } => Mechanism::Plain,
+            Kind::Scram { hash, .. } => Mechanism::Scram(*hash),
+            Kind::OAuthBearer { .. } => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Whether [`Credentials::start`] may block, to obtain a token.
+    pub fn may_block(&self) -> bool {
+        matches!(self.0, Kind::OAuthBearer { .. })
+    }
+
+    /// Begins an exchange. `now_ms` is the wall clock.
+    pub fn start(&self, now_ms: i64, nonce: &Nonce, read: ReadFile<'_>) -> Result<Exchange, FetchError> {
+        let (state, first) = match &self.0 {
+            Kind::Plain { user, password } => (State::Plain, format!("\0{user}\0{}", password.expose())),
+            Kind::Scram { hash, user, password, is_token } => {
+                let (client, first) = scram::Client::new(*hash, user, password.clone(), *is_token, URL_SAFE_NO_PAD.encode(nonce));
+                (State::Scram(client), first)
+            }
+            Kind::OAuthBearer { source, extensions } => {
+                (State::OAuthBearer, oauthbearer::client_first(&source.token(now_ms, read)?, extensions))
+            }
+        };
+        Ok(Exchange { mechanism: self.mechanism(), first: Secret::new(first), state })
+    }
+}
+
+/// The `extension_NAME` options of a JAAS entry (KIP-342).
+fn extensions(module: &Options) -> Result<Vec<(String, Secret)>, ConfigError> {
+    let check = |(name, value): (&str, &str)| {
+        let is_valid = !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        if is_valid && value.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
+            return Ok((name.to_owned(), Secret::new(value)));
+        }
+        Err(ConfigError::new("sasl.jaas.config", format_args!("extension_{name} needs a name of letters and a printable ASCII value")))
+    };
+    module.with_prefix("extension_").map(check).collect()
+}
+
+/// The client side of one login.
+#[derive(Debug)]
+pub struct Exchange {
+    mechanism: Mechanism,
+    first: Secret,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Plain,
+    Scram(scram::Client),
+    OAuthBearer,
+    TokenRefused,
+}
+
+impl Exchange {
+    pub fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+
+    pub fn first_message(&self) -> &[u8] {
+        self.first.expose().as_bytes()
+    }
+
+    /// Takes the server's message and returns the client's next one; `None` when the login has succeeded.
+    pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, SaslError> {
+        match &mut self.state {
+            State::Plain | State::OAuthBearer if message.is_empty() => Ok(None),
+            State::Scram(client) => Ok(client.step(message)?.map(String::into_bytes)),
+            State::OAuthBearer => {
+                self.state = State::TokenRefused;
+                Ok(Some(oauthbearer::SEPARATOR.into()))
+            }
+            State::Plain | State::TokenRefused => Err(SaslError::Malformed),
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! rustls configurations from Kafka's `ssl.*` options.
+//!
+//! Sessions are never resumed, so every connection verifies certificates against the current trust store.
+//!
+//! Reading order: this file, `stores`, `trust`, `name`, `mapping`, `stream`.
+
+mod mapping;
+mod name;
+mod stores;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, SupportedProtocolVersion};
+
+pub use self::mapping::{MappingError, MappingRules};
+use self::name::Identity;
+pub(crate) use self::stores::trusted_certificates;
+pub use self::stream::ClientStream;
+use self::trust::{ClientVerifier, ServerVerifier, Trust};
+use crate::{ConfigError, Options, ReadFile};
+/// One end of a TLS connection, without I/O.
+pub use rustls::Connection;
+
+/// The TLS configuration of a listener.
+#[derive(Debug, Clone)]
+pub struct ServerTls {
+    config: Arc<ServerConfig>,
+    rules: Arc<MappingRules>,
+    identity: Identity,
+}
+
+/// A client certificate that is trusted, but does not yield a principal.
+#[derive(Debug, thiserror::Error)]
+#[error("no rule in ssl.principal.mapping.rules gives a name for the subject {0:?}")]
+pub struct UnmappedSubject(String);
+
+impl ServerTls {
+    pub fn load(options: &Options, read: ReadFile<'_>) -> Result<Self, ConfigError> {
+        let (provider, versions) = negotiable(options)?;
+        let missing = || ConfigError::new("ssl.keystore.location", "a TLS listener needs a key store, or ssl.keystore.key");
+        let (key, identity) = stores::own_key(options, &provider, read)?.ok_or_else(missing)?;
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions).map_err(no_suite)?;
+        let verifier = |is_required| -> Result<_, ConfigError> {
+            let trust = Trust::new(trusted_certificates(options, read)?, &provider);
+            Ok(Arc::new(ClientVerifier::new(trust, &provider, is_required)))
+        };
+        let builder = match options.get("ssl.client.auth").unwrap_or("none").to_ascii_lowercase().as_str() {
+            "none" => builder.with_no_client_auth(),
+            "requested" => builder.with_client_cert_verifier(verifier(false)?),
+            "required" => builder.with_client_cert_verifier(verifier(true)?),
+            other => return Err(ConfigError::new("ssl.client.auth", format_args!("`{other}` is not required, requested or none"))),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        let rules = options.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT").parse::<MappingRules>();
+        let rules = rules.map_err(|error| ConfigError::new("ssl.principal.mapping.rules", error))?;
+        Ok(Self { config: Arc::new(config), rules: Arc::new(rules), identity })
+    }
+
+    /// For servers that run on tokio-rustls.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// The server side of a new connection.
+    pub fn accept(&self) -> io::Result<Connection> {
+        ServerConnection::new(Arc::clone(&self.config)).map(Connection::from).map_err(io::Error::other)
+    }
+
+    /// The user name of the client of a completed handshake; `None` if it presented no certificate.
+    pub fn user_of(&self, connection: &Connection) -> Result<Option<String>, UnmappedSubject> {
+        let Some(certificate) = connection.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
+        let subject = Identity::of(certificate).map(|identity| identity.subject).unwrap_or_default();
+        self.rules.apply(&subject).filter(|name| !name.is_empty()).map(Some).ok_or(UnmappedSubject(subject))
+    }
+
+    /// When the listener's certificate expires, in seconds since 1970.
+    pub fn expires_at(&self) -> i64 {
+        self.identity.expires_at
+    }
+
+    /// Whether a handshake with `client`, run in memory, succeeds. The client should not check host names.
+    pub fn accepts(&self, client: &ClientTls) -> bool {
+        let handshake = || -> io::Result<bool> {
+            let mut ends = [client.connect("localhost")?, self.accept()?];
+            while let Some(from) = ends.iter().position(|end| end.wants_write()) {
+                let mut bytes = Vec::new();
+                ends[from].write_tls(&mut bytes)?;
+                let mut rest = &bytes[..];
+                while !rest.is_empty() && ends[1 - from].read_tls(&mut rest)? > 0 {
+                    ends[1 - from].process_new_packets().map_err(io::Error::other)?;
+                }
+            }
+            Ok(ends.iter().all(|end| !end.is_handshaking()))
+        };
+        handshake().unwrap_or(false)
+    }
+
+    /// Checks that this certificate may replace that of `old` without a restart: ACLs and clients rely on its names (KIP-978).
+    pub fn check_replaces(&self, old: &Self, options: &Options) -> Result<(), ConfigError> {
+        let (old, new) = (&old.identity, &self.identity);
+        let allows = |option| options.get(option).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        if new.subject != old.subject && !allows("ssl.allow.dn.changes") {
+            let reason = format_args!("it is false, and the subject would change from {:?} to {:?}", old.subject, new.subject);
+            return Err(ConfigError::new("ssl.allow.dn.changes", reason));
+        }
+        match old.alternative_names.iter().find(|name| !new.alternative_names.contains(name)) {
+            Some(name) if !allows("ssl.allow.san.changes") => {
+                Err(ConfigError::new("ssl.allow.san.changes", format_args!("it is false, and the new certificate lacks {name}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The TLS configuration of a client. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ClientTls(Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Without a trust store, the system's certificates are trusted.
+    pub fn load(options: &Options, read: ReadFile<'_>) -> Result<Self, ConfigError> {
+        const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
+        let (provider, versions) = negotiable(options)?;
+        let checks_host = match options.verbatim(IDENTIFICATION).map_or("https", str::trim) {
+            "" => false,
+            https if https.eq_ignore_ascii_case("https") => true,
+            other => return Err(ConfigError::new(IDENTIFICATION, format_args!("`{other}` is neither https nor empty"))),
+        };
+        let verifier = ServerVerifier { trust: Trust::new(trusted_certificates(options, read)?, &provider), checks_host };
+        let key = stores::own_key(options, &provider, read)?;
+        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions).map_err(no_suite)?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match key {
+            Some((key, _)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = rustls::client::Resumption::disabled();
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// The client side of a new connection to `host`, a name or an IP address.
+    pub fn connect(&self, host: &str) -> io::Result<Connection> {
+        ClientConnection::new(Arc::clone(&self.0), server_name(host)?).map(Connection::from).map_err(io::Error::other)
+    }
+}
+
+/// Whether `error` says that one side refused the other's certificate or TLS parameters, so that a retry will not help.
+pub fn is_refusal(error: &io::Error) -> bool {
+    use rustls::Error::{AlertReceived, InvalidCertificate, NoCertificatesPresented, PeerIncompatible};
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(AlertReceived(alert)) => *alert != rustls::AlertDescription::InternalError,
+        Some(InvalidCertificate(_) | NoCertificatesPresented | PeerIncompatible(_)) => true,
+        _ => false,
+    }
+}
+
+fn server_name(host: &str) -> io::Result<ServerName<'static>> {
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    name.map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("`{host}` is not a host name that a certificate can have")))
+}
+
+/// The cipher suites and protocol versions that the options allow.
+fn negotiable(options: &Options) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), ConfigError> {
+    options.require_built_in("security.providers", &[])?;
+    options.require_built_in("ssl.provider", &["SunJSSE"])?;
+    options.require_built_in("ssl.engine.factory.class", &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"])?;
+    options.require_built_in("ssl.keymanager.algorithm", &["SunX509", "NewSunX509", "PKIX"])?;
+    options.require_built_in("ssl.trustmanager.algorithm", &["SunX509", "SunPKIX", "PKIX", "X509"])?;
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    let suites: Vec<&str> = options.list("ssl.cipher.suites").collect();
+    if !suites.is_empty() {
+        let name = |suite: &rustls::SupportedCipherSuite| suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
+        provider.cipher_suites.retain(|suite| suites.contains(&name(suite).as_str()));
+    }
+    Ok((Arc::new(provider), versions(options)?))
+}
+
+fn versions(options: &Options) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
+    let enabled: Vec<&str> = options.list("ssl.enabled.protocols").collect();
+    let known = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
+    let by_default = match options.get("ssl.protocol").unwrap_or("TLSv1.3") {
+        "TLS" | "TLSv1.3" => &known[..],
+        "TLSv1.2" => &known[..1],
+        other => return Err(ConfigError::new("ssl.protocol", format_args!("`{other}` is not supported; use TLSv1.3 or TLSv1.2"))),
+    };
+    let versions: Vec<_> = match enabled.as_slice() {
+        [] => by_default.iter().map(|(_, version)| *version).collect(),
+        enabled => known.iter().filter(|(name, _)| enabled.contains(name)).map(|(_, version)| *version).collect(),
+    };
+    if versions.is_empty() { Err(ConfigError::new("ssl.enabled.protocols", "it must include TLSv1.2 or TLSv1.3")) } else { Ok(versions) }
+}
+
+fn no_suite(_: rustls::Error) -> ConfigError {
+    let reason = "none is supported with ssl.enabled.protocols; use AES-GCM or ChaCha20-Poly1305 suites, with ECDHE for TLS 1.2";
+    ConfigError::new("ssl.cipher.suites", reason)
+}

@@ -1,0 +1,78 @@
+//! A client's socket on tokio, with or without TLS.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::{ClientTls, server_name};
+
+/// With TLS, written bytes may stay in a buffer until the next flush.
+#[derive(Debug)]
+pub enum ClientStream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl ClientStream {
+    /// Performs the handshake if `tls` is given. `address` is the `host:port` that `stream` was connected to.
+    pub async fn new(stream: TcpStream, address: &str, tls: Option<&ClientTls>) -> io::Result<Self> {
+        let Some(tls) = tls else { return Ok(Self::Plain(stream)) };
+        let name = server_name(address.rsplit_once(':').map_or(address, |(host, _)| host))?;
+        Ok(Self::Tls(Box::new(Box::pin(TlsConnector::from(Arc::clone(&tls.0)).connect(name, stream)).await?)))
+    }
+
+    /// The negotiated protocol version and cipher suite.
+    pub fn tls_parameters(&self) -> Option<String> {
+        let Self::Tls(stream) = self else { return None };
+        let (_, connection) = stream.get_ref();
+        let version = connection.protocol_version()?.as_str()?.replace('_', ".");
+        Some(format!("{version}, {}", connection.negotiated_cipher_suite()?.suite().as_str()?.replace("TLS13_", "TLS_")))
+    }
+}
+
+macro_rules! delegate {
+    ($stream:ident.$method:ident($($argument:expr),*)) => {
+        match $stream.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).$method($($argument),*),
+            Self::Tls(stream) => Pin::new(stream).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for ClientStream {
+    /// Kafka's frames have lengths, so a close without TLS's closing alert is an ordinary end of the stream.
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match delegate!(self.poll_read(context, buffer)) {
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            other => other,
+        }
+    }
+}
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(context, bytes))
+    }
+
+    fn poll_write_vectored(self: Pin<&mut Self>, context: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(context))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(context))
+    }
+}

@@ -1,0 +1,313 @@
+//! Adds the nodes, stores and internal topics of each DSL operator to the graph. Nothing here is generic.
+
+use std::sync::{Arc, Mutex};
+
+use super::Materialized;
+use crate::operator::aggregate::{Adder, Aggregate, Windowing};
+use crate::operator::stream_join::{self, Emit, StreamJoin};
+use crate::operator::suppress::{self, Since, Suppress};
+use crate::operator::table::{self, Getter, JoinKind, Joiner, Regroup, Side, Transform};
+use crate::operator::{EncodedSource, Partitioner, cloned, foreign_key, pass_through, sink, stateless};
+use crate::store::Layout;
+use crate::topology::{Graph, NodeId, NodeKind, OperatorFactory, SourceFactory, StoreId, StoreSpec, TopicId, TopicKind, name_problem};
+use crate::{JoinWindows, lock};
+
+/// Leaves room for the application ID and the suffixes in topic and keyspace names.
+const MAX_STORE_NAME: usize = 200;
+
+#[derive(Clone, Default)]
+pub(super) struct Builder(pub(super) Arc<Mutex<Graph>>);
+
+/// A node whose output is a stream.
+#[derive(Clone)]
+pub(super) struct Stream {
+    pub(super) builder: Builder,
+    pub(super) node: NodeId,
+    /// A node with the same records in encoded form, if they were just decoded from it.
+    encoded: Option<NodeId>,
+    /// The topics whose partitioning the records follow.
+    sources: Vec<TopicId>,
+    /// Whether a key may have changed since, so that records are not in their key's partition.
+    pub(super) rekeyed: bool,
+}
+
+/// A node whose output is a table's changes.
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) changes: Stream,
+    pub(super) getter: Getter,
+    /// The stores that `getter` reads.
+    stores: Vec<StoreId>,
+    /// For a windowed aggregation, how long after its end a window closes.
+    close_delay: Option<i64>,
+}
+
+impl Builder {
+    pub(super) fn source(&self, topic: &str, factory: SourceFactory) -> Stream {
+        let mut graph = lock(&self.0);
+        let (name, topic) = (graph.name("KSTREAM-SOURCE"), graph.topic(topic, TopicKind::External));
+        let node = graph.add_node(Some(name), NodeKind::Source(topic, factory), &[], &[]);
+        Stream { builder: self.clone(), node, encoded: None, sources: vec![topic], rekeyed: false }
+    }
+
+    /// `layout` has the shortest retention that the store's operator works with.
+    pub(super) fn add_store(&self, options: &Materialized, mut layout: Layout) -> StoreId {
+        let (mut graph, name) = (lock(&self.0), &options.name);
+        let problem = match (&mut layout, options.retention) {
+            _ if name.len() > MAX_STORE_NAME => Some(format!("a store name has {} bytes, but the limit is {MAX_STORE_NAME}", name.len())),
+            _ if graph.store_named(name).is_ok() => Some(format!("two stores are named {name}")),
+            (Layout::KeyValue, Some(_)) => Some(format!("store {name} has no windows, so it takes no retention")),
+            (Layout::Window { retention, .. } | Layout::Session { retention }, chosen) => {
+                let needed = (*retention).max(1);
+                *retention = chosen.unwrap_or(*retention);
+                (*retention < needed).then(|| format!("store {name} needs a retention of at least {needed} ms for its windows"))
+            }
+            (Layout::KeyValue, None) => None,
+        };
+        graph.problems.extend(problem.or_else(|| name_problem("store", name)));
+        let id = graph.stores.len();
+        let changelog = options.logged.then(|| graph.topic(&format!("{name}-changelog"), TopicKind::Changelog(id)));
+        let Materialized { in_memory, cached, .. } = *options;
+        graph.stores.push(StoreSpec { name: name.clone(), layout, in_memory, changelog, emitter: None, cached });
+        id
+    }
+
+    pub(super) fn report(&self, problem: Option<String>) {
+        lock(&self.0).problems.extend(problem);
+    }
+
+    pub(super) fn assert_same(&self, other: &Self) {
+        assert!(Arc::ptr_eq(&self.0, &other.0), "streams and tables of different StreamsBuilders cannot be combined");
+    }
+}
+
+impl Stream {
+    /// Adds an operator that keeps keys.
+    pub(super) fn then(&self, prefix: &str, stores: &[StoreId], factory: OperatorFactory) -> Self {
+        self.with_node(lock(&self.builder.0).add(prefix, &[self.node], stores, factory))
+    }
+
+    /// Adds an operator that reads this stream and `others`. Their topics need not have the same number of partitions.
+    pub(super) fn merge(&self, others: &[Self], prefix: &str, stores: &[StoreId], factory: OperatorFactory) -> Self {
+        others.iter().for_each(|other| self.builder.assert_same(&other.builder));
+        let all = || [self].into_iter().chain(others);
+        let node = lock(&self.builder.0).add(prefix, &Vec::from_iter(all().map(|stream| stream.node)), stores, factory);
+        let sources = all().flat_map(|stream| stream.sources.iter().copied()).collect();
+        Self { sources, rekeyed: all().any(|stream| stream.rekeyed), ..self.with_node(node) }
+    }
+
+    /// Adds a processor that may use the stores with the given names.
+    pub(super) fn process(&self, prefix: &str, names: &[&str], factory: OperatorFactory) -> Self {
+        let mut stores = Vec::new();
+        for name in names {
+            let mut graph = lock(&self.builder.0);
+            match graph.store_named(name) {
+                Ok(store) if graph.global(store).is_none() => stores.push(store),
+                Ok(_) => {}
+                Err(error) => graph.problems.push(error.to_string()),
+            }
+        }
+        self.then(prefix, &stores, factory)
+    }
+
+    /// This stream of typed records in encoded form.
+    pub(super) fn encoded(&self, encoder: fn() -> OperatorFactory) -> Self {
+        self.with_node(self.encoded.unwrap_or_else(|| self.add_hidden(encoder())))
+    }
+
+    /// This stream of encoded records in typed form.
+    pub(super) fn decoded(&self, decoder: OperatorFactory) -> Self {
+        Self { encoded: Some(self.node), ..self.with_node(self.add_hidden(decoder)) }
+    }
+
+    pub(super) fn sink(&self, topic: &str, partitioner: Partitioner) {
+        let mut graph = lock(&self.builder.0);
+        let (name, topic) = (graph.name("KSTREAM-SINK"), graph.topic(topic, TopicKind::External));
+        graph.add_node(Some(name), NodeKind::Sink(topic, sink(topic, partitioner)), &[self.node], &[]);
+    }
+
+    /// Sends the encoded records through the internal topic `name`.
+    pub(super) fn through(&self, name: &str, partitions: Option<i32>, partitioner: Partitioner) -> Self {
+        let mut graph = lock(&self.builder.0);
+        let topic = graph.topic(name, TopicKind::Repartition(partitions));
+        // Java numbers these nodes although it names them after the topic.
+        drop([graph.name(""), graph.name("")]);
+        graph.add_node(Some(format!("{name}-sink")), NodeKind::Sink(topic, sink(topic, partitioner)), &[self.node], &[]);
+        let source = NodeKind::Source(topic, Arc::new(|| Box::<EncodedSource>::default()));
+        let node = graph.add_node(Some(format!("{name}-source")), source, &[], &[]);
+        Self { sources: vec![topic], rekeyed: false, ..self.with_node(node) }
+    }
+
+    /// Repartitions the encoded records through `<name>-repartition` if a key may have changed.
+    pub(super) fn by_key(&self, name: &str, partitioner: Partitioner, keep_null_keys: bool) -> Self {
+        if !self.rekeyed {
+            return self.clone();
+        }
+        let filter = stateless(move |context, message| match message.encoded() {
+            change if change.key.is_some() || keep_null_keys => context.forward(change),
+            _ => context.drop_null(),
+        });
+        let filtered = self.then("KSTREAM-FILTER", &[], filter);
+        lock(&self.builder.0).nodes[filtered.node].name = Some(format!("{name}-repartition-filter"));
+        filtered.through(&format!("{name}-repartition"), None, partitioner)
+    }
+
+    /// Requires the same number of partitions of this stream's topics and those of `others`.
+    pub(super) fn copartition(&self, others: &[Self]) {
+        others.iter().for_each(|other| self.builder.assert_same(&other.builder));
+        lock(&self.builder.0).copartitioned.push([self].into_iter().chain(others).flat_map(|stream| stream.sources.clone()).collect());
+    }
+
+    pub(super) fn materialize(&self, prefix: &str, options: &Materialized) -> Table {
+        let store = self.builder.add_store(options, Layout::KeyValue);
+        self.copartition(&[]);
+        self.then(prefix, &[store], table::materialize(store)).emitting(store, None)
+    }
+
+    /// Joins two encoded streams that are partitioned by key.
+    pub(super) fn join(&self, right: &Self, kind: JoinKind, windows: JoinWindows, options: &Materialized, emit: Emit) -> Self {
+        self.copartition(std::slice::from_ref(right));
+        self.builder.report(options.retention.map(|_| format!("join {} takes its retention from its windows", options.name)));
+        let layout = Layout::Window { retention: (windows.before + windows.after + windows.grace).max(1), size: 0 };
+        let add = |suffix, layout| self.builder.add_store(&Materialized { retention: None, ..options.with_suffix(suffix) }, layout);
+        let (this, other, shared) = match kind {
+            JoinKind::Inner => ("this-join-store", "other-join-store", None),
+            JoinKind::Left => ("this-join-store", "outer-other-join-store", Some("left-shared-join-store")),
+            JoinKind::Outer => ("outer-this-join-store", "outer-other-join-store", Some("outer-shared-join-store")),
+        };
+        let (stores, unmatched) = ((add(this, layout), add(other, layout)), shared.map(|suffix| add(suffix, Layout::KeyValue)));
+        let left = self.then("KSTREAM-JOINTHIS", &[], stream_join::input(Side::Left));
+        let right = right.then("KSTREAM-JOINOTHER", &[], stream_join::input(Side::Right));
+        let all_stores = Vec::from_iter([stores.0, stores.1].into_iter().chain(unmatched));
+        left.merge(&[right], "KSTREAM-JOIN", &all_stores, cloned(StreamJoin::new(kind, windows, stores, unmatched, emit)))
+    }
+
+    /// Adds an operator that looks up this stream's keys in `table`.
+    pub(super) fn join_table(&self, prefix: &str, table: &Table, factory: OperatorFactory) -> Self {
+        self.copartition(std::slice::from_ref(&table.changes));
+        self.then(prefix, &table.stores, factory)
+    }
+
+    /// A name for the repartition topic of an operator without a store.
+    pub(super) fn generate_name(&self, prefix: &str) -> String {
+        lock(&self.builder.0).name(prefix)
+    }
+
+    fn add_hidden(&self, factory: OperatorFactory) -> NodeId {
+        lock(&self.builder.0).add_node(None, NodeKind::Processor(factory), &[self.node], &[])
+    }
+
+    fn with_node(&self, node: NodeId) -> Self {
+        Self { node, encoded: None, ..self.clone() }
+    }
+
+    /// Makes this node the one that forwards the updates of `store`.
+    fn emitting(self, store: StoreId, close_delay: Option<i64>) -> Table {
+        lock(&self.builder.0).stores[store].emitter = Some(self.node);
+        Table { changes: self, getter: table::store_getter(store), stores: vec![store], close_delay }
+    }
+}
+
+/// Aggregates encoded streams into one store. More than one input is a cogroup.
+pub(super) fn aggregate(inputs: Vec<(Stream, Adder)>, partitioner: Partitioner, windowing: &Windowing, options: &Materialized) -> Table {
+    let (builder, is_cogroup) = (inputs[0].0.builder.clone(), inputs.len() > 1);
+    inputs.iter().for_each(|(stream, _)| builder.assert_same(&stream.builder));
+    builder.report(windowing.problem());
+    let store = builder.add_store(options, windowing.layout());
+    let add_input = |(index, (stream, add)): (usize, (Stream, Adder))| {
+        // Numbered before the repartition nodes, as in Java.
+        let name = stream.generate_name(if is_cogroup { "COGROUPKSTREAM-AGGREGATE" } else { "KSTREAM-AGGREGATE" });
+        let topic = if is_cogroup { format!("{}-{index}", options.name) } else { options.name.clone() };
+        let stream = stream.by_key(&topic, partitioner, false);
+        let operator = NodeKind::Processor(cloned(Aggregate { store, windowing: windowing.clone(), add, stream_time: 0 }));
+        let node = lock(&builder.0).add_node(Some(name), operator, &[stream.node], &[store]);
+        stream.with_node(node)
+    };
+    let mut others: Vec<Stream> = inputs.into_iter().enumerate().map(add_input).collect();
+    let first = others.remove(0);
+    first.copartition(&others);
+    let output = if is_cogroup { first.merge(&others, "COGROUPKSTREAM-MERGE", &[], pass_through()) } else { first };
+    output.emitting(store, windowing.close_delay())
+}
+
+impl Table {
+    pub(super) fn transform(&self, prefix: &str, transform: Transform, is_filter: bool) -> Self {
+        let changes = self.changes.then(prefix, &[], table::transform(transform.clone(), is_filter));
+        Self { changes, getter: table::transform_getter(self.getter.clone(), transform), ..self.clone() }
+    }
+
+    pub(super) fn materialize(&self, options: &Materialized) -> Self {
+        Self { close_delay: self.close_delay, ..self.changes.materialize("KTABLE-MATERIALIZE", options) }
+    }
+
+    /// Without a `delay`, until each window closes.
+    pub(super) fn suppress(&self, delay: Option<i64>, options: &Materialized) -> Self {
+        let builder = &self.changes.builder;
+        let unknown = delay.or(self.close_delay).is_none();
+        builder.report(unknown.then(|| format!("{} waits for windows to close, but follows no windowed aggregation", options.name)));
+        let store = builder.add_store(options, Layout::KeyValue);
+        let since = if delay.is_some() { Since::FirstUpdate } else { Since::WindowEnd };
+        let operator = Suppress::new(store, since, delay.or(self.close_delay).unwrap_or(0));
+        Self {
+            changes: self.changes.then("KTABLE-SUPPRESS", &[store], cloned(operator)),
+            getter: suppress::getter(self.getter.clone(), store),
+            stores: [&self.stores[..], &[store]].concat(),
+            close_delay: self.close_delay,
+        }
+    }
+
+    pub(super) fn regroup(&self, select: Regroup) -> Stream {
+        self.changes.then("KTABLE-SELECT", &[], table::regroup(select))
+    }
+
+    pub(super) fn join(&self, right: &Self, kind: JoinKind, joiner: Joiner) -> Self {
+        self.changes.copartition(std::slice::from_ref(&right.changes));
+        let side = |prefix, side: Side| {
+            let (this, other) = side.order(self, right);
+            this.changes.then(prefix, &other.stores, table::join(kind, side, other.getter.clone(), joiner.clone()))
+        };
+        Self {
+            changes: side("KTABLE-JOINTHIS", Side::Left).merge(
+                &[side("KTABLE-JOINOTHER", Side::Right)],
+                "KTABLE-MERGE",
+                &[],
+                pass_through(),
+            ),
+            getter: table::join_getter(kind, self.getter.clone(), right.getter.clone(), joiner),
+            stores: [&self.stores[..], &right.stores].concat(),
+            close_delay: self.close_delay.zip(right.close_delay).map(|(left, right)| left.max(right)),
+        }
+    }
+
+    pub(super) fn join_foreign(&self, right: &Self, join: ForeignJoin, options: &Materialized) -> Self {
+        let (ForeignJoin { kind, extract, partitioner, joiner }, name) = (join, &options.name);
+        self.changes.builder.assert_same(&right.changes.builder);
+        let store = self.changes.builder.add_store(&options.with_suffix("subscription-store"), Layout::KeyValue);
+        let subscriptions = self.changes.then("KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", &[], foreign_key::subscribe(kind, extract));
+        let subscriptions = subscriptions.through(&format!("{name}-subscription-registration-topic"), None, partitioner);
+        subscriptions.copartition(std::slice::from_ref(&right.changes));
+        let register = foreign_key::register(store, right.getter.clone());
+        let first = subscriptions.then("KTABLE-FK-JOIN-SUBSCRIPTION-PROCESSOR", &[&right.stores[..], &[store]].concat(), register);
+        let later = right.changes.then("KTABLE-FK-JOIN-SUBSCRIPTION-PROCESSOR", &[store], foreign_key::notify(store));
+        let responses = first.merge(&[later], "KTABLE-MERGE", &[], pass_through());
+        let responses = responses.through(&format!("{name}-subscription-response-topic"), None, Partitioner::InValue);
+        let resolve = foreign_key::resolve(kind, self.getter.clone(), joiner);
+        responses.join_table("KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER", self, resolve).materialize("KTABLE-FK-JOIN-OUTPUT", options)
+    }
+}
+
+pub(super) struct ForeignJoin {
+    pub(super) kind: JoinKind,
+    /// Gives the foreign key of a left row.
+    pub(super) extract: Transform,
+    /// That of the right table's keys.
+    pub(super) partitioner: Partitioner,
+    pub(super) joiner: Joiner,
+}
+
+/// Aggregates the output of [`Table::regroup`].
+pub(super) fn aggregate_table(regrouped: &Stream, partitioner: Partitioner, [add, subtract]: [Adder; 2], options: &Materialized) -> Table {
+    let store = regrouped.builder.add_store(options, Layout::KeyValue);
+    let stream = regrouped.through(&format!("{}-repartition", options.name), None, partitioner);
+    stream.then("KTABLE-AGGREGATE", &[store], table::aggregate(store, add, subtract)).emitting(store, None)
+}

@@ -1,0 +1,67 @@
+//! Stream processing for Milena and Apache Kafka. An application describes a [`Topology`] of streams and tables, and runs any number
+//! of [`Streams`] instances. They divide its partitions through a consumer group and back up their state in changelog topics.
+//!
+//! - [`StreamsBuilder`] starts a topology; [`KStream`] and [`KTable`] have the operators.
+//! - [`Processor`] gives direct access to stores and timers.
+//! - [`TestDriver`] runs a topology without a broker.
+//!
+//! ```
+//! use milena_streams::{Record, StreamsBuilder, TestDriver};
+//!
+//! let builder = StreamsBuilder::new();
+//! builder
+//!     .stream::<(), String>("lines")
+//!     .flat_map_values(|line| line.split_whitespace().map(str::to_lowercase).collect::<Vec<_>>())
+//!     .group_by(|_, word| word.clone())
+//!     .count("counts")
+//!     .to("word-counts");
+//!
+//! let mut driver = TestDriver::new(&builder.build()?)?;
+//! driver.pipe("lines", Record::new((), "to be or not to be".to_owned(), 0))?;
+//! assert_eq!(driver.store("counts")?.key_value::<String, i64>()?.get(&"be".into())?, Some(2));
+//! # Ok::<(), milena_streams::Error>(())
+//! ```
+//!
+//! The guide is `docs/manual/streams.md` in the repository. To read the code, start with `task`, then `operator`, `store` and
+//! `runtime`.
+
+mod codec;
+mod config;
+mod dsl;
+mod error;
+mod metrics;
+mod operator;
+mod processor;
+mod record;
+mod runtime;
+mod store;
+mod task;
+mod test_driver;
+mod topology;
+mod window;
+
+pub use codec::{Codec, Json};
+pub use config::{ErrorHandler, StreamsConfig};
+pub use dsl::{
+    CogroupedStream, GlobalKTable, KGroupedStream, KGroupedTable, KStream, KTable, Materialized, SessionWindowedStream, StreamsBuilder,
+    WindowedStream,
+};
+pub use error::{BoxError, Error, ErrorKind, Result};
+pub use metrics::Metrics;
+pub use processor::{Clock, Processor, ProcessorContext, Timer};
+pub use record::{Headers, Record};
+pub use runtime::{KeyLocation, State, Streams};
+pub use store::{KeyValueStore, KeyValueView, LocalStore, SessionStore, SessionView, WindowStore, WindowView};
+pub use test_driver::TestDriver;
+pub use topology::Topology;
+pub use window::{JoinWindows, SessionWindows, TimeWindowed, Windowed, Windows};
+
+/// Locks `mutex`. No lock is held while application code runs, so poisoning would only repeat a panic of this crate.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// Compiles and runs the guide's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/manual/streams.md")]
+struct Guide;

@@ -1,0 +1,150 @@
+//! Aggregates a stream by key: without windows, in tumbling or hopping windows, or in sessions.
+
+use std::sync::Arc;
+
+use fjall::Slice;
+
+use super::sliding::Sliding;
+use super::{Context, Message, Operator};
+use crate::store::{Layout, Read, Stamped, TimedKey, fetch};
+use crate::topology::StoreId;
+use crate::{Result, SessionWindows, Windows};
+
+/// Computes a new aggregate from a key, a value and the previous aggregate, if there is one.
+pub(crate) type Adder = Arc<dyn Fn(&[u8], Option<&[u8]>, Option<&[u8]>) -> Result<Option<Slice>> + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) enum Windowing {
+    None,
+    Time(Windows),
+    /// With the function that adds one session's aggregate to another.
+    Sessions(SessionWindows, Adder),
+}
+
+#[derive(Clone)]
+pub(crate) struct Aggregate {
+    pub(crate) store: StoreId,
+    pub(crate) windowing: Windowing,
+    pub(crate) add: Adder,
+    /// The latest event time that this operator has seen. Windows close by it.
+    pub(crate) stream_time: i64,
+}
+
+/// One record on its way into the aggregates of its key.
+#[derive(Clone, Copy)]
+pub(super) struct Addition<'a> {
+    pub(super) context: Context<'a>,
+    pub(super) store: StoreId,
+    pub(super) key: &'a Slice,
+    value: Option<&'a [u8]>,
+    add: &'a Adder,
+}
+
+impl Windowing {
+    pub(crate) fn layout(&self) -> Layout {
+        match self {
+            Self::None => Layout::KeyValue,
+            Self::Time(windows) => Layout::Window { retention: windows.retention(), size: windows.size },
+            Self::Sessions(sessions, _) => Layout::Session { retention: sessions.gap + sessions.grace },
+        }
+    }
+
+    /// How long after its end a window closes.
+    pub(crate) fn close_delay(&self) -> Option<i64> {
+        match self {
+            Self::None => None,
+            Self::Time(windows) => Some(windows.grace),
+            Self::Sessions(sessions, _) => Some(sessions.gap + sessions.grace),
+        }
+    }
+
+    pub(crate) fn problem(&self) -> Option<String> {
+        match self {
+            Self::None => None,
+            Self::Time(windows) => windows.problem(),
+            Self::Sessions(sessions, _) => (sessions.gap == 0).then(|| "the session gap must be at least 1 ms".into()),
+        }
+    }
+}
+
+impl Operator for Aggregate {
+    fn init(&mut self, context: Context<'_>) -> Result<()> {
+        self.stream_time = context.store(self.store).max_timestamp();
+        Ok(())
+    }
+
+    fn process(&mut self, context: Context<'_>, message: Message<'_>) -> Result<()> {
+        let change = message.encoded();
+        let takes_null_values = matches!(self.windowing, Windowing::Time(Windows { advance: Some(_), .. }) | Windowing::Sessions(..));
+        let Some(key) = change.key.as_ref().filter(|_| takes_null_values || change.value.is_some()) else { return context.drop_null() };
+        self.stream_time = self.stream_time.max(context.timestamp);
+        let closed = self.stream_time - self.windowing.close_delay().unwrap_or(0);
+        let addition = Addition { context, store: self.store, key, value: change.value.as_deref(), add: &self.add };
+        match &self.windowing {
+            Windowing::None => addition.add_to_stored(key.clone()),
+            &Windowing::Time(Windows { size, advance: Some(advance), .. }) => addition.add_to_hopping(size, advance, closed),
+            &Windowing::Time(Windows { size, advance: None, .. }) => Sliding { addition, size, closed }.add(),
+            Windowing::Sessions(sessions, merge) => addition.add_to_session(sessions.gap, merge, closed),
+        }
+    }
+}
+
+impl Addition<'_> {
+    /// Stores the record plus `base` under `local`, where `old` was stored.
+    pub(super) fn apply(self, local: Slice, base: Option<&[u8]>, old: Option<&Stamped>) -> Result<()> {
+        let total = (self.add)(self.key, self.value, base)?;
+        let timestamp = old.map_or(self.context.timestamp, |old| old.timestamp.max(self.context.timestamp));
+        self.context.at(timestamp).update(self.store, local, total, old.map(|old| old.value.clone()))
+    }
+
+    pub(super) fn local_key(self, time: i64, tail: i64) -> Slice {
+        self.context.store(self.store).layout().local_key(TimedKey { key: self.key, time, tail })
+    }
+
+    fn add_to_stored(self, local: Slice) -> Result<()> {
+        let old = self.context.store(self.store).get(&local)?;
+        self.apply(local, old.as_ref().map(|old| &*old.value), old.as_ref())
+    }
+
+    fn add_to_hopping(self, size: i64, advance: i64, closed: i64) -> Result<()> {
+        let timestamp = self.context.timestamp;
+        let mut start = (timestamp - size + advance).max(0) / advance * advance;
+        while start <= timestamp {
+            if start + size > closed { self.add_to_stored(self.local_key(start, 0)) } else { self.context.drop_late() }?;
+            start += advance;
+        }
+        Ok(())
+    }
+
+    /// Replaces the sessions within `gap` of the record by one that covers them all.
+    fn add_to_session(self, gap: i64, merge: &Adder, closed: i64) -> Result<()> {
+        let (context, timestamp) = (self.context, self.context.timestamp);
+        let mut sessions = fetch(&*context.store(self.store), self.key, timestamp - gap, i64::MAX)?;
+        sessions.retain(|session| session.tail <= timestamp + gap);
+        let start = sessions.iter().fold(timestamp, |start, session| start.min(session.tail));
+        let end = sessions.iter().fold(timestamp, |end, session| end.max(session.time));
+        if end < closed {
+            return context.drop_late();
+        }
+        let mut total = None;
+        for session in &sessions {
+            total = merge(self.key, Some(&session.stamped.value), total.as_deref())?;
+        }
+        // Computed first, so that a failure that the handler skips leaves the sessions as they were.
+        let total = (self.add)(self.key, self.value, total.as_deref())?;
+        let mut old = None;
+        for session in sessions {
+            if start == end {
+                old = Some(session.stamped.value);
+            } else {
+                context.at(session.time).update(
+                    self.store,
+                    self.local_key(session.time, session.tail),
+                    None,
+                    Some(session.stamped.value),
+                )?;
+            }
+        }
+        context.at(end).update(self.store, self.local_key(end, start), total, old)
+    }
+}

@@ -1,0 +1,156 @@
+//! Joins two streams within a time window. Each side keeps its records in a window store, where the other side looks for partners.
+//!
+//! A left or outer join also keeps records without a partner in a third store until their window closes. Its key is the big-endian
+//! timestamp, 1 for the left side or 0 for the right, and the record's key; its value packs the values of all such records.
+
+use std::sync::Arc;
+
+use fjall::Slice;
+
+use super::table::{JoinKind, Side};
+use super::{Change, Context, Message, Operator, malformed, pack, stateless, unpack};
+use crate::codec::concat;
+use crate::store::{Access, Cursor, Read, TimedKey, fetch};
+use crate::topology::{OperatorFactory, StoreId};
+use crate::{JoinWindows, Result};
+
+/// Decodes a key with a left and a right value, joins them and forwards the result.
+pub(crate) type Emit = Arc<dyn Fn(Context<'_>, Option<&[u8]>, Option<&[u8]>, Option<&[u8]>) -> Result<()> + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct StreamJoin {
+    kind: JoinKind,
+    windows: JoinWindows,
+    /// The left and the right window store.
+    stores: (StoreId, StoreId),
+    unmatched: Option<StoreId>,
+    emit: Emit,
+    stream_time: i64,
+    /// The unmatched records are scanned again when a window at this time has closed.
+    scan_time: i64,
+    /// No unmatched record is older, so scans can skip the deleted ones before it.
+    earliest: i64,
+}
+
+/// Passes the records of one input to the [`StreamJoin`].
+pub(crate) fn input(side: Side) -> OperatorFactory {
+    stateless(move |context, message| context.forward_typed(side, message.encoded().clone()))
+}
+
+impl Operator for StreamJoin {
+    fn init(&mut self, context: Context<'_>) -> Result<()> {
+        self.stream_time = context.store(self.stores.0).max_timestamp().max(context.store(self.stores.1).max_timestamp());
+        Ok(())
+    }
+
+    fn process(&mut self, context: Context<'_>, message: Message<'_>) -> Result<()> {
+        let (side, Change { key, value, .. }) = message.typed::<Side, Change>();
+        let (store, now) = (side.order(self.stores.0, self.stores.1).0, context.timestamp);
+        self.stream_time = self.stream_time.max(now);
+        let (key, value) = match (key, value) {
+            (Some(key), Some(value)) => (key, value),
+            (None, Some(value)) if self.kind.keeps(side) => return self.emit(context, side, None, &value, None),
+            (Some(_), None) => {
+                context.store_mut(store).observe(now);
+                return context.drop_null();
+            }
+            (None, _) => return context.drop_null(),
+        };
+        let local = {
+            let mut store = context.store_mut(store);
+            let tail = store.next_sequence();
+            store.layout().local_key(TimedKey { key: &key, time: now, tail })
+        };
+        if !context.put(store, local, Some(value.clone()))? {
+            context.drop_late()?;
+        }
+        if now == self.stream_time {
+            self.emit_closed(context, side)?;
+        }
+        self.probe(context, side, &key, &value)
+    }
+}
+
+impl StreamJoin {
+    pub(crate) fn new(kind: JoinKind, windows: JoinWindows, stores: (StoreId, StoreId), unmatched: Option<StoreId>, emit: Emit) -> Self {
+        // After a restart, the first record scans whatever was restored.
+        Self { kind, windows, stores, unmatched, emit, stream_time: 0, scan_time: i64::MIN, earliest: 0 }
+    }
+
+    /// How much earlier and later than a record of `side` its partner may be.
+    fn reach(&self, side: Side) -> (i64, i64) {
+        side.order(self.windows.before, self.windows.after)
+    }
+
+    fn is_open(&self, side: Side, timestamp: i64) -> bool {
+        timestamp.saturating_add(self.reach(side).1 + self.windows.grace) >= self.stream_time
+    }
+
+    fn probe(&mut self, context: Context<'_>, side: Side, key: &Slice, value: &Slice) -> Result<()> {
+        let (now, (earlier, later)) = (context.timestamp, self.reach(side));
+        let partners = fetch(&*context.store(side.order(self.stores.0, self.stores.1).1), key, now - earlier, now + later)?;
+        for partner in &partners {
+            if let Some(unmatched) = self.unmatched.filter(|_| self.kind.keeps(side.other()) && partner.time >= self.earliest) {
+                let waiting = unmatched_key(partner.time, side.other(), key);
+                if context.store(unmatched).get(&waiting)?.is_some() {
+                    context.put(unmatched, waiting, None)?;
+                }
+            }
+            self.emit(context.at(now.max(partner.time)), side, Some(key), value, Some(&partner.stamped.value))?;
+        }
+        let Some(unmatched) = self.unmatched.filter(|_| partners.is_empty() && self.kind.keeps(side)) else { return Ok(()) };
+        if now + later < self.stream_time {
+            return self.emit(context, side, Some(key), value, None);
+        }
+        (self.scan_time, self.earliest) = (self.scan_time.min(now), self.earliest.min(now));
+        let waiting = unmatched_key(now, side, key);
+        let others = context.store(unmatched).get(&waiting)?;
+        let values = concat(&[others.as_ref().map_or(&[], |others| &others.value), &pack(&[Some(value)])]);
+        context.put(unmatched, waiting, Some(values)).map(drop)
+    }
+
+    /// Forwards the unmatched records whose window has closed. A record of `side` has just advanced the stream time.
+    ///
+    /// The scan ends once both sides have shown an open window, and the next one waits for the window of the last record that it
+    /// read. A left join thus scans about once per window, and a result can be one window later than the earliest possible time.
+    fn emit_closed(&mut self, context: Context<'_>, side: Side) -> Result<()> {
+        let Some(unmatched) = self.unmatched.filter(|_| !self.is_open(side, self.scan_time)) else { return Ok(()) };
+        let mut cursor = Cursor::new(Slice::from(self.earliest.to_be_bytes()), None);
+        let (mut last_read, mut first_open, mut left_open, mut right_open) = (i64::MAX, i64::MAX, false, false);
+        while let Some((waiting, values)) = cursor.next(Access::Task(context.task.store(unmatched)))? {
+            let Some((timestamp, [is_left, key @ ..])) = waiting.split_first_chunk() else { return Err(malformed()) };
+            let side = if *is_left == 1 { Side::Left } else { Side::Right };
+            last_read = i64::from_be_bytes(*timestamp);
+            if left_open && right_open {
+                break;
+            }
+            if self.is_open(side, last_read) {
+                *side.order(&mut left_open, &mut right_open).0 = true;
+                first_open = first_open.min(last_read);
+                // If the entry holds further records, the next of those is the last that the scan reads.
+                let mut rest = &*values.value;
+                unpack(&mut rest)?;
+                if left_open && right_open && !rest.is_empty() {
+                    break;
+                }
+                continue;
+            }
+            context.put(unmatched, waiting.clone(), None)?;
+            let mut values = &*values.value;
+            while !values.is_empty() {
+                self.emit(context.at(last_read), side, Some(key), &unpack(&mut values)?.ok_or_else(malformed)?, None)?;
+            }
+        }
+        (self.scan_time, self.earliest) = (last_read, first_open);
+        Ok(())
+    }
+
+    fn emit(&self, context: Context<'_>, side: Side, key: Option<&[u8]>, value: &[u8], partner: Option<&[u8]>) -> Result<()> {
+        let (left, right) = side.order(Some(value), partner);
+        (self.emit)(context, key, left, right)
+    }
+}
+
+fn unmatched_key(timestamp: i64, side: Side, key: &[u8]) -> Slice {
+    concat(&[&timestamp.to_be_bytes(), &[u8::from(side == Side::Left)], key])
+}

@@ -1,0 +1,116 @@
+//! Holds back table updates until stream time has passed a deadline, and forwards only the latest one of each key.
+//!
+//! Store format: `[0] time key` marks that `key` is held since `time` (big-endian), and `[1] key` has that time and packs the
+//! new and old value. The store is on disk like any other, so the number of held keys is not limited by memory.
+
+use std::sync::Arc;
+
+use fjall::Slice;
+
+use super::table::Getter;
+use super::{Change, Context, Message, Operator, malformed, pack, unpack};
+use crate::Result;
+use crate::codec::concat;
+use crate::store::{Access, Cursor, Read, Stamped, TimedKey};
+use crate::topology::StoreId;
+
+const QUEUE: &[u8] = &[0];
+const UPDATES: &[u8] = &[1];
+
+#[derive(Clone)]
+pub(crate) struct Suppress {
+    store: StoreId,
+    since: Since,
+    delay: i64,
+    stream_time: i64,
+    /// No key has been held since an earlier time. Most records therefore need no scan, and a scan skips the deleted entries.
+    earliest: i64,
+}
+
+/// What the delay is counted from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Since {
+    FirstUpdate,
+    WindowEnd,
+}
+
+impl Suppress {
+    pub(crate) fn new(store: StoreId, since: Since, delay: i64) -> Self {
+        Self { store, since, delay, stream_time: 0, earliest: 0 }
+    }
+
+    fn hold(&mut self, context: Context<'_>, change: &Change) -> Result<()> {
+        let (key, update_key) = (change.table_key(), concat(&[UPDATES, change.table_key()]));
+        let held = context.store(self.store).get(&update_key)?;
+        let (since, old) = match (held, self.since) {
+            (Some(held), _) => parse(&held.value).map(|held| (held.since, held.old))?,
+            (None, Since::FirstUpdate) => (context.timestamp, change.old.clone()),
+            (None, Since::WindowEnd) => (TimedKey::split(key).ok_or_else(malformed)?.time, change.old.clone()),
+        };
+        self.earliest = self.earliest.min(since);
+        // Without transactions, a crash can leave only one of a key's two entries in the changelog. Writing both repairs that.
+        context.put(self.store, concat(&[QUEUE, &since.to_be_bytes(), key]), Some(Slice::empty()))?;
+        let update = concat(&[&since.to_be_bytes(), &pack(&[change.value.as_deref(), old.as_deref()])]);
+        context.put(self.store, update_key, Some(update)).map(drop)
+    }
+
+    /// Forwards the keys that have been held since `time` or earlier.
+    fn release(&mut self, context: Context<'_>, time: i64) -> Result<()> {
+        let mut cursor = Cursor::new(concat(&[QUEUE, &self.earliest.to_be_bytes()]), Some(Slice::new(UPDATES)));
+        while let Some((entry, _)) = cursor.next(Access::Task(context.task.store(self.store)))? {
+            let (since, key) = entry[QUEUE.len()..].split_first_chunk().ok_or_else(malformed)?;
+            self.earliest = i64::from_be_bytes(*since);
+            if self.earliest > time {
+                return Ok(());
+            }
+            let (key, update_key) = (Slice::new(key), concat(&[UPDATES, key]));
+            let held = context.store(self.store).get(&update_key)?;
+            context.put(self.store, entry, None)?;
+            context.put(self.store, update_key, None)?;
+            let Some(held) = held else { continue };
+            let Held { value, old, .. } = parse(&held.value)?;
+            // A window that was deleted before it closed, such as a merged session, has never been forwarded.
+            if value.is_some() || self.since == Since::FirstUpdate {
+                context.at(held.timestamp).forward(&Change { key: Some(key), value, old })?;
+            }
+        }
+        self.earliest = i64::MAX;
+        Ok(())
+    }
+}
+
+impl Operator for Suppress {
+    fn init(&mut self, context: Context<'_>) -> Result<()> {
+        self.stream_time = context.store(self.store).max_timestamp();
+        Ok(())
+    }
+
+    fn process(&mut self, context: Context<'_>, message: Message<'_>) -> Result<()> {
+        self.stream_time = self.stream_time.max(context.timestamp);
+        self.hold(context, message.encoded())?;
+        let due = self.stream_time - self.delay;
+        if self.earliest <= due { self.release(context, due) } else { Ok(()) }
+    }
+}
+
+/// A held key still has the value that was forwarded last.
+pub(crate) fn getter(parent: Getter, store: StoreId) -> Getter {
+    Arc::new(move |task, key| {
+        let held = task.store(store).borrow().get(&concat(&[UPDATES, key]))?;
+        match held {
+            Some(held) => Ok(parse(&held.value)?.old.map(|value| Stamped { timestamp: 0, value })),
+            None => parent(task, key),
+        }
+    })
+}
+
+struct Held {
+    since: i64,
+    value: Option<Slice>,
+    old: Option<Slice>,
+}
+
+fn parse(stored: &[u8]) -> Result<Held> {
+    let (since, mut packed) = stored.split_first_chunk().ok_or_else(malformed)?;
+    Ok(Held { since: i64::from_be_bytes(*since), value: unpack(&mut packed)?, old: unpack(&mut packed)? })
+}

@@ -1,0 +1,166 @@
+//! A running task with its queues of fetched records. It takes them in event-time order across its partitions.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use milena_client::{CommittedOffset, Consumer, ConsumerRecord, TopicPartition};
+use tokio::time::Instant;
+
+use crate::store::Lease;
+use crate::task::{Incoming, Task};
+use crate::{Headers, Result};
+
+/// A partition is paused while its queue waits for another partition and holds more than this. It resumes at a quarter.
+const MAX_QUEUE_BYTES: usize = 4 << 20;
+/// What a queued record takes besides its key and value.
+const RECORD_OVERHEAD: usize = 64;
+/// Precedes the stream time in the metadata of committed offsets.
+const STREAM_TIME: &str = "stream-time=";
+
+pub(super) struct ActiveTask {
+    pub(super) task: Task,
+    queues: Vec<Queue>,
+    /// Since when the task has had records in some queues but not in all.
+    idle_since: Option<Instant>,
+    _lease: Lease,
+}
+
+struct Queue {
+    partition: TopicPartition,
+    /// An index into the task's inputs.
+    input: usize,
+    records: VecDeque<ConsumerRecord>,
+    bytes: usize,
+    /// The event time of the first record, once it is decoded.
+    head_time: Option<i64>,
+    paused: bool,
+    /// The offset after the last record that was queued, or else the one that the task started at.
+    fetched: Option<i64>,
+    committed: Option<i64>,
+}
+
+impl ActiveTask {
+    /// Starts `task` on `partitions`, each with its committed offset if it has one.
+    pub(super) fn start(
+        task: Task,
+        lease: Lease,
+        partitions: &BTreeMap<TopicPartition, Option<CommittedOffset>>,
+        now: i64,
+    ) -> Result<Self> {
+        let times = partitions.values().flatten().filter_map(|committed| committed.metadata.strip_prefix(STREAM_TIME)?.parse().ok());
+        task.start(times.filter(|time| (0..=crate::window::MAX_TIME).contains(time)).max().unwrap_or(-1), now)?;
+        let queue = |(input, source): (usize, &crate::task::Input)| {
+            let (partition, records) = (source.partition.clone(), VecDeque::new());
+            let committed = partitions.get(&partition)?.as_ref().map(|committed| committed.offset);
+            Some(Queue { partition, input, records, bytes: 0, head_time: None, paused: true, fetched: committed, committed })
+        };
+        Ok(Self { queues: task.inputs.iter().enumerate().filter_map(queue).collect(), task, idle_since: None, _lease: lease })
+    }
+
+    /// Queues records of one partition.
+    pub(super) fn enqueue(&mut self, run: &[ConsumerRecord]) {
+        let queue = self.queues.iter_mut().find(|queue| queue.partition == *run[0].topic_partition());
+        let queue = queue.expect("a task has a queue for each of its partitions");
+        queue.bytes += run.iter().map(size).sum::<usize>();
+        queue.fetched = run.last().map(|last| last.offset() + 1);
+        queue.records.extend(run.iter().cloned());
+    }
+
+    /// Processes up to `limit` records, and returns how many. Fewer mean that the task must wait for more input.
+    pub(super) fn process(&mut self, consumer: &Consumer, limit: usize) -> Result<usize> {
+        // Checked once for each empty queue: no records arrive during this call.
+        let mut allowed_empty = 0;
+        for processed in 0..limit {
+            self.queues.iter_mut().try_for_each(|queue| queue.decode_head(&self.task))?;
+            let empty = self.queues.iter().filter(|queue| queue.head_time.is_none()).count();
+            if empty == 0 {
+                self.idle_since = None;
+            } else if empty == self.queues.len() || (empty > allowed_empty && !self.may_skip_empty(consumer)) {
+                return Ok(processed);
+            }
+            allowed_empty = empty;
+            let heads = self.queues.iter_mut().filter_map(|queue| Some((queue.head_time?, queue)));
+            let (timestamp, queue) = heads.min_by_key(|(time, _)| *time).expect("a queue has a record");
+            let record = queue.pop();
+            self.task.process(queue.input, &incoming(&record), timestamp)?;
+        }
+        Ok(limit)
+    }
+
+    /// Pauses the partitions whose queues are full, and resumes the others.
+    pub(super) fn regulate(&mut self, consumer: &Consumer) -> Result<()> {
+        for queue in &mut self.queues {
+            let pause = queue.bytes > if queue.paused { MAX_QUEUE_BYTES / 4 } else { MAX_QUEUE_BYTES };
+            if std::mem::replace(&mut queue.paused, pause) != pause {
+                let partition = std::slice::from_ref(&queue.partition);
+                if pause { consumer.pause(partition) } else { consumer.resume(partition) }?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset to resume each partition at, and whether it is new. `positions` also step over transaction markers, but lack the
+    /// partitions that the consumer has just lost.
+    pub(super) fn offsets(
+        &self,
+        positions: &BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> impl Iterator<Item = (TopicPartition, CommittedOffset, bool)> {
+        self.queues.iter().filter_map(|queue| {
+            let queued = queue.records.front().map(|head| CommittedOffset::new(head.offset()));
+            let next = queued.or_else(|| positions.get(&queue.partition).cloned()).or(queue.fetched.map(CommittedOffset::new))?;
+            let is_new = queue.committed != Some(next.offset);
+            Some((queue.partition.clone(), next.with_metadata(format!("{STREAM_TIME}{}", self.task.stream_time.get())), is_new))
+        })
+    }
+
+    pub(super) fn on_committed(&mut self, offsets: &BTreeMap<TopicPartition, CommittedOffset>) {
+        for queue in &mut self.queues {
+            queue.committed = offsets.get(&queue.partition).map(|committed| committed.offset).or(queue.committed);
+        }
+    }
+
+    /// Each partition with its committed offset.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (&TopicPartition, Option<i64>)> {
+        self.queues.iter().map(|queue| (&queue.partition, queue.committed))
+    }
+
+    /// Whether to go on although some queues are empty, at the risk of taking records out of order (KIP-695).
+    fn may_skip_empty(&mut self, consumer: &Consumer) -> bool {
+        let Some(max_idle) = self.task.environment.config.max_task_idle else { return true };
+        let mut empty = self.queues.iter().filter(|queue| queue.head_time.is_none());
+        if !empty.all(|queue| consumer.current_lag(&queue.partition) == Some(0)) {
+            return false;
+        }
+        max_idle == Duration::ZERO || self.idle_since.get_or_insert_with(Instant::now).elapsed() >= max_idle
+    }
+}
+
+impl Queue {
+    /// Decodes the first record, dropping those that the error handler skips.
+    fn decode_head(&mut self, task: &Task) -> Result<()> {
+        while let (None, Some(head)) = (self.head_time, self.records.front()) {
+            self.head_time = task.decode(self.input, &incoming(head))?;
+            if self.head_time.is_none() {
+                self.pop();
+            }
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self) -> ConsumerRecord {
+        let record = self.records.pop_front().expect("the head is queued");
+        (self.bytes, self.head_time) = (self.bytes - size(&record), None);
+        record
+    }
+}
+
+pub(super) fn incoming(record: &ConsumerRecord) -> Incoming<'_> {
+    let mut headers = Headers::default();
+    record.headers().for_each(|(name, value)| headers.push(String::from_utf8_lossy(name), value));
+    Incoming { offset: record.offset(), timestamp: record.timestamp(), key: record.key(), value: record.value(), headers }
+}
+
+fn size(record: &ConsumerRecord) -> usize {
+    let headers: usize = record.headers().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len)).sum();
+    RECORD_OVERHEAD + headers + record.key().map_or(0, <[u8]>::len) + record.value().map_or(0, <[u8]>::len)
+}

@@ -1,0 +1,264 @@
+//! Runs a topology against a cluster. Each stream thread has its own tokio runtime, consumer and producer, and is one member of the
+//! application's classic consumer group.
+//!
+//! Not here: streams groups (KIP-1071), rack-aware assignment, and adding threads to a running instance.
+//!
+//! Invariants
+//! - W1: a commit covers all running tasks of a thread: their output, their changelogs and their input offsets.
+//! - W2: a task starts only after its input offsets are stable and its stores have reached the changelog ends that were read after
+//!   them. Under exactly-once, state and offsets thus come from the same commit.
+//! - W3: after any failure, a thread drops its running tasks with their uncommitted writes, and starts them again by W2.
+//! - W4: every transaction includes input offsets, by which the group coordinator fences a thread that has lost its tasks (KIP-447).
+//!
+//! Reading order: this file, `topics`, `worker`, `active`, `writer`, `changelogs`, `global`, `group`, `assignor`.
+
+mod active;
+mod assignor;
+mod changelogs;
+mod global;
+mod group;
+mod topics;
+mod worker;
+mod writer;
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use milena_client::admin::Admin;
+use milena_protocol::hash::partition_of_key;
+use tokio::sync::watch;
+
+pub(crate) use self::global::apply_global;
+use self::group::Host;
+use self::topics::Topics;
+use crate::codec::encode;
+use crate::store::{Lease, Role, StateDirectory};
+use crate::task::{Environment, TaskId, caught};
+use crate::{Codec, Error, ErrorKind, LocalStore, Metrics, Result, StreamsConfig, Topology, lock};
+
+/// A running instance of an application.
+///
+/// Call [`close`](Self::close) or [`run_until`](Self::run_until) to commit and leave the group; after a drop, the threads do that in
+/// the background. The state directory stays locked until they have ended and this value is dropped.
+///
+/// ```no_run
+/// # #[tokio::main] async fn main() -> milena_streams::Result<()> {
+/// use milena_streams::{Streams, StreamsBuilder, StreamsConfig};
+///
+/// let builder = StreamsBuilder::new();
+/// builder.stream::<String, String>("clicks").group_by_key().count("clicks-by-user").to("click-counts");
+/// let streams = Streams::start(&builder.build()?, StreamsConfig::new("click-counter", "localhost:9092")).await?;
+/// streams.run_until(tokio::signal::ctrl_c()).await
+/// # }
+/// ```
+pub struct Streams {
+    instance: Arc<Instance>,
+    /// Each thread holds a sender until it has released everything else.
+    threads: watch::Receiver<()>,
+}
+
+/// What an instance is doing. With several threads, it is the state of the one that is furthest from running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum State {
+    /// Closed or failed; [`Streams::close`] returns the failure.
+    Stopped,
+    /// Loading global tables, or waiting for an assignment.
+    Starting,
+    /// Some tasks are restoring their stores, while the others run. [`Metrics::restore_lag`] shows the progress.
+    Restoring,
+    Running,
+}
+
+/// Where a key's state is, by the `application.server` of each instance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyLocation {
+    pub partition: i32,
+    /// `None` while the task is moving, or if its instance has no `application.server`.
+    pub active: Option<String>,
+    pub standbys: Vec<String>,
+}
+
+/// What the threads of an instance share.
+struct Instance {
+    environment: Arc<Environment>,
+    topics: Topics,
+    directory: Arc<StateDirectory>,
+    /// Holds the stores of the global tables.
+    globals: Lease,
+    globals_loaded: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
+    failure: Mutex<Option<Error>>,
+    /// By stream thread.
+    states: Mutex<Vec<State>>,
+    hosts: Mutex<Vec<Host>>,
+}
+
+impl Streams {
+    /// Checks the topics, creates the internal ones, opens the state directory and starts the threads. It does not wait for tasks.
+    pub async fn start(topology: &Topology, config: StreamsConfig) -> Result<Self> {
+        let mut environment = Environment::new(topology, config.validated(topology)?, Vec::new());
+        let (config, graph) = (&environment.config, &topology.graph);
+        config.warnings().iter().for_each(|warning| tracing::warn!(warning, "property_ignored"));
+        let admin = Admin::new(config.admin_config()?)?;
+        let (path, specs) = (config.state_dir.join(&config.application_id), graph.stores.clone());
+        let opened = tokio::task::spawn_blocking(move || StateDirectory::open(path, specs)).await;
+        let directory = opened.map_err(|error| Error::new(ErrorKind::Store, format!("cannot open the state directory: {error}")))??;
+        environment.counters.stores_rebuilt.add(usize::from(directory.was_rebuilt));
+        let topics = topics::prepare(&admin, &environment).await?;
+        let globals = directory.lease(&Vec::from_iter(graph.globals.iter().map(|global| global.store)), 0)?.expect("no thread has started");
+        let states = Mutex::new(vec![State::Starting; config.threads]);
+        environment.globals.clone_from(&globals.backends);
+        let instance = Arc::new(Instance {
+            environment: Arc::new(environment),
+            topics,
+            directory,
+            globals,
+            globals_loaded: watch::Sender::new(graph.globals.is_empty()),
+            stop: watch::Sender::new(false),
+            failure: Mutex::default(),
+            states,
+            hosts: Mutex::default(),
+        });
+        let (alive, threads) = watch::channel(());
+        let streams = Self { instance: instance.clone(), threads };
+        if !graph.globals.is_empty() {
+            spawn(&instance, "stream-global".into(), alive.clone(), global::run)?;
+        }
+        for thread in 0..instance.environment.config.threads {
+            spawn(&instance, format!("stream-{thread}"), alive.clone(), move |instance| worker::run(instance, thread))?;
+        }
+        Ok(streams)
+    }
+
+    /// Waits until `shutdown` completes or the instance fails, and then [closes](Self::close) it.
+    pub async fn run_until(&self, shutdown: impl Future) -> Result<()> {
+        tokio::select! {
+            biased;
+            () = self.instance.stopping() => {}
+            _ = shutdown => {}
+        }
+        self.close().await
+    }
+
+    /// Commits, leaves the group and waits for the threads. Returns the error that stopped the instance, if one did.
+    pub async fn close(&self) -> Result<()> {
+        self.instance.stop.send_replace(true);
+        // Nothing is sent, so this returns when the last sender is dropped.
+        drop(self.threads.clone().changed().await);
+        lock(&self.instance.failure).clone().map_or(Ok(()), Err)
+    }
+
+    pub fn state(&self) -> State {
+        if self.instance.is_stopping() {
+            State::Stopped
+        } else {
+            lock(&self.instance.states).iter().copied().min().unwrap_or(State::Stopped)
+        }
+    }
+
+    pub fn metrics(&self) -> Metrics {
+        self.instance.environment.counters.snapshot()
+    }
+
+    /// The partitions of store `name` that this instance is processing, as of their last commit. A key of another partition is not
+    /// found; see [`locate`](Self::locate).
+    ///
+    /// Fails with [`ErrorKind::Unavailable`] unless the instance is [running](State::Running) and has a partition of the store.
+    pub fn store(&self, name: &str) -> Result<LocalStore> {
+        let is_running = self.state() == State::Running;
+        self.local_store(name, &|role| is_running && role == Role::Active)
+    }
+
+    /// Like [`store`](Self::store), but also during restoration and with the standby partitions, whose contents may be out of date.
+    pub fn stale_store(&self, name: &str) -> Result<LocalStore> {
+        self.local_store(name, &|role| matches!(role, Role::Active | Role::Following))
+    }
+
+    /// The instances that had `key` of store `name` at the last rebalance, provided that the store's topics use the default partitioner.
+    pub fn locate<K: Codec>(&self, name: &str, key: &K) -> Result<KeyLocation> {
+        let graph = &self.instance.environment.graph;
+        let store = graph.store_named(name)?;
+        let subtopology = graph.subtopologies.iter().position(|part| part.stores.contains(&store));
+        let subtopology =
+            subtopology.ok_or_else(|| Error::new(ErrorKind::Topology, format!("every instance has the global store {name}")))?;
+        let key = encode(key)?.ok_or_else(|| Error::new(ErrorKind::Processing, "the key of a store must not be null"))?;
+        let tasks = graph.subtopologies[subtopology].task_count(&self.instance.topics.counts);
+        let task = TaskId { subtopology, partition: partition_of_key(&key[..K::partitioning_length(&key)], tasks) };
+        let hosts = lock(&self.instance.hosts);
+        Ok(KeyLocation {
+            partition: task.partition,
+            active: hosts.iter().find(|host| host.active.contains(&task)).map(|host| host.address.clone()),
+            standbys: hosts.iter().filter(|host| host.standby.contains(&task)).map(|host| host.address.clone()).collect(),
+        })
+    }
+
+    fn local_store(&self, name: &str, accept: &dyn Fn(Role) -> bool) -> Result<LocalStore> {
+        let graph = &self.instance.environment.graph;
+        let store = graph.store_named(name)?;
+        let partitions = self.instance.directory.backends(store, accept);
+        if partitions.is_empty() {
+            let message = format!("this instance cannot serve a partition of store {name} now; its state is {:?}", self.state());
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        Ok(LocalStore { name: name.to_owned(), layout: graph.stores[store].layout, partitions })
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        self.instance.stop.send_replace(true);
+    }
+}
+
+impl fmt::Debug for Streams {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Streams").field("config", &self.instance.environment.config).field("state", &self.state()).finish()
+    }
+}
+
+impl Instance {
+    fn is_stopping(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    async fn stopping(&self) {
+        drop(self.stop.subscribe().wait_for(|stop| *stop).await);
+    }
+
+    /// Stops the instance. Only the first failure is kept.
+    fn fail(&self, error: Error) {
+        tracing::error!(error = ?error.to_string(), "stream_thread_failed");
+        if error.kind() == ErrorKind::Store {
+            self.directory.request_rebuild();
+        }
+        lock(&self.failure).get_or_insert(error);
+        self.stop.send_replace(true);
+    }
+}
+
+/// Runs `body` on a new thread with a runtime of its own, so that application code which blocks holds up no other thread.
+fn spawn<F: Future<Output = Result<()>>>(
+    instance: &Arc<Instance>,
+    name: String,
+    alive: watch::Sender<()>,
+    body: impl FnOnce(Arc<Instance>) -> F + Send + 'static,
+) -> Result<()> {
+    let cannot_start = |error| Error::new(ErrorKind::Config, format!("cannot start a stream thread: {error}"));
+    let instance = instance.clone();
+    let run = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start);
+        if let Err(error) = caught(|| runtime?.block_on(Box::pin(body(instance.clone())))) {
+            instance.fail(error);
+        }
+        drop(instance);
+        drop(alive);
+    };
+    std::thread::Builder::new().name(name).spawn(run).map(drop).map_err(cannot_start)
+}
+
+/// Milliseconds since 1970.
+fn wall_clock() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, crate::window::millis)
+}

@@ -1,0 +1,131 @@
+//! Checks a topology's topics at startup, and creates the internal ones.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_client::admin::{Admin, NewTopic, TopicDescription};
+use milena_client::{ErrorCode, Producer};
+use tokio::time::Instant;
+
+use crate::task::Environment;
+use crate::topology::{TopicId, TopicKind};
+use crate::window::millis;
+use crate::{Error, ErrorKind, Result};
+
+/// How long an input topic may be missing, in case it was just created and the broker has not heard of it.
+const INPUT_WAIT: Duration = Duration::from_secs(2);
+/// The same for a topic that is being created.
+const CREATION_WAIT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The topics at startup, by topic ID.
+pub(super) struct Topics {
+    /// 0 for a topic that is only written and not internal.
+    pub(super) counts: Vec<i32>,
+    /// The cluster's topic IDs.
+    pub(super) ids: Vec<String>,
+}
+
+pub(super) async fn prepare(admin: &Admin, environment: &Environment) -> Result<Topics> {
+    let (graph, names) = (&environment.graph, &environment.topics);
+    let is_internal = |topic: &TopicId| graph.topics.get(*topic).is_some_and(|spec| spec.kind != TopicKind::External);
+    let inputs: Vec<TopicId> = graph.inputs().filter(|topic| !is_internal(topic)).collect();
+    let internal: Vec<TopicId> = (0..names.len()).filter(is_internal).collect();
+    let mut topics = Topics { counts: vec![0; graph.topics.len()], ids: vec![String::new(); graph.topics.len()] };
+    for (topic, found) in describe_all(admin, names, &inputs, INPUT_WAIT).await? {
+        (topics.counts[topic], topics.ids[topic]) = (partition_count(&found), found.id.to_string());
+    }
+    topics.counts = graph.partition_counts(names, topics.counts)?;
+    check_outputs(admin, environment, &Vec::from_iter((0..names.len()).filter(|topic| !is_internal(topic)))).await?;
+    let existing = describe(admin, names, &internal).await?;
+    let missing = internal.iter().filter(|topic| !existing.contains_key(topic));
+    create(admin, missing.map(|topic| new_topic(environment, *topic, topics.counts[*topic])).collect()).await?;
+    for (topic, found) in describe_all(admin, names, &internal, CREATION_WAIT).await? {
+        let (name, actual, needed) = (&names[topic], partition_count(&found), topics.counts[topic]);
+        if actual != needed {
+            let message = format!(
+                "internal topic {name} has {actual} partitions, but the input topics now call for {needed}; reset the application \
+                 with kafka-streams-application-reset"
+            );
+            return Err(Error::new(ErrorKind::Topic, message));
+        }
+        topics.ids[topic] = found.id.to_string();
+    }
+    Ok(topics)
+}
+
+/// Lets the broker create the missing topics, if it is configured to, and otherwise fails now rather than at the first record.
+async fn check_outputs(admin: &Admin, environment: &Environment, external: &[TopicId]) -> Result<()> {
+    let existing = describe(admin, &environment.topics, external).await?;
+    for name in external.iter().filter(|topic| !existing.contains_key(topic)).map(|topic| &environment.topics[*topic]) {
+        let producer = Producer::new(environment.config.producer_config("admin", None)?.set("max.block.ms", "10000")?)?;
+        let missing = |error| Error::new(ErrorKind::Topic, format!("output topic {name} does not exist; create it first ({error})"));
+        producer.partition_count(name).await.map_err(missing)?;
+    }
+    Ok(())
+}
+
+fn new_topic(environment: &Environment, topic: TopicId, partitions: i32) -> NewTopic {
+    let (config, graph) = (&environment.config, &environment.graph);
+    let base = NewTopic::new(&environment.topics[topic]).partitions(partitions).replication_factor(config.replication_factor);
+    let base = base.config("message.timestamp.type", "CreateTime");
+    let with_user_settings = |topic: NewTopic| config.topic.iter().fold(topic, |topic, (name, value)| topic.config(name, value));
+    // The cleanup policy is set last, because the wrong one would lose data.
+    let TopicKind::Changelog(store) = graph.topics[topic].kind else {
+        return with_user_settings(base.config("retention.ms", "-1").config("segment.bytes", "52428800"))
+            .config("cleanup.policy", "delete");
+    };
+    let Some(retention) = graph.stores[store].layout.retention() else {
+        return with_user_settings(base).config("cleanup.policy", "compact");
+    };
+    let retention = retention + millis(config.additional_retention);
+    with_user_settings(base).config("cleanup.policy", "compact,delete").config("retention.ms", retention.to_string())
+}
+
+async fn create(admin: &Admin, topics: Vec<NewTopic>) -> Result<()> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+    for (topic, created) in admin.create_topics(&topics).await? {
+        match created {
+            Ok(_) => tracing::info!(topic, "internal_topic_created"),
+            // Another instance is starting at the same time.
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+            Err(error) => return Err(Error::from(error).context(format_args!("cannot create internal topic {topic}"))),
+        }
+    }
+    Ok(())
+}
+
+async fn describe_all(admin: &Admin, names: &[String], topics: &[TopicId], wait: Duration) -> Result<BTreeMap<TopicId, TopicDescription>> {
+    let deadline = Instant::now() + wait;
+    loop {
+        let found = describe(admin, names, topics).await?;
+        let missing: Vec<&str> = topics.iter().filter(|topic| !found.contains_key(topic)).map(|topic| names[*topic].as_str()).collect();
+        if missing.is_empty() {
+            return Ok(found);
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::new(ErrorKind::Topic, format!("the topology needs topics that do not exist: {}", missing.join(", "))));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Describes those of `topics` that exist.
+async fn describe(admin: &Admin, names: &[String], topics: &[TopicId]) -> Result<BTreeMap<TopicId, TopicDescription>> {
+    let described = admin.describe_topics(&Vec::from_iter(topics.iter().map(|topic| names[*topic].clone()))).await?;
+    let mut found = BTreeMap::new();
+    for topic in topics {
+        match &described[&names[*topic]] {
+            Ok(description) => drop(found.insert(*topic, description.clone())),
+            Err(error) if matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::LeaderNotAvailable)) => {}
+            Err(error) => return Err(error.clone().into()),
+        }
+    }
+    Ok(found)
+}
+
+fn partition_count(topic: &TopicDescription) -> i32 {
+    topic.partitions.len().try_into().unwrap_or(i32::MAX)
+}

@@ -1,0 +1,169 @@
+//! The key formats of stores. All numbers are big-endian.
+//!
+//! | Store | Local key | Changelog key | Table key |
+//! | --- | --- | --- | --- |
+//! | Key-value | key | key | key |
+//! | Window | segment, key length, key, start, sequence | key, start, sequence (4 bytes) | key, end, start |
+//! | Session | segment, key length, key, end, start | key, end, start | key, end, start |
+//!
+//! The segment is the start or end divided by an interval, so expired entries form one range at the beginning of the store.
+
+use fjall::Slice;
+
+use super::{Read, Stamped};
+use crate::Result;
+use crate::codec::{concat, split_last_i64};
+use crate::window::MAX_TIME;
+
+const MIN_SEGMENT_INTERVAL_MS: i64 = 60_000;
+/// The segment and the key length.
+const PREFIX: usize = 12;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    KeyValue,
+    Window { retention: i64, size: i64 },
+    Session { retention: i64 },
+}
+
+/// The parts of a local key of a window or session store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TimedKey<'a> {
+    pub(crate) key: &'a [u8],
+    /// What the entry expires by: a window's start or a session's end.
+    pub(crate) time: i64,
+    /// A window's sequence number or a session's start.
+    pub(crate) tail: i64,
+}
+
+/// One window or session of a key.
+#[derive(Debug, Clone)]
+pub(crate) struct TimedEntry {
+    pub(crate) time: i64,
+    pub(crate) tail: i64,
+    pub(crate) stamped: Stamped,
+}
+
+impl<'a> TimedKey<'a> {
+    pub(crate) fn of(local: &'a [u8]) -> Self {
+        Self::split(&local[PREFIX..]).expect("a local key ends in two times")
+    }
+
+    /// Parses the key, time and tail in that order, which is also the format of a windowed table's key.
+    pub(crate) fn split(bytes: &'a [u8]) -> Option<Self> {
+        let (rest, tail) = split_last_i64(bytes)?;
+        split_last_i64(rest).map(|(key, time)| Self { key, time, tail })
+    }
+}
+
+impl Layout {
+    pub(crate) fn retention(self) -> Option<i64> {
+        match self {
+            Self::KeyValue => None,
+            Self::Window { retention, .. } | Self::Session { retention } => Some(retention),
+        }
+    }
+
+    /// 0 for a key-value store. Local keys written with another interval cannot be read.
+    pub(crate) fn segment_interval(self) -> i64 {
+        self.retention().map_or(0, |retention| (retention / 2).max(MIN_SEGMENT_INTERVAL_MS))
+    }
+
+    /// The earliest time that has not expired in a store whose latest time is `max_time`.
+    pub(crate) fn earliest_live(self, max_time: i64) -> i64 {
+        self.retention().map_or(0, |retention| (max_time - retention + 1).max(0))
+    }
+
+    pub(crate) fn is_expired(self, local: &[u8], max_time: i64) -> bool {
+        self != Self::KeyValue && TimedKey::of(local).time < self.earliest_live(max_time)
+    }
+
+    /// The local key before which every entry has expired.
+    pub(crate) fn expired_bound(self, max_time: i64) -> Option<Slice> {
+        self.retention().map(|_| Slice::from((self.earliest_live(max_time) / self.segment_interval()).to_be_bytes()))
+    }
+
+    pub(crate) fn local_key(self, timed: TimedKey<'_>) -> Slice {
+        in_segment(timed.time / self.segment_interval(), timed)
+    }
+
+    pub(crate) fn changelog_key(self, local: &Slice) -> Slice {
+        match self {
+            Self::KeyValue => local.clone(),
+            Self::Window { .. } => concat(&[&local[PREFIX..local.len() - 8], &local[local.len() - 4..]]),
+            Self::Session { .. } => Slice::new(&local[PREFIX..]),
+        }
+    }
+
+    /// `None` if `key` is not in this store's format.
+    pub(crate) fn local_key_of_changelog(self, key: &[u8]) -> Option<Slice> {
+        let timed = match self {
+            Self::KeyValue => return Some(Slice::new(key)),
+            Self::Window { .. } => {
+                let (rest, sequence) = key.split_last_chunk()?;
+                split_last_i64(rest).map(|(key, time)| TimedKey { key, time, tail: u32::from_be_bytes(*sequence).into() })?
+            }
+            Self::Session { .. } => TimedKey::split(key)?,
+        };
+        (0..=2 * MAX_TIME).contains(&timed.time).then(|| self.local_key(timed))
+    }
+
+    pub(crate) fn table_key(self, local: &Slice) -> Slice {
+        match self {
+            Self::KeyValue | Self::Session { .. } => self.changelog_key(local),
+            Self::Window { size, .. } => {
+                let TimedKey { key, time, .. } = TimedKey::of(local);
+                concat(&[key, &(time + size).to_be_bytes(), &time.to_be_bytes()])
+            }
+        }
+    }
+
+    pub(crate) fn local_key_of_table(self, key: &Slice) -> Option<Slice> {
+        match self {
+            Self::KeyValue => Some(key.clone()),
+            Self::Window { .. } => TimedKey::split(key).map(|timed| self.local_key(TimedKey { time: timed.tail, tail: 0, ..timed })),
+            Self::Session { .. } => TimedKey::split(key).map(|timed| self.local_key(timed)),
+        }
+    }
+}
+
+/// The unexpired entries of `key` whose time is between `from` and `to` inclusive, in time order.
+pub(crate) fn fetch(store: &dyn Read, key: &[u8], from: i64, to: i64) -> Result<Vec<TimedEntry>> {
+    let (layout, max_time) = (store.layout(), store.max_time());
+    let (from, to) = (from.max(layout.earliest_live(max_time)), to.min(max_time));
+    let mut entries = Vec::new();
+    if from > to {
+        return Ok(entries);
+    }
+    for segment in from / layout.segment_interval()..=to / layout.segment_interval() {
+        let bound = |time| in_segment(segment, TimedKey { key, time, tail: 0 });
+        entries.extend(store.scan(&bound(from), Some(&bound(to + 1)), usize::MAX)?.into_iter().map(|(local, stamped)| {
+            let TimedKey { time, tail, .. } = TimedKey::of(&local);
+            TimedEntry { time, tail, stamped }
+        }));
+    }
+    Ok(entries)
+}
+
+fn in_segment(segment: i64, TimedKey { key, time, tail }: TimedKey<'_>) -> Slice {
+    concat(&[&segment.to_be_bytes(), &(key.len() as u32).to_be_bytes(), key, &time.to_be_bytes(), &tail.to_be_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changelog_keys_have_kafkas_formats() {
+        let timed = TimedKey { key: b"k", time: 258, tail: 3 };
+        let window = (Layout::Window { retention: 10, size: 5 }, &b"k\0\0\0\0\0\0\x01\x02\0\0\0\x03"[..]);
+        let session = (Layout::Session { retention: 10 }, &b"k\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03"[..]);
+        for (layout, expected) in [window, session] {
+            let local = layout.local_key(timed);
+            assert_eq!(&*layout.changelog_key(&local), expected);
+            assert_eq!(layout.local_key_of_changelog(expected), Some(local));
+            assert_eq!(layout.local_key_of_changelog(b"short"), None);
+            assert_eq!(layout.local_key_of_changelog(&[0xff; 20]), None);
+        }
+    }
+}

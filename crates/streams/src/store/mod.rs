@@ -1,0 +1,298 @@
+//! State stores. A task writes to a cache, which reaches the changelog and then the backend at a commit.
+//!
+//! Not here: versioned stores, and writes that bypass the cache. A thread whose caches are full commits early.
+//!
+//! Invariants
+//! - S1: a backend holds only committed data, together with the changelog offset that it corresponds to. After a crash or a
+//!   rollback it needs no repair, and queries never see uncommitted data.
+//! - S2: a backend's offset is never ahead of its data, so replaying the changelog from there gives the current state.
+//! - S3: one thread at a time writes to a backend (`directory`).
+//!
+//! Reading order: this file, `layout`, `backend`, `directory`, `view`.
+
+mod backend;
+mod directory;
+mod layout;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
+
+use fjall::Slice;
+
+pub(crate) use self::backend::{Backend, Checkpoint, Logged};
+pub(crate) use self::directory::{Lease, Role, StateDirectory};
+pub(crate) use self::layout::{Layout, TimedEntry, TimedKey, fetch};
+pub(crate) use self::view::Access;
+pub use self::view::{KeyValueStore, KeyValueView, LocalStore, SessionStore, SessionView, WindowStore, WindowView};
+use crate::codec::concat;
+use crate::task::Origin;
+use crate::{Error, ErrorKind, Headers, Result};
+
+/// The longest local key. fjall's limit is 65,535 bytes.
+pub(crate) const MAX_KEY_BYTES: usize = 65_000;
+/// What a cache entry takes besides its key and value, with the spare capacity of the collections that hold it.
+const ENTRY_OVERHEAD: usize = 2 * size_of::<(Slice, Entry)>();
+
+/// A stored value and the event time of its last update.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stamped {
+    pub(crate) timestamp: i64,
+    pub(crate) value: Slice,
+}
+
+/// Reads by local key.
+pub(crate) trait Read {
+    fn layout(&self) -> Layout;
+
+    /// The latest window start or session end.
+    fn max_time(&self) -> i64;
+
+    /// `None` also if the entry has expired.
+    fn get(&self, key: &[u8]) -> Result<Option<Stamped>>;
+
+    /// The first `limit` entries from `from` up to but excluding `to`. They may have expired.
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(Slice, Stamped)>>;
+}
+
+/// One task's view of a store: the backend plus the task's uncommitted writes.
+pub(crate) struct Store {
+    backend: Backend,
+    layout: Layout,
+    /// The backend's checkpoint, advanced by the uncommitted writes.
+    checkpoint: Checkpoint,
+    /// The uncommitted writes, and earlier ones that still serve reads.
+    cache: HashMap<Slice, Entry>,
+    /// The uncommitted keys, in the order of their first write.
+    dirty: Vec<Slice>,
+    /// The same keys in key order. Built by the first scan, so that stores that are never scanned do not pay for it.
+    sorted: OnceCell<BTreeSet<Slice>>,
+    bytes: usize,
+    writes: u64,
+}
+
+struct Entry {
+    value: Option<Slice>,
+    timestamp: i64,
+    dirty: bool,
+    /// The value of `Store::writes` at the last write.
+    order: u64,
+    deferred: Option<Deferred>,
+}
+
+/// A table update that is forwarded at the next commit, unless a later one replaces it.
+pub(crate) struct Deferred {
+    /// The value that downstream operators saw last.
+    pub(crate) old: Option<Slice>,
+    pub(crate) origin: Option<Origin>,
+    pub(crate) headers: Headers,
+}
+
+/// A write to a store.
+#[derive(Clone)]
+pub(crate) struct Write {
+    pub(crate) key: Slice,
+    /// `None` deletes the key.
+    pub(crate) value: Option<Slice>,
+    pub(crate) timestamp: i64,
+}
+
+/// Iterates over a range in growing pages. It holds no borrow between steps, so the store may be written meanwhile.
+pub(crate) struct Cursor {
+    from: Option<Slice>,
+    to: Option<Slice>,
+    page: std::vec::IntoIter<(Slice, Stamped)>,
+    page_size: usize,
+}
+
+impl Store {
+    pub(crate) fn new(backend: Backend) -> Self {
+        let (layout, checkpoint) = (backend.layout(), backend.checkpoint());
+        Self { backend, layout, checkpoint, cache: HashMap::new(), dirty: Vec::new(), sorted: OnceCell::new(), bytes: 0, writes: 0 }
+    }
+
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    /// An estimate of the cache's memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// The latest timestamp ever written, from which operators recover their stream time.
+    pub(crate) fn max_timestamp(&self) -> i64 {
+        self.checkpoint.max_timestamp
+    }
+
+    pub(crate) fn next_sequence(&mut self) -> i64 {
+        self.checkpoint.sequence = self.checkpoint.sequence.wrapping_add(1);
+        self.checkpoint.sequence.into()
+    }
+
+    /// Advances the time by which windows expire.
+    pub(crate) fn observe(&mut self, time: i64) {
+        self.checkpoint.max_time = self.checkpoint.max_time.max(time);
+    }
+
+    /// Returns false, and stores nothing, if the key is a window or session that has expired.
+    pub(crate) fn put(&mut self, write: Write) -> Result<bool> {
+        self.put_deferred(write, None)
+    }
+
+    /// Like `put`, and remembers `deferred` for [`take_deferred`](Self::take_deferred).
+    pub(crate) fn put_deferred(&mut self, Write { key, value, timestamp }: Write, deferred: Option<Deferred>) -> Result<bool> {
+        if key.len() > MAX_KEY_BYTES {
+            let message = format!("a key of store {} takes {} bytes, but the limit is {MAX_KEY_BYTES}", self.backend.name(), key.len());
+            return Err(Error::new(ErrorKind::Processing, message));
+        }
+        if self.layout != Layout::KeyValue {
+            self.observe(TimedKey::of(&key).time);
+            if self.layout.is_expired(&key, self.checkpoint.max_time) {
+                return Ok(false);
+            }
+        }
+        self.checkpoint.max_timestamp = self.checkpoint.max_timestamp.max(timestamp);
+        self.writes += 1;
+        let entry = self.cache.entry(key.clone()).or_insert_with(|| {
+            self.bytes += ENTRY_OVERHEAD + key.len();
+            Entry { value: None, timestamp, dirty: false, order: 0, deferred: None }
+        });
+        self.bytes -= entry.bytes();
+        (entry.value, entry.timestamp, entry.order) = (value, timestamp, self.writes);
+        match (&mut entry.deferred, deferred) {
+            (Some(first), Some(last)) => (first.origin, first.headers) = (last.origin, last.headers),
+            (first @ None, last) => *first = last,
+            (Some(_), None) => {}
+        }
+        self.bytes += entry.bytes();
+        if !std::mem::replace(&mut entry.dirty, true) {
+            if let Some(sorted) = self.sorted.get_mut() {
+                sorted.insert(key.clone());
+            }
+            self.dirty.push(key);
+        }
+        Ok(true)
+    }
+
+    /// The deferred updates, in the order of each key's last write.
+    pub(crate) fn take_deferred(&mut self) -> Vec<(Write, Deferred)> {
+        let mut updates = Vec::new();
+        for key in &self.dirty {
+            let entry = self.cache.get_mut(key).expect("a dirty key is cached");
+            self.bytes -= entry.bytes();
+            if let Some(deferred) = entry.deferred.take() {
+                updates.push((entry.order, Write { key: key.clone(), value: entry.value.clone(), timestamp: entry.timestamp }, deferred));
+            }
+            self.bytes += entry.bytes();
+        }
+        updates.sort_unstable_by_key(|update| update.0);
+        updates.into_iter().map(|(_, write, deferred)| (write, deferred)).collect()
+    }
+
+    /// The uncommitted writes that have not expired, with changelog keys.
+    pub(crate) fn changelog(&self) -> impl Iterator<Item = Write> {
+        self.dirty.iter().filter(|key| !self.layout.is_expired(key, self.checkpoint.max_time)).map(|key| {
+            let entry = &self.cache[key];
+            Write { key: self.layout.changelog_key(key), value: entry.value.clone(), timestamp: entry.timestamp }
+        })
+    }
+
+    /// Moves the uncommitted writes to the backend. `logged` is the changelog's partition and the offset after them.
+    pub(crate) fn commit(&mut self, logged: Option<(i32, i64)>) -> Result<()> {
+        if !self.is_dirty() {
+            return Ok(());
+        }
+        self.checkpoint.offsets.extend(logged);
+        self.sorted.take();
+        let take = |key: Slice| {
+            let entry = self.cache.get_mut(&key).expect("a dirty key is cached");
+            entry.dirty = false;
+            (key, entry.stamped())
+        };
+        self.backend.write(std::mem::take(&mut self.dirty).into_iter().map(take).collect(), self.checkpoint.clone())
+    }
+
+    /// Frees the cache, which must have been committed.
+    pub(crate) fn evict(&mut self) {
+        assert!(!self.is_dirty());
+        (self.cache, self.bytes) = (HashMap::new(), 0);
+    }
+}
+
+impl Read for Store {
+    fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    fn max_time(&self) -> i64 {
+        self.checkpoint.max_time
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Stamped>> {
+        if self.layout.is_expired(key, self.checkpoint.max_time) {
+            return Ok(None);
+        }
+        self.cache.get(key).map_or_else(|| self.backend.get(key), |entry| Ok(entry.stamped()))
+    }
+
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(Slice, Stamped)>> {
+        if to.is_some_and(|to| to <= from) {
+            return Ok(Vec::new());
+        }
+        let sorted = self.sorted.get_or_init(|| self.dirty.iter().cloned().collect());
+        let mut dirty = sorted.range::<[u8], _>((Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded))).peekable();
+        let live = |key: &Slice| self.cache[key].stamped().map(|stamped| (key.clone(), stamped));
+        let mut entries = Vec::new();
+        self.backend.visit(from, to, &mut |key, stamped| {
+            let mut overwritten = false;
+            while let Some(written) = dirty.next_if(|written| entries.len() < limit && **written <= key) {
+                overwritten = *written == key;
+                entries.extend(live(written));
+            }
+            if !overwritten && entries.len() < limit {
+                entries.push((key, stamped));
+            }
+            entries.len() < limit
+        })?;
+        entries.extend(dirty.filter_map(live).take(limit - entries.len()));
+        Ok(entries)
+    }
+}
+
+impl Entry {
+    fn stamped(&self) -> Option<Stamped> {
+        self.value.clone().map(|value| Stamped { timestamp: self.timestamp, value })
+    }
+
+    fn bytes(&self) -> usize {
+        let length = |value: &Option<Slice>| value.as_ref().map_or(0, |value| value.len());
+        length(&self.value) + self.deferred.as_ref().map_or(0, |deferred| length(&deferred.old) + deferred.headers.size())
+    }
+}
+
+impl Cursor {
+    const MAX_PAGE_SIZE: usize = 512;
+
+    pub(crate) fn new(from: Slice, to: Option<Slice>) -> Self {
+        Self { from: Some(from), to, page: Vec::new().into_iter(), page_size: 4 }
+    }
+
+    pub(crate) fn next(&mut self, store: Access<'_>) -> Result<Option<(Slice, Stamped)>> {
+        if self.page.len() == 0
+            && let Some(from) = self.from.take()
+        {
+            let page = store.scan(&from, self.to.as_deref(), self.page_size)?;
+            self.from = page.get(self.page_size - 1).map(|(last, _)| concat(&[last, &[0]]));
+            (self.page, self.page_size) = (page.into_iter(), Self::MAX_PAGE_SIZE.min(4 * self.page_size));
+        }
+        Ok(self.page.next())
+    }
+}

@@ -1,0 +1,163 @@
+//! Undecodable records, failing application code, and invalid topologies and settings.
+
+use milena_streams::{
+    ErrorHandler, ErrorKind, JoinWindows, Materialized, Record, SessionWindows, StreamsBuilder, StreamsConfig, TestDriver, Windows,
+};
+
+use crate::fixture::{ms, record, word_count};
+
+/// Parses text as numbers, panics on 13, and after a cached table panics on 14.
+fn fragile(handler: &ErrorHandler) -> TestDriver {
+    let builder = StreamsBuilder::new();
+    let numbers = builder.stream::<String, String>("in").try_map_values(|text| text.parse::<i64>());
+    let latest = numbers.peek(|_, number| assert!(*number != 13, "unlucky")).map_values(Some).to_table("latest");
+    latest.to_stream().peek(|_, number| assert!(*number != Some(14), "late")).to("out");
+    let config = StreamsConfig::new("test", "").on_deserialization_error(handler.clone()).on_processing_error(handler.clone());
+    TestDriver::with_config(&builder.build().unwrap(), config).unwrap()
+}
+
+type Raw = Record<String, Option<Vec<u8>>>;
+
+fn bad_records() -> [(Raw, ErrorKind, &'static str); 7] {
+    let text = |key: &str, value: &[u8], timestamp| record(key, Some(value.to_vec()), timestamp);
+    [
+        (text("a", b"\xff", 0), ErrorKind::Deserialization, "value: cannot decode"),
+        (record("a", None, 0), ErrorKind::Deserialization, "it is null"),
+        (text("a", b"1", i64::MAX), ErrorKind::Deserialization, "invalid timestamp"),
+        (text("a", b"one", 0), ErrorKind::Processing, "invalid digit"),
+        (text("a", b"13", 0), ErrorKind::Processing, "panic: unlucky"),
+        (text("a", b"14", 0), ErrorKind::Processing, "panic: late"),
+        (text(&"k".repeat(70_000), b"1", 0), ErrorKind::Processing, "the limit is 65000"),
+    ]
+}
+
+fn good(key: &str) -> Raw {
+    record(key, Some(b"1".to_vec()), 0)
+}
+
+#[test]
+fn failing_names_the_topic_partition_and_offset() {
+    for (bad, kind, reason) in bad_records() {
+        let error = fragile(&ErrorHandler::Fail).pipe_all("in", [good("before"), bad, good("after")]).unwrap_err();
+        assert_eq!((error.kind(), error.record().unwrap().1), (kind, 1), "{error}");
+        assert!(error.to_string().starts_with("topic in, partition 0, offset 1: ") && error.to_string().contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn skipping_keeps_the_other_records() {
+    for (bad, ..) in bad_records() {
+        let mut driver = fragile(&ErrorHandler::Skip);
+        driver.pipe_all("in", [good("before"), bad, good("after")]).unwrap();
+        assert_eq!(driver.read("out").unwrap(), [record("before", 1_i64, 0), record("after", 1, 0)]);
+        assert_eq!(driver.metrics().records_failed, 1);
+    }
+}
+
+#[test]
+fn dead_letters_carry_the_record_and_its_position() {
+    for (bad, kind, reason) in bad_records() {
+        let mut driver = fragile(&ErrorHandler::DeadLetter("rejects".into()));
+        driver.pipe_all("in", [good("before"), bad.clone(), good("after")]).unwrap();
+        let [letter] = driver.read::<String, Option<Vec<u8>>>("rejects").unwrap().try_into().unwrap();
+        let header = |name| str::from_utf8(letter.headers.get(&format!("__streams.errors.{name}")).unwrap()).unwrap();
+        assert_eq!([header("topic"), header("partition"), header("offset"), header("exception")], ["in", "0", "1", &format!("{kind:?}")]);
+        assert!(header("message").contains(reason));
+        // After a cache, the input record is gone, and the letter has the table's update.
+        let value = if reason == "panic: late" { Some(14_i64.to_be_bytes().to_vec()) } else { bad.value };
+        assert_eq!((&letter.key, &letter.value), (&bad.key, &value));
+        assert_eq!(driver.read::<String, i64>("out").unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn oversized_output_is_a_processing_error_whose_dead_letter_fits() {
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>("in").to("out");
+    let config = StreamsConfig::new("test", "").set("max.request.size", "2000").unwrap();
+    let mut driver =
+        TestDriver::with_config(&builder.build().unwrap(), config.on_processing_error(ErrorHandler::DeadLetter("rejects".into()))).unwrap();
+    driver.pipe("in", record("a", "x".repeat(2000), 0)).unwrap();
+    let [letter] = driver.read::<Option<String>, Option<String>>("rejects").unwrap().try_into().unwrap();
+    assert_eq!((letter.value, letter.headers.get("__streams.errors.offset")), (None, Some(&b"0"[..])));
+}
+
+#[test]
+fn garbage_in_internal_topics_and_global_tables_is_an_error_not_a_panic() {
+    let builder = StreamsBuilder::new();
+    let (left, right) = (builder.table::<i32, i32>("left", "left"), builder.table::<i32, i32>("right", "right"));
+    left.left_join_foreign(&right, |_, value| Some(*value), "join", |left, _| left).group_by(|key, value| (value, key)).count("count");
+    builder.global_table::<i32, i32>("global", "global");
+    let (mut driver, mut random) = (TestDriver::new(&builder.build().unwrap()).unwrap(), fastrand::Rng::with_seed(3));
+    for topic in ["test-join-subscription-registration-topic", "test-join-subscription-response-topic", "test-count-repartition", "global"]
+    {
+        let mut bytes = |limit| Vec::from_iter((0..random.usize(..limit)).map(|_| [0, 0, 0, 1, 4, 0xff][random.usize(..6)]));
+        let errors = Vec::from_iter((0..2000).filter_map(|_| driver.pipe(topic, Record::new(bytes(6), bytes(24), 0)).err()));
+        assert!(!errors.is_empty());
+        assert_eq!(
+            errors.iter().find(|error| error.to_string().contains("panic") || error.record().is_none()).map(ToString::to_string),
+            None
+        );
+    }
+}
+
+#[test]
+fn building_reports_every_problem() {
+    assert!(StreamsBuilder::new().build().unwrap_err().to_string().contains("reads no topic"));
+    let builder = StreamsBuilder::new();
+    let stream = builder.stream::<String, String>("in");
+    let grouped = stream.group_by_key();
+    builder.stream::<String, String>("in").repartition("none", Some(0)).to("no spaces");
+    grouped.count("twice");
+    grouped.count("twice");
+    grouped.count("../escape");
+    grouped.count(Materialized::new("plain").retention(ms(1)));
+    grouped.windowed_by(Windows::tumbling(ms(0))).count("empty");
+    grouped.windowed_by(Windows::hopping(ms(1 << 40), ms(1))).count("dense");
+    grouped.windowed_by(Windows::sliding(ms(10))).count(Materialized::new("short").retention(ms(19)));
+    grouped.sessions(SessionWindows::with_gap(ms(0))).count("gapless");
+    drop(stream.join(&stream, JoinWindows::within(ms(1)), Materialized::new("join").retention(ms(9)), |left, _| left));
+    builder.table::<milena_streams::Windowed<String>, i64>("windows", "windows").suppress_until_window_closes("buffer");
+    builder.add_key_value_store("unused");
+    let error = builder.build().unwrap_err();
+    let expected = [
+        "topic in is read twice",
+        "none needs at least 1 partition",
+        "invalid topic name \"no spaces\"",
+        "two stores are named twice",
+        "invalid store name \"../escape\"",
+        "plain has no windows",
+        "size must be at least 1 ms",
+        "advance (1 ms)",
+        "short needs a retention of at least 20 ms",
+        "gap must be at least 1 ms",
+        "join takes its retention from its windows",
+        "follows no windowed aggregation",
+        "no processor uses store unused",
+    ];
+    assert_eq!(expected.into_iter().find(|problem| !error.to_string().contains(problem)), None, "{error}");
+}
+
+#[test]
+fn invalid_settings_are_refused_and_unknown_ones_reported() {
+    let config = || StreamsConfig::new("app", "localhost:9092");
+    let invalid =
+        [("processing.guarantee", "exactly_once"), ("commit.interval.ms", "-1"), ("group.id", "g"), ("group.protocol", "streams")];
+    for (name, value) in invalid.into_iter().chain([("producer.acks", "1"), ("consumer.max.poll.records", "x")]) {
+        let error = config().set(name, value).unwrap_err();
+        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(name.trim_start_matches("consumer.")), "{error}");
+    }
+    let conflicts = [
+        StreamsConfig::new("../app", ""),
+        StreamsConfig::new("a".repeat(240), ""),
+        config().threads(0),
+        config().exactly_once().commit_interval(ms(10_000)),
+        config().exactly_once().set("isolation.level", "read_uncommitted").unwrap(),
+        config().on_processing_error(ErrorHandler::DeadLetter("in".into())),
+    ];
+    for conflict in conflicts {
+        assert_eq!(TestDriver::with_config(&word_count("in", "out"), conflict).unwrap_err().kind(), ErrorKind::Config);
+    }
+    let config = config().set("consumer.linger.ms", "1").unwrap().set("sasl.pasword", "secret").unwrap();
+    assert_eq!(config.warnings(), ["ignoring unknown property consumer.linger.ms", "ignoring unknown property sasl.pasword"]);
+}

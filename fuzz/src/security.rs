@@ -1,0 +1,49 @@
+//! The parsers of SASL messages, JAAS configurations and principal mapping rules.
+
+use milena_security::sasl::scram::{Challenge, ClientFirst, Hash};
+use milena_security::sasl::{oauthbearer, plain};
+use milena_security::tls::MappingRules;
+use milena_security::{ClientSecurity, jaas, read_file};
+
+/// Two messages, separated by a line feed. Every mechanism's server and the SCRAM client read them, and none of them authenticates.
+pub fn sasl(input: &[u8]) {
+    let mut messages = input.splitn(2, |byte| *byte == b'\n');
+    let (first, second) = (messages.next().unwrap_or_default(), messages.next().unwrap_or_default());
+    let entries = jaas::parse_entries("module required user_ann=secret;").expect("valid");
+    if let Ok(user) = plain::Users::new(&entries[0]).authenticate(first) {
+        assert!(user == "ann" && first.ends_with(b"\0ann\0secret"));
+    }
+    if let Ok(message) = oauthbearer::ClientFirst::parse(first) {
+        assert!(!message.token.expose().contains('\x01'));
+    }
+    if let Ok(message) = ClientFirst::parse(first) {
+        let challenge = Challenge::new(Hash::Sha256, message, b"salt", 4096, &[0; 24]);
+        assert!(challenge.verify(second, Some(&Hash::Sha256.keys(b"unknown to the fuzzer"))).is_err());
+        assert!(challenge.verify(second, None).is_err());
+    }
+    let options =
+        [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.username", "u"), ("sasl.password", "p")];
+    let credentials = ClientSecurity::load(&options.into_iter().collect(), &read_file).expect("valid").sasl.expect("a SASL protocol");
+    let mut client = credentials.start(0, &[0; 24], &read_file).expect("SCRAM needs no token");
+    if client.step(first).is_ok() {
+        assert!(client.step(second).is_err(), "a server that does not know the password is never accepted");
+    }
+}
+
+/// A JAAS file, or the value of `sasl.jaas.config`. What parses as entries parses the same inside a section.
+pub fn jaas(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let _ = jaas::parse_file(&text);
+    if let Ok(entries) = jaas::parse_entries(&text) {
+        assert_eq!(jaas::parse_file(&format!("Section {{ {text}\n}};")).expect("valid")["Section"], entries);
+    }
+}
+
+/// A subject and mapping rules, separated by a line feed. A final `DEFAULT` changes only what no rule matches.
+pub fn mapping_rules(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let (subject, rules) = text.split_once('\n').unwrap_or(("", &text));
+    if let (Ok(parsed), Ok(with_default)) = (rules.parse::<MappingRules>(), format!("{rules},DEFAULT").parse::<MappingRules>()) {
+        assert_eq!(with_default.apply(subject), parsed.apply(subject).or(Some(subject.to_owned())));
+    }
+}

@@ -1,0 +1,197 @@
+"""Exactly-once scenarios: Java programs use transactions while they and the brokers are killed.
+
+A read_committed librdkafka consumer checks the output as it appears. Each key's values must be consecutive numbers, so a lost,
+repeated or aborted record is found at once. At the end, the last stable offset must reach the high watermark.
+"""
+import itertools
+import signal
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import launch
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from fixture import new_cluster
+from support import TIMEOUT_SECONDS, Context, Failure, check
+from workload import SHORT_TIMEOUTS, Clients
+
+JAVA = ["setpriv", "--pdeathsig=KILL", "java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+PARTITIONS = 2
+COPIED_RECORDS = 1_000_000
+WORDS = [f"word{number}" for number in range(20)]
+LINES_PER_ROUND = 3000
+# What is killed in each round.
+VICTIMS = ("worker", "broker", "worker and broker", "all brokers", "worker", "broker", "worker and broker", "broker")
+# Recovery can take a JVM start, a session timeout and a transaction timeout.
+RECOVERY_SECONDS = 4 * TIMEOUT_SECONDS
+
+
+class Worker:
+    """A Java process that is started again whenever it fails."""
+
+    def __init__(self, command: list[str | Path], log: Path) -> None:
+        self.command, self.log = command, log
+        self.failures = 0
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen([*JAVA, *self.command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.log.parent)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def supervise(self) -> None:
+        if self.process.poll():
+            self.failures += 1
+            check(self.failures <= len(VICTIMS), f"a worker keeps failing; see {self.log}")
+            self.start()
+
+
+class Run:
+    """Three nodes, the two topics, the workers, and the consumer that checks the output."""
+
+    def __init__(self, context: Context, source: str, sink: str) -> None:
+        self.context, self.source, self.sink = context, source, sink
+        self.cluster = new_cluster(context)
+        self.cluster.options = {"transaction.state.log.num.partitions": "6"} | self.cluster.options
+        self.cluster.create_voters()
+        self.cluster.format_and_start()
+        self.clients = context.enter_context(Clients(self.cluster, SHORT_TIMEOUTS))
+        for topic in (source, sink):
+            self.clients.create_topic(topic, PARTITIONS, 3)
+        self.producer = Producer({**self.clients.options, "enable.idempotence": True, "queue.buffering.max.messages": 0})
+        self.workers: list[Worker] = []
+        # The last value of each key, and the last stable offset up to which each partition has been checked.
+        self.last: dict[bytes, int] = {}
+        self.checked = [0] * PARTITIONS
+        self.count = 0
+        self.clients.spawn(self.check_output)
+
+    def add_worker(self, *command: str | Path) -> None:
+        self.workers.append(Worker(list(command), self.context.directory / f"worker-{len(self.workers)}.log"))
+        self.context.callback(self.workers[-1].kill)
+
+    def write(self, records: Iterable[tuple[int, str | None, str]]) -> None:
+        """Sends each partition, key and value to the source topic. The final count reveals a record that is not delivered."""
+        for partition, key, value in records:
+            self.producer.produce(self.source, value, key, partition)
+        check(self.producer.flush(RECOVERY_SECONDS) == 0, "the input could not be written")
+
+    def reader(self, isolation: str) -> Consumer:
+        options = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "isolation.level": isolation}
+        return Consumer(self.clients.options | options | {"fetch.queue.backoff.ms": 10})
+
+    def check_output(self) -> None:
+        consumer = self.reader("read_committed")
+        consumer.assign([TopicPartition(self.sink, index, 0) for index in range(PARTITIONS)])
+        while not self.clients.stopping.is_set():
+            for message in consumer.consume(1000, 0.05):
+                if not (error := message.error()):
+                    key, value = message.key(), int(message.value())
+                    if value != (last := self.last.get(key, 0)) + 1:
+                        raise Failure(f"{key!r} went from {last} to {value} at offset {message.offset()}, partition {message.partition()}")
+                    self.last[key] = value
+                    self.count += 1
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    self.checked[message.partition()] = message.offset()
+        consumer.close()
+
+    def wait_for(self, what: str, condition: Callable[[], bool]) -> None:
+        def supervised() -> bool:
+            for worker in self.workers:
+                worker.supervise()
+            return condition()
+
+        self.clients.wait_for(lambda: f"{what}; checked {self.count} records, up to {self.checked}", supervised, RECOVERY_SECONDS)
+
+    def wait_for_output(self, count: int) -> None:
+        self.wait_for(f"{count} committed records", lambda: self.count >= count)
+
+    def kill(self, victims: str) -> None:
+        random, nodes = self.context.random, list(self.cluster.nodes.values())
+        running = [worker for worker in self.workers if worker.process.poll() is None]
+        workers = [random.choice(running or self.workers)] if "worker" in victims else []
+        nodes = nodes if victims == "all brokers" else [random.choice(nodes)] if "broker" in victims else []
+        self.cluster.note(f"killing {victims}: nodes {[node.id for node in nodes]}")
+        print(f"  killing {victims} after {self.count} records")
+        for process in (*workers, *nodes):
+            process.kill()
+        # Sometimes longer than a broker session, so that leaders and coordinators move.
+        time.sleep(random.uniform(0, 5) if nodes else 0)
+        for process in (*nodes, *workers):
+            process.start()
+
+    def heal(self) -> None:
+        """The workers are paused meanwhile, or they could finish before the next kill."""
+        for worker in self.workers:
+            worker.process.send_signal(signal.SIGSTOP)
+        self.cluster.wait_until_healthy()
+        for worker in self.workers:
+            worker.process.send_signal(signal.SIGCONT)
+
+    def verify(self, expected: dict[bytes, int]) -> int:
+        """Returns the number of offsets in the output that hold markers and aborted records."""
+        self.wait_for_output(sum(expected.values()))
+        self.cluster.wait_until_healthy()
+        consumer = self.reader("read_uncommitted")
+        ends = [consumer.get_watermark_offsets(TopicPartition(self.sink, index), TIMEOUT_SECONDS)[1] for index in range(PARTITIONS)]
+        consumer.close()
+        self.wait_for(f"the last stable offsets to reach {ends}", lambda: all(map(int.__ge__, self.checked, ends)))
+        check(self.last == expected, f"the output ends with {self.last}, expected {expected}")
+        hidden, failures = sum(ends) - self.count, sum(worker.failures for worker in self.workers)
+        print(f"  verified {self.count} records among {hidden} markers and aborted records; workers failed {failures} times")
+        return hidden
+
+
+def transactional_copier(context: Context) -> None:
+    """Kafka's TransactionalMessageCopier aborts about half of its transactions, and still copies every record once."""
+    run, each, size = Run(context, "originals", "copies"), COPIED_RECORDS // PARTITIONS, 500
+    run.write((index, f"partition{index}", str(number + 1)) for number in range(each) for index in range(PARTITIONS))
+    for index in range(PARTITIONS):
+        run.add_worker(
+            *("-cp", launch.java_class_path("kafka-tools"), "org.apache.kafka.tools.TransactionalMessageCopier"),
+            *("--broker-list", run.cluster.bootstrap, "--input-topic", run.source, "--input-partition", str(index)),
+            *("--output-topic", run.sink, "--consumer-group", "copiers", "--transactional-id", f"copier-{index}"),
+            *("--transaction-size", str(size), "--enable-random-aborts"),
+        )
+    for number, victims in enumerate(VICTIMS, 1):
+        run.wait_for_output(number * COPIED_RECORDS // (len(VICTIMS) + 4))
+        check(run.count < COPIED_RECORDS, f"the copiers finished before kill {number}")
+        run.kill(victims)
+        run.heal()
+    hidden = run.verify({f"partition{index}".encode(): each for index in range(PARTITIONS)})
+    check(hidden > 10 * COPIED_RECORDS // size, "the output has almost no aborted records, so they were not tested")
+
+
+def exactly_once_word_count(context: Context) -> None:
+    """Two instances of a Kafka Streams application with exactly_once_v2, a repartition topic and a changelog."""
+    class_path, source = launch.java_class_path("kafka-streams"), Path(__file__).with_name("ExactWordCount.java")
+    subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-cp", class_path, "-d", context.directory, source], check=True)
+    run, expected = Run(context, "lines", "counts"), Counter[bytes]()
+    for index in range(2):
+        # RocksDB unpacks its library there, and a killed JVM does not remove it.
+        temporary = f"-Djava.io.tmpdir={context.directory}"
+        run.add_worker(temporary, "-cp", f"{context.directory}:{class_path}", source.stem, run.cluster.bootstrap, f"state-{index}")
+    for victims in VICTIMS:
+        run.wait_for_output(before := expected.total())
+        lines = [context.random.choices(WORDS, k=5) for _ in range(LINES_PER_ROUND)]
+        expected.update(word.encode() for word in itertools.chain(*lines))
+        # The second half arrives just before the kill, so that transactions are open.
+        records = [(number % PARTITIONS, None, " ".join(line)) for number, line in enumerate(lines)]
+        run.write(records[: LINES_PER_ROUND // 2])
+        run.wait_for_output(before + 1)
+        run.write(records[LINES_PER_ROUND // 2 :])
+        time.sleep(context.random.uniform(0, 0.1))
+        run.kill(victims)
+        run.cluster.wait_until_healthy()
+    run.verify(dict(expected))
+
+
+SCENARIOS: dict[str, Callable[[Context], None]] = {
+    "transactional_copier": transactional_copier,
+    "exactly_once_word_count": exactly_once_word_count,
+}

@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus, Output, Stdio};
 
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 
-/// Another process of the running program. It is killed when this is dropped, or when the thread that spawned it ends.
+/// Another process of the running program. It is killed when this is dropped, or on Linux when the thread that spawned it ends.
 #[derive(Debug)]
 pub struct Child(std::process::Child);
 
@@ -22,7 +22,7 @@ impl Child {
         command.stdout(log.try_clone()?).stderr(log).process_group(0);
         let parent = getpid();
         let die_with_parent = move || {
-            set_parent_process_death_signal(Some(Signal::KILL))?;
+            crate::sys::die_with_parent()?;
             // The signal is not sent for a parent that ended before it was requested.
             if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
         };

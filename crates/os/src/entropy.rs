@@ -6,8 +6,6 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::rand::{GetRandomFlags, getrandom};
-
 /// Where random bytes come from. Cheap to clone; clones of a seeded source share one sequence.
 #[derive(Debug, Clone)]
 pub enum Entropy {
@@ -56,14 +54,7 @@ impl Entropy {
 }
 
 fn fill_from_kernel(bytes: &mut [u8]) {
-    let mut filled = 0;
-    while filled < bytes.len() {
-        match getrandom(&mut bytes[filled..], GetRandomFlags::empty()) {
-            Ok(count) => filled += count,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => panic!("getrandom(2) failed: {error}"),
-        }
-    }
+    getrandom::fill(bytes).expect("the kernel provides random bytes");
 }
 
 /// A sequence of numbers from a seed (SplitMix64). The arithmetic is pinned: a seed that found a fault must find it again next year.

@@ -8,40 +8,45 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::event::EventfdFlags;
 use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// Set by any thread, waited for by one task.
 #[derive(Debug)]
-pub struct Event(AsyncFd<OwnedFd>);
+pub struct Event {
+    reader: AsyncFd<OwnedFd>,
+    /// `None` for an eventfd, which is read and written through one descriptor.
+    writer: Option<OwnedFd>,
+}
 
 impl Event {
     /// Errors: the process has no descriptor left. Panics outside a runtime.
     pub fn new() -> io::Result<Self> {
-        let descriptor = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let (reader, writer) = crate::sys::event()?;
         // SAFETY: the descriptor is owned by what is registered, which hands it out unchanged and closes it when it is dropped.
-        Ok(Self(unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE)? }))
+        Ok(Self { reader: unsafe { AsyncFd::register_with_interest(reader, Interest::READABLE)? }, writer })
     }
 
     /// Lets the next `wait` return, or the one under way. Set twice before that, it is one event.
     pub fn set(&self) {
-        // It refuses only to count beyond 2^64, and then it is set.
-        let _ = rustix::io::write(self.0.get_ref(), &1_u64.to_ne_bytes());
+        // It fails only if the counter or the socket buffer is full, and then the event is already set.
+        let _ = rustix::io::write(self.descriptor(), &1_u64.to_ne_bytes());
     }
 
     /// For who tells the kernel to set it.
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
-        self.0.get_ref().as_fd()
+        self.writer.as_ref().unwrap_or(self.reader.get_ref()).as_fd()
     }
 
     /// Returns once it was set since the last return.
     pub async fn wait(&self) -> io::Result<()> {
         loop {
-            let mut ready = self.0.readable().await?;
-            match rustix::io::read(self.0.get_ref(), &mut [0_u8; 8]) {
+            let mut ready = self.reader.readable().await?;
+            match rustix::io::read(self.reader.get_ref(), &mut [0_u8; 8]) {
                 Ok(_) => {
+                    // A socket holds one message for each `set`.
+                    while self.writer.is_some() && rustix::io::read(self.reader.get_ref(), &mut [0_u8; 256]).is_ok_and(|read| read > 0) {}
                     // It is read empty, so whoever sets it from here on makes it ready anew, which a later event is: only the one that was waited
                     // for is forgotten, and the next wait is spared a read in vain.
                     ready.clear_ready();

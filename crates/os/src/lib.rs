@@ -16,6 +16,7 @@ pub mod event;
 pub mod memory;
 pub mod net;
 pub mod process;
+mod sys;
 pub mod thread;
 
 use std::sync::Arc;

@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustix::mm::{Advice, MlockFlags, madvise, mlock_with};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::sys;
 use crate::thread::spawn_named;
 
 /// A process that has what we wanted.
@@ -52,10 +52,7 @@ pub fn non_utf8_variables() -> impl Iterator<Item = String> {
 ///
 /// mimalloc's `no_thp` feature only stops requesting them, which has no effect where the host setting is `always`.
 pub fn disable_transparent_huge_pages() -> io::Result<()> {
-    let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
-    // SAFETY: this operation takes only integers and does not change the contents of memory.
-    let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    sys::disable_transparent_huge_pages()
 }
 
 /// Ends the process with `code`, as it stands.
@@ -109,7 +106,7 @@ pub fn keep_code_in_use() -> io::Result<(u64, u64)> {
     for code in mapped.iter().filter(|part| part.code) {
         // SAFETY: the kernel has just named the range as code of a file that is mapped privately and not writable: no page of it differs from
         // the file, from which it is mapped again when it is touched.
-        unsafe { madvise(code.address(), code.length, Advice::LinuxDontNeed) }?;
+        unsafe { sys::release_mapped_pages(code.address(), code.length) }?;
     }
     let limit = getrlimit(Resource::Memlock).maximum;
     setrlimit(Resource::Memlock, Rlimit { current: limit, maximum: limit })?;
@@ -123,7 +120,7 @@ pub fn keep_code_in_use() -> io::Result<(u64, u64)> {
         let whole_or_rest = [part.length, part.length.min(limit.saturating_sub(kept))];
         let keep = |length: &usize| {
             // SAFETY: it changes nothing but which pages stay, of a range that is mapped, as above.
-            unsafe { mlock_with(part.address(), *length, MlockFlags::ONFAULT) }.is_ok()
+            unsafe { sys::lock_on_use(part.address(), *length) }
         };
         kept += whole_or_rest.into_iter().find(keep).unwrap_or(0);
     }
@@ -134,9 +131,10 @@ pub fn keep_code_in_use() -> io::Result<(u64, u64)> {
 pub fn raise_open_files_limit() -> io::Result<(u64, u64)> {
     let found = getrlimit(Resource::Nofile);
     let before = found.current.unwrap_or(u64::MAX);
-    let after = found.maximum.unwrap_or(u64::MAX);
+    // macOS reports no maximum, but may reject more than its OPEN_MAX. Linux always has one.
+    let after = found.maximum.unwrap_or(10_240);
     if after > before {
-        setrlimit(Resource::Nofile, Rlimit { current: found.maximum, maximum: found.maximum })?;
+        setrlimit(Resource::Nofile, Rlimit { current: Some(after), maximum: found.maximum })?;
     }
     Ok((before, after.max(before)))
 }

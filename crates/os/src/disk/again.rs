@@ -12,12 +12,13 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, fstatfs, major, minor};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 use super::AlignedBuffer;
 use super::file_system::EXT4;
-use super::real::{cachestat, hear_of_failures, read_at};
+use super::real::{hear_of_failures, read_at};
+use crate::sys::{self, cachestat};
 
 /// Bytes that are written again at once, through the page cache.
 const AT_ONCE: u64 = 256 << 10;
@@ -56,11 +57,10 @@ pub(super) fn write_again(file: &File, position: u64, len: u64) -> io::Result<()
 
 /// Whether the file lies on an ext4 on which a write may have failed since it was mounted: it counts its warnings, and gives one then.
 fn may_have_failed(file: &File, device: u64) -> bool {
-    if !fstatfs(file).is_ok_and(|found| found.f_type.cast_unsigned() == EXT4) {
+    if !sys::file_system_kind(file).is_ok_and(|kind| kind == EXT4) {
         return false;
     }
-    let place = std::fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
-    let name = place.as_deref().ok().and_then(Path::file_name).unwrap_or_default();
+    let name = sys::device_name(device).unwrap_or_default();
     // Where it cannot be read (Linux before 5.9, no sysfs) nobody knows.
     std::fs::read_to_string(Path::new("/sys/fs/ext4").join(name).join("warning_count")).map_or(true, |warnings| warnings.trim() != "0")
 }
@@ -72,7 +72,7 @@ fn write_past_cache(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> 
     whole.extend_from_slice(bytes);
     whole.pad();
     let flags = fcntl_getfl(file)?;
-    let written = fcntl_setfl(file, flags | OFlags::DIRECT).map_err(io::Error::from).and_then(|()| {
+    let written = fcntl_setfl(file, flags | sys::DIRECT.unwrap_or(OFlags::empty())).map_err(io::Error::from).and_then(|()| {
         let written = file.write_all_at(&whole, position);
         fcntl_setfl(file, flags)?;
         written
@@ -106,7 +106,8 @@ fn is_resident(file: &File, position: u64, len: u64) -> io::Result<bool> {
     // SAFETY: a mapping of its own, at a place that the kernel chooses, and nobody reads from it.
     let start = unsafe { mmap(std::ptr::null_mut(), length, ProtFlags::READ, MapFlags::SHARED, file, position) }?;
     // SAFETY: the range is the mapping, and `pages` has a byte for each of its pages.
-    let told = if unsafe { libc::mincore(start, length, pages.as_mut_ptr()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+    let told =
+        if unsafe { libc::mincore(start, length, pages.as_mut_ptr().cast()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     // SAFETY: it was mapped above with this length, and is not used any more.
     unsafe { munmap(start, length) }?;
     told.map(|()| pages.iter().any(|page| page & 1 == 1))
@@ -114,8 +115,6 @@ fn is_resident(file: &File, position: u64, len: u64) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use rustix::fs::{Advice, fadvise};
-
     use super::*;
 
     fn content(length: u32) -> Vec<u8> {
@@ -171,7 +170,7 @@ mod tests {
         file.write_all_at(&content(1 << 20), 0).unwrap();
         file.sync_all().unwrap();
         assert!(is_in_memory(&file, 0, 1 << 20) && is_resident(&file, 0, 1 << 20).unwrap());
-        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        sys::advise(&file, 0, 0, sys::Usage::Never);
         // Where temporary files are kept in memory, they stay.
         assert_eq!(is_resident(&file, 0, 1 << 20).unwrap(), is_in_memory(&file, 0, 1 << 20));
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;
 
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
 /// What direct writes are aligned to, in memory and in the file.
 pub const ALIGN: usize = 4096;
@@ -149,7 +149,7 @@ fn map_huge(capacity: usize) -> io::Result<*mut u8> {
         }
         munmap(start.byte_add(capacity), HUGE - before)?;
         // Without them it works as well.
-        let _ = madvise(start, capacity, Advice::LinuxHugepage);
+        crate::sys::prefer_huge_pages(start, capacity);
         Ok(start.cast())
     }
 }

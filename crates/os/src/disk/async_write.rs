@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::AlignedBuffer;
 use super::durable::DurableFile;
 use crate::event::Event;
+use crate::sys;
 
 /// As `struct iocb` of the kernel's `aio_abi.h`, on a little-endian machine.
 #[repr(C)]
@@ -69,12 +70,7 @@ impl AsyncWriter {
         if cfg!(target_endian = "big") {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let mut context: libc::c_ulong = 0;
-        // SAFETY: the kernel writes one `aio_context_t`, which is an unsigned long, to a live one that is 0 as it has to be.
-        match unsafe { libc::syscall(libc::SYS_io_setup, 1, &raw mut context) } {
-            0 => Ok(Self { context, ended, under_way: None }),
-            _ => Err(io::Error::last_os_error()),
-        }
+        Ok(Self { context: sys::aio_setup()?, ended, under_way: None })
     }
 
     /// Begins to write `bytes` at `position`, both multiples of [`super::ALIGN`]; they are on stable storage when it has ended.
@@ -100,15 +96,14 @@ impl AsyncWriter {
             event,
             ..Order::default()
         };
-        let orders = [&raw mut order];
         // SAFETY: one live order of the kernel's own layout, which it has copied when the call returns; it keeps the file open by itself. The memory
         // that it reads from belongs to `under_way` from here on, where nobody changes or frees it until the write has ended.
-        match unsafe { libc::syscall(libc::SYS_io_submit, self.context, 1, orders.as_ptr()) } {
-            1 => {
+        match unsafe { sys::aio_submit(self.context, (&raw mut order).cast()) } {
+            Ok(()) => {
                 self.under_way = Some(bytes);
                 Ok(())
             }
-            _ => Err(NotBegun { bytes, error: io::Error::last_os_error() }),
+            Err(error) => Err(NotBegun { bytes, error }),
         }
     }
 
@@ -116,10 +111,9 @@ impl AsyncWriter {
     pub fn ended(&mut self) -> Option<(AlignedBuffer, io::Result<usize>)> {
         self.under_way.as_ref()?;
         let mut ended = Ended::default();
-        let at_once = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: the kernel writes at most one event to a live one of its own layout, and reads a live timespec.
-        let count = unsafe { libc::syscall(libc::SYS_io_getevents, self.context, 0, 1, &raw mut ended, &raw const at_once) };
-        let bytes = self.under_way.take_if(|_| count == 1)?;
+        // SAFETY: the kernel writes at most one event to a live one of its own layout.
+        let has_ended = unsafe { sys::aio_poll(self.context, (&raw mut ended).cast()) };
+        let bytes = self.under_way.take_if(|_| has_ended)?;
         let result = usize::try_from(ended.result)
             .map_err(|_| io::Error::from_raw_os_error(i32::try_from(ended.result.saturating_neg()).unwrap_or(libc::EIO)));
         Some((bytes, result))
@@ -133,7 +127,6 @@ impl Drop for AsyncWriter {
             std::mem::forget(bytes);
             return;
         }
-        // SAFETY: the context came from `io_setup` and is not used after this; nothing is under way in it.
-        let _ = unsafe { libc::syscall(libc::SYS_io_destroy, self.context) };
+        sys::aio_destroy(self.context);
     }
 }

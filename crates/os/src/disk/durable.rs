@@ -8,6 +8,7 @@ use rustix::fs::OFlags;
 
 use super::file_system::{EXT4, XFS};
 use super::{AlignedBuffer, Disk, File, OpenOptions};
+use crate::sys;
 
 /// How durable writes are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,10 +35,10 @@ pub struct DurableFile {
 impl Disk {
     /// Opens an existing file for durable writes.
     pub fn open_durable(&self, path: &Path) -> io::Result<DurableFile> {
-        if let Self::Real = self {
-            match rustix::fs::open(path, OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC, rustix::fs::Mode::empty()) {
+        if let (Self::Real, Some(direct)) = (self, sys::DIRECT) {
+            match rustix::fs::open(path, OFlags::RDWR | direct | OFlags::DSYNC | OFlags::CLOEXEC, rustix::fs::Mode::empty()) {
                 Ok(descriptor) => {
-                    let kind = rustix::fs::fstatfs(&descriptor).map(|found| found.f_type.cast_unsigned());
+                    let kind = sys::file_system_kind(&descriptor);
                     let hands_on = kind.is_ok_and(|kind| HAND_ON_AT_ONCE.contains(&kind));
                     return Ok(DurableFile { file: File::Real(descriptor.into()), durably: Durably::Direct, hands_on });
                 }
@@ -70,9 +71,9 @@ impl DurableFile {
         match self.file.write_all_at(position, bytes) {
             // Some file systems open for direct writing and refuse the first one.
             Err(error) if self.durably == Durably::Direct && error.raw_os_error() == Some(libc::EINVAL) => {
-                if let File::Real(file) = &self.file {
+                if let (File::Real(file), Some(direct)) = (&self.file, sys::DIRECT) {
                     let flags = rustix::fs::fcntl_getfl(file)?;
-                    rustix::fs::fcntl_setfl(file, flags.difference(OFlags::DIRECT))?;
+                    rustix::fs::fcntl_setfl(file, flags.difference(direct))?;
                 }
                 self.durably = Durably::Synced;
                 self.write(position, bytes)

@@ -5,9 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{fstatfs, syncfs};
-
 use super::sim::SimDisk;
+use crate::sys;
 
 /// A file system, for as long as its sync can be relied upon.
 ///
@@ -43,8 +42,8 @@ impl FileSystem {
     /// `None`: its sync is not to be relied upon; sync each file.
     pub(super) fn open(directory: &Path) -> io::Result<Option<Self>> {
         let file = File::open(directory)?;
-        let kind = fstatfs(&file)?.f_type;
-        let reliable = kernel().is_some_and(|kernel| syncfs_is_reliable(kind.cast_unsigned(), kernel));
+        let kind = sys::file_system_kind(&file)?;
+        let reliable = kernel().is_some_and(|kernel| syncfs_is_reliable(kind, kernel));
         Ok(reliable.then_some(Self::of(Place::Real(file))))
     }
 
@@ -66,7 +65,7 @@ impl FileSystem {
             return Err(io::Error::other("an earlier sync of the file system has failed"));
         }
         let synced = match &self.place {
-            Place::Real(file) => syncfs(file).map_err(io::Error::from),
+            Place::Real(file) => sys::sync_file_system(file),
             Place::Sim(disk) => disk.sync_all(),
         };
         *in_doubt = synced.is_err();

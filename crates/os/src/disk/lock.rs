@@ -94,7 +94,7 @@ pub(super) fn lock(disk: &Disk, directory: &Path) -> Result<DirLock, LockError> 
         },
         (Disk::Real, File::Real(file)) => {
             let until = Instant::now() + PATIENCE;
-            let kind = rustix::fs::fstatfs(&file).map_err(|error| failed(error.into()))?.f_type.cast_unsigned();
+            let kind = crate::sys::file_system_kind(&file).map_err(failed)?;
             while !taken(&file, kind).map_err(failed)? {
                 let holder = file.metadata().ok().and_then(|metadata| holder_of(metadata.ino()));
                 let is_ours = holder.as_ref().is_some_and(|holder| holder.process == std::process::id());
@@ -114,10 +114,11 @@ pub(super) fn lock(disk: &Disk, directory: &Path) -> Result<DirLock, LockError> 
 ///
 /// On NFS `flock` alone, for there it is both: Linux has the server lock the whole file as a record. The server would refuse the second lock on
 /// account of the first; and the record lock alone would not exclude a second broker inside this process.
+/// On macOS and the BSDs the two kinds of lock also exclude each other.
 fn taken(file: &std::fs::File, file_system: u64) -> io::Result<bool> {
     let flock = || rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive);
     let record_lock = || rustix::fs::fcntl_lock(file, FlockOperation::NonBlockingLockExclusive);
-    let locked = if file_system == NFS { flock() } else { flock().and_then(|()| record_lock()) };
+    let locked = if file_system == NFS || !cfg!(target_os = "linux") { flock() } else { flock().and_then(|()| record_lock()) };
     match locked {
         Ok(()) => Ok(true),
         Err(Errno::WOULDBLOCK | Errno::ACCESS) => Ok(false),

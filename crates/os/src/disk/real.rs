@@ -1,17 +1,16 @@
 //! The machine's file system, by positional system calls.
 
 use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{Advice, FallocateFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
 use super::file_system::EXT4;
 use super::{Metadata, OpenOptions};
+use crate::sys::{self, Usage, cachestat};
 use crate::thread::give_way;
 
 pub(super) fn open(path: &Path, options: OpenOptions) -> io::Result<File> {
@@ -41,7 +40,7 @@ pub(super) fn metadata(path: &Path) -> io::Result<Metadata> {
 }
 
 pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    match rustix::fs::renameat_with(rustix::fs::CWD, one, rustix::fs::CWD, other, rustix::fs::RenameFlags::EXCHANGE) {
+    match sys::exchange(one, other) {
         Err(Errno::INVAL | Errno::NOSYS | Errno::PERM | Errno::OPNOTSUPP) => Err(io::ErrorKind::Unsupported.into()),
         result => Ok(result?),
     }
@@ -58,8 +57,7 @@ pub(super) fn read_at(file: &File, position: u64, bytes: &mut [u8]) -> io::Resul
 }
 
 pub(super) fn read_warm_at(file: &File, position: u64, bytes: &mut [u8]) -> io::Result<Option<usize>> {
-    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], position, ReadWriteFlags::NOWAIT);
-    match read {
+    match sys::read_cached(file, position, bytes) {
         // Linux 5.9 and 5.10 say so of what is not in memory, too (readv(2), BUGS): only the length tells that the file ends here.
         Ok(0) if !bytes.is_empty() && position < file.metadata()?.len() => Ok(None),
         Ok(read) => Ok(Some(read)),
@@ -96,7 +94,7 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
     if len == 0 {
         return Ok(());
     }
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len) {
+    match sys::allocate(file, len) {
         Ok(()) => Ok(()),
         // Some file systems cannot; the length at least is as promised, and a full disk is met by the write.
         Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => {
@@ -110,7 +108,7 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
 }
 
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len) {
+    match sys::reserve(file, len) {
         Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -120,13 +118,13 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
 const SHARES: u64 = 1024;
 
 pub(super) fn reserve_ahead(file: &File, len: u64) {
-    let Ok(found) = rustix::fs::fstatfs(file) else { return };
     // ext4 looks for room with each write to a file that grows. XFS takes space ahead by itself, and where nothing is written in place (btrfs) it would
     // not help.
-    if found.f_type.cast_unsigned() != EXT4 {
+    if !sys::file_system_kind(file).is_ok_and(|kind| kind == EXT4) {
         return;
     }
-    let free = found.f_bavail.saturating_mul(found.f_bsize.cast_unsigned());
+    let Ok(found) = rustix::fs::fstatvfs(file) else { return };
+    let free = found.f_bavail.saturating_mul(found.f_frsize);
     if file.metadata().is_ok_and(|metadata| len.saturating_sub(metadata.len()) <= free / SHARES) {
         // A disk that is full or fails is met by the write.
         let _ = reserve(file, len);
@@ -152,55 +150,20 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
 }
 
 pub(super) fn write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
-    sync_range(file, position, len, libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER)
+    sync_range(file, position, len, true)
 }
 
 /// Has the kernel tell of write-backs that failed before, so that no later sync does. Writes nothing.
 pub(super) fn hear_of_failures(file: &File) {
     // The first page stands for all: errors are told of a file, and nobody is to wait for the others.
-    let _ = sync_range(file, 0, 1, libc::SYNC_FILE_RANGE_WAIT_BEFORE);
+    let _ = sync_range(file, 0, 1, false);
 }
 
 /// Errors: the disk's. Where the kernel has no such call, or lets nobody use it, nothing happens.
-fn sync_range(file: &File, position: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
+fn sync_range(file: &File, position: u64, len: u64, write: bool) -> io::Result<()> {
     let (Ok(position), Ok(len)) = (i64::try_from(position), i64::try_from(len)) else { return Ok(()) };
-    // SAFETY: no memory is handed over, and the descriptor is open for as long as `file` is borrowed.
-    if unsafe { libc::sync_file_range(std::os::fd::AsRawFd::as_raw_fd(file), position, len, flags) } == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
+    let Err(error) = sys::sync_range(file, position, len, write) else { return Ok(()) };
     if matches!(error.raw_os_error(), Some(libc::EIO | libc::ENOSPC | libc::EDQUOT)) { Err(error) } else { Ok(()) }
-}
-
-/// As `struct cachestat_range` and `struct cachestat` of the kernel's `mman.h`.
-#[repr(C)]
-struct CachestatRange {
-    offset: u64,
-    len: u64,
-}
-
-#[repr(C)]
-#[derive(Default)]
-pub(super) struct Cachestat {
-    pub(super) cached: u64,
-    pub(super) dirty: u64,
-    writeback: u64,
-    evicted: u64,
-    recently_evicted: u64,
-}
-
-/// Number of `cachestat` (Linux 6.5), the same on every architecture.
-const SYS_CACHESTAT: libc::c_long = 451;
-
-/// What the page cache has of a range; `None`: the kernel cannot tell.
-pub(super) fn cachestat(file: &File, position: u64, len: u64) -> Option<Cachestat> {
-    let range = CachestatRange { offset: position, len };
-    let mut found = Cachestat::default();
-    let descriptor = std::os::fd::AsRawFd::as_raw_fd(file);
-    // SAFETY: both pointers are to live values of the kernel's own layout (repr(C), five and two u64), the descriptor is open
-    // for as long as `file` is borrowed, and the call writes to `found` alone. An older kernel answers ENOSYS and writes nothing.
-    let result = unsafe { libc::syscall(SYS_CACHESTAT, descriptor, &raw const range, &raw mut found, 0) };
-    (result == 0).then_some(found)
 }
 
 /// One byte of every 256 KiB tells that almost always, and costs little beside sending them. The count of `cachestat` would not do: a page that is
@@ -227,7 +190,7 @@ pub(super) fn release_pages(path: &Path) {
     for piece in 0..len.div_ceil(RELEASED_AT_ONCE) {
         let position = piece * RELEASED_AT_ONCE;
         if cachestat(&file, position, RELEASED_AT_ONCE).is_none_or(|found| found.dirty == 0) {
-            let _ = rustix::fs::fadvise(&file, position, NonZeroU64::new(RELEASED_AT_ONCE), Advice::DontNeed);
+            sys::advise(&file, position, RELEASED_AT_ONCE, Usage::Never);
             give_way();
         }
     }
@@ -250,13 +213,13 @@ const WILL_NEED_STEP: u64 = 128 << 10;
 /// Advice that the kernel rejects is not an error: only the reads can report a disk failure.
 pub(super) fn read_ahead(file: &File, position: u64, len: u64) -> io::Result<()> {
     // Else the kernel reads ahead by itself, megabytes at once, in the name of whoever reads or sends the page before: that took him milliseconds.
-    let _ = rustix::fs::fadvise(file, 0, None, Advice::Random);
+    sys::advise(file, 0, 0, Usage::Random);
     // WILLNEED only starts the reading; one byte of each piece then waits for it, without copying the rest.
     let end = position.saturating_add(len.max(ASKED_FOR)).min(file.metadata()?.len());
     // Steps start on page boundaries; an unaligned one would span one page more than the kernel accepts.
     let start = position - position % rustix::param::page_size() as u64;
     for step in (start..end).step_by(WILL_NEED_STEP as usize) {
-        let _ = rustix::fs::fadvise(file, step, NonZeroU64::new(WILL_NEED_STEP.min(end - step)), Advice::WillNeed);
+        sys::advise(file, step, WILL_NEED_STEP.min(end - step), Usage::Soon);
     }
     for at in last_bytes(position, position.saturating_add(len), 64 << 10) {
         if read_at(file, at, &mut [0])? == 0 {
@@ -298,7 +261,7 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         file.write_all_at(&[7; 300_000], 0).unwrap();
         file.sync_all().unwrap();
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        sys::advise(&file, 0, 0, Usage::Never);
         let mut bytes = [0; 100];
         // It begins to read what is cold: a quick disk may be done by then, and where temporary files are kept in memory nothing is cold.
         let read = read_warm_at(&file, 200_000, &mut bytes).unwrap();
@@ -314,7 +277,7 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         file.write_all_at(&vec![7; LEN as usize], 0).unwrap();
         file.sync_all().unwrap();
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+        sys::advise(&file, 0, 0, Usage::Never);
         read_ahead(&file, 100, LEN).unwrap();
         let page = rustix::param::page_size() as u64;
         let probed = || last_bytes(0, LEN, page).filter(|at| is_warm(&file, *at, 1)).count() as u64;

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use rustix::net::{RecvFlags, SendFlags, Shutdown};
+use rustix::net::{RecvFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::ListenOptions;
+use crate::sys;
 
 /// Every address of this machine; a kernel without IPv6 has no sockets of it.
 pub(super) fn everywhere() -> IpAddr {
@@ -57,16 +58,13 @@ pub(super) fn try_read(stream: &TcpStream, bytes: &mut [u8]) -> io::Result<usize
 
 /// One `send(2)` with `MSG_MORE` if the socket is writable.
 pub(super) fn try_write_more(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
-    stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(stream, bytes, SendFlags::MORE | SendFlags::NOSIGNAL)?))
+    stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(stream, bytes, sys::SEND_MORE)?))
 }
 
 /// One `sendfile(2)` if the socket is writable.
 pub(super) fn try_send_file(stream: &TcpStream, file: &std::fs::File, position: u64, len: u64) -> io::Result<usize> {
     let count = usize::try_from(len).unwrap_or(usize::MAX);
-    stream.try_io(Interest::WRITABLE, || {
-        let mut offset = position;
-        Ok(rustix::fs::sendfile(stream, file, Some(&mut offset), count)?)
-    })
+    stream.try_io(Interest::WRITABLE, || sys::send_file(stream, file, position, count))
 }
 
 pub(super) fn shutdown(stream: &TcpStream) -> io::Result<()> {

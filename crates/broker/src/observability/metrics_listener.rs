@@ -1,20 +1,28 @@
 //! Serves `/metrics` and `/health` over HTTP/1.1, on a listener of their own.
 //!
-//! A few lines of HTTP instead of a server library: two pages, GET and HEAD, one request a connection.
+//! It answers GET and HEAD, one request per connection.
 //! Not here: what is measured (`metrics`); the console, which has a web server of its own.
 //!
 //! Limits: [`MAX_CONNECTIONS`] at one time, [`MAX_HEAD`] bytes of request, [`DEADLINE`] for the whole exchange. Who exceeds one is cut off.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Response, StatusCode};
 use milena_config::HostPort;
 use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener, Stream};
 use tokio::task::JoinSet;
+
+use super::http_stream::HttpStream;
 
 const MAX_CONNECTIONS: usize = 16;
 const MAX_HEAD: usize = 8 << 10;
@@ -102,7 +110,7 @@ pub async fn serve(os: Os, listener: Listener, exposed: Arc<Exposed>) {
                     let deadline = os.clock.now().1 + DEADLINE;
                     tokio::select! {
                         biased;
-                        result = exchange(&stream, &exposed) => if let Err(error) = result {
+                        result = exchange(stream, &exposed) => if let Err(error) = result {
                             tracing::debug!(%peer, %error, "metrics_request_failed");
                         },
                         () = os.clock.sleep_until(deadline) => tracing::debug!(%peer, "metrics_request_timed_out"),
@@ -119,78 +127,42 @@ pub async fn serve(os: Os, listener: Listener, exposed: Arc<Exposed>) {
     }
 }
 
-/// One request, one answer, the end.
-async fn exchange(stream: &Stream, exposed: &Exposed) -> io::Result<()> {
-    let Some(head) = read_head(stream).await? else { return Ok(()) };
-    let answer = answer(&head, exposed).await;
-    stream.write_all(&answer).await?;
-    stream.shutdown()
+/// Serves one request and closes the connection.
+async fn exchange(stream: Stream, exposed: &Exposed) -> hyper::Result<()> {
+    let service = service_fn(|request| async move { Ok::<_, Infallible>(answer(request.into_parts().0, exposed).await) });
+    let mut server = http1::Builder::new();
+    server.keep_alive(false).half_close(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
+    // The Date header would read the clock outside `Os`.
+    server.auto_date_header(false).title_case_headers(true);
+    server.serve_connection(HttpStream(stream), service).await
 }
 
-/// The bytes up to the empty line; `None` if the peer left first or sends too much.
-async fn read_head(stream: &Stream) -> io::Result<Option<Vec<u8>>> {
-    let mut head = Vec::with_capacity(1024);
-    let mut piece = [0; 1024];
-    loop {
-        let read = stream.read(&mut piece).await?;
-        head.extend_from_slice(piece.get(..read).unwrap_or_default());
-        if head.windows(4).any(|end| end == b"\r\n\r\n") {
-            return Ok(Some(head));
-        }
-        if read == 0 || head.len() > MAX_HEAD {
-            return Ok(None);
-        }
-    }
-}
-
-async fn answer(head: &[u8], exposed: &Exposed) -> Vec<u8> {
-    let text = String::from_utf8_lossy(head);
-    let mut words = text.lines().next().unwrap_or_default().split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let path = target.split(['?', '#']).next().unwrap_or_default();
-    let (status, kind, body) = match (method, path) {
-        ("GET" | "HEAD", "/metrics") => match exposed.metrics().await {
-            Some(text) => ("200 OK", "text/plain; version=0.0.4; charset=utf-8", text),
-            None => ("503 Service Unavailable", "text/plain", "The metrics could not be made.\n".to_owned()),
+async fn answer(request: Parts, exposed: &Exposed) -> Response<String> {
+    let (status, kind, body) = match (&request.method, request.uri.path()) {
+        (&Method::GET | &Method::HEAD, "/metrics") => match exposed.metrics().await {
+            Some(text) => (StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
+            None => (StatusCode::SERVICE_UNAVAILABLE, "text/plain", "The metrics could not be made.\n".to_owned()),
         },
-        ("GET" | "HEAD", "/health") => health(&exposed.health()),
-        ("GET" | "HEAD", _) => ("404 Not Found", "text/plain", "Here are /metrics and /health.\n".to_owned()),
-        _ => ("405 Method Not Allowed", "text/plain", "Only GET and HEAD.\n".to_owned()),
+        (&Method::GET | &Method::HEAD, "/health") => health(&exposed.health()),
+        (&Method::GET | &Method::HEAD, _) => (StatusCode::NOT_FOUND, "text/plain", "Here are /metrics and /health.\n".to_owned()),
+        _ => (StatusCode::METHOD_NOT_ALLOWED, "text/plain", "Only GET and HEAD.\n".to_owned()),
     };
-    let length = body.len();
-    let mut answer =
-        format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n").into_bytes();
-    if method != "HEAD" {
-        answer.extend_from_slice(body.as_bytes());
-    }
-    answer
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
 }
 
-fn health(health: &Health) -> (&'static str, &'static str, String) {
-    let (status, word) = match health {
-        Health::Serving => ("200 OK", "serving"),
-        Health::Starting => ("503 Service Unavailable", "starting"),
-        Health::Stopping => ("503 Service Unavailable", "stopping"),
-        Health::Failed(_) => ("503 Service Unavailable", "failed"),
-    };
-    let body = match health {
-        Health::Failed(why) => format!("{{\"status\":\"{word}\",\"reason\":\"{}\"}}\n", escaped(why)),
-        Health::Serving | Health::Starting | Health::Stopping => format!("{{\"status\":\"{word}\"}}\n"),
-    };
-    (status, "application/json", body)
-}
-
-/// As it may stand between quotes in JSON.
-fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => out.extend(['\\', character]),
-            control if control.is_control() => out.push(' '),
-            plain => out.push(plain),
+fn health(health: &Health) -> (StatusCode, &'static str, String) {
+    let (status, body) = match health {
+        Health::Serving => (StatusCode::OK, r#"{"status":"serving"}"#.to_owned()),
+        Health::Starting => (StatusCode::SERVICE_UNAVAILABLE, r#"{"status":"starting"}"#.to_owned()),
+        Health::Stopping => (StatusCode::SERVICE_UNAVAILABLE, r#"{"status":"stopping"}"#.to_owned()),
+        Health::Failed(why) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!(r#"{{"status":"failed","reason":{}}}"#, serde_json::Value::from(why.as_str())))
         }
-    }
-    out
+    };
+    (status, "application/json", body + "\n")
 }
 
 #[cfg(test)]
@@ -261,7 +233,7 @@ mod tests {
         for (health, status, body) in cases {
             world.exposed.set_health(health);
             let answer = ask(&world, b"GET /health HTTP/1.0\r\n\r\n").await;
-            assert!(answer.starts_with(status) && answer.ends_with(body), "{answer}");
+            assert!(answer.replace("HTTP/1.0", "HTTP/1.1").starts_with(status) && answer.ends_with(body), "{answer}");
         }
     }
 
@@ -271,8 +243,9 @@ mod tests {
         assert!(ask(&world, b"GET / HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 404 "));
         assert!(ask(&world, b"POST /metrics HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405 "));
         assert!(ask(&world, b"HEAD /health HTTP/1.1\r\n\r\n").await.ends_with("\r\n\r\n"));
-        assert!(ask(&world, b"\r\n\r\n").await.starts_with("HTTP/1.1 405 "));
-        assert_eq!(ask(&world, &[b'x'; MAX_HEAD + 1024]).await, "");
+        assert!(ask(&world, b"nonsense\r\n\r\n").await.starts_with("HTTP/1.1 400 "));
+        let oversized = ask(&world, &[b'x'; MAX_HEAD + 1024]).await;
+        assert!(oversized.is_empty() || oversized.starts_with("HTTP/1.1 431 "), "{oversized}");
     }
 
     /// The end of the stream: bytes are an error, and so is anything but the end.

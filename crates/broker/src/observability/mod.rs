@@ -1,5 +1,6 @@
 //! Metrics, their HTTP endpoint, and log levels.
 
+mod http_stream;
 mod log_targets;
 pub mod loggers;
 pub mod metrics;

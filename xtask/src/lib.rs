@@ -6,6 +6,7 @@ pub mod docs;
 pub mod fix;
 pub mod fuzz;
 pub mod outside;
+pub mod package;
 pub mod release;
 pub mod release_check;
 pub mod simulate;

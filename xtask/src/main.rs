@@ -1,6 +1,6 @@
 //! The tools of who builds Milena: `cargo xtask <command>`.
 
-use xtask::{codegen, docs, fix, fuzz, outside, release, release_check, simulate, tidy, verify};
+use xtask::{codegen, docs, fix, fuzz, outside, package, release, release_check, simulate, tidy, verify};
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -30,6 +30,8 @@ const USAGE: &str = "usage: cargo xtask <command>
   bench cluster [ARGS]
                       CPU, stalls and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
+  package [--milena FILE]
+                      a tarball and a Debian package of a release build, or of FILE
   release-check       all of the above and what is too long for every commit: 30 kills, 100 power cuts, 1,000 seeds, fuzzing, long benches
   release             the broker as it is handed out: built twice, the second time by what the first one did under load";
 
@@ -69,6 +71,8 @@ fn run(words: &[&str]) -> Result<()> {
         ["fuzz"] => fuzz::fuzz(&root, None),
         ["fuzz", seconds] => fuzz::fuzz(&root, Some(seconds)),
         ["release"] => release::release(&root).map(|milena| println!("{}", milena.display())),
+        ["package"] => package::package(&root, None),
+        ["package", "--milena", milena] => package::package(&root, Some(milena)),
         ["release-check"] => release_check::release_check(&root),
         ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
         ["bench", rest @ ..] => outside::bench(&root, rest),

@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail};
 
 use crate::command::{built, cargo, cargo_with, run, target_directory};
-use crate::{fuzz, outside, release, simulate, verify};
+use crate::{fuzz, outside, package, release, simulate, verify};
 
 /// Kills of the real process at random moments.
 const KILLS: &str = "30";
@@ -46,6 +46,9 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
         ("fuzz", |root| fuzz::fuzz(root, None)),
         ("release", |root| release::release(root).map(drop)),
+        ("packages and deployments", |root| run(root, &root.join("tests/deploy/run"), &[])),
+        ("library packages", package::libraries),
+        ("portable system calls", portable),
         ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
         ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
         ("bench, power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
@@ -70,6 +73,13 @@ fn streams_under_kills(root: &Path) -> Result<()> {
     cargo(root, &["build", "--release", "--quiet", "--package", "milena-streams", "--example", "word_count"])?;
     let example = target_directory(root).join("release/examples/word_count");
     outside::cluster(root, &["--word-count", example.to_str().context("the target directory's name is not UTF-8")?])
+}
+
+/// The fallbacks that other systems use, on Linux.
+fn portable(root: &Path) -> Result<()> {
+    cargo(root, &["test", "--quiet", "--package", "milena-os", "--package", "milena", "--features", "milena/portable"])?;
+    let milena = target_directory(root).join("debug/milena");
+    outside::system(root, &["--milena", &milena.display().to_string(), "--kills", "5", "--cuts", "5"])
 }
 
 fn client(root: &Path, words: &[&str]) -> Result<()> {

@@ -1,0 +1,20 @@
+FROM rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package milena && strip -o /milena target/release/milena
+
+FROM debian:bookworm-slim
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+COPY --from=build /milena /usr/bin/milena
+COPY deploy/container/entrypoint /usr/bin/milena-entrypoint
+COPY deploy/container/server.properties /etc/milena/server.properties
+RUN milena install-links /usr/bin \
+    && groupadd --gid 10001 milena \
+    && useradd --uid 10001 --gid milena --home-dir /var/lib/milena --no-create-home milena \
+    && install -d -o milena -g milena /var/lib/milena
+USER 10001:10001
+WORKDIR /var/lib/milena
+VOLUME /var/lib/milena
+EXPOSE 9092 9404
+ENTRYPOINT ["milena-entrypoint"]
+CMD ["server", "/etc/milena/server.properties"]

@@ -1,0 +1,58 @@
+# Three nodes for development: `docker compose --file deploy/compose.yaml up`.
+# Clients on the host use localhost:19092, and other containers node1:9092. The console is at http://localhost:8080.
+name: milena
+
+x-node: &node
+  build: ..
+  restart: unless-stopped
+  stop_grace_period: 1m
+  ulimits:
+    nofile: 100000
+  healthcheck:
+    test: [CMD, milena, api-versions, --bootstrap-server, "127.0.0.1:9092"]
+    interval: 10s
+    start_period: 1m
+
+x-options: &options
+  CLUSTER_ID: bWlsZW5hLWNvbXBvc2UtMQ
+  MILENA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,HOST://:9094
+  MILENA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HOST:PLAINTEXT
+  MILENA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  MILENA_CONTROLLER_QUORUM_VOTERS: 1@node1:9093,2@node2:9093,3@node3:9093
+  MILENA_DEFAULT_REPLICATION_FACTOR: 3
+  MILENA_MIN_INSYNC_REPLICAS: 2
+
+services:
+  node1:
+    <<: *node
+    environment:
+      <<: *options
+      MILENA_NODE_ID: 1
+      MILENA_ADVERTISED_LISTENERS: PLAINTEXT://node1:9092,CONTROLLER://node1:9093,HOST://localhost:19092
+    ports: ["127.0.0.1:19092:9094"]
+    volumes: ["node1:/var/lib/milena"]
+  node2:
+    <<: *node
+    environment:
+      <<: *options
+      MILENA_NODE_ID: 2
+      MILENA_ADVERTISED_LISTENERS: PLAINTEXT://node2:9092,CONTROLLER://node2:9093,HOST://localhost:29092
+    ports: ["127.0.0.1:29092:9094"]
+    volumes: ["node2:/var/lib/milena"]
+  node3:
+    <<: *node
+    environment:
+      <<: *options
+      MILENA_NODE_ID: 3
+      MILENA_ADVERTISED_LISTENERS: PLAINTEXT://node3:9092,CONTROLLER://node3:9093,HOST://localhost:39092
+    ports: ["127.0.0.1:39092:9094"]
+    volumes: ["node3:/var/lib/milena"]
+  console:
+    build: ..
+    command: [console, --bootstrap-server, "node1:9092,node2:9092,node3:9092", --listen, "0.0.0.0:8080"]
+    ports: ["127.0.0.1:8080:8080"]
+
+volumes:
+  node1:
+  node2:
+  node3:

@@ -42,6 +42,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
         ("Streams under kills", streams_under_kills),
         ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
+        ("Spark, Flink and Storm", |root| run(root, &root.join("tests/engines/run"), &[])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
         ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
         ("fuzz", |root| fuzz::fuzz(root, None)),

@@ -35,3 +35,8 @@ mod request_limits;
 mod telemetry;
 mod topics;
 mod transactions;
+
+/// Waits in the runtime's time, which may be virtual.
+async fn pause(duration: std::time::Duration) {
+    milena_os::clock::Clock::simulated(0).sleep(duration).await;
+}

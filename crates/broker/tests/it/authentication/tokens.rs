@@ -13,7 +13,7 @@ use crate::authorization::AUTHORIZER;
 
 const SECRET: (&str, &str) = ("delegation.token.secret.key", "secret");
 
-fn holder(token: &DelegationToken) -> [(&'static str, &'static str); 3] {
+pub(super) fn holder(token: &DelegationToken) -> [(&'static str, &'static str); 3] {
     let jaas = format!("{SCRAM_MODULE} username=\"{}\" password=\"{}\" tokenauth=true;", token.id, STANDARD.encode(&token.hmac));
     [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "SCRAM-SHA-512"), ("sasl.jaas.config", jaas.leak())]
 }
@@ -43,7 +43,7 @@ async fn a_token_acts_as_its_owner_until_it_expires() {
     assert_eq!(code(ann.renew_delegation_token(b"other", None).await), ErrorCode::DelegationTokenNotFound);
     assert!(ann.renew_delegation_token(&token.hmac, Some(Duration::from_secs(600))).await.unwrap() < token.expires_at_ms);
     ann.expire_delegation_token(&token.hmac, Some(Duration::ZERO)).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(5)).await;
+    crate::pause(Duration::from_millis(5)).await;
     assert!(log_in(&broker, &holder(&token)).await.unwrap_err().contains("invalid user name or password"));
 }
 

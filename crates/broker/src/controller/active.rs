@@ -258,7 +258,11 @@ impl<'a> Term<'a> {
     async fn propose(&mut self, records: Vec<Record>, answer: Option<(oneshot::Sender<Answer>, Reply)>) -> Result<(), End> {
         let has_records = !records.is_empty();
         if has_records {
-            let refuse = |answer: Option<(oneshot::Sender<Answer>, Reply)>, error| drop(answer.map(|(answer, _)| answer.send(Err(error))));
+            let refuse = |answer: Option<(oneshot::Sender<Answer>, Reply)>, error| {
+                if let Some((answer, _)) = answer {
+                    drop(answer.send(Err(error)));
+                }
+            };
             // An entry that cannot be written or replicated would stop the quorum.
             if let Err(error) = entry::check(&records, if self.is_alone() { usize::MAX } else { MAX_ENTRY_BYTES }) {
                 tracing::error!(%error, "decision_without_a_form");

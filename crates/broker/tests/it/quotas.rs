@@ -112,7 +112,7 @@ async fn a_producer_without_acknowledgements_is_muted_and_does_not_delay_a_shutd
     for _ in 0..2 {
         client.send(&ProduceRequest { acks: 0, ..produce(6000) }, 9).await.unwrap();
     }
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    crate::pause(Duration::from_secs(60)).await;
     assert_eq!(server.broker().metrics.produce_records.get(), 1);
     let asked = Instant::now();
     server.shutdown(Duration::from_secs(30)).await;
@@ -184,7 +184,7 @@ async fn reconnecting_builds_up_a_bounded_debt_and_muted_connections_expire() {
         assert!((90_000..165_000).contains(&throttle), "{throttle} ms");
         muted.push(client);
     }
-    tokio::time::sleep(Duration::from_secs(21)).await;
+    crate::pause(Duration::from_secs(21)).await;
     let start = Instant::now();
     for client in muted {
         client.closed().await.unwrap();
@@ -199,7 +199,7 @@ fn concurrent_requests_share_the_mutation_quota() {
         let cluster =
             TestCluster::builder().combined(3).disk_latency(latency).options(&[("controller.quota.window.num", "1")]).start().await;
         set(&mut cluster.client(1).await, &[("user", None)], QuotaKind::Mutation, Some(1.0)).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        crate::pause(Duration::from_secs(1)).await;
         let mut requests = tokio::task::JoinSet::new();
         for nth in 0..5 {
             let (mut client, create) = (cluster.client(1).await, requests::create_topic(&format!("t{nth}"), 6, &[]));

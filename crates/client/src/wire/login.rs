@@ -54,7 +54,7 @@ impl Login {
     pub fn new(exchange: Exchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
         let header = Header { version: version.clamp(0, Self::HIGHEST_VERSION), correlation_id: Self::CORRELATION_ID, client_id };
         let login = Self { exchange, header, has_mechanism: false };
-        let request = SaslHandshakeRequest { mechanism: login.exchange.mechanism().name().to_owned(), ..Default::default() };
+        let request = SaslHandshakeRequest { mechanism: login.exchange.mechanism().name().to_owned() };
         let frame = encode(&login.handshake_header(), &request);
         (login, frame)
     }

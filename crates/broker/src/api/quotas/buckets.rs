@@ -42,10 +42,12 @@ impl Owner {
 #[derive(Debug, Default)]
 pub(super) struct Buckets(Mutex<Table>);
 
+type SharedBucket = Arc<Mutex<Bucket>>;
+
 #[derive(Debug, Default)]
 struct Table {
     /// Each with the user that created it.
-    buckets: BTreeMap<(QuotaKind, Owner), (String, Arc<Mutex<Bucket>>)>,
+    buckets: BTreeMap<(QuotaKind, Owner), (String, SharedBucket)>,
     created: BTreeMap<String, usize>,
     next_sweep: Monotonic,
 }

@@ -176,7 +176,7 @@ impl Connection {
             Some(exchange) => (ErrorCode::None, Ok(exchange)),
         };
         let mechanisms = listener.mechanisms.iter().map(|offer| offer.mechanism.name().to_owned()).collect();
-        let response = SaslHandshakeResponse { error_code: error.code(), mechanisms, ..Default::default() };
+        let response = SaslHandshakeResponse { error_code: error.code(), mechanisms };
         let encoder = self.output.begin_frame(correlation_id, wire::response_header_version(key, version));
         response.encode(encoder, version).map_err(|error| End::Encode { key, version, error })?;
         self.output.end_frame();

@@ -94,7 +94,7 @@ async fn certificates_are_replaced_without_a_restart() {
     write(broker.os(), "/broker.pem", &second.issue("broker"));
     let noticed = async {
         while log_in(&broker, &trusting(&second)).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            crate::pause(Duration::from_millis(50)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), noticed).await.unwrap();
@@ -134,7 +134,7 @@ async fn plain_users_come_from_a_jaas_file_that_is_reloaded() {
     write(broker.os(), "/jaas.conf", &file("bob"));
     let noticed = async {
         while log_in(&broker, &plain("bob")).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            crate::pause(Duration::from_millis(50)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), noticed).await.unwrap();
@@ -149,7 +149,7 @@ async fn the_client_renews_its_session_on_the_same_connection() {
     let renewed = async {
         loop {
             let (connections, logins) = (metrics.connections_accepted.get(), metrics.authentications.get());
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            crate::pause(Duration::from_millis(500)).await;
             let (one, two) = tokio::join!(admin.describe_cluster(), admin.list_topics());
             one.and(two).unwrap();
             if metrics.connections_accepted.get() == connections && metrics.authentications.get() > logins {

@@ -95,7 +95,7 @@ fn scram_between_nodes_works_from_the_format_and_after_all_restart() {
         assert_eq!((token.error_code, token.principal_name.as_str(), token.hmac.len()), (0, "node", 64), "it was forwarded");
         assert_eq!(produce(&cluster).await, 0);
 
-        tokio::time::sleep(Duration::from_secs(12)).await;
+        crate::pause(Duration::from_secs(12)).await;
         assert_eq!(produce(&cluster).await, 1);
         let failures = |id| cluster.inspect(id, |server| server.broker().metrics.authentications_failed.get());
         assert_eq!([1, 2, 3, 4].map(failures), [Some(0); 4], "nodes renew their sessions in time");

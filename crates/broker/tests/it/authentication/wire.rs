@@ -27,7 +27,7 @@ async fn start(options: &[(&str, &str)]) -> TestBroker {
 }
 
 async fn handshake(client: &mut Client, mechanism: &str, version: i16) -> i16 {
-    client.call(&SaslHandshakeRequest { mechanism: mechanism.to_owned(), ..Default::default() }, version).await.unwrap().error_code
+    client.call(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }, version).await.unwrap().error_code
 }
 
 async fn authenticate(client: &mut Client, message: &[u8]) -> SaslAuthenticateResponse {
@@ -105,7 +105,7 @@ async fn every_api_but_api_versions_closes_an_unauthenticated_connection() {
 async fn sasl_requests_out_of_place_are_refused() {
     let broker = start(&[]).await;
     let mut client = broker.client().await;
-    let response = client.call(&SaslHandshakeRequest { mechanism: "GSSAPI".to_owned(), ..Default::default() }, 1).await.unwrap();
+    let response = client.call(&SaslHandshakeRequest { mechanism: "GSSAPI".to_owned() }, 1).await.unwrap();
     assert_eq!((response.error_code, response.mechanisms.join(",").as_str()), (33, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"));
     client.closed().await.unwrap();
 
@@ -213,7 +213,7 @@ async fn a_session_ends_unless_the_same_principal_logs_in_again() {
     assert_eq!(authenticate(&mut other_user, b"\0admin\0admin-secret").await.error_code, ErrorCode::SaslAuthenticationFailed.code());
     assert_eq!(handshake(&mut other_mechanism, "SCRAM-SHA-256", 1).await, ErrorCode::IllegalSaslState.code());
 
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    crate::pause(Duration::from_secs(1)).await;
     producer.send(&produce, 9).await.unwrap();
     consumer.send(&requests::fetch("t", 0, 1024), 12).await.unwrap();
     for client in [producer, consumer, other_user, other_mechanism] {
@@ -240,7 +240,7 @@ async fn oversized_and_stalled_logins_are_closed_while_others_are_served() {
     // These take all the memory for large logins.
     for _ in 0..66 {
         stalled.push(sending(&(512_i32 << 10).to_be_bytes()).await);
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        crate::pause(Duration::from_millis(1)).await;
     }
     sending(&(512_i32 << 10).to_be_bytes()).await.closed().await.unwrap();
     logged_in(&broker).await.call_newest(&MetadataRequest::default()).await.unwrap();

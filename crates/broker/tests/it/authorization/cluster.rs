@@ -70,7 +70,7 @@ fn a_node_without_cluster_action_gets_no_metadata() {
         let mut secured = with_separate_controller().await;
         let unknown = secured.cluster.add_node(secured.cluster.roles(2), &[]);
         secured.cluster.begin_start(unknown);
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        crate::pause(Duration::from_secs(5)).await;
         let seen = secured
             .cluster
             .inspect(1, |server| (server.broker().image().brokers().count(), server.broker().metrics.authorization_denials.get() > 0));
@@ -87,7 +87,7 @@ fn a_controller_allows_only_super_users_until_it_has_caught_up() {
         let options = [AUTHORIZER, OPEN_AT_FIRST, ("super.users", "User:ANONYMOUS")];
         let mut cluster = TestCluster::builder().controllers(3).options(&options).format();
         cluster.restart_all(&[1, 2, 3]).await;
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        crate::pause(Duration::from_secs(5)).await;
         cluster.kill_all(&[1, 2, 3]).await;
         // Node 3 then refuses the other nodes too, and catches up by fetching from the leader.
         cluster.set_options(3, &[("super.users", "")]);

@@ -211,7 +211,7 @@ fn a_pattern_subscribes_only_to_topics_that_the_member_may_describe() {
         };
         assert_eq!(assigned().await, [own]);
         secured.allow(Describe, Topic, TOPIC).await;
-        tokio::time::sleep(Duration::from_secs(10)).await;
+        crate::pause(Duration::from_secs(10)).await;
         assert!(assigned().await.contains(&secured.topic_id), "a pattern is resolved again after the ACLs have changed");
 
         secured.revoke_all().await;

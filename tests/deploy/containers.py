@@ -14,6 +14,8 @@ from support import check, wait_for
 
 TOOLS = packages.CACHE / "deploy-tools"
 USER = 10001
+# Takes the data directory, the configuration directory and a command.
+MOUNT = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /var/lib/milena; mount --bind "$1" /etc/milena; shift; exec "$@"']
 
 
 @dataclass
@@ -46,9 +48,8 @@ def check_cluster(work: Path, containers: list[Container]) -> None:
             data = work / container.host_name
             data.mkdir()
             os.chown(data, USER, USER)
-            mounts = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /var/lib/milena; mount --bind "$1" /etc/milena; shift; exec "$@"']
             variables = ["env", "--ignore-environment", "PATH=/usr/bin", *map("=".join, container.environment.items())]
-            commands[container.host_name] = [*prefix, *mounts, data, container.config, *as_user(USER, USER), *variables, *container.command]
+            commands[container.host_name] = [*prefix, *MOUNT, data, container.config, *as_user(USER, USER), *variables, *container.command]
         (work / "hosts").write_text(hosts)
         run("mount", "--bind", work / "hosts", "/etc/hosts")
         bootstrap = f"{containers[0].host_name}:9092"
@@ -102,5 +103,6 @@ def helm(work: Path) -> None:
     containers = []
     for index in map(str, range(specification["replicas"])):
         environment = {row["name"]: row.get("value", index).replace("$(MILENA_NODE_ID)", index) for row in pod["env"]}
-        containers.append(Container(f"events-{index}.{specification['serviceName']}.data.svc.cluster.local", environment, pod["command"], config))
+        host_name = f"events-{index}.{specification['serviceName']}.data.svc.cluster.local"
+        containers.append(Container(host_name, environment, pod["command"], config))
     check_cluster(work, containers)

@@ -96,5 +96,5 @@ def deb(work: Path) -> None:
         wait_for("the service", lambda: get("http://127.0.0.1:9404/health"))
         round_trip([], tools, "127.0.0.1:9092")
     run("dpkg", "--purge", "milena")
-    check(not Path("/usr/bin/milena").exists() and Path("/var/lib/milena/orders-0").is_dir(), "a purge must remove the binary, not the data")
+    check(not Path("/usr/bin/milena").exists() and Path("/var/lib/milena/orders-0").is_dir(), "a purge must keep only the data")
     shutil.rmtree("/var/lib/milena")

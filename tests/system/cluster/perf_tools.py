@@ -55,7 +55,8 @@ class Target:
             command = ["java", "-Xmx512m", "-cp", launch.java_class_path("kafka-tools"), f"org.apache.kafka.tools.{JAVA_TOOLS[name]}"]
         common = ["--bootstrap-server", self.bootstrap, "--command-config", self.cluster.directory / "client.properties"]
         before = self.cpu_seconds()
-        result = subprocess.run([*command, *common, "--topic", topic, "--num-records", str(records), *flags], capture_output=True, text=True)
+        command += [*common, "--topic", topic, "--num-records", str(records), *flags]
+        result = subprocess.run(command, capture_output=True, text=True)
         check(result.returncode == 0, f"{name} failed: {result.stdout[-1000:]}{result.stderr[-1000:]}")
         return result.stdout.splitlines()[-1], (self.cpu_seconds() - before) / (records * RECORD_BYTES / 1e9)
 
@@ -209,5 +210,7 @@ def acls(program: Program, arguments: argparse.Namespace) -> None:
             topics = [word for number in range(first, first + 1000) for word in ("--topic", f"perf-{number}")]
             subprocess.run([*add, "--operation", "All", *topics], check=True, capture_output=True)
         records = records_per_run(arguments)
-        ratios = [guarded.produce(guarded.new_topic(), records)[2] / plain.produce(plain.new_topic(), records)[2] for _ in range(arguments.repeat)]
+        ratios = [
+            guarded.produce(guarded.new_topic(), records)[2] / plain.produce(plain.new_topic(), records)[2] for _ in range(arguments.repeat)
+        ]
         report(program.name, "produce CPU with 10,000 ACLs / without an authorizer", ratios)

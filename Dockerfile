@@ -17,4 +17,4 @@ WORKDIR /var/lib/milena
 VOLUME /var/lib/milena
 EXPOSE 9092 9404
 ENTRYPOINT ["milena-entrypoint"]
-CMD ["server", "/etc/milena/server.properties"]
+CMD ["server"]

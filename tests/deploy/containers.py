@@ -77,6 +77,8 @@ def compose(work: Path) -> None:
         for name, service in services.items()
     ]
     check_cluster(work, sorted(containers, key=lambda container: container.host_name == "console"))
+    overridden = subprocess.run(["env", "CLUSTER_ID=x", *image["ENTRYPOINT"], "server", "--override", "node.id=2"], capture_output=True)
+    check(overridden.returncode == 2 and b"MILENA_" in overridden.stderr, "the entrypoint formats without the overrides")
 
 
 def helm(work: Path) -> None:

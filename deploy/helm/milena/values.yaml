@@ -19,9 +19,10 @@ protocols:
   client: PLAINTEXT
   internal: PLAINTEXT
 
-# Lines for server.properties. They override the chart's defaults for replication.
+# Lines for server.properties. They override the chart's defaults for replication. Quote numbers above 2^53.
 config: {}
-# A Secret with MILENA_* variables, for options that hold passwords.
+# A Secret with MILENA_* variables, for options that hold passwords. If the nodes use SCRAM among themselves,
+# also give it ADD_SCRAM, such as SCRAM-SHA-512=[name=admin,password=secret].
 existingSecret: ""
 # For key stores and certificates.
 extraVolumes: []
@@ -38,10 +39,10 @@ resources:
     cpu: 500m
     memory: 1Gi
 
-# OnDelete lets you check `milena cluster status` before each restart.
-updateStrategy: RollingUpdate
-# The time for a restarted broker to rejoin the ISRs before the next one is stopped.
-minReadySeconds: 60
+# With OnDelete, you restart the pods after a change. RollingUpdate does it for you, but stops a pod even if another one is down.
+updateStrategy: OnDelete
+# How long a broker must serve before it counts as ready. This gives it time to rejoin the ISRs before a drain or a rollout stops the next one.
+readyAfterSeconds: 30
 # `false` allows several nodes on one host, for development.
 requireSeparateHosts: true
 nodeSelector: {}

@@ -8,7 +8,6 @@ spec:
   replicas: {{ int .Values.replicas }}
   # No node becomes ready without a quorum, so they cannot start one after another.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ int .Values.minReadySeconds }}
   updateStrategy:
     type: {{ .Values.updateStrategy }}
   selector:
@@ -67,6 +66,8 @@ spec:
           readinessProbe:
             httpGet: { path: /health, port: metrics }
             periodSeconds: 5
+            # Not minReadySeconds, which disruption budgets and the Parallel policy ignore.
+            successThreshold: {{ add1 (div (int .Values.readyAfterSeconds) 5) }}
           # Not /health, which returns 503 during log recovery and while the node waits for a quorum.
           livenessProbe:
             tcpSocket: { port: metrics }

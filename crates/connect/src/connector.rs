@@ -59,4 +59,6 @@ pub struct TaskContext {
     /// The index in the list given to [`Planner::set_tasks`].
     pub task: u32,
     pub config: Config,
+    /// Whether the worker writes a source's records and offsets in transactions.
+    pub exactly_once: bool,
 }

@@ -77,6 +77,9 @@ pub struct SourceBatch {
     /// Commits after this batch. With `transaction.boundary=connector`, this is the only way in which a transaction ends. Without
     /// transactions, it stores the offsets without waiting for `offset.flush.interval.ms`.
     pub commit: bool,
+    /// Says that a restarted task would repeat these records. Their transaction then stays open until a batch that is not empty
+    /// leaves this unset, and is aborted if the task stops first. Without transactions, it has no effect.
+    pub incomplete: bool,
 }
 
 /// Offsets by source partition. Both are JSON objects with primitive values, such as `{"table": "orders"}` and `{"id": 17}`.

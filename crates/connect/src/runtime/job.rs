@@ -105,7 +105,8 @@ impl JobContext {
     }
 
     pub(super) fn task_context(&self, setup: &Setup) -> TaskContext {
-        TaskContext { connector: self.job.connector.clone(), task: self.job.task.unwrap_or_default(), config: setup.config.clone() }
+        let (connector, task) = (self.job.connector.clone(), self.job.task.unwrap_or_default());
+        TaskContext { connector, task, config: setup.config.clone(), exactly_once: self.shared.settings.exactly_once() }
     }
 
     /// Records that the connector uses `topics` (KIP-558). A failure is left to the next batch.

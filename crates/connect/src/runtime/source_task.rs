@@ -36,6 +36,8 @@ struct SourceTask<'a> {
     /// What the next commit stores.
     offsets: SourceOffsets,
     in_transaction: bool,
+    /// Whether the open transaction has records that its offsets do not cover.
+    incomplete: bool,
     commit_at: Instant,
     buffer: Vec<u8>,
 }
@@ -59,9 +61,9 @@ pub(super) async fn run(context: &JobContext, setup: &Setup, connector: &dyn Sou
     context.report(State::Running);
     let result = task.copy().await;
     let finished = match (&result, task.guarantee) {
-        (Ok(()), Guarantee::AtLeastOnce(_) | Guarantee::Transactions(_)) => task.commit(true).await,
+        (Ok(()), Guarantee::AtLeastOnce(_) | Guarantee::Transactions(_)) if !task.incomplete => task.commit(true).await,
         // Storing the offsets of the batches before the failure keeps the restart from repeating them.
-        (Err(_), Guarantee::AtLeastOnce(_)) => task.salvage().await,
+        (_, Guarantee::AtLeastOnce(_)) => task.salvage().await,
         (_, Guarantee::Transactions(_) | Guarantee::ConnectorTransactions) => task.abort().await,
     };
     task.tolerance.report();
@@ -99,6 +101,7 @@ impl<'a> SourceTask<'a> {
             in_flight: VecDeque::new(),
             offsets: SourceOffsets::default(),
             in_transaction: false,
+            incomplete: false,
             commit_at: Instant::now() + guarantee.interval(),
             buffer: Vec::new(),
         })
@@ -109,16 +112,17 @@ impl<'a> SourceTask<'a> {
         let context = self.context;
         loop {
             // The connector's transaction must end first, because it would time out during the pause.
-            if context.is_paused() && !(self.guarantee == Guarantee::ConnectorTransactions && self.in_transaction) {
+            if context.is_paused() && !self.incomplete && !(self.guarantee == Guarantee::ConnectorTransactions && self.in_transaction) {
                 self.commit(true).await?;
                 context.report(State::Paused);
                 context.unless_stopped(context.paused(false)).await;
                 context.report(State::Running);
             }
             let Some(batch) = context.unless_stopped(self.poll()).await else { return Ok(()) };
-            let SourceBatch { records, offsets, commit } = batch?;
+            let SourceBatch { records, offsets, commit, incomplete } = batch?;
             if !records.is_empty() || !offsets.is_empty() {
                 self.send(records, offsets).await?;
+                self.incomplete = incomplete && self.in_transaction;
             }
             if !self.in_transaction {
                 self.acknowledge(MAX_UNACKNOWLEDGED_RECORDS).await?;
@@ -128,7 +132,7 @@ impl<'a> SourceTask<'a> {
                 Guarantee::Transactions(_) => Instant::now() >= self.commit_at,
                 Guarantee::ConnectorTransactions => commit,
             };
-            if due {
+            if due && !self.incomplete {
                 self.commit(commit).await?;
             }
             // A source that never waits must not starve the producer, which shares its thread.

@@ -20,6 +20,7 @@ mod config;
 mod connector;
 mod convert;
 mod data;
+mod database;
 mod error;
 mod files;
 mod mirror;

@@ -4,13 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::{Config, Connector, Converter, Error, Key, Predicate, Result, SinkConnector, SourceConnector, Transform};
-use crate::{convert, files, mirror, transform};
+use crate::{convert, database, files, mirror, transform};
 
 /// What replaces a well-known Java plugin, by a part of its class name.
 const ALTERNATIVES: &[(&str, &str)] = &[
     ("spooldir", "LogFileSourceConnector"),
     ("filepulse", "LogFileSourceConnector"),
     ("replicator", "MirrorSourceConnector"),
+    ("jdbcsource", "PostgresConnector or MySqlConnector, which read the database's log"),
+    ("unwrapfromenvelope", "ExtractNewRecordState"),
     ("avro", "ByteArrayConverter, which passes the bytes through"),
     ("protobuf", "ByteArrayConverter, which passes the bytes through"),
     ("jsonschema", "JsonConverter"),
@@ -54,6 +56,7 @@ impl Plugins {
         let mut plugins = Self { connectors: Vec::new(), converters: Vec::new(), transforms: Vec::new(), predicates: Vec::new() };
         files::register(&mut plugins);
         mirror::register(&mut plugins);
+        database::register(&mut plugins);
         convert::register(&mut plugins);
         transform::register(&mut plugins);
         plugins

@@ -40,6 +40,10 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
         ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
         ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
+        ("change capture", |root| {
+            let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
+            run(root, &root.join("tests/connect/run"), &checks)
+        }),
         ("Streams under kills", streams_under_kills),
         ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
         ("Spark, Flink and Storm", |root| run(root, &root.join("tests/engines/run"), &[])),

@@ -1,0 +1,194 @@
+"""PostgreSQL and MariaDB from Debian, as processes of a check on loopback. No system service is created or started."""
+import os
+import re
+import shutil
+import signal
+import subprocess
+from abc import ABC, abstractmethod
+from pathlib import Path
+
+from servers import Site, broker, packages, until
+
+# The quotes and the space must survive connection strings.
+USER, PASSWORD = "capture", "it's a \"secret\""
+
+
+def certificates(directory: Path, name: str) -> Path:
+    """Writes a CA, and a server certificate for 127.0.0.1 that it has signed. Returns the path of the CA's certificate."""
+    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+    leaf = f"-CA {name}-ca.pem -CAkey {name}-ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE"
+    for stem, more in ((f"{name}-ca", ""), (name, leaf)):
+        command = f"openssl {request} -subj /CN={stem} -keyout {stem}.key -out {stem}.pem {more}"
+        subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
+    return directory / f"{name}-ca.pem"
+
+
+class Database(ABC):
+    """A server with TLS and the databases `source` and `target`."""
+
+    # What precedes a table's name in include lists and topics.
+    namespace: str
+    process: subprocess.Popen[bytes]
+    account: str | None = None
+
+    def __init__(self, site: Site) -> None:
+        self.site, self.port, self.directory = site, broker.free_port(), site.directory / "database"
+        self.directory.mkdir()
+        self.ca = certificates(self.directory, "server")
+        self.initialize()
+        self.start()
+        site.stack.callback(self.kill)
+        self.populate()
+
+    @abstractmethod
+    def initialize(self) -> None: ...
+
+    @abstractmethod
+    def populate(self) -> None: ...
+
+    @abstractmethod
+    def server(self) -> list[str]: ...
+
+    @abstractmethod
+    def client(self, database: str) -> list[str]: ...
+
+    @abstractmethod
+    def source_options(self, ca: Path | None = None) -> dict[str, object]:
+        """A source that verifies the server with `ca`, by default the right one."""
+
+    @abstractmethod
+    def url(self) -> str:
+        """The JDBC URL of the database `target`."""
+
+    def start(self) -> None:
+        def is_ready() -> bool:
+            # PostgreSQL exits while processes of its killed predecessor remain.
+            if self.process.poll() is not None:
+                self.launch()
+            return self.attempt("SELECT 1", "").returncode == 0
+
+        self.launch()
+        until("the database", is_ready)
+
+    def launch(self) -> None:
+        with open(self.site.directory / "database.log", "ab") as log:
+            self.process = subprocess.Popen(self.server(), stdout=log, stderr=log, cwd=self.directory, user=self.account)
+
+    def kill(self) -> None:
+        """kill -9 of the server and its child processes."""
+        if self.process.poll() is None:
+            self.process.send_signal(signal.SIGSTOP)
+            for child in Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split():
+                os.kill(int(child), signal.SIGKILL)
+            self.process.kill()
+            self.process.wait()
+
+    def attempt(self, statements: str, database: str = "source") -> subprocess.CompletedProcess[str]:
+        environment = {"PATH": os.environ["PATH"], "PGPASSWORD": PASSWORD, "PGCLIENTENCODING": "UTF8"}
+        return subprocess.run(self.client(database), input=statements, capture_output=True, text=True, env=environment, timeout=120)
+
+    def sql(self, statements: str, database: str = "source") -> list[str]:
+        done = self.attempt(statements, database)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.splitlines()
+
+    def login(self) -> dict[str, object]:
+        return {"database.hostname": "127.0.0.1", "database.port": self.port, "database.user": USER, "database.password": PASSWORD}
+
+
+class Postgres(Database):
+    namespace = "public"
+
+    def initialize(self) -> None:
+        self.programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None) or unpack_postgres(self.directory)
+        self.programs = self.programs.parent
+        (self.directory / "password").write_text(PASSWORD)
+        # The server refuses to run as root.
+        if os.geteuid() == 0:
+            self.account = "nobody"
+            self.site.directory.chmod(0o711)
+            for path in (self.directory, *self.directory.iterdir()):
+                shutil.chown(path, self.account)
+        command = [self.programs / "initdb", *f"-D data -U {USER} --pwfile password -A scram-sha-256 -E UTF8 --locale C --no-sync".split()]
+        subprocess.run(command, cwd=self.directory, user=self.account, check=True, stdout=subprocess.DEVNULL)
+
+    def populate(self) -> None:
+        # Defaults that the connectors must override for their sessions.
+        defaults = ("DateStyle = 'SQL, DMY'", "TimeZone = 'Asia/Kolkata'", "bytea_output = escape", "IntervalStyle = sql_standard")
+        for name in ("source", "target"):
+            self.sql(f"CREATE DATABASE {name};" + "".join(f"ALTER DATABASE {name} SET {default};" for default in defaults), "")
+
+    def server(self) -> list[str]:
+        options = f"port={self.port} listen_addresses=127.0.0.1 unix_socket_directories= wal_level=logical shared_buffers=16MB jit=off"
+        options += " dynamic_shared_memory_type=mmap ssl=on ssl_cert_file=../server.pem ssl_key_file=../server.key"
+        return [str(self.programs / "postgres"), "-D", "data", *(f"--{option}" for option in options.split())]
+
+    def client(self, database: str) -> list[str]:
+        options = f"-XqAt -v ON_ERROR_STOP=1 -h 127.0.0.1 -p {self.port} -U {USER} {database or 'postgres'}"
+        return [str(self.programs / "psql"), *options.split()]
+
+    def source_options(self, ca: Path | None = None) -> dict[str, object]:
+        options = {"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "database.dbname": "source"}
+        options |= {"publication.autocreate.mode": "filtered", "interval.handling.mode": "string"}
+        return self.login() | options | {"database.sslmode": "verify-full", "database.sslrootcert": str(ca or self.ca)}
+
+    def url(self) -> str:
+        return f"jdbc:postgresql://127.0.0.1:{self.port}/target?sslmode=verify-full&sslrootcert={self.ca}"
+
+
+def unpack_postgres(directory: Path) -> Path:
+    """Returns the path of initdb. Installing the server's package would create and start a cluster, so only its libraries are installed."""
+
+    def dependencies(package: str) -> list[str]:
+        shown = subprocess.run(["apt-cache", "depends", "--important", package], capture_output=True, text=True, check=True).stdout
+        return re.findall(r"^\s*Depends: (\S+)$", shown, re.MULTILINE)
+
+    subprocess.run(["apt-get", "update", "-qq"], check=True)
+    server = dependencies("postgresql")[0]
+    libraries = [name for name in dependencies(server) if name.startswith(("lib", "zlib", "tzdata")) and "llvm" not in name]
+    install = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", "--no-upgrade", *libraries]
+    subprocess.run(install, check=True, stdout=subprocess.DEVNULL, env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"})
+    subprocess.run(["apt-get", "download", "-qq", server, server.replace("-", "-client-")], cwd=directory, check=True)
+    for package in directory.glob("*.deb"):
+        subprocess.run(["dpkg", "--extract", package, directory / "programs"], check=True)
+    return next(directory.glob("programs/usr/lib/postgresql/*/bin/initdb"))
+
+
+class MariaDb(Database):
+    namespace = "source"
+
+    def initialize(self) -> None:
+        # The core packages have the programs, but no service.
+        packages.install("/usr/sbin/mariadbd", "mariadb-server-core")
+        packages.install("mariadb", "mariadb-client-core")
+        command = ["mariadb-install-db", *self.storage(), "--auth-root-authentication-method=normal", "--skip-test-db", "--force"]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+
+    def storage(self) -> list[str]:
+        options = ["--no-defaults", f"--datadir={self.directory}/data", "--innodb-log-file-size=16M", "--innodb-buffer-pool-size=64M"]
+        return options + ["--user=root"] * (os.geteuid() == 0)
+
+    def populate(self) -> None:
+        account = f"{USER}@'127.0.0.1'"
+        password = PASSWORD.replace("'", "''")
+        rights = f"GRANT SELECT, BINLOG MONITOR, REPLICATION SLAVE ON *.* TO {account}; GRANT ALL ON target.* TO {account}"
+        self.sql(f"CREATE DATABASE source; CREATE DATABASE target; CREATE USER {account} IDENTIFIED BY '{password}'; {rights}", "")
+
+    def server(self) -> list[str]:
+        options = f"port={self.port} bind-address=127.0.0.1 socket={self.directory}/socket skip-name-resolve character-set-server=utf8mb4"
+        options += " log-bin=binlog server-id=1 binlog-format=ROW binlog-row-metadata=FULL sync-binlog=1 default-time-zone=+05:30"
+        options += f" ssl-cert={self.directory}/server.pem ssl-key={self.directory}/server.key"
+        return ["/usr/sbin/mariadbd", *self.storage(), *(f"--{option}" for option in options.split())]
+
+    def client(self, database: str) -> list[str]:
+        # With ANSI_QUOTES, both databases take the same quoted names.
+        options = f"-BN -u root -S {self.directory}/socket --default-character-set=utf8mb4 --binary-as-hex {database}"
+        return ["mariadb", "--no-defaults", "--init-command=SET sql_mode = 'ANSI_QUOTES,STRICT_ALL_TABLES'", *options.split()]
+
+    def source_options(self, ca: Path | None = None) -> dict[str, object]:
+        options = {"connector.class": "io.debezium.connector.mysql.MySqlConnector", "database.server.id": "77"}
+        options |= {"database.include.list": "source", "bigint.unsigned.handling.mode": "precise"}
+        return self.login() | options | {"database.ssl.mode": "verify_identity", "database.ssl.truststore": str(ca or self.ca)}
+
+    def url(self) -> str:
+        return f"jdbc:mariadb://127.0.0.1:{self.port}/target?sslMode=verify-full&serverSslCert={self.ca}"

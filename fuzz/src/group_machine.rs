@@ -381,6 +381,7 @@ fn kind(reply: &Reply) -> &'static str {
         Reply::Sync(_) => "sync",
         Reply::Heartbeat(_) => "heartbeat",
         Reply::Leave(_) => "leave",
+        Reply::Share(_) => "share",
         Reply::ConsumerHeartbeat(_) => "consumer heartbeat",
         Reply::CommitOffsets(_) => "commit",
         Reply::DeleteOffsets(_) => "delete offsets",

@@ -65,14 +65,18 @@ impl From<Level> for Source {
 /// Every listed option of a topic with these overrides, by name.
 pub fn topic(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let effective = levels.effective();
-    let listed = topic::rows().filter(|row| !row.internal || overrides.contains_key(row.name));
+    let is_hidden = |row: &OptionRow| row.internal || row.name == topic::DEAD_LETTER_GROUP_ENABLE.row.name;
+    let listed = topic::rows().filter(|row| !is_hidden(row) || overrides.contains_key(row.name));
     listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).collect()
 }
 
-/// Every option of a group with these overrides, by name.
+/// The options of a group with these overrides, by name. Those that Kafka lacks are listed only when they are set.
 pub fn group(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let effective = levels.effective();
-    group::rows().map(|row| of_resource(row, overrides, levels, &effective, Source::Group)).collect()
+    let listed = group::rows().filter(|row| !row.own || overrides.contains_key(row.name));
+    let mut entries: Vec<Entry> = listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Group)).collect();
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries
 }
 
 /// Every option of a client metrics subscription, by name.

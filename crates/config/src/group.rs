@@ -2,7 +2,7 @@
 
 use crate::broker;
 use crate::option::{OptionRow, options};
-use crate::reasons::{SHARE, STREAMS};
+use crate::reasons::STREAMS;
 
 options! { KAFKA:
     /// Least time between two assignments of this group.
@@ -12,23 +12,23 @@ options! { KAFKA:
     /// After this long without a heartbeat a member is removed from this group.
     CONSUMER_SESSION_TIMEOUT_MS: int "consumer.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_CONSUMER_SESSION_TIMEOUT_MS.times(1)];
     /// Least time between two assignments of this share group.
-    SHARE_ASSIGNMENT_INTERVAL_MS: int "share.assignment.interval.ms" = "1000", AtLeast(0), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS.times(1)];
+    SHARE_ASSIGNMENT_INTERVAL_MS: int "share.assignment.interval.ms" = "1000", AtLeast(0), Medium, OnResource, Works => [broker::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS.times(1)];
     /// Where this share group begins on a partition that is new to it.
-    SHARE_AUTO_OFFSET_RESET: string "share.auto.offset.reset" = "latest", OffsetReset, Medium, OnResource, Later(SHARE);
+    SHARE_AUTO_OFFSET_RESET: string "share.auto.offset.reset" = "latest", OffsetReset, Medium, OnResource, Works;
     /// How often a record is delivered to this group before it is given up.
-    SHARE_DELIVERY_COUNT_LIMIT: int "share.delivery.count.limit" = "5", AtLeast(2), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_DELIVERY_COUNT_LIMIT.times(1)];
+    SHARE_DELIVERY_COUNT_LIMIT: int "share.delivery.count.limit" = "5", AtLeast(2), Medium, OnResource, Works => [broker::GROUP_SHARE_DELIVERY_COUNT_LIMIT.times(1)];
     /// How often members of this share group are told to send heartbeats.
-    SHARE_HEARTBEAT_INTERVAL_MS: int "share.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_HEARTBEAT_INTERVAL_MS.times(1)];
+    SHARE_HEARTBEAT_INTERVAL_MS: int "share.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_SHARE_HEARTBEAT_INTERVAL_MS.times(1)];
     /// Whether this share group sees records of transactions that are not committed.
-    SHARE_ISOLATION_LEVEL: string "share.isolation.level" = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, OnResource, Later(SHARE);
+    SHARE_ISOLATION_LEVEL: string "share.isolation.level" = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Medium, OnResource, Works;
     /// Most records of one partition that members of this group may hold at one time.
-    SHARE_PARTITION_MAX_RECORD_LOCKS: int "share.partition.max.record.locks" = "2000", AtLeast(100), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS.times(1)];
+    SHARE_PARTITION_MAX_RECORD_LOCKS: int "share.partition.max.record.locks" = "2000", AtLeast(100), Medium, OnResource, Works => [broker::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS.times(1)];
     /// How long a member of this group holds a record that it was given before another may have it.
-    SHARE_RECORD_LOCK_DURATION_MS: int "share.record.lock.duration.ms" = "30000", AtLeast(1000), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_RECORD_LOCK_DURATION_MS.times(1)];
+    SHARE_RECORD_LOCK_DURATION_MS: int "share.record.lock.duration.ms" = "30000", AtLeast(1000), Medium, OnResource, Works => [broker::GROUP_SHARE_RECORD_LOCK_DURATION_MS.times(1)];
     /// Whether a member may prolong the time for which it holds a record.
-    SHARE_RENEW_ACKNOWLEDGE_ENABLE: boolean "share.renew.acknowledge.enable" = "true", Any, Medium, OnResource, Later(SHARE);
+    SHARE_RENEW_ACKNOWLEDGE_ENABLE: boolean "share.renew.acknowledge.enable" = "true", Any, Medium, OnResource, Works;
     /// After this long without a heartbeat a member is removed from this share group.
-    SHARE_SESSION_TIMEOUT_MS: int "share.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Later(SHARE) => [broker::GROUP_SHARE_SESSION_TIMEOUT_MS.times(1)];
+    SHARE_SESSION_TIMEOUT_MS: int "share.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_SHARE_SESSION_TIMEOUT_MS.times(1)];
     /// Least time between two assignments of this streams group.
     STREAMS_ASSIGNMENT_INTERVAL_MS: int "streams.assignment.interval.ms" = "1000", AtLeast(0), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS.times(1)];
     /// How often members of this streams group are told to send heartbeats.
@@ -41,12 +41,32 @@ options! { KAFKA:
     STREAMS_SESSION_TIMEOUT_MS: int "streams.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_SESSION_TIMEOUT_MS.times(1)];
 }
 
+options! { OWN:
+    /// Whether a dead letter has the key, value and headers of its record, or only the headers that say where it came from and why.
+    DEAD_LETTER_COPY_RECORD_ENABLE: boolean "errors.deadletterqueue.copy.record.enable" = "true", Any, Medium, OnResource, Works, own;
+    /// Topic that receives the records which this share group rejects or delivers too often; empty for none.
+    /// It must exist and have `errors.deadletterqueue.group.enable=true`.
+    DEAD_LETTER_TOPIC_NAME: string "errors.deadletterqueue.topic.name" = "", Any, Medium, OnResource, Works, own;
+    /// Whether this share group holds a record back until the time in its `milena.deliver.at` or `milena.delay.ms` header.
+    SHARE_DELAY_ENABLE: boolean "share.delay.enable" = "false", Any, Medium, OnResource, Works, own;
+    /// Longest delay that a record's header may ask of this share group.
+    SHARE_DELAY_MAX_MS: long "share.delay.max.ms" = "86400000", AtLeast(1), Medium, OnResource, Works, own;
+    /// With `key`, this share group has at most one record of a key in flight, in offset order.
+    SHARE_ORDERING: string "share.ordering" = "none", OneOf(&["none", "key"]), Medium, OnResource, Works, own;
+    /// Most records of one partition that wait for their time, their key or the dead-letter topic. At the limit, later records are not read.
+    SHARE_PARTITION_MAX_WAITING_RECORDS: int "share.partition.max.waiting.records" = "1000000", Between(10, 2_000_000), Medium, OnResource, Works, own;
+    /// Longest pause before a record is delivered again to this share group.
+    SHARE_RETRY_BACKOFF_MAX_MS: int "share.retry.backoff.max.ms" = "300000", AtLeast(0), Medium, OnResource, Works, own;
+    /// Pause before the second delivery of a record to this share group; it doubles with each further one.
+    SHARE_RETRY_BACKOFF_MS: int "share.retry.backoff.ms" = "0", AtLeast(0), Medium, OnResource, Works, own;
+}
+
 /// The row of that name.
 pub fn row(name: &str) -> Option<&'static OptionRow> {
     rows().find(|row| row.name == name)
 }
 
-/// Every row, by name.
+/// Kafka's rows by name, then ours.
 pub fn rows() -> impl Iterator<Item = &'static OptionRow> {
-    KAFKA.iter().copied()
+    KAFKA.iter().chain(OWN).copied()
 }

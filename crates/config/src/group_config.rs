@@ -4,8 +4,11 @@
 //!
 //! Source: KIP-848, KIP-932, KIP-1071; bounds are the broker's.
 
+mod share;
+
 use std::time::Duration;
 
+pub use self::share::{OffsetReset, ShareConfig, accepts_dead_letters};
 use crate::broker::*;
 use crate::group;
 use crate::option::{Key, OptionRow};
@@ -91,6 +94,7 @@ pub fn check(new: &Overrides, broker: &Settings) -> Result<(), GroupConfigError>
         let row = group::row(name).ok_or_else(|| GroupConfigError::Unknown { name: name.clone() })?;
         row.parse(text).map_err(|error| BadValue::new(row, text, error))?;
     }
+    share::check_dead_letter_topic(new)?;
     let values = Values { overrides: new, broker };
     // Only what is set can be at fault: the broker's own values were checked at its start.
     for bounds in BOUNDS.iter().filter(|bounds| new.contains_key(bounds.key.row.name)) {

@@ -4,7 +4,6 @@
 pub(crate) const ASSERTIONS: &str = "fetching tokens with JWT assertions comes in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
-pub(crate) const SHARE: &str = "share groups come in a later release";
 pub(crate) const STREAMS: &str = "streams groups come in a later release";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
 pub(crate) const TWO_PHASE_COMMIT: &str = "two-phase commit comes in a later release";
@@ -23,6 +22,7 @@ pub(crate) const NO_LINGER: &str = "records are written as they come, and togeth
 pub(crate) const NO_NOOP: &str = "an idle node writes nothing";
 pub(crate) const ON_DEMAND: &str = "a token is fetched by the login that needs it, not on a schedule";
 pub(crate) const ONE_ENTRY: &str = "an entry of the metadata log is one decision, whatever its size";
+pub(crate) const PRUNING: &str = "every share partition is written again whenever the log is pruned";
 pub(crate) const PURGATORY: &str = "who waits is found by what it waits for; there is no list to clean";
 pub(crate) const REPORTERS: &str = "metrics are Prometheus, at metrics.listener";
 pub(crate) const REQUEST_TIMEOUT: &str = "requests to the controller are bounded by request.timeout.ms";

@@ -79,6 +79,8 @@ options! { OWN:
     /// What an acknowledgement with acks=all promises for this topic; see the broker option of the same name.
     DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, OnResource, Works, own
         => [broker::DURABILITY.times(1)];
+    /// Whether share groups may write their dead letters to this topic.
+    DEAD_LETTER_GROUP_ENABLE: boolean "errors.deadletterqueue.group.enable" = "false", Any, Medium, OnResource, Works, own;
 }
 
 /// The row of that name, ours or Kafka's.
@@ -88,7 +90,7 @@ pub fn row(name: &str) -> Option<&'static OptionRow> {
 
 /// Every row, by name.
 pub fn rows() -> impl Iterator<Item = &'static OptionRow> {
-    // `durability` has its place between two of Kafka's names.
+    // Ours fall between the same two of Kafka's names.
     let (before, after) = KAFKA.split_at(KAFKA.iter().position(|row| row.name > OWN[0].name).unwrap_or(KAFKA.len()));
     before.iter().chain(OWN).chain(after).copied()
 }

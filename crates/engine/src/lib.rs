@@ -8,6 +8,7 @@ pub mod planted;
 pub mod quota;
 pub mod repairs;
 pub mod replica;
+pub mod share;
 pub mod telemetry;
 pub mod transaction;
 pub mod types;

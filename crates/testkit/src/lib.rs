@@ -15,6 +15,7 @@ pub mod logs;
 mod loopback;
 mod process;
 pub mod requests;
+pub mod share;
 pub mod simulation;
 pub mod transactions;
 

@@ -74,6 +74,10 @@ pub struct Facts {
 }
 
 impl Facts {
+    pub(crate) fn connection(&self) -> crate::coordinator::queues::ConnectionId {
+        (self.peer, self.local)
+    }
+
     /// Whether the client is librdkafka, or built on it: the clients of other languages name it in their version.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| name.contains("librdkafka") || version.contains("librdkafka"))

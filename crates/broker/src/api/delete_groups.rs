@@ -2,6 +2,7 @@
 //!
 //! Behaviour
 //! - Each group succeeds or fails alone: NON_EMPTY_GROUP with members, GROUP_ID_NOT_FOUND without a trace. A name asked twice is answered once.
+//! - A share group first loses its state at the share coordinators. If that fails, the group stays and the request can be repeated.
 //!
 //! Versions
 //! - 1: a throttled client is answered before its pause. 2: flexible encoding.
@@ -33,6 +34,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteGroupsRequest) 
 
 async fn delete(context: &Context<'_>, group_id: &str) -> Result<(), Refusal> {
     context.authorize(Operation::Delete, Resource::group(group_id))?;
+    super::share_groups::delete_all_state(context, group_id).await?;
     let shard = context.broker.coordinator.shard(context.broker, group_id)?;
     let ask = |waiter: Waiter| Request::DeleteGroup(DeleteGroup { waiter, group: GroupId::from(group_id) });
     match shard.ask(context.broker, ask).await? {

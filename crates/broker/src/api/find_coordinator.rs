@@ -1,4 +1,4 @@
-//! FindCoordinator (10): which broker coordinates a group or a transactional ID.
+//! FindCoordinator (10): which broker coordinates a group, a transactional ID or a share partition.
 //!
 //! Behaviour
 //! - The first question about any group makes the topic `__consumer_offsets`, with offsets.topic.num.partitions partitions.
@@ -6,8 +6,8 @@
 //! - The broker that is named can be asked: no answer tells of a partition whose groups are not here yet.
 //! - While the group's partition has no leader: COORDINATOR_NOT_AVAILABLE.
 //! - Each key is answered alone; the empty group id has a coordinator too (it holds offsets).
-//! - Share groups are not served yet: UNSUPPORTED_VERSION, which clients say at once; COORDINATOR_NOT_AVAILABLE would make
-//!   them ask for as long as their user waits. Other kinds: INVALID_REQUEST.
+//! - The key of a share coordinator is `group:topic-id:partition`, and needs ClusterAction. The first creates `__share_group_state`.
+//! - Other kinds of key, and malformed share keys: INVALID_REQUEST.
 //!
 //! Versions
 //! - 1: kinds of keys. 3: flexible encoding. 4: many keys, one result each (KIP-699). 5: TRANSACTION_ABORTABLE. 6: share groups (KIP-932).
@@ -23,7 +23,7 @@ use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoor
 use super::access::{Operation, Resource};
 use super::create_topics;
 use crate::api::context::Context;
-use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of};
+use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_of};
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -35,6 +35,9 @@ pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorReques
     match request.key_type {
         GROUP if allows_any(AclResourceType::Group) => create_if_missing(context, OFFSETS_TOPIC).await,
         TRANSACTION if allows_any(AclResourceType::TransactionalId) => create_if_missing(context, TRANSACTIONS_TOPIC).await,
+        SHARE if context.version >= 6 && context.allows_silently(Operation::ClusterAction, Resource::CLUSTER) => {
+            create_if_missing(context, SHARE_STATE_TOPIC).await;
+        }
         _ => {}
     }
     if context.version >= 4 {
@@ -73,7 +76,8 @@ async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
         }
         GROUP => find_in(context, OFFSETS_TOPIC, &key).await,
         TRANSACTION => find_in(context, TRANSACTIONS_TOPIC, &key).await,
-        SHARE if context.version >= 6 => Err(ErrorCode::UnsupportedVersion),
+        SHARE if !context.allows(Operation::ClusterAction, Resource::CLUSTER) => Err(ErrorCode::ClusterAuthorizationFailed),
+        SHARE if context.version >= 6 && is_share_key(&key) => find_in(context, SHARE_STATE_TOPIC, &key).await,
         _ => Err(ErrorCode::InvalidRequest),
     };
     match found {
@@ -87,6 +91,13 @@ async fn find(context: &Context<'_>, kind: i8, key: String) -> Coordinator {
             ..Coordinator::default()
         },
     }
+}
+
+fn is_share_key(key: &str) -> bool {
+    let mut parts = key.rsplitn(3, ':');
+    parts.next().is_some_and(|partition| partition.parse::<i32>().is_ok())
+        && parts.next().is_some_and(|topic| topic.parse::<milena_protocol::Uuid>().is_ok())
+        && parts.next().is_some_and(|group| !group.is_empty())
 }
 
 async fn find_in(context: &Context<'_>, topic: &str, key: &str) -> Result<Coordinator, ErrorCode> {

@@ -16,6 +16,7 @@ mod alter_configs;
 mod alter_partition;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod as_java;
@@ -36,6 +37,8 @@ mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
+mod delete_share_group_state;
 mod delete_topics;
 mod denied;
 mod describe_acls;
@@ -47,6 +50,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -62,6 +66,7 @@ mod get_telemetry_subscriptions;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod initialize_share_group_state;
 mod join_group;
 mod leader_hint;
 mod leave_group;
@@ -81,6 +86,8 @@ pub mod produce;
 mod push_telemetry;
 mod quorum_leader;
 pub(crate) mod quotas;
+mod read_share_group_state;
+mod read_share_group_state_summary;
 pub(crate) mod refused_batches;
 mod released;
 mod remove_raft_voter;
@@ -89,11 +96,19 @@ mod repeats;
 pub mod reply;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_acknowledge;
+mod share_acknowledgements;
+mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod share_groups;
+mod share_state;
 mod spare;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_share_group_state;
 mod write_txn_markers;
 
 use std::future::Future;
@@ -110,6 +125,7 @@ use milena_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use milena_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use milena_protocol::messages::alter_partition_request::AlterPartitionRequest;
 use milena_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
+use milena_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use milena_protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 use milena_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use milena_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -123,6 +139,8 @@ use milena_protocol::messages::create_topics_request::CreateTopicsRequest;
 use milena_protocol::messages::delete_acls_request::DeleteAclsRequest;
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
+use milena_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
+use milena_protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use milena_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
@@ -133,6 +151,7 @@ use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use milena_protocol::messages::describe_producers_request::DescribeProducersRequest;
 use milena_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
+use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 use milena_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use milena_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
@@ -145,6 +164,7 @@ use milena_protocol::messages::get_telemetry_subscriptions_request::GetTelemetry
 use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
 use milena_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use milena_protocol::messages::init_producer_id_request::InitProducerIdRequest;
+use milena_protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
 use milena_protocol::messages::join_group_request::JoinGroupRequest;
 use milena_protocol::messages::leave_group_request::LeaveGroupRequest;
 use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
@@ -158,14 +178,21 @@ use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use milena_protocol::messages::push_telemetry_request::PushTelemetryRequest;
+use milena_protocol::messages::read_share_group_state_request::ReadShareGroupStateRequest;
+use milena_protocol::messages::read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 use milena_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use milena_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use milena_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use milena_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
+use milena_protocol::messages::share_fetch_request::ShareFetchRequest;
+use milena_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
+use milena_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
+use milena_protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use milena_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
@@ -338,8 +365,20 @@ static TABLE: &[Entry] = &[
     single!(AssignReplicasToDirs, assign_replicas_to_dirs, AssignReplicasToDirsRequest, cluster(ClusterAction), exempt),
     single!(ListConfigResources, list_config_resources, ListConfigResourcesRequest, cluster(DescribeConfigs)),
     single!(DescribeTopicPartitions, describe_topic_partitions, DescribeTopicPartitionsRequest, each(Describe Topic)),
+    single!(ShareGroupHeartbeat, share_group_heartbeat, ShareGroupHeartbeatRequest, each(Read Group, Describe Topic)),
+    single!(ShareGroupDescribe, share_group_describe, ShareGroupDescribeRequest, each(Describe Group, Describe Topic)),
+    single!(ShareFetch, share_fetch, ShareFetchRequest, each(Read Group, Read Topic)),
+    single!(ShareAcknowledge, share_acknowledge, ShareAcknowledgeRequest, each(Read Group, Read Topic)),
     single!(AddRaftVoter, add_raft_voter, AddRaftVoterRequest, cluster(Alter)),
     single!(RemoveRaftVoter, remove_raft_voter, RemoveRaftVoterRequest, cluster(Alter)),
+    single!(InitializeShareGroupState, initialize_share_group_state, InitializeShareGroupStateRequest, cluster(ClusterAction), exempt),
+    single!(ReadShareGroupState, read_share_group_state, ReadShareGroupStateRequest, cluster(ClusterAction), exempt),
+    single!(WriteShareGroupState, write_share_group_state, WriteShareGroupStateRequest, cluster(ClusterAction), exempt),
+    single!(DeleteShareGroupState, delete_share_group_state, DeleteShareGroupStateRequest, cluster(ClusterAction), exempt),
+    single!(ReadShareGroupStateSummary, read_share_group_state_summary, ReadShareGroupStateSummaryRequest, cluster(ClusterAction), exempt),
+    single!(DescribeShareGroupOffsets, describe_share_group_offsets, DescribeShareGroupOffsetsRequest, each(Describe Group, Describe Topic)),
+    single!(AlterShareGroupOffsets, alter_share_group_offsets, AlterShareGroupOffsetsRequest, each(Read Group, Read Topic)),
+    single!(DeleteShareGroupOffsets, delete_share_group_offsets, DeleteShareGroupOffsetsRequest, each(Delete Group, Read Topic)),
 ];
 
 /// What broker listeners serve, by rising key.

@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use milena_config::{BrokerConfig, broker, listener};
 use milena_engine::metadata::{
     AlterConfigsError, BrokerFeature, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, Options, RegisterBroker,
-    RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol, is_internal,
+    RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol,
 };
 use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
@@ -212,8 +212,24 @@ impl Cluster {
                     ("unclean.leader.election.enable", "false".to_owned()),
                 ],
             ),
-            // Share groups bring their options with them.
-            _ if is_internal(name) => (-1, -1, vec![("cleanup.policy", "compact".to_owned())]),
+            "__share_group_state" => {
+                let (settings, factor) = (&self.config.settings, broker::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR);
+                let segment_bytes = settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES).max(SEGMENT_BYTES_MIN);
+                (
+                    settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS),
+                    if is_single_node(factor) { 1 } else { settings.get(factor) },
+                    vec![
+                        // The coordinator prunes it.
+                        ("cleanup.policy", "delete".to_owned()),
+                        ("compression.type", "producer".to_owned()),
+                        ("min.insync.replicas", settings.get(broker::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR).to_string()),
+                        ("retention.bytes", "-1".to_owned()),
+                        ("retention.ms", "-1".to_owned()),
+                        ("segment.bytes", segment_bytes.to_string()),
+                        ("unclean.leader.election.enable", "false".to_owned()),
+                    ],
+                )
+            }
             // This broker's defaults if its file sets them, else the controller's.
             _ => {
                 let (settings, topics) = (&self.config.settings, &self.config.topics);

@@ -26,6 +26,14 @@ pub(super) trait Call: Debug + Send + Sized {
     type Request: Request<Response: Send> + Send + Sync;
     type Result: Debug + Send;
     const VERSION: i16;
+    const CLIENT_ID: &'static str = "transaction-coordinator";
+    /// The log event for a request without a response.
+    const FAILED: &'static str = "transaction_request_failed";
+
+    /// Whether one request can hold both calls.
+    fn joins(&self, _other: &Self) -> bool {
+        true
+    }
 
     fn timeout(broker: &Replicas) -> Duration;
     fn request(calls: Vec<Self>) -> Self::Request;
@@ -93,13 +101,14 @@ impl<C: Call> Lane<C> {
             if state.taken >= ticket {
                 return;
             }
-            let count = state.queue.len().min(BATCH_MAX);
+            let others = state.queue.iter().skip(1).take(BATCH_MAX - 1);
+            let count = 1 + others.take_while(|(call, _)| call.joins(&state.queue[0].0)).count();
             state.taken += count;
             (state.idle.pop(), state.queue.drain(..count).unzip())
         };
         let Some(address) = broker.cluster.peer_address(&broker.image(), to) else { return };
         let idle = idle.filter(|peer| *peer.address() == address);
-        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, "transaction-coordinator"));
+        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, C::CLIENT_ID));
         let request = C::request(calls);
         let response = tokio::select! {
             biased;
@@ -115,7 +124,7 @@ impl<C: Call> Lane<C> {
             Err(error) => {
                 // The other connections have most likely failed in the same way.
                 self.lock().idle.clear();
-                tracing::debug!(broker = to.get(), api = ?<C::Request as Request>::KEY, %error, "transaction_request_failed");
+                tracing::debug!(broker = to.get(), api = ?<C::Request as Request>::KEY, %error, "{}", C::FAILED);
             }
         }
     }

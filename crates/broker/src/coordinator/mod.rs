@@ -1,5 +1,5 @@
-//! The coordinator runtime, and the two coordinators that run in it: groups on `__consumer_offsets`, transactions on
-//! `__transaction_state`.
+//! The coordinator runtime, and the coordinators that run in it: groups on `__consumer_offsets`, transactions on
+//! `__transaction_state`, and the state of share groups on `__share_group_state`. `queues` is the partition leader's side of share groups.
 //!
 //! A shard is a state machine and the partition that records it, for as long as this broker leads that partition. The runtime appends the
 //! machine's decisions like a produce request, replays them at once, and releases replies when the records before them are committed.
@@ -15,7 +15,7 @@
 //! - B4: a shard that nobody waits on sleeps without a timer, but for the one of retention.
 //!
 //! Reading order: this file, `machine`, `shards`, `shard`, `load`, `outbox`, `groups`, then `transactions`, `verification`, `markers`,
-//! `batcher`.
+//! `batcher`, then `share_state` and `queues`.
 
 mod batcher;
 mod groups;
@@ -23,8 +23,10 @@ mod load;
 mod machine;
 pub(crate) mod markers;
 mod outbox;
+pub(crate) mod queues;
 mod shard;
 mod shards;
+pub(crate) mod share_state;
 pub(crate) mod transactions;
 pub(crate) mod verification;
 
@@ -49,6 +51,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the state of transactions.
 pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic that holds the delivery state of share groups.
+pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
 /// Why a shard cannot be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CoordinatorError {
@@ -69,6 +74,8 @@ pub struct Coordinator {
     transactions: Shards<TransactionShard>,
     marker_requests: Batcher<markers::RemoteMarker>,
     verification_requests: Batcher<verification::RemoteVerification>,
+    share_state: share_state::ShareState,
+    pub(crate) queues: queues::Queues,
 }
 
 impl Coordinator {
@@ -89,7 +96,7 @@ impl Coordinator {
             let options = options(&broker.options.config());
             self.shards().iter().for_each(|shard| _ = shard.with_machine(|machine| machine.set_options(options.clone())));
         }
-        let has_shards = |name: &str| name == OFFSETS_TOPIC || name == TRANSACTIONS_TOPIC;
+        let has_shards = |name: &str| name == OFFSETS_TOPIC || name == TRANSACTIONS_TOPIC || name == SHARE_STATE_TOPIC;
         let touched = delta.topics.keys().any(|id| image.topic_by_id(*id).is_some_and(|topic| has_shards(&topic.name)));
         if touched || delta.removed.values().any(|topic| has_shards(&topic.name)) {
             self.follow_partitions(broker);
@@ -98,6 +105,10 @@ impl Coordinator {
             delta.removed.iter().map(|(id, topic)| DroppedTopic { name: TopicName::from(&*topic.name), id: *id }).collect();
         if !dropped.is_empty() {
             self.shards().iter().for_each(|shard| shard.drop_topics(&dropped));
+            self.share_state.drop_deleted_topics();
+        }
+        if !delta.topics.is_empty() || !delta.removed.is_empty() || !delta.configs.is_empty() {
+            self.queues.recheck();
         }
     }
 
@@ -105,18 +116,22 @@ impl Coordinator {
     pub(crate) fn follow_partitions(&self, broker: &Arc<Replicas>) {
         self.groups.follow_partitions(broker);
         self.transactions.follow_partitions(broker);
+        self.share_state.shards.follow_partitions(broker);
     }
 
     /// Partitions went out of service: their groups are not here any more.
     pub(crate) fn retire_failed(&self) {
         self.groups.retire_failed();
         self.transactions.retire_failed();
+        self.share_state.shards.retire_failed();
+        self.queues.recheck();
     }
 
     /// Returns when every shard's task has ended; the broker is stopping.
     pub async fn ended(&self) {
         self.groups.ended().await;
         self.transactions.ended().await;
+        self.share_state.shards.ended().await;
     }
 }
 

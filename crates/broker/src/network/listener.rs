@@ -285,7 +285,9 @@ async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {
         tracing::info!(%peer, refused = "this address exceeds its connection_creation_rate", "connection_refused");
         return;
     }
+    let connection = facts.connection();
     let end = Connection::new(Arc::clone(&broker), stream, facts).run().await;
+    broker.coordinator.queues.sessions.on_disconnect(&broker, connection);
     report_end(&broker, peer, &end);
 }
 

@@ -238,6 +238,27 @@ metrics! {
     /// Offsets that groups committed.
     offset_commits: Counter = "milena_offset_commits_total", kafka "kafka.server:type=group-coordinator-metrics,name=offset-commit-count";
 
+    /// Share sessions that are open.
+    share_sessions: Gauge = "milena_share_sessions", kafka "kafka.server:type=ShareSessionCache,name=ShareSessionsCount";
+    /// Records that were delivered to members of share groups, including repeated deliveries.
+    share_deliveries: Counter = "milena_share_deliveries_total";
+    /// Records whose lock timed out before they were acknowledged.
+    share_lock_timeouts: Counter = "milena_share_lock_timeouts_total", kafka "kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec";
+    /// Records that were committed to a dead-letter topic.
+    share_dead_letters: Counter = "milena_share_dead_letters_total";
+    /// Failed attempts to write a record to a dead-letter topic. The record is kept and tried again.
+    share_dead_letter_failures: Counter = "milena_share_dead_letter_failures_total";
+    /// Records whose delay header was malformed or exceeded `share.delay.max.ms`.
+    share_invalid_delays: Counter = "milena_share_invalid_delays_total";
+    /// Offsets that retention or DeleteRecords removed before a share group had finished them.
+    share_records_expired: Counter = "milena_share_records_expired_total";
+    /// Records of a partition that a share group has not finished. Reported by the share coordinator, even without consumers.
+    share_partition_lag: Series<Numbers, ByGroupPartition> = "milena_share_partition_lag_records";
+    /// Records of a partition that members of a share group hold. Reported by the leader.
+    share_partition_locked: Series<Numbers, ByGroupPartition> = "milena_share_partition_locked_records", kafka "kafka.server:type=SharePartitionMetrics,name=InFlightMessageCount";
+    /// Records of a partition that wait for their time, their key or the dead-letter topic. Reported by the leader while the group has a consumer.
+    share_partition_waiting: Series<Numbers, ByGroupPartition> = "milena_share_partition_waiting_records";
+
     /// Transactional IDs that this broker coordinates.
     transactional_ids: Gauge = "milena_transactional_ids";
     /// Transactions of this coordinator that have begun and are not decided yet.

@@ -14,6 +14,7 @@ mod marker_delivery;
 mod membership;
 mod request_memory;
 pub mod scrape;
+mod share_queues;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -195,6 +196,8 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
     let coordinating = Arc::clone(broker);
     replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
     tasks.spawn(marker_delivery::run(Arc::clone(broker)));
+    tasks.spawn(share_queues::run(Arc::clone(broker)));
+    tasks.spawn(share_queues::prune_state(Arc::clone(broker)));
     tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;

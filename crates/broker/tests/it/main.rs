@@ -32,6 +32,7 @@ mod quorum;
 mod quotas;
 mod replication;
 mod request_limits;
+mod share_groups;
 mod telemetry;
 mod topics;
 mod transactions;

@@ -490,7 +490,11 @@ fn stand_in(settings: &mut Settings, standalone: bool) {
         settings.set(broker::PROCESS_ROLES.row, Value::List(vec!["broker".to_owned(), "controller".to_owned()]));
     }
     // A standalone node could never meet Kafka's default of 3.
-    for key in [broker::OFFSETS_TOPIC_REPLICATION_FACTOR, broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR] {
+    for key in [
+        broker::OFFSETS_TOPIC_REPLICATION_FACTOR,
+        broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+        broker::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
+    ] {
         if standalone && !settings.is_given(key) {
             settings.set(key.row, Value::Short(1));
         }

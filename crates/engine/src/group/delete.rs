@@ -111,7 +111,7 @@ impl GroupShard {
                 State::PreparingRebalance | State::CompletingRebalance | State::Stable => false,
             },
         };
-        if !is_empty {
+        if !is_empty || group.share.as_ref().is_some_and(|share| !share.is_deletable()) {
             return Some(Err(DeleteGroupError::NonEmpty));
         }
         let mut turn = Turn { now, id, options: &self.options, timers: &mut self.timers, decision };
@@ -212,6 +212,10 @@ pub(super) fn remove(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) 
             return false;
         }
         turn.record(Record::Other { group: turn.id.clone(), key: key.clone(), present: false });
+    }
+    if group.is_share() {
+        super::share::tombstones(turn);
+        return true;
     }
     if group.stored.is_some() {
         turn.record(Record::Group { group: turn.id.clone(), value: None });

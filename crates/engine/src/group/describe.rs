@@ -44,6 +44,7 @@ pub struct Listed {
 pub enum GroupType {
     Classic,
     Consumer,
+    Share,
 }
 
 impl GroupType {
@@ -52,6 +53,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }
@@ -101,7 +103,7 @@ impl ListFilter {
 impl GroupShard {
     /// None: there is no such classic group.
     pub fn describe(&self, id: &GroupId) -> Option<Description> {
-        let group = self.groups.get(id).filter(|group| group.consumer.is_none() && !group.is_of_another_kind())?;
+        let group = self.groups.get(id).filter(|group| !group.is_share() && group.consumer.is_none() && !group.is_of_another_kind())?;
         Some(group.seen(|classic| {
             let stable = classic.state == State::Stable;
             let protocol = classic.protocol.clone().filter(|_| stable).unwrap_or_default();
@@ -156,6 +158,9 @@ impl GroupShard {
             if let Some(consumer) = &group.consumer {
                 let protocol_type = "consumer".to_owned();
                 return Listed { id, protocol_type, state: consumer.state().name(), kind: GroupType::Consumer };
+            }
+            if let Some(share) = &group.share {
+                return Listed { id, protocol_type: "share".to_owned(), state: share.state(), kind: GroupType::Share };
             }
             let (state, protocol_type) = group.seen(|classic| (classic.state, classic.protocol_type.clone().unwrap_or_default()));
             Listed { id, protocol_type, state: state.name(), kind: GroupType::Classic }

@@ -31,6 +31,7 @@ mod options;
 pub mod records;
 mod request;
 mod shard;
+pub mod share;
 mod start_over;
 mod subscription;
 #[cfg(test)]

@@ -259,6 +259,9 @@ impl GroupShard {
                 Err(CommitError::UnknownGroup { group: ask.group.clone(), generation: ask.generation })
             };
         };
+        if group.is_share() {
+            return Err(CommitError::UnknownGroup { group: ask.group.clone(), generation: ask.generation });
+        }
         let state = group.seen(|classic| classic.state);
         let named = names_member(ask);
         match state {
@@ -301,7 +304,7 @@ impl GroupShard {
 
     fn may_delete_offsets(&self, id: &GroupId) -> Result<&Group, DeleteOffsetsError> {
         let unknown = || DeleteOffsetsError::UnknownGroup(id.clone());
-        let group = self.groups.get(id).ok_or_else(unknown)?;
+        let group = self.groups.get(id).filter(|group| !group.is_share()).ok_or_else(unknown)?;
         if group.consumer.is_some() {
             return Ok(group);
         }
@@ -406,7 +409,7 @@ fn expire_group(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) -> bo
     };
     let Some(expired) = expired else { return true };
     let nothing_left = expired.len() == group.offsets.len() && group.offsets.pending.is_empty();
-    if nothing_left && group.is_empty() && !group.has_others() {
+    if nothing_left && group.is_empty() && !group.has_others() && !group.is_share() {
         return remove(group, piece, turn);
     }
     for (topic, partition) in expired {

@@ -17,10 +17,12 @@ use milena_protocol::records::consumer_offsets::offset_commit_value::OffsetCommi
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
 
 pub use self::consumer::{ConsumerFact, GroupEpoch, TargetEpoch};
+pub use self::share::ShareFact;
 use super::{GroupId, InstanceId, MemberId, TopicName};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
 
 pub(super) mod consumer;
+pub(super) mod share;
 
 /// One fact. `None` takes it back.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,12 +41,16 @@ pub enum Record {
         group: GroupId,
         fact: ConsumerFact,
     },
-    /// A record of a kind that this machine decides nothing about (share and streams groups of an adopted log). Kept by
+    /// A record of a kind that this machine decides nothing about (streams groups of an adopted log). Kept by
     /// its key alone, so that it can be taken back when a classic group of the same name takes its place; its value stays in the log.
     Other {
         group: GroupId,
         key: Bytes,
         present: bool,
+    },
+    Share {
+        group: GroupId,
+        fact: ShareFact,
     },
 }
 
@@ -122,6 +128,7 @@ impl Record {
             }
             Self::Group { group, .. } => GroupMetadataKey { group: text(group) }.encode_framed(out),
             Self::Consumer { group, fact } => fact.encode_key(group, out),
+            Self::Share { group, fact } => fact.encode_key(group, out),
             Self::Other { key, .. } => {
                 key.iter().for_each(|byte| out.i8(byte.cast_signed()));
                 Ok(())
@@ -138,6 +145,7 @@ impl Record {
             }
             Self::Group { value: Some(value), .. } => value.to_stored().encode_framed(out, 3).map(|()| true),
             Self::Consumer { fact, .. } => fact.encode_value(out),
+            Self::Share { fact, .. } => fact.encode_value(out),
             Self::Offset { value: None, .. } | Self::Group { value: None, .. } | Self::Other { present: false, .. } => Ok(false),
             Self::Other { present: true, .. } => unreachable!("a record of another kind is only ever taken back"),
         }
@@ -171,7 +179,8 @@ impl Record {
                 let fact = ConsumerFact::decode(kind, &mut cursor, value)?;
                 Ok(fact.map(|(group, fact)| Self::Consumer { group, fact }))
             }
-            4 | 10..=15 | 17 | 19..=23 => {
+            10..=15 => Ok(ShareFact::decode(kind, &mut cursor, value)?.map(|(group, fact)| Self::Share { group, fact })),
+            4 | 17 | 19..=23 => {
                 // All of their keys begin with the group's id.
                 let named = ConsumerGroupMetadataKey::decode(&mut cursor, 0)?;
                 Ok(Some(Self::Other { group: named.group_id.into(), key: Bytes::copy_from_slice(key), present: value.is_some() }))
@@ -347,7 +356,7 @@ mod tests {
     #[test]
     fn what_is_written_is_read_back() {
         let gone = Record::Group { group: "g".into(), value: None };
-        let other = Record::Other { group: "g".into(), key: Bytes::from_static(b"\0\x0b\0\x01g"), present: false };
+        let other = Record::Other { group: "g".into(), key: Bytes::from_static(b"\0\x04\0\x01g"), present: false };
         for record in [offset(None), offset(Some(Timestamp(9))), group(), gone, other] {
             let (key, value) = encoded(&record);
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record)));

@@ -25,6 +25,7 @@ pub enum Request {
     DeleteGroup(DeleteGroup),
     /// Topics that exist no more: what groups have committed for them goes too. Nobody waits for it.
     DropTopics(Vec<DroppedTopic>),
+    Share(super::share::ShareRequest),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -183,4 +184,5 @@ pub enum Reply {
     CommitOffsets(Result<Vec<Result<(), CommitPartitionError>>, CommitError>),
     DeleteOffsets(Result<Vec<Result<(), DeletePartitionError>>, DeleteOffsetsError>),
     DeleteGroup(Result<(), DeleteGroupError>),
+    Share(Result<super::share::ShareReply, super::share::ShareGroupError>),
 }

@@ -17,6 +17,7 @@ use super::delete::Deletions;
 use super::names::NAME_MAX;
 use super::offsets::{Committer, Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
+use super::share::{ShareGroup, ShareTimers};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
 use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync};
@@ -68,6 +69,9 @@ pub(super) struct Group {
     pub(super) sessions: Sessions,
     /// The group in motion, once somebody joined. None: what is recorded is all there is.
     pub(super) live: Option<ClassicGroup>,
+    /// A share group, as recorded; changed by `replay` alone.
+    pub(super) share: Option<Box<ShareGroup>>,
+    pub(super) share_timers: ShareTimers,
 }
 
 impl Group {
@@ -78,12 +82,12 @@ impl Group {
 
     /// Known as a group of another kind only: described and listed by nobody here.
     pub(super) fn is_of_another_kind(&self) -> bool {
-        self.consumer.is_none() && self.stored.is_none() && self.live.is_none() && !self.others.is_empty()
+        self.consumer.is_none() && self.stored.is_none() && self.live.is_none() && !self.is_share() && !self.others.is_empty()
     }
 
-    /// A classic member cannot take a share group's place (rule 113). The first two bytes of a key are its kind.
-    fn is_share(&self) -> bool {
-        self.others.iter().any(|key| matches!(key.first_chunk(), Some([0, 10..=15])))
+    /// A classic member cannot take a share group's place (rule 113).
+    pub(super) fn is_share(&self) -> bool {
+        self.share.is_some()
     }
 
     /// Whether there are records that nothing here decides about. What a Kafka of before 4.1 noted of a group's topics (kind 4) is none:
@@ -96,7 +100,7 @@ impl Group {
         let idle = self.live.as_ref().is_none_or(|live| matches!(live.state, State::Empty | State::Dead) && !live.has_pending());
         let recorded = self.consumer.is_some() || self.stored.is_some() || !self.offsets.is_empty() || !self.others.is_empty();
         // Sessions are armed before the member that they are of is replayed.
-        !recorded && idle && self.sessions.is_empty()
+        !recorded && !self.is_share() && idle && self.sessions.is_empty()
     }
 }
 
@@ -151,6 +155,10 @@ impl GroupShard {
                 ConsumerGroup::replay(&mut self.groups.entry(group.clone()).or_default().consumer, fact);
                 self.forget_if_nothing(&group);
             }
+            Record::Share { group, fact } => {
+                ShareGroup::replay(&mut self.groups.entry(group.clone()).or_default().share, fact);
+                self.forget_if_nothing(&group);
+            }
             Record::Other { group, key, present } => {
                 let others = &mut self.groups.entry(group.clone()).or_default().others;
                 if present {
@@ -185,6 +193,7 @@ impl GroupShard {
 
     /// A group begins to live with what is recorded of it.
     pub(super) fn resume(&mut self, now: Now, id: &GroupId, decision: &mut Decision) {
+        self.resume_share(now, id);
         let Some(group) = self.groups.get_mut(id) else { return };
         let mut turn = Turn { now, id, options: &self.options, timers: &mut self.timers, decision };
         if group.stored.as_ref().is_some_and(|stored| !stored.members.is_empty()) {
@@ -210,6 +219,7 @@ impl GroupShard {
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
+            Request::Share(request) => self.decide_share(now, request, &mut decision),
         }
         // What was just decided may be the first that can ever expire.
         if !decision.records.is_empty() {
@@ -244,6 +254,7 @@ impl GroupShard {
                 Timer::MemberSession(group, member) => self.on_member_session(now, &group, &member, &mut decision),
                 Timer::MemberRebalance(group, member) => self.on_member_rebalance(now, &group, &member, &mut decision),
                 Timer::MemberSync(group, member) => self.on_member_sync(now, &group, &member, &mut decision),
+                Timer::ShareSession(group, member) => self.on_share_session(now, &group, &member, &mut decision),
                 Timer::Retention => {
                     self.retention = None;
                     self.expire_offsets(now, &mut decision);
@@ -372,7 +383,7 @@ impl GroupShard {
 
     /// Runs `act` on the group in motion of a group that exists; else says false.
     fn with_group(&mut self, now: Now, id: &GroupId, decision: &mut Decision, act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>)) -> bool {
-        let Some(group) = self.groups.get_mut(id).filter(|group| group.consumer.is_none()) else { return false };
+        let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_share() && group.consumer.is_none()) else { return false };
         act(group.live(), &mut Turn { now, id, options: &self.options, timers: &mut self.timers, decision });
         true
     }

@@ -30,6 +30,7 @@ impl GroupShard {
         for record in decision.records {
             let (group, more) = match record {
                 Record::Offset { group, .. } => (group, false),
+                Record::Share { group, .. } => (group, true),
                 Record::Group { group, .. } | Record::Consumer { group, .. } | Record::Other { group, .. } => (group, true),
             };
             *groups.entry(group).or_default() |= more;

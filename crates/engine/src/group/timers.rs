@@ -28,6 +28,8 @@ pub(super) enum Timer {
     Retention,
     /// A deletion goes on.
     Deletions,
+    /// A member of a share group has sent no heartbeat for its session timeout.
+    ShareSession(GroupId, MemberId),
 }
 
 #[derive(Debug, Clone, Default)]

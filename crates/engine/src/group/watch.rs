@@ -45,6 +45,9 @@ impl GroupShard {
     /// `None`: there is no such group (any more).
     pub fn watch(&self, id: &GroupId) -> Option<Watched> {
         let group = self.groups.get(id).filter(|group| !group.is_of_another_kind())?;
+        if let Some(share) = &group.share {
+            return Some(share.watched());
+        }
         let committed = group.offsets.watched();
         Some(match &group.consumer {
             Some(consumer) => consumer.watched(committed),

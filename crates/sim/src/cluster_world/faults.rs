@@ -213,7 +213,24 @@ impl<'a> Faults<'a> {
     fn jump_clock(&mut self, node: i32) {
         let ms = *pick(&mut self.random, &[-300_000, -5_000, 5_000, 300_000]);
         tracing::info!(node, ms, "fault_clock_jump");
+        self.move_clock(node, ms);
+    }
+
+    /// Moves every clock to the latest time that any has shown, so that no delayed job waits for minutes.
+    pub(super) fn align_clocks(&mut self) {
+        let clocks = self.shared.history.borrow().queue.clocks.clone();
+        let latest = clocks.values().map(|clock| clock.most_ahead_ms).max().unwrap_or(0);
+        for node in self.cluster.ids() {
+            self.move_clock(node, latest - clocks.get(&node).map_or(0, |clock| clock.ahead_ms));
+        }
+    }
+
+    fn move_clock(&mut self, node: i32, ms: i64) {
         self.cluster.jump_clock(node, ms);
+        let mut history = self.shared.history.borrow_mut();
+        let clock = history.queue.clocks.entry(node).or_default();
+        clock.ahead_ms += ms;
+        clock.most_ahead_ms = clock.most_ahead_ms.max(clock.ahead_ms);
     }
 
     fn stop(&mut self, node: i32) {

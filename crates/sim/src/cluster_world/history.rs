@@ -12,6 +12,13 @@ pub const COMPACTED_TOPIC: &str = "table";
 pub const PARTITIONS: [Partition; 3] = [("events", 0), ("events", 1), (COMPACTED_TOPIC, 0)];
 /// Written only in transactions. The second is compacted, and every key is unique, so compaction may remove only aborted records.
 pub const TRANSACTIONAL_PARTITIONS: [Partition; 2] = [("ledger", 0), ("accounts", 0)];
+/// Consumed by the share groups.
+pub const JOBS: [Partition; 2] = [("jobs", 0), ("jobs", 1)];
+pub const DEAD_LETTERS: Partition = ("dead-jobs", 0);
+/// A share group with a dead-letter topic.
+pub const PLAIN_GROUP: &str = "plain-workers";
+/// A share group that also has key order, delays and back-off.
+pub const ORDERED_GROUP: &str = "ordered-workers";
 
 /// Identifies a record. Its key and value follow from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -188,8 +195,70 @@ pub struct Transactions {
     pub stuck: Option<String>,
 }
 
+/// A partition of [`JOBS`] and an offset.
+pub type JobId = (i32, i64);
+
+#[derive(Debug)]
+pub struct Job {
+    pub key: Option<String>,
+    pub value: Option<String>,
+    /// Milliseconds since 1970.
+    pub due: Option<i64>,
+}
+
+#[derive(Debug)]
+pub struct Delivery {
+    pub group: &'static str,
+    pub job: JobId,
+    pub node: i32,
+    pub requested: Duration,
+    pub received: Duration,
+    /// The latest time that the node's wall clock can have shown by then.
+    pub latest_clock: i64,
+}
+
+/// An acceptance or rejection that the broker has not refused outright.
+#[derive(Debug)]
+pub struct Acknowledgement {
+    pub group: &'static str,
+    pub job: JobId,
+    pub is_accept: bool,
+    pub sent: Duration,
+    pub confirmed: Option<Duration>,
+}
+
+/// How far a node's wall clock is from the clients'.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct ClockSkew {
+    pub ahead_ms: i64,
+    pub most_ahead_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub struct Queue {
+    /// As read from the logs when the faults had stopped.
+    pub jobs: BTreeMap<JobId, Job>,
+    pub deliveries: Vec<Delivery>,
+    pub acknowledgements: Vec<Acknowledgement>,
+    /// The value of each group's dead letters. `None` if the groups did not finish.
+    pub dead_letters: Option<BTreeMap<(&'static str, JobId), Option<String>>>,
+    pub clocks: BTreeMap<i32, ClockSkew>,
+}
+
+impl Queue {
+    pub fn deliveries_of(&self, group: &'static str, job: JobId) -> impl Iterator<Item = &Delivery> {
+        self.deliveries.iter().filter(move |delivery| delivery.job == job && delivery.group == group)
+    }
+
+    /// When a member first sent an acceptance of the job.
+    pub fn first_accept(&self, group: &str, job: JobId) -> Option<Duration> {
+        self.acknowledgements.iter().filter(|it| it.job == job && it.group == group && it.is_accept).map(|it| it.sent).min()
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct History {
+    pub queue: Queue,
     pub transactions: Transactions,
     pub partitions: BTreeMap<Partition, PartitionHistory>,
     pub commit_reads: Vec<CommitRead>,

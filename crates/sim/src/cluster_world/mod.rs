@@ -3,10 +3,10 @@
 //! A run starts the cluster, injects faults for [`FAULT_TIME`] while the clients work, repairs everything, waits for the cluster to
 //! recover, reads the logs back and applies the [checks](crate::check::cluster).
 //!
-//! Not modelled: group membership, changes of the voter set, several log directories, and races between threads of one node.
+//! Not modelled: membership of consumer groups, changes of the voter set, several log directories, and races between threads of one node.
 //!
 //! Reading order: `plan`, `faults`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `transactor`,
-//! `committed_reader`, `operator`).
+//! `committed_reader`, `queue`, `operator`).
 
 mod committed_reader;
 mod committer;
@@ -17,6 +17,7 @@ mod inspect;
 mod operator;
 mod plan;
 mod producers;
+mod queue;
 mod session;
 mod transactor;
 
@@ -64,6 +65,7 @@ async fn run_plan(plan: &Plan, mut random: Random) -> Outcome {
     for topic in [COMPACTED_TOPIC, TRANSACTIONAL_PARTITIONS[1].0] {
         cluster.create_topic(topic, 1, 3, &[segments, ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.1")]).await;
     }
+    queue::prepare(&cluster).await;
     cluster.network().set_delay(plan.network_delay.clone());
     let shared = Rc::new(Shared {
         os: cluster.os().clone(),
@@ -117,6 +119,10 @@ fn start_clients(shared: &Rc<Shared>, random: &mut Random) -> Vec<Client> {
         clients.push((format!("producer 0 of {partition:?}"), spawn_local(Producer::new(session(), partition, 0).run_acks_one())));
         clients.push((format!("the consumer of {partition:?}"), spawn_local(Consumer { session: session(), partition }.run())));
     }
+    // After data loss, a group may have lost its state for good.
+    if shared.mode != Mode::Lossy {
+        clients.extend(queue::start(shared, random));
+    }
     clients
 }
 
@@ -124,6 +130,7 @@ fn start_clients(shared: &Rc<Shared>, random: &mut Random) -> Vec<Client> {
 async fn finish(faults: &mut Faults<'_>, shared: &Shared, clients: Vec<Client>) -> Result<(), String> {
     tracing::info!("faults_stopped");
     shared.finishing.set(true);
+    faults.align_clocks();
     faults.recover(shared.now() + RECOVERY_TIME).await?;
     for (name, task) in clients {
         // The world reports a client's panic like any other.
@@ -149,6 +156,8 @@ async fn read_logs(cluster: &TestCluster, shared: &Rc<Shared>, random: &mut Rand
     }
     if shared.mode != Mode::Lossy {
         CommittedReader { session: Session::new(shared, random) }.read_all().await;
+        let dead_letters = tokio::time::timeout(RECOVERY_TIME, queue::read_dead_letters(Session::new(shared, random)));
+        dead_letters.await.map_err(|_| "the dead letters cannot be read".to_owned())?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, 
 use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 
-use super::history::{PARTITIONS, Partition, TRANSACTIONAL_PARTITIONS};
+use super::history::{JOBS, PARTITIONS, Partition, TRANSACTIONAL_PARTITIONS};
 use super::plan::Mode;
 use super::session::Session;
 
@@ -30,8 +30,8 @@ pub(super) async fn run(mut session: Session) {
 
 /// Moves a partition to three random brokers, or cancels its move.
 async fn reassign(session: &mut Session) {
-    let internal = [("__consumer_offsets", 0), ("__consumer_offsets", 1), ("__transaction_state", 0)];
-    let partition = *super::pick(&mut session.random, &[&PARTITIONS[..], &TRANSACTIONAL_PARTITIONS, &internal].concat());
+    let internal = [("__consumer_offsets", 0), ("__consumer_offsets", 1), ("__transaction_state", 0), ("__share_group_state", 0)];
+    let partition = *super::pick(&mut session.random, &[&PARTITIONS[..], &TRANSACTIONAL_PARTITIONS, &JOBS, &internal].concat());
     let mut replicas = super::shuffled(&mut session.random, session.shared.brokers.keys().copied().collect());
     replicas.truncate(3);
     let replicas = session.random.chance(850).then_some(replicas);

@@ -142,6 +142,10 @@ impl Session {
         responses
     }
 
+    pub(super) fn disconnect(&mut self, node: i32) {
+        self.connections.remove(&node);
+    }
+
     async fn connection(&mut self, node: i32) -> Option<Client> {
         if let Some(client) = self.connections.remove(&node) {
             return Some(client);

@@ -3,5 +3,6 @@
 mod configs;
 mod group;
 mod metadata;
+mod share;
 mod telemetry;
 pub(super) mod transaction;

@@ -90,6 +90,24 @@ impl Partition {
         self.read_by(broker, ask, |search| self.site().files.find_warm(search))
     }
 
+    /// The bytes that `ask` may have, and the aborted transactions among them, for a caller that looks into batches itself.
+    pub(crate) async fn read_bytes(&self, broker: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
+        let mut read = self.read_warm(broker, ask)?;
+        if let Some(search) = read.cold {
+            let site = std::sync::Arc::clone(&self.site());
+            let folder = site.files.folder().to_owned();
+            // It only loads the pages. The second read reports any error.
+            let _ = Box::pin(broker.cold_reads.run(&folder, move || site.files.find(*search).map(drop))).await;
+            read = self.read(broker, ask)?;
+        }
+        let mut bytes = Vec::new();
+        if let Some(slice) = &read.slice {
+            let warmed = broker.cold_reads.warm(slice, slice.length.into()).await;
+            warmed.and_then(|()| self.site().files.read(slice, &mut bytes)).map_err(|error| self.refuse_unreadable(broker, &error))?;
+        }
+        Ok((bytes, read.aborted))
+    }
+
     /// Parks a fetch that saw `seen`. Returns `false` if the partition has changed since, and the fetch must read again.
     pub(crate) fn park_fetch(&self, seen: View, wake_on: WakeOn, waiter: Waiter) -> bool {
         let Ok(mut state) = self.lock() else { return false };

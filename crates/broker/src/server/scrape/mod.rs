@@ -15,6 +15,7 @@ mod groups;
 mod lags;
 mod remote;
 mod replication;
+mod shares;
 mod topics;
 mod transactions;
 
@@ -102,8 +103,14 @@ impl Scraper {
         let mut remote = Remote::default();
         if broker.image().brokers().nth(1).is_some() {
             let listing = Arc::clone(&broker);
-            let (committed, previous) =
-                self.run(move |lags| (groups::committed_elsewhere(&listing, &limits), std::mem::take(&mut lags.remote))).await?;
+            let (committed, previous) = self
+                .run(move |lags| {
+                    (
+                        shares::add_elsewhere(&listing, &limits, groups::committed_elsewhere(&listing, &limits)),
+                        std::mem::take(&mut lags.remote),
+                    )
+                })
+                .await?;
             remote = remote::ask(&broker, committed, previous).await;
         }
         self.run(move |lags| {
@@ -149,7 +156,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     let mut directories = Directories::new(broker);
     let topics_left_out = topics::look(broker, limits, &mut directories);
     directories.tell(broker);
-    let groups_left_out = groups::look(broker, limits, lags);
+    let groups_left_out = groups::look(broker, limits, lags) + shares::report(broker, limits, &lags.remote);
     metrics.left_out.set_count(topics_left_out + groups_left_out + transactions::report(broker));
     metrics.scrape_time.observe(broker.now().monotonic - began);
     metrics.text()

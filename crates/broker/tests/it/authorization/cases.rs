@@ -45,6 +45,7 @@ pub(super) fn of(key: ApiKey, version: i16, topic_id: Uuid) -> Vec<Case> {
         records(version, topic_id),
         topics(version, topic_id),
         groups(version, topic_id),
+        share_groups(topic_id),
         transactions(version),
         configs(),
         cluster(version),
@@ -235,6 +236,30 @@ fn cluster(version: i16) -> Vec<Case> {
         case!(DescribeQuorum { topics: one! { topic_name: "__cluster_metadata".to_owned(), partitions: one! { partition_index: 0 } } } => denied),
         case!(AddRaftVoter { cluster_id: None, voter_id: 9, timeout_ms: 100 } => denied),
         case!(RemoveRaftVoter { cluster_id: None, voter_id: 1 } => denied),
+    ]
+}
+
+fn share_groups(topic_id: Uuid) -> Vec<Case> {
+    // The ID of the other cases belongs to a classic group.
+    let (group, member) = (|| "workers".to_owned(), || "member".to_owned());
+    let (denied, internal) = (GroupAuthorizationFailed, ClusterAuthorizationFailed);
+    vec![
+        case!(ShareGroupHeartbeat { group_id: group(), member_id: member(), subscribed_topic_names: Some(vec![topic()]) } => denied),
+        case!(ShareGroupDescribe { group_ids: vec![group()] } => denied),
+        case!(ShareFetch {
+            group_id: Some(group()),
+            member_id: Some(member()),
+            topics: one! { topic_id: topic_id, partitions: one! { partition_index: 0 } },
+        } => denied),
+        case!(ShareAcknowledge { group_id: Some(group()), member_id: Some(member()), share_session_epoch: 1 } => denied),
+        case!(DescribeShareGroupOffsets { groups: one! { group_id: group(), topics: Some(one! { topic_name: topic(), partitions: vec![0] }) } } => denied),
+        case!(AlterShareGroupOffsets { group_id: group(), topics: one! { topic_name: topic(), partitions: one! { start_offset: 1 } } } => denied),
+        case!(DeleteShareGroupOffsets { group_id: group(), topics: one! { topic_name: topic() } } => denied),
+        case!(InitializeShareGroupState { group_id: group(), topics: one! { topic_id: topic_id, partitions: one! { partition: 0 } } } => internal),
+        case!(ReadShareGroupState { group_id: group(), topics: one! { topic_id: topic_id, partitions: one! { partition: 0 } } } => internal),
+        case!(WriteShareGroupState { group_id: group(), topics: one! { topic_id: topic_id, partitions: one! { partition: 0 } } } => internal),
+        case!(DeleteShareGroupState { group_id: group(), topics: one! { topic_id: topic_id, partitions: one! { partition: 0 } } } => internal),
+        case!(ReadShareGroupStateSummary { group_id: group(), topics: one! { topic_id: topic_id, partitions: one! { partition: 0 } } } => internal),
     ]
 }
 

@@ -98,7 +98,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     records.extend([
         feature("group.version", 1),
         feature("transaction.version", 2),
-        feature("share.version", 1),
+        feature("share.version", 2),
         config(ConfigKind::Topic, "orders", "retention.ms", "-1"),
         config(ConfigKind::Broker, "", "min.insync.replicas", "1"),
         config(ConfigKind::Group, "g", "consumer.session.timeout.ms", "50000"),
@@ -150,7 +150,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
         credentials: 1,
         metadata_version: 30,
         next_producer_id: NOW.get() << 10,
-        lowered: vec![Lowered { feature: "share.version".to_owned(), from: 1, to: 0 }],
+        lowered: vec![Lowered { feature: "share.version".to_owned(), from: 2, to: 1 }],
         left_out: BTreeMap::new(),
         without_folder: vec![],
     };

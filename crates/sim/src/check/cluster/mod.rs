@@ -1,6 +1,10 @@
 //! The invariants of the cluster world, one per file. Each returns its first violation.
 
 mod commits_survive;
+mod jobs_are_finished;
+mod jobs_are_not_early;
+mod jobs_do_not_return;
+mod keys_are_in_order;
 mod no_aborted_reads;
 mod no_duplicates;
 mod nodes_stay_up;
@@ -24,7 +28,7 @@ type Check = (&'static str, fn(&History) -> Result<(), String>);
 
 /// The checks that hold as long as the faults stay within the promise of the durability mode.
 pub fn durability(history: &History) -> Vec<Violation> {
-    let checks: [Check; 9] = [
+    let checks: [Check; 13] = [
         ("records_survive", |history| each_partition(history, records_survive::check)),
         ("commits_survive", commits_survive::check),
         ("one_value_per_offset", |history| each_partition(history, one_value_per_offset::check)),
@@ -34,6 +38,10 @@ pub fn durability(history: &History) -> Vec<Violation> {
         ("transactions_are_atomic", transactions_are_atomic::check),
         ("transactions_survive", transactions_survive::check),
         ("readers_are_not_stuck", readers_are_not_stuck::check),
+        ("jobs_are_finished", jobs_are_finished::check),
+        ("jobs_do_not_return", jobs_do_not_return::check),
+        ("jobs_are_not_early", jobs_are_not_early::check),
+        ("keys_are_in_order", keys_are_in_order::check),
     ];
     apply(&checks, history)
 }

@@ -2,7 +2,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::cluster_world::history::{
-    CommitRead, Commits, CommittedRead, Entry, Fate, FinalLog, Observation, PARTITIONS, RecordId, Source, Transaction, Write,
+    Acknowledgement, CommitRead, Commits, CommittedRead, Delivery, Entry, Fate, FinalLog, Job, ORDERED_GROUP, Observation, PARTITIONS,
+    PLAIN_GROUP, Queue, RecordId, Source, Transaction, Write,
 };
 
 const PLAIN: Partition = PARTITIONS[0];
@@ -103,4 +104,27 @@ fn transactions_are_visible_whole_and_only_if_they_may_have_committed() {
     assert_eq!([with(Fate::Unknown, &[1], false), with(Fate::Committed, &[0, 0, 1], false)], [["transactions_are_atomic"]; 2]);
     assert_eq!(with(Fate::Committed, &[], false), ["transactions_survive"]);
     assert_eq!(violated(|history| history.transactions.stuck = Some(String::new())), ["readers_are_not_stuck"]);
+}
+
+/// Both groups accepted jobs 0 and 1 of one key, each one second after its delivery. Job 1 was due at 2000.
+fn drained_queue(history: &mut History) -> &mut Queue {
+    let queue = &mut history.queue;
+    queue.dead_letters = Some([].into());
+    for (group, offset) in [(PLAIN_GROUP, 0_i64), (PLAIN_GROUP, 1), (ORDERED_GROUP, 0), (ORDERED_GROUP, 1)] {
+        let (job, received) = ((0, offset), Duration::from_secs(2 * offset.unsigned_abs()));
+        let sent = received + Duration::from_secs(1);
+        queue.jobs.insert(job, Job { key: Some("key".to_owned()), value: None, due: Some(2000 * offset) });
+        queue.deliveries.push(Delivery { group, job, node: 1, requested: received, received, latest_clock: 2000 * offset });
+        queue.acknowledgements.push(Acknowledgement { group, job, is_accept: true, sent, confirmed: Some(sent) });
+    }
+    queue
+}
+
+#[test]
+fn lost_returning_early_and_overtaking_jobs_are_found() {
+    assert!(violated(|history| _ = drained_queue(history)).is_empty());
+    assert_eq!(violated(|history| drained_queue(history).acknowledgements[0].is_accept = false), ["jobs_are_finished"]);
+    assert_eq!(violated(|history| drained_queue(history).deliveries[0].requested = Duration::MAX), ["jobs_do_not_return"]);
+    assert_eq!(violated(|history| drained_queue(history).deliveries[3].latest_clock = 1999), ["jobs_are_not_early"]);
+    assert_eq!(violated(|history| drained_queue(history).deliveries[3].received = Duration::from_millis(500)), ["keys_are_in_order"]);
 }

@@ -1,0 +1,87 @@
+//! Steps that the share group APIs have in common: asking the group coordinator, and the work that it leaves at the share coordinators.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use milena_engine::group::share::{ShareOperation, ShareReply, ShareRequest, StateWork};
+use milena_engine::group::{GroupId, Reply, Request};
+use milena_engine::share::{Operation, ShareKey};
+use milena_engine::types::Offset;
+use milena_protocol::ErrorCode;
+
+use super::find_coordinator::create_if_missing;
+use crate::api::context::Context;
+use crate::coordinator::SHARE_STATE_TOPIC;
+use crate::coordinator::queues::sessions::TopicPartition;
+use crate::runtime::refusal::Refusal;
+
+/// The partitions at which a [`StateWork`] has failed.
+pub(super) type Failures = BTreeMap<TopicPartition, ErrorCode>;
+
+pub(super) fn require_feature(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.broker.image().feature_level("share.version") >= 1 {
+        return Ok(());
+    }
+    let why = "share groups are disabled; enable them with `kafka-features upgrade --feature share.version=1`";
+    Err(Refusal::because(ErrorCode::UnsupportedVersion, &why))
+}
+
+pub(super) async fn ask(context: &Context<'_>, group: &GroupId, operation: ShareOperation) -> Result<ShareReply, Refusal> {
+    let shard = context.broker.coordinator.shard(context.broker, group.as_str())?;
+    match shard.ask(context.broker, |waiter| Request::Share(ShareRequest { waiter, group: group.clone(), operation })).await? {
+        Reply::Share(result) => Ok(result?),
+        other => unreachable!("a share request is answered as one, not by {other:?}"),
+    }
+}
+
+/// Performs `work`, and reports what has succeeded to the group coordinator. A partition without an entry in `starts` begins where
+/// `share.auto.offset.reset` says.
+pub(super) async fn perform(
+    context: &Context<'_>,
+    group: &GroupId,
+    mut work: StateWork,
+    starts: &BTreeMap<TopicPartition, Offset>,
+) -> Result<Failures, Refusal> {
+    if work.is_empty() {
+        return Ok(Failures::new());
+    }
+    let broker = context.broker;
+    create_if_missing(context, SHARE_STATE_TOPIC).await;
+    let (image, mut calls) = (broker.image(), Vec::new());
+    for (topic, index) in work.initialize.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index))) {
+        let start = starts.get(&(topic, index)).copied().unwrap_or(Offset::NONE);
+        calls.push(((topic, index), Operation::Initialize { state_epoch: work.state_epoch, start }));
+    }
+    for topic in work.delete.iter().filter_map(|id| image.topic_by_id(*id)) {
+        calls.extend(topic.partitions.keys().map(|index| ((topic.id, *index), Operation::Delete)));
+    }
+    let results = calls.into_iter().map(|((topic, partition), operation)| async move {
+        let key = ShareKey { group: group.clone(), topic, partition };
+        Some(((topic, partition), broker.coordinator.call_share_state(broker, &key, &operation).await.err()?))
+    });
+    let failures: Failures = join_all(results).await.into_iter().flatten().collect();
+    for (topic, index) in failures.keys() {
+        work.delete.remove(topic);
+        work.initialize.get_mut(topic).map(|indexes| indexes.remove(index));
+    }
+    ask(context, group, ShareOperation::Completed(work)).await?;
+    Ok(failures)
+}
+
+/// Does nothing unless `group` is a share group.
+pub(super) async fn delete_all_state(context: &Context<'_>, group: &str) -> Result<(), Refusal> {
+    let group = GroupId::from(group);
+    let work = match ask(context, &group, ShareOperation::BeginDelete(None)).await {
+        Ok(reply) => reply.work,
+        Err(refusal) if refusal.error == ErrorCode::GroupIdNotFound => return Ok(()),
+        Err(refusal) => return Err(refusal),
+    };
+    let failures = Box::pin(perform(context, &group, work, &BTreeMap::new())).await?;
+    failures.into_values().next().map_or(Ok(()), |code| Err(Refusal::of(code)))
+}
+
+/// The error code and message of a response.
+pub(super) fn to_wire<T>(result: &Result<T, Refusal>) -> (i16, Option<String>) {
+    let message = |refusal: &Refusal| refusal.message.clone().unwrap_or_else(|| refusal.error.meaning().to_owned());
+    result.as_ref().map_or_else(|refusal| (refusal.error.code(), Some(message(refusal))), |_| (0, None))
+}

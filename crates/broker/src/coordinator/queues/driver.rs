@@ -1,0 +1,153 @@
+//! The task of a queue: loads it, then writes its changes and keeps its time until it closes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::group_config::{OffsetReset, ShareConfig};
+use milena_engine::replica::view::Isolation;
+use milena_engine::share::{Operation, SharePartition, Stored, Write};
+use milena_engine::types::{LeaderEpoch, Offset, Timestamp};
+use milena_protocol::ErrorCode;
+
+use super::Queue;
+use super::queue::{RELOAD, Stage, Unavailable};
+use crate::coordinator::Coordinator;
+use crate::replica::Replicas;
+use crate::runtime::caught::caught;
+
+/// After the share coordinator has been unavailable for a whole write timeout, or has refused a request.
+const PAUSE: Duration = Duration::from_millis(500);
+
+impl Coordinator {
+    /// Returns when the queue is closed.
+    pub(crate) async fn drive(&self, broker: &Replicas, queue: &Arc<Queue>) {
+        let run = async {
+            tokio::select! {
+                biased;
+                code = self.load_and_write(broker, queue) => code,
+                () = self.write_dead_letters(broker, queue) => RELOAD,
+                () = keep_time(broker, queue) => RELOAD,
+            }
+        };
+        let code = caught(Box::pin(run)).await.unwrap_or_else(|| {
+            let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
+            tracing::error!(?group, topic, partition, "share_partition_panicked");
+            RELOAD
+        });
+        queue.close_locked(&mut queue.lock(), code);
+        self.queues.remove(queue);
+    }
+
+    /// Returns the error with which the queue closes.
+    async fn load_and_write(&self, broker: &Replicas, queue: &Queue) -> ErrorCode {
+        let leader_epoch = queue.partition.leader_epoch();
+        // The epoch is this broker's own only if it still leads after reading it.
+        if let Err(Unavailable::Closed(code)) = queue.update(broker, |_, _| ()) {
+            return code;
+        }
+        let state_epoch = match self.load(broker, queue, leader_epoch).await {
+            Ok(state_epoch) => state_epoch,
+            Err(code) => return code,
+        };
+        loop {
+            let Ok(write) = queue.update(broker, |machine, _| machine.begin_write()) else { return RELOAD };
+            let Some(Write { start, changes }) = write else {
+                queue.writer.raised().await;
+                continue;
+            };
+            if let Err(code) = self.persist(broker, queue, Operation::Write { state_epoch, leader_epoch, start, changes }).await {
+                return code;
+            }
+            let Ok(written) = queue.update(broker, |machine, now| machine.on_written(now.wall)) else { return RELOAD };
+            queue.lock().written = written;
+            queue.written.notify_waiters();
+            queue.dead_letters.raise();
+            if queue.lock().sessions == 0 {
+                queue.timer.raise();
+            }
+        }
+    }
+
+    /// Returns the state epoch.
+    async fn load(&self, broker: &Replicas, queue: &Queue, leader_epoch: LeaderEpoch) -> Result<i32, ErrorCode> {
+        let Stored { state_epoch, mut start, changes, .. } = self.persist(broker, queue, Operation::Read { leader_epoch }).await?;
+        let (config, log_end) = (queue.config(broker), queue.partition.log_end());
+        let state_end = changes.last().map_or(start, |change| change.span.end());
+        if state_end > log_end {
+            // The log has lost records, or the offsets were reset beyond its end. New records at finished offsets are not delivered.
+            let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
+            tracing::warn!(?group, topic, partition, state_end = state_end.get(), log_end = log_end.get(), "share_state_beyond_log_end");
+        }
+        if start < Offset::ZERO {
+            start = first_start(broker, queue, &config).await?;
+            // Stored at once. Otherwise the next leader would choose a later offset, and skip the records in between.
+            self.persist(broker, queue, Operation::Write { state_epoch, leader_epoch, start, changes: Vec::new() }).await?;
+        }
+        queue.activate(SharePartition::new(Arc::new(config), start, &changes));
+        Ok(state_epoch)
+    }
+
+    /// Repeats `operation` until it succeeds or is fenced.
+    async fn persist(&self, broker: &Replicas, queue: &Queue, operation: Operation) -> Result<Stored, ErrorCode> {
+        let mut has_warned = false;
+        loop {
+            match self.call_share_state(broker, &queue.key, &operation).await {
+                Ok(stored) => return Ok(stored),
+                Err(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => return Err(RELOAD),
+                // The group has not initialized the partition, or its state has been deleted.
+                Err(ErrorCode::InvalidRequest) => return Err(ErrorCode::UnknownTopicOrPartition),
+                Err(code) if !std::mem::replace(&mut has_warned, true) => {
+                    let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
+                    tracing::warn!(?group, topic, partition, error = code.name(), "share_state_unavailable");
+                }
+                Err(_) => {}
+            }
+            broker.os.clock.sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Where a group begins on a partition that is new to it.
+async fn first_start(broker: &Replicas, queue: &Queue, config: &ShareConfig) -> Result<Offset, ErrorCode> {
+    let isolation = if config.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+    let view = queue.partition.view().map_err(|_| RELOAD)?;
+    match config.offset_reset {
+        OffsetReset::Earliest => Ok(view.log_start),
+        OffsetReset::Latest => Ok(view.end(isolation)),
+        OffsetReset::ByDuration(age) => {
+            let since = broker.now().wall.get().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            let found = queue.partition.find_time(broker, Timestamp(since.max(0)), isolation).await.map_err(|refusal| refusal.error)?;
+            Ok(found.map_or(view.end(isolation), |found| found.offset))
+        }
+    }
+}
+
+/// Expires locks and readies delayed records. Returns when the queue has closed, or has closed it because nothing needs it (U4).
+async fn keep_time(broker: &Replicas, queue: &Queue) {
+    loop {
+        if let Err(Unavailable::Closed(_)) = queue.update(broker, |_, _| ()) {
+            return;
+        }
+        let deadline = {
+            let mut state = queue.lock();
+            let (is_idle, deadline) = match &state.stage {
+                // Dead letters that cannot be written are stored, and the next load finds them.
+                Stage::Active(machine) => {
+                    let has_dead_letters = machine.has_dead_letters() && !state.are_dead_letters_failing;
+                    (machine.is_idle() && !has_dead_letters, machine.next_deadline(broker.now()))
+                }
+                Stage::Loading | Stage::Closed(_) => (true, None),
+            };
+            if is_idle && state.sessions == 0 {
+                return queue.close_locked(&mut state, RELOAD);
+            }
+            state.timer_at = deadline;
+            deadline
+        };
+        tokio::select! {
+            biased;
+            () = queue.timer.raised() => {}
+            () = broker.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {}
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! A share fetch over the queues of a session: acquires records, waits for more, and confirms this broker's leadership (U2).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_engine::share::Acquisition;
+use milena_engine::types::{Monotonic, Offset};
+use milena_protocol::ErrorCode;
+
+use super::queue::Unavailable;
+use super::{Attachment, Queue, read};
+use crate::replica::Replicas;
+use crate::runtime::waiters::{Registration, Signal};
+
+/// The most bytes of records in a response, unless its first batch is larger. They are copied, unlike those of Fetch.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// How long a fetch waits for `min_bytes` after it has acquired its first record, because locks are running by then.
+const LINGER_MAX: Duration = Duration::from_millis(500);
+
+/// What is left of a request's limits.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    pub(crate) deadline: Monotonic,
+    pub(crate) min_bytes: usize,
+    pub(crate) max_bytes: usize,
+    pub(crate) max_records: i64,
+}
+
+/// One partition of a fetch.
+#[derive(Debug)]
+pub(crate) struct Part {
+    attachment: Arc<Attachment>,
+    /// The request has had an acknowledgement committed for this queue, which satisfies U2.
+    has_written: bool,
+    pub(crate) acquisition: Acquisition,
+    /// The batches that hold the acquired records.
+    pub(crate) records: Vec<u8>,
+    /// With an error, nothing is acquired.
+    pub(crate) error: Option<ErrorCode>,
+    /// Read before the last attempt.
+    high_watermark: Offset,
+}
+
+/// The totals of a fetch so far.
+#[derive(Debug)]
+pub(super) struct Progress {
+    pub(super) limits: Limits,
+    pub(super) bytes: usize,
+    /// The next batch does not fit.
+    pub(super) is_full: bool,
+}
+
+impl Part {
+    /// `written` is the queue for which the request has had an acknowledgement committed.
+    pub(crate) fn new(attachment: Arc<Attachment>, written: Option<&Arc<Queue>>, acquisition: Acquisition) -> Self {
+        let has_written = written.is_some_and(|queue| Arc::ptr_eq(queue, &attachment.queue));
+        Self { attachment, has_written, acquisition, records: Vec::new(), error: None, high_watermark: Offset::ZERO }
+    }
+
+    pub(super) fn queue(&self) -> &Arc<Queue> {
+        &self.attachment.queue
+    }
+
+    /// Gives back what it has acquired.
+    pub(crate) fn fail(&mut self, broker: &Replicas, code: ErrorCode) {
+        // A queue that is not active has no locks.
+        let _ = self.queue().update(broker, |machine, _| machine.cancel(&self.acquisition));
+        (self.records, self.error) = (Vec::new(), Some(code));
+    }
+
+    /// U2.
+    async fn confirm(&mut self, broker: &Replicas) {
+        let queue = Arc::clone(self.queue());
+        let needs_write = queue.partition.is_replicated() && !self.has_written;
+        let confirmed = match queue.update(broker, |machine, _| if needs_write { machine.request_write() } else { self.attachment.check }) {
+            Ok(write) => queue.wait_written(broker, write).await,
+            Err(_) => Err(ErrorCode::NotLeaderOrFollower),
+        };
+        match confirmed {
+            Ok(()) => {
+                broker.metrics.share_deliveries.add(self.acquisition.acquired().iter().map(|(span, _)| span.count().unsigned_abs()).sum())
+            }
+            // Clients treat a timeout of a partition as fatal.
+            Err(_) => self.fail(broker, ErrorCode::NotLeaderOrFollower),
+        }
+    }
+}
+
+/// Fills `parts`, in their order.
+pub(crate) async fn fetch(broker: &Replicas, parts: &mut [Part], limits: Limits) {
+    let mut progress =
+        Progress { limits: Limits { max_bytes: limits.max_bytes.min(RESPONSE_BYTES_MAX), ..limits }, bytes: 0, is_full: false };
+    let mut parked: Option<Parked> = None;
+    loop {
+        for part in parts.iter_mut() {
+            part.high_watermark = part.queue().partition.high_watermark();
+            match read::acquire(broker, part, &mut progress).await {
+                Ok(()) | Err(Unavailable::Loading) => {}
+                Err(Unavailable::Closed(code)) => part.fail(broker, code),
+            }
+        }
+        let now = broker.monotonic();
+        if progress.bytes > 0 {
+            progress.limits.deadline = progress.limits.deadline.min(now + LINGER_MAX);
+        }
+        let has_enough = progress.is_full || progress.limits.max_records <= 0 || progress.bytes >= progress.limits.min_bytes.max(1);
+        if has_enough || now >= progress.limits.deadline || parts.iter().any(|part| part.error.is_some()) {
+            break;
+        }
+        match &parked {
+            // The attempt is repeated before the first wait, so that no wake-up is missed.
+            None => parked = Some(Parked::new(broker, parts)),
+            Some(parked) => parked.wait(broker, parts, progress.limits.deadline).await,
+        }
+    }
+    drop(parked);
+    join_all(parts.iter_mut().filter(|part| !part.records.is_empty()).map(|part| part.confirm(broker))).await;
+}
+
+/// A fetch that is registered with its queues, until it is dropped.
+struct Parked {
+    signal: Arc<Signal>,
+    registration: Registration,
+    queues: Vec<Arc<Queue>>,
+}
+
+impl Parked {
+    fn new(broker: &Replicas, parts: &[Part]) -> Self {
+        let signal = Arc::new(Signal::default());
+        let queues: Vec<_> = parts.iter().map(|part| Arc::clone(part.queue())).collect();
+        queues.iter().for_each(|queue| queue.lock().fetches.push(Arc::clone(&signal)));
+        Self { registration: broker.waiters.register(Arc::clone(&signal)), signal, queues }
+    }
+
+    async fn wait(&self, broker: &Replicas, parts: &[Part], deadline: Monotonic) {
+        let waiter = self.registration.waiter();
+        for part in parts {
+            let partition = &part.queue().partition;
+            partition.unpark_reader(waiter);
+            if !partition.park_reader(part.high_watermark, waiter) {
+                return tokio::task::yield_now().await;
+            }
+        }
+        tokio::select! {
+            biased;
+            () = self.signal.raised() => {}
+            () = broker.os.clock.sleep_until(deadline.0) => {}
+        }
+    }
+}
+
+impl Drop for Parked {
+    fn drop(&mut self) {
+        for queue in &self.queues {
+            queue.lock().fetches.retain(|signal| !Arc::ptr_eq(signal, &self.signal));
+            queue.partition.unpark_reader(self.registration.waiter());
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The partition leader's side of share groups. A *queue* is one loaded share partition: its state machine (`engine/share`) behind a short
+//! lock, and a task that writes its changes, keeps its time and writes its dead letters.
+//!
+//! Deliberately not here: the rules of delivery (`engine/share`), storing them (`share_state`), membership (`engine/group/share`).
+//!
+//! Invariants
+//! - U1: an acknowledgement is confirmed only when the share coordinator has committed it.
+//! - U2: a fetch of a replicated partition returns records only after a write that began during the fetch has been committed. A deposed
+//!   leader therefore cannot deliver a record whose acceptance was confirmed before the fetch was sent.
+//! - U3: a queue belongs to one tenure of its partition. It is closed and loaded again, never repaired.
+//! - U4: a queue exists while a session fetches from it, or until its locks and writes have ended.
+//!
+//! Reading order: `queue`, `driver`, `sessions`, `fetch`, `read`, `dead_letters`.
+
+mod dead_letters;
+mod driver;
+pub(crate) mod fetch;
+mod queue;
+mod read;
+pub(crate) mod sessions;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use milena_config::group_config::ShareConfig;
+use milena_engine::group::GroupId;
+use milena_engine::metadata::ConfigResource;
+use milena_engine::share::ShareKey;
+use milena_protocol::ErrorCode;
+
+pub(crate) use self::queue::{Attachment, Queue};
+use self::sessions::Sessions;
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::role::Tenure;
+use crate::runtime::refusal::Refusal;
+use crate::runtime::waiters::Signal;
+
+/// The client's address and ours.
+pub(crate) type ConnectionId = (SocketAddr, SocketAddr);
+
+/// Bounded by the partitions of the share sessions (U4).
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    pub(crate) sessions: Sessions,
+    table: Mutex<Table>,
+    created: Signal,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    queues: BTreeMap<ShareKey, Arc<Queue>>,
+    /// Those that have no task yet.
+    created: Vec<Arc<Queue>>,
+}
+
+impl Queues {
+    /// Keeps the queue of `key` loaded, and creates it if there is none.
+    pub(crate) fn attach(&self, broker: &Replicas, key: &ShareKey) -> Result<Attachment, ErrorCode> {
+        let (partition, tenure) = led_partition(broker, key)?;
+        let mut table = self.lock();
+        if let Some(attachment) = table.queues.get(key).and_then(|queue| queue.attach(broker)) {
+            return Ok(attachment);
+        }
+        let queue = Arc::new(Queue::new(key.clone(), partition, tenure));
+        let attachment = queue.attach(broker).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        table.queues.insert(key.clone(), Arc::clone(&queue));
+        table.created.push(queue);
+        self.created.raise();
+        Ok(attachment)
+    }
+
+    /// `None` if this broker leads the partition and has not loaded it for the group.
+    pub(crate) fn find(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Arc<Queue>>, ErrorCode> {
+        led_partition(broker, key)?;
+        Ok(self.lock().queues.get(key).map(Arc::clone))
+    }
+
+    /// Waits for queues that need a task. Cancel-safe.
+    pub(crate) async fn next_created(&self) -> Vec<Arc<Queue>> {
+        self.created.raised().await;
+        std::mem::take(&mut self.lock().created)
+    }
+
+    /// The locked and the waiting records of each queue.
+    pub(crate) fn counts(&self) -> Vec<(ShareKey, (i64, i64))> {
+        let queues: Vec<_> = self.lock().queues.values().map(Arc::clone).collect();
+        queues.iter().filter_map(|queue| Some((queue.key.clone(), queue.counts()?))).collect()
+    }
+
+    /// Leadership or group options may have changed.
+    pub(super) fn recheck(&self) {
+        self.lock().queues.values().for_each(|queue| queue.timer.raise());
+    }
+
+    fn remove(&self, queue: &Arc<Queue>) {
+        let mut table = self.lock();
+        if table.queues.get(&queue.key).is_some_and(|current| Arc::ptr_eq(current, queue)) {
+            table.queues.remove(&queue.key);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) fn share_config(broker: &Replicas, group: &GroupId) -> ShareConfig {
+    let overrides = broker.image().configs(&ConfigResource::group(group.as_str())).cloned().unwrap_or_default();
+    ShareConfig::effective(&overrides, &broker.config.settings)
+}
+
+fn led_partition(broker: &Replicas, key: &ShareKey) -> Result<(Arc<Partition>, Tenure), ErrorCode> {
+    let hosted = broker.partitions.hosted();
+    let partition = hosted.by_id(key.topic).ok_or(ErrorCode::NotLeaderOrFollower)?.led(key.partition)?;
+    if let Some(why) = partition.out_of_service() {
+        return Err(Refusal::from(why).error);
+    }
+    Ok((Arc::clone(partition), partition.tenure().ok_or(ErrorCode::NotLeaderOrFollower)?))
+}

@@ -1,0 +1,240 @@
+//! One queue: its state machine behind a short lock, and the wake-ups that follow from each change to it.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use milena_config::group_config::ShareConfig;
+use milena_engine::share::{Losses, ShareKey, SharePartition, WriteId};
+use milena_engine::types::{Monotonic, Now};
+use milena_protocol::ErrorCode;
+use tokio::sync::Notify;
+
+use super::share_config;
+use crate::coordinator::share_state::write_timeout;
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::role::Tenure;
+use crate::runtime::waiters::Signal;
+
+/// The shortest time between two warnings about the records of one queue.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The error of a queue that has to be loaded again. Clients refresh their metadata and fetch again.
+pub(super) const RELOAD: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub(super) key: ShareKey,
+    pub(super) partition: Arc<Partition>,
+    tenure: Tenure,
+    state: Mutex<State>,
+    /// Taken for each read of the log, so that concurrent fetches do not read the same batches. Holds the recent bytes per record.
+    pub(super) read_turn: tokio::sync::Mutex<u64>,
+    /// Notified after each write, and when the queue closes.
+    pub(super) written: Notify,
+    pub(super) writer: Signal,
+    pub(super) timer: Signal,
+    pub(super) dead_letters: Signal,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) stage: Stage,
+    pub(super) sessions: usize,
+    /// Woken when a record may have become available.
+    pub(super) fetches: Vec<Arc<Signal>>,
+    /// Until when the timer sleeps.
+    pub(super) timer_at: Option<Monotonic>,
+    pub(super) are_dead_letters_failing: bool,
+    /// The last committed write. It outlives the machine, which may close before a waiting request looks.
+    pub(super) written: WriteId,
+    /// Of the image from which the group's options were read.
+    generation: u64,
+    next_warning: Monotonic,
+}
+
+#[derive(Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    Loading,
+    Active(Box<SharePartition>),
+    Closed(ErrorCode),
+}
+
+/// Why a queue cannot be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unavailable {
+    Loading,
+    Closed(ErrorCode),
+}
+
+/// Counts one share session for a queue, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Attachment {
+    pub(super) queue: Arc<Queue>,
+    /// The group's offsets may have been reset while the queue stayed loaded. This write is fenced if so.
+    pub(super) check: WriteId,
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.queue.lock().sessions -= 1;
+        self.queue.timer.raise();
+    }
+}
+
+impl Queue {
+    pub(super) fn new(key: ShareKey, partition: Arc<Partition>, tenure: Tenure) -> Self {
+        Self {
+            key,
+            partition,
+            tenure,
+            state: Mutex::default(),
+            read_turn: tokio::sync::Mutex::new(256),
+            written: Notify::new(),
+            writer: Signal::default(),
+            timer: Signal::default(),
+            dead_letters: Signal::default(),
+        }
+    }
+
+    /// `None` if it is closed.
+    pub(super) fn attach(self: &Arc<Self>, broker: &Replicas) -> Option<Attachment> {
+        self.lock().sessions += 1;
+        let mut attachment = Attachment { queue: Arc::clone(self), check: WriteId::default() };
+        match self.update(broker, |machine, _| machine.request_write()) {
+            Ok(write) => attachment.check = write,
+            Err(Unavailable::Loading) => {}
+            Err(Unavailable::Closed(_)) => return None,
+        }
+        Some(attachment)
+    }
+
+    /// Brings the machine up to date, runs `change` on it, and wakes the tasks that have work then.
+    pub(crate) fn update<T>(&self, broker: &Replicas, change: impl FnOnce(&mut SharePartition, Now) -> T) -> Result<T, Unavailable> {
+        let mut guard = self.lock();
+        let (state, now) = (&mut *guard, broker.now());
+        if !self.is_current(broker, state) {
+            self.close_locked(state, RELOAD);
+        }
+        let machine = match &mut state.stage {
+            Stage::Active(machine) => machine,
+            Stage::Loading => return Err(Unavailable::Loading),
+            Stage::Closed(code) => return Err(Unavailable::Closed(*code)),
+        };
+        let (had_ready, could_scan, had_dead) = (machine.has_ready(), machine.scan_position().is_some(), machine.has_dead_letters());
+        machine.on_time(now, self.partition.log_start());
+        let result = change(machine, now);
+        if (machine.has_ready() && !had_ready) || (machine.scan_position().is_some() && !could_scan) {
+            state.fetches.iter().for_each(|fetch| fetch.raise());
+        }
+        if machine.needs_write() {
+            self.writer.raise();
+        }
+        if machine.has_dead_letters() && !had_dead {
+            self.dead_letters.raise();
+        }
+        // Rounding to milliseconds moves the deadline of a delay back and forth.
+        let deadline = machine.next_deadline(now);
+        if deadline.is_some_and(|at| state.timer_at.is_none_or(|asleep| at + Duration::from_millis(1) < asleep)) {
+            state.timer_at = deadline;
+            self.timer.raise();
+        }
+        let losses = machine.take_losses();
+        if losses != Losses::default() {
+            self.report(broker, state, now.monotonic, losses);
+        }
+        Ok(result)
+    }
+
+    /// Waits until `write` is committed.
+    ///
+    /// Errors: the queue is closed, or `share.coordinator.write.timeout.ms` has passed. The write may still be committed.
+    pub(crate) async fn wait_written(&self, broker: &Replicas, write: WriteId) -> Result<(), ErrorCode> {
+        let deadline = broker.monotonic() + write_timeout(broker);
+        loop {
+            let written = self.written.notified();
+            match &*self.lock() {
+                state if write <= state.written => return Ok(()),
+                State { stage: Stage::Closed(code), .. } => return Err(*code),
+                _ => {}
+            }
+            tokio::select! {
+                biased;
+                () = written => {}
+                () = broker.os.clock.sleep_until(deadline.0) => return Err(ErrorCode::RequestTimedOut),
+            }
+        }
+    }
+
+    /// A group that consumes its own dead-letter topic writes no letters about it, which could go on for ever.
+    pub(super) fn config(&self, broker: &Replicas) -> ShareConfig {
+        let mut config = share_config(broker, &self.key.group);
+        config.dead_letter_topic.take_if(|topic| topic.as_str() == &*self.partition.topic);
+        config
+    }
+
+    pub(super) fn activate(&self, machine: SharePartition) {
+        let mut state = self.lock();
+        if matches!(state.stage, Stage::Loading) {
+            state.stage = Stage::Active(Box::new(machine));
+            state.fetches.iter().for_each(|fetch| fetch.raise());
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.lock().stage, Stage::Closed(_))
+    }
+
+    pub(super) fn counts(&self) -> Option<(i64, i64)> {
+        match &self.lock().stage {
+            Stage::Active(machine) => Some((machine.locked_count(), machine.waiting_count())),
+            Stage::Loading | Stage::Closed(_) => None,
+        }
+    }
+
+    /// The first error stands.
+    pub(super) fn close_locked(&self, state: &mut State, code: ErrorCode) {
+        if !matches!(state.stage, Stage::Closed(_)) {
+            state.stage = Stage::Closed(code);
+            state.fetches.iter().for_each(|fetch| fetch.raise());
+            self.written.notify_waiters();
+            self.timer.raise();
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(|poisoned| {
+            // The machine is in doubt (U3).
+            let mut state = poisoned.into_inner();
+            self.close_locked(&mut state, RELOAD);
+            state
+        })
+    }
+
+    /// U3. Also applies the group's current options.
+    fn is_current(&self, broker: &Replicas, state: &mut State) -> bool {
+        if self.partition.tenure() != Some(self.tenure) || self.partition.is_out_of_service() {
+            return false;
+        }
+        let generation = broker.cluster.published.generation();
+        let Stage::Active(machine) = &mut state.stage else { return true };
+        std::mem::replace(&mut state.generation, generation) == generation || machine.reconfigure(Arc::new(self.config(broker)))
+    }
+
+    fn report(&self, broker: &Replicas, state: &mut State, now: Monotonic, losses: Losses) {
+        broker.metrics.share_lock_timeouts.add(losses.lock_timeouts);
+        broker.metrics.share_invalid_delays.add(losses.invalid_delays);
+        broker.metrics.share_records_expired.add(losses.expired);
+        if losses.invalid_delays + losses.expired == 0 || now < state.next_warning {
+            return;
+        }
+        state.next_warning = now + WARNING_INTERVAL;
+        let (group, topic, partition) = (self.key.group.as_str(), &*self.partition.topic, self.key.partition.get());
+        if losses.invalid_delays > 0 {
+            tracing::warn!(?group, topic, partition, records = losses.invalid_delays, "share_delay_invalid");
+        }
+        if losses.expired > 0 {
+            tracing::warn!(?group, topic, partition, records = losses.expired, "share_records_expired");
+        }
+    }
+}

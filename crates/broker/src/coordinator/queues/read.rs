@@ -1,0 +1,182 @@
+//! Reads the log for one partition of a share fetch: scans new batches, and acquires the ready records of what it has read.
+//!
+//! Budget: for a group without delays or key order, one read per fetch and no work per record.
+
+use std::sync::Arc;
+
+use milena_config::group_config::ShareConfig;
+use milena_engine::log::AbortedTransaction;
+use milena_engine::replica::fetch_session::Want;
+use milena_engine::replica::view::Isolation;
+use milena_engine::share::{Span, inspect};
+use milena_engine::types::Offset;
+use milena_protocol::ErrorCode;
+use milena_protocol::batch::{self, BatchBuilder, BatchHeader, BatchOptions, Codec, RawBatch};
+
+use super::Queue;
+use super::fetch::{Part, Progress};
+use super::queue::{RELOAD, Unavailable};
+use crate::replica::Replicas;
+use crate::replica::partition::read::Ask;
+
+/// What Produce lets a batch decompress to.
+pub(super) const DECOMPRESSED_MAX: usize = 256 << 20;
+const READ_BYTES_MIN: u64 = 4096;
+const READ_BYTES_MAX: u64 = 1 << 20;
+/// After this many reads of one partition, a fetch that has records or has no time left reads no further.
+const READS_MAX: usize = 8;
+/// A smaller batch is sent whole, even for one of its records.
+const TRIM_FROM_BYTES: usize = 4096;
+
+/// A batch that has been read.
+struct Located<'a> {
+    raw: RawBatch<'a>,
+    /// `None` in the formats before Kafka 0.11.
+    header: Option<BatchHeader>,
+    span: Span,
+    /// Offsets between the previous batch and this one.
+    gap: Span,
+    /// A transaction marker, aborted, or emptied by compaction.
+    is_void: bool,
+}
+
+/// Acquires what the limits allow. An error of the log is reported like a closed queue.
+pub(super) async fn acquire(broker: &Replicas, part: &mut Part, progress: &mut Progress) -> Result<(), Unavailable> {
+    let (queue, mut previous) = (Arc::clone(part.queue()), None);
+    for reads in 0.. {
+        let is_late = || progress.bytes > 0 || broker.monotonic() >= progress.limits.deadline;
+        if progress.is_full || (reads >= READS_MAX && is_late()) {
+            break;
+        }
+        if reads >= READS_MAX {
+            tokio::task::yield_now().await;
+        }
+        let mut record_bytes = queue.read_turn.lock().await;
+        let view = queue.partition.view().map_err(|_| Unavailable::Closed(RELOAD))?;
+        (part.acquisition.wanted, part.acquisition.consumers) = (progress.limits.max_records, queue.lock().sessions);
+        let (config, from) = queue.update(broker, |machine, _| {
+            (Arc::clone(machine.config()), machine.next_read(&part.acquisition, view.end(isolation(machine.config()))))
+        })?;
+        // If it is the same offset again, the log has nothing there yet.
+        let Some(from) = from.filter(|from| previous.replace(*from) != Some(*from)) else { break };
+        let max_bytes = record_bytes.saturating_mul(progress.limits.max_records.unsigned_abs()).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        let (bytes, aborted) = match queue.partition.read_bytes(broker, ask(isolation(&config), from, max_bytes)).await {
+            Ok(read) => read,
+            // The log start has just moved.
+            Err(refusal) if refusal.error == ErrorCode::OffsetOutOfRange => continue,
+            Err(refusal) => return Err(Unavailable::Closed(refusal.error)),
+        };
+        let batches = locate(&bytes, from, &aborted).ok_or(Unavailable::Closed(ErrorCode::CorruptMessage))?;
+        if let Some(first) = batches.iter().find(|batch| !batch.is_void) {
+            *record_bytes = first.raw.bytes().len() as u64 / first.span.count().unsigned_abs().max(1) + 1;
+        }
+        let taken = scan_and_acquire(broker, part, progress, (&config, &batches))?;
+        drop(record_bytes);
+        for (batch, count) in taken {
+            append(&mut part.records, batch, count, part.acquisition.acquired());
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn ask(isolation: Isolation, from: Offset, max_bytes: u64) -> Ask {
+    let want = Want { fetch_offset: from, max_bytes: i32::MAX, current_leader_epoch: -1, last_fetched_epoch: -1 };
+    Ask { isolation, want, max_bytes, one_at_least: true }
+}
+
+fn isolation(config: &ShareConfig) -> Isolation {
+    if config.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+}
+
+/// `None` if the bytes are not batches.
+fn locate<'a>(bytes: &'a [u8], from: Offset, aborted: &[AbortedTransaction]) -> Option<Vec<Located<'a>>> {
+    let (mut batches, mut next) = (Vec::new(), from);
+    for raw in batch::batches(bytes) {
+        let raw = raw.ok()?;
+        let header = raw.header().ok();
+        let span = Span::checked(header.map_or(next.get(), |header| header.base_offset), raw.last_offset())?;
+        let is_aborted = |header: &BatchHeader| {
+            let covers = |txn: &AbortedTransaction| (txn.first_offset..=txn.last_offset).contains(&span.first);
+            header.is_transactional() && aborted.iter().any(|txn| txn.producer.get() == header.producer_id && covers(txn))
+        };
+        let is_void = header.is_some_and(|header| header.is_control() || header.records_count == 0 || is_aborted(&header));
+        batches.push(Located { raw, header, span, gap: Span::until(next, span.first), is_void });
+        next = span.end();
+    }
+    Some(batches)
+}
+
+/// Returns the batches that the response needs, with the number of records acquired from each.
+fn scan_and_acquire<'a>(
+    broker: &Replicas,
+    part: &mut Part,
+    progress: &mut Progress,
+    (config, batches): (&ShareConfig, &'a [Located<'a>]),
+) -> Result<Vec<(&'a Located<'a>, i64)>, Unavailable> {
+    let queue: Arc<Queue> = Arc::clone(part.queue());
+    // Decompression happens outside the lock, and stops where the scan does.
+    let at_once = if config.key_order || config.delay_max.is_some() { 1 } else { batches.len().max(1) };
+    let (mut position, now) = queue.update(broker, |machine, now| (machine.scan_position(), now.wall))?;
+    for batches in batches.chunks(at_once) {
+        let unscanned = |batch: &Located<'_>| {
+            let span = Span { first: position?.max(batch.span.first), ..batch.span };
+            (!span.is_empty() && !batch.is_void).then(|| inspect(now, config, batch.raw, span))
+        };
+        let contents: Vec<_> = batches.iter().map(unscanned).collect();
+        position = queue.update(broker, |machine, now| {
+            for (batch, contents) in batches.iter().zip(&contents) {
+                machine.on_gap(if batch.is_void { Span { first: batch.gap.first.min(batch.span.first), ..batch.span } } else { batch.gap });
+                contents.iter().for_each(|contents| machine.on_records(now.wall, contents));
+            }
+            machine.scan_position()
+        })?;
+    }
+    queue.update(broker, |machine, now| {
+        let mut taken = Vec::new();
+        for batch in batches.iter().filter(|batch| !batch.is_void) {
+            let size = batch.raw.bytes().len();
+            progress.is_full = progress.bytes > 0 && progress.bytes + size > progress.limits.max_bytes;
+            if progress.is_full || part.acquisition.is_complete() {
+                break;
+            }
+            let count = machine.acquire(now.monotonic, &mut part.acquisition, batch.span);
+            if count > 0 {
+                (progress.bytes, progress.limits.max_records) = (progress.bytes + size, progress.limits.max_records - count);
+                taken.push((batch, count));
+            }
+        }
+        taken
+    })
+}
+
+/// Sends only the acquired records of a large batch if they are few, as they are with key order.
+fn append(out: &mut Vec<u8>, batch: &Located<'_>, count: i64, acquired: &[(Span, i16)]) {
+    let whole = batch.raw.bytes();
+    let header = batch.header.filter(|header| whole.len() >= TRIM_FROM_BYTES && count * 8 <= i64::from(header.records_count));
+    match header.and_then(|header| trimmed(batch.raw, &header, acquired)) {
+        Some(builder) => builder.finish(out),
+        None => out.extend_from_slice(whole),
+    }
+}
+
+/// `None` if that would not be smaller, or would hide a corruption behind a new checksum.
+fn trimmed(raw: RawBatch<'_>, header: &BatchHeader, acquired: &[(Span, i16)]) -> Option<BatchBuilder> {
+    let mut builder = BatchBuilder::new(BatchOptions { codec: Codec::None, ..BatchOptions::of(header) });
+    let (mut scratch, last) = (Vec::new(), acquired.last()?.0.last);
+    for record in raw.records(DECOMPRESSED_MAX, &mut scratch).ok()? {
+        let record = record.ok()?;
+        let offset = Offset(record.offset);
+        if offset > last {
+            break;
+        }
+        if acquired.get(acquired.partition_point(|(span, _)| span.last < offset)).is_some_and(|(span, _)| span.contains(offset)) {
+            let headers: Vec<_> = record.headers.iter().collect();
+            builder.append_at(record.offset, record.timestamp, record.key, record.value, &headers).ok()?;
+        }
+        if builder.uncompressed_size() >= raw.bytes().len() {
+            return None;
+        }
+    }
+    builder.end_at(header.last_offset());
+    (!builder.is_empty() && raw.checksum_matches()).then_some(builder)
+}

@@ -1,0 +1,146 @@
+//! Share sessions: which partitions a member fetches from this broker. A session ends with its connection, and its locks with it.
+//!
+//! Source: KIP-932.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use milena_config::broker::GROUP_SHARE_MAX_SHARE_SESSIONS;
+use milena_engine::group::{GroupId, MemberId};
+use milena_engine::share::ShareKey;
+use milena_engine::types::{PartitionIndex, TopicId};
+use milena_protocol::ErrorCode;
+
+use super::{Attachment, ConnectionId, Queues};
+use crate::replica::Replicas;
+
+/// The most partitions of one session.
+pub(crate) const PARTITIONS_MAX: usize = 10_000;
+pub(crate) const OPENING_EPOCH: i32 = 0;
+pub(crate) const CLOSING_EPOCH: i32 = -1;
+
+pub(crate) type TopicPartition = (TopicId, PartitionIndex);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SessionId {
+    pub(crate) group: GroupId,
+    pub(crate) member: MemberId,
+}
+
+impl SessionId {
+    pub(crate) fn key(&self, (topic, partition): TopicPartition) -> ShareKey {
+        ShareKey { group: self.group.clone(), topic, partition }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Sessions {
+    open: Mutex<BTreeMap<SessionId, Open>>,
+}
+
+#[derive(Debug)]
+struct Open {
+    connection: ConnectionId,
+    next_epoch: i32,
+    session: Arc<Session>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Session {
+    /// Without an attachment while the partition cannot be fetched here.
+    partitions: Mutex<BTreeMap<TopicPartition, Option<Arc<Attachment>>>>,
+    has_ended: AtomicBool,
+}
+
+impl Sessions {
+    /// Checks the epoch of a request, and advances it. After [`CLOSING_EPOCH`] the caller must [`Session::release`] the result.
+    pub(crate) fn enter(&self, broker: &Replicas, connection: ConnectionId, id: &SessionId, epoch: i32) -> Result<Arc<Session>, ErrorCode> {
+        let mut all = self.lock();
+        // The member has given its old connection up, which a waiting fetch keeps this broker from noticing.
+        if epoch == OPENING_EPOCH && all.get(id).is_some_and(|open| open.connection != connection) {
+            all.remove(id).into_iter().for_each(|open| open.session.release(broker, &id.member));
+        }
+        if epoch == CLOSING_EPOCH {
+            return all.remove(id).map(|open| open.session).ok_or(ErrorCode::ShareSessionNotFound);
+        }
+        if epoch == OPENING_EPOCH && !all.contains_key(id) {
+            if all.len() >= usize::try_from(broker.config.settings.get(GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or(0) {
+                return Err(ErrorCode::ShareSessionLimitReached);
+            }
+            all.insert(id.clone(), Open { connection, next_epoch: OPENING_EPOCH, session: Arc::default() });
+        }
+        let open = all.get_mut(id).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch != OPENING_EPOCH && epoch != open.next_epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        (open.connection, open.next_epoch) = (connection, epoch.checked_add(1).unwrap_or(1));
+        Ok(Arc::clone(&open.session))
+    }
+
+    pub(crate) fn on_disconnect(&self, broker: &Replicas, connection: ConnectionId) {
+        let ended: Vec<_> = self.lock().extract_if(.., |_, open| open.connection == connection).collect();
+        ended.iter().for_each(|(id, open)| open.session.release(broker, &id.member));
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.lock().len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Open>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Session {
+    /// Adds `named` and removes those that are `forgotten`. Returns `false`, and adds none, if the session would be too large.
+    pub(crate) fn update(&self, named: &BTreeSet<TopicPartition>, forgotten: impl Fn(&TopicPartition) -> bool) -> bool {
+        let mut partitions = self.lock();
+        partitions.retain(|partition, _| !forgotten(partition));
+        let added: Vec<_> = named.iter().filter(|partition| !forgotten(partition) && !partitions.contains_key(partition)).collect();
+        let fits = partitions.len() + added.len() <= PARTITIONS_MAX;
+        if fits {
+            partitions.extend(added.into_iter().map(|partition| (*partition, None)));
+        }
+        fits
+    }
+
+    /// The queue of each partition for which `check` succeeds.
+    pub(crate) fn attach(
+        &self,
+        (broker, queues): (&Replicas, &Queues),
+        id: &SessionId,
+        mut check: impl FnMut(TopicPartition) -> Result<(), ErrorCode>,
+    ) -> Vec<(TopicPartition, Result<Arc<Attachment>, ErrorCode>)> {
+        let mut attach = |partition: TopicPartition, current: Option<Arc<Attachment>>| {
+            check(partition)?;
+            let current = current.filter(|attachment| !attachment.queue.is_closed());
+            current.map_or_else(|| queues.attach(broker, &id.key(partition)).map(Arc::new), Ok)
+        };
+        let mut partitions = self.lock();
+        let attached = partitions.iter_mut().map(|(partition, slot)| {
+            let result = attach(*partition, slot.take());
+            *slot = result.as_ref().ok().map(Arc::clone);
+            (*partition, result)
+        });
+        attached.collect()
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::SeqCst)
+    }
+
+    /// Ends the session, and gives back the records that the member holds.
+    pub(crate) fn release(&self, broker: &Replicas, member: &MemberId) {
+        self.has_ended.store(true, Ordering::SeqCst);
+        let partitions = std::mem::take(&mut *self.lock());
+        for attachment in partitions.into_values().flatten() {
+            // A queue that is not active has no locks.
+            let _ = attachment.queue.update(broker, |machine, _| machine.on_session_closed(member));
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Option<Arc<Attachment>>>> {
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

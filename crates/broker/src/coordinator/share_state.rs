@@ -1,0 +1,127 @@
+//! The share coordinator: runs `engine/share/state` in the coordinator runtime, and routes calls to the broker that has the shard.
+
+mod machine;
+mod pruning;
+pub(crate) mod remote;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::broker as options;
+use milena_engine::share::{Operation, Request, ShareKey, StateError, Stored, Summary};
+use milena_engine::types::BrokerId;
+use milena_protocol::ErrorCode;
+
+use self::machine::{StateMachine, StateRequest};
+use super::shards::Shards;
+use super::transactions::{code_of, duration};
+use super::{Coordinator, SHARE_STATE_TOPIC, Shard, partition_of};
+use crate::replica::Replicas;
+use crate::runtime::waiters::Signal;
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+const LAST_BACKOFF: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(super) struct ShareState {
+    pub(super) shards: Shards<StateMachine>,
+    pub(super) requests: remote::Requests,
+    /// Starts the timer for pruning.
+    written: Signal,
+}
+
+impl ShareState {
+    pub(super) fn drop_deleted_topics(&self) {
+        self.shards.all().iter().for_each(|shard| shard.notify(StateRequest::DropDeletedTopics));
+    }
+}
+
+impl Coordinator {
+    /// Performs `operation` at the share coordinator of `key`, wherever it is. While there is none, it is repeated for
+    /// `share.coordinator.write.timeout.ms`.
+    pub(crate) async fn call_share_state(&self, broker: &Replicas, key: &ShareKey, operation: &Operation) -> Result<Stored, ErrorCode> {
+        retry(broker, || async {
+            match coordinator_of(broker, key)? {
+                id if id == broker.cluster.node => self.serve_share_state(broker, key.clone(), operation.clone()).await,
+                id => Box::pin(self.share_state.requests.call(broker, id, key.clone(), operation.clone())).await,
+            }
+        })
+        .await
+    }
+
+    /// As [`Coordinator::call_share_state`]. `None` if the share partition has no state.
+    pub(crate) async fn call_share_summary(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
+        if broker.image().topic(SHARE_STATE_TOPIC).is_none() {
+            return Ok(None);
+        }
+        retry(broker, || async {
+            match coordinator_of(broker, key)? {
+                id if id == broker.cluster.node => self.serve_share_summary(broker, key).await,
+                id => Box::pin(self.share_state.requests.summary(broker, id, key.clone())).await,
+            }
+        })
+        .await
+    }
+
+    /// Performs `operation` as the share coordinator, and waits until the result is committed.
+    pub(crate) async fn serve_share_state(&self, broker: &Replicas, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
+        let shard = self.share_shard(broker, &key)?;
+        self.share_state.written.raise();
+        let request = |waiter| StateRequest::Operation(Request { waiter, key, operation });
+        shard.ask(broker, request).await.map_err(code_of)?.map_err(|error| match error {
+            StateError::Uninitialized => ErrorCode::InvalidRequest,
+            StateError::FencedStateEpoch { .. } => ErrorCode::FencedStateEpoch,
+            StateError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
+        })
+    }
+
+    pub(crate) async fn serve_share_summary(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
+        self.share_shard(broker, key)?.read(|machine| machine.state.summary(key)).await.map_err(code_of)
+    }
+
+    /// Up to `limit` of the share partitions that this broker coordinates, and how many there are. May show uncommitted state.
+    pub(crate) fn share_summaries(&self, limit: usize) -> (Vec<(ShareKey, Summary)>, usize) {
+        let (mut summaries, mut total) = (Vec::new(), 0);
+        for shard in self.share_state.shards.all() {
+            shard.with_machine(|machine| {
+                total += machine.state.summaries().count();
+                let room = limit - summaries.len();
+                summaries.extend(machine.state.summaries().take(room).map(|(key, summary)| (key.clone(), summary)));
+            });
+        }
+        (summaries, total)
+    }
+
+    fn share_shard(&self, broker: &Replicas, key: &ShareKey) -> Result<Arc<Shard<StateMachine>>, ErrorCode> {
+        let shard = self.share_state.shards.find(broker, &key.to_string()).map_err(code_of)?;
+        let exists = broker.image().topic_by_id(key.topic).is_some_and(|topic| topic.partitions.contains_key(&key.partition));
+        if exists { Ok(shard) } else { Err(ErrorCode::UnknownTopicOrPartition) }
+    }
+}
+
+pub(super) fn write_timeout(broker: &Replicas) -> Duration {
+    duration(broker, options::SHARE_COORDINATOR_WRITE_TIMEOUT_MS)
+}
+
+fn coordinator_of(broker: &Replicas, key: &ShareKey) -> Result<BrokerId, ErrorCode> {
+    let image = broker.image();
+    let partition = image.topic(SHARE_STATE_TOPIC).and_then(|topic| topic.partitions.get(&partition_of(topic, &key.to_string())));
+    partition.and_then(|partition| partition.leader).ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+async fn retry<T, F: Future<Output = Result<T, ErrorCode>>>(broker: &Replicas, attempt: impl Fn() -> F) -> Result<T, ErrorCode> {
+    // The coordinator's metadata may lack a partition that has just been created.
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition};
+    let (deadline, mut backoff) = (broker.monotonic() + write_timeout(broker), FIRST_BACKOFF);
+    loop {
+        match attempt().await {
+            Err(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator | UnknownTopicOrPartition) => {}
+            result => return result,
+        }
+        if broker.monotonic() + backoff > deadline {
+            return Err(CoordinatorNotAvailable);
+        }
+        broker.os.clock.sleep(backoff).await;
+        backoff = LAST_BACKOFF.min(backoff * 2);
+    }
+}

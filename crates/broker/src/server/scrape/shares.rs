@@ -1,0 +1,53 @@
+//! Share groups: the lag of the share partitions that this broker coordinates, and the contents of those that it leads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use milena_engine::metadata::Image;
+use milena_engine::share::ShareKey;
+use milena_engine::types::Offset;
+
+use super::lags::Place;
+use super::remote::Remote;
+use super::{Limits, Numbers};
+use crate::api::context::Broker;
+use crate::observability::metrics::series::label;
+
+/// Adds the partitions whose end offsets have to be asked of other brokers.
+pub(super) fn add_elsewhere(broker: &Broker, limits: &Limits, mut places: BTreeSet<Place>) -> BTreeSet<Place> {
+    let (summaries, _) = broker.coordinator.share_summaries(limits.group_topics);
+    let elsewhere = summaries.iter().filter(|(key, _)| local_end(broker, key).is_none());
+    // No record is at this offset, so no age is looked up.
+    places.extend(elsewhere.map(|(key, _)| (key.topic, key.partition, Offset(i64::MAX))));
+    places
+}
+
+/// Sets the share group metrics. Returns how many series are left out.
+pub(super) fn report(broker: &Broker, limits: &Limits, remote: &Remote) -> usize {
+    let (metrics, image, queues) = (&broker.metrics, broker.image(), &broker.coordinator.queues);
+    metrics.share_sessions.set_count(queues.sessions.count());
+    let (summaries, total) = broker.coordinator.share_summaries(limits.group_topics);
+    let lags = summaries.iter().filter_map(|(key, summary)| {
+        let end = local_end(broker, key).or_else(|| Some(remote.ends.get(&(key.topic, key.partition))?.1))?;
+        Some((labels(&image, limits, key)?, summary.lag(end).unwrap_or(0) as f64))
+    });
+    let lags: Numbers = lags.collect();
+    let counts = queues.counts();
+    let labelled = counts.iter().filter_map(|(key, counts)| Some((labels(&image, limits, key)?, counts))).take(limits.group_topics);
+    let (locked, waiting): (Numbers, Numbers) =
+        labelled.map(|(labels, (locked, waiting))| ((Arc::clone(&labels), *locked as f64), (labels, *waiting as f64))).unzip();
+    let left_out = total - lags.len() + counts.len() - locked.len();
+    metrics.share_partition_lag.set(lags);
+    metrics.share_partition_locked.set(locked);
+    metrics.share_partition_waiting.set(waiting);
+    left_out
+}
+
+fn local_end(broker: &Broker, key: &ShareKey) -> Option<Offset> {
+    Some(broker.partitions.hosted().by_id(key.topic)?.partition(key.partition)?.high_watermark())
+}
+
+fn labels(image: &Image, limits: &Limits, key: &ShareKey) -> Option<Arc<str>> {
+    let topic = image.topic_by_id(key.topic).filter(|_| key.group.as_str().len() <= limits.label_bytes)?;
+    Some(format!("{},{},partition=\"{}\"", label("group", key.group.as_str()), label("topic", &topic.name), key.partition).into())
+}

@@ -1,0 +1,35 @@
+//! The background tasks of share groups: one for each loaded share partition, and one that prunes `__share_group_state`.
+
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use crate::api::context::Broker;
+
+/// Runs until the broker stops. A change that is not written by then has not been confirmed to any client.
+pub(super) async fn run(broker: Arc<Broker>) {
+    let mut tasks = JoinSet::new();
+    let mut stopping = std::pin::pin!(broker.stopping.begun());
+    loop {
+        tokio::select! {
+            biased;
+            _ = &mut stopping => break,
+            Some(_) = tasks.join_next() => {}
+            queues = broker.coordinator.queues.next_created() => {
+                for queue in queues {
+                    let broker = Arc::clone(&broker);
+                    tasks.spawn(async move { broker.coordinator.drive(&broker, &queue).await });
+                }
+            }
+        }
+    }
+    tasks.shutdown().await;
+}
+
+pub(super) async fn prune_state(broker: Arc<Broker>) {
+    tokio::select! {
+        biased;
+        _ = broker.stopping.begun() => {}
+        () = broker.coordinator.prune_share_state(&broker) => {}
+    }
+}

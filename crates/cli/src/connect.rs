@@ -42,7 +42,7 @@ pub(crate) struct Mirror {
 }
 
 #[derive(Debug, clap::Args)]
-struct Log {
+pub(crate) struct Log {
     /// The least severe level to log.
     #[arg(long, default_value = "info", value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
     log_level: String,
@@ -76,7 +76,7 @@ pub(crate) fn mirror(Mirror { config, clusters, log }: &Mirror) -> anyhow::Resul
 }
 
 impl Log {
-    fn start(&self) -> anyhow::Result<logging::Reload> {
+    pub(crate) fn start(&self) -> anyhow::Result<logging::Reload> {
         logging::start_with_format(self.log_format == "json", EnvFilter::new(&self.log_level))
     }
 }

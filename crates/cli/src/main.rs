@@ -15,6 +15,7 @@ mod add_scram;
 mod cluster;
 mod configuration;
 mod connect;
+mod console;
 mod log_queue;
 mod logging;
 mod server;
@@ -39,6 +40,7 @@ enum Command {
     Server(server::Arguments),
     Storage(storage::Arguments),
     Cluster(cluster::Arguments),
+    Console(console::Arguments),
     ConnectStandalone(connect::Standalone),
     ConnectDistributed(connect::Distributed),
     ConnectMirrorMaker(connect::Mirror),
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::Console(arguments) => console::run(&arguments),
         Command::ConnectStandalone(arguments) => connect::standalone(&arguments),
         Command::ConnectDistributed(arguments) => connect::distributed(&arguments),
         Command::ConnectMirrorMaker(arguments) => connect::mirror(&arguments),

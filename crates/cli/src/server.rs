@@ -17,9 +17,9 @@ use milena_os::clock::Clock;
 use milena_os::process::{self, TerminationSignals, end_after, keep_code_in_use, raise_open_files_limit, take_signals_apart};
 use milena_os::thread::run_apart;
 
-use crate::configuration;
 use crate::log_queue::QUEUE;
 use crate::logging::Reload;
+use crate::{configuration, console};
 
 /// Start a broker.
 ///
@@ -41,6 +41,8 @@ pub(crate) struct Arguments {
     /// Sets one option; it wins over the environment and the file. May be repeated.
     #[arg(long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<String>,
+    #[command(flatten)]
+    console: console::Embedded,
 }
 
 /// Open files below which a broker with some thousand partitions and clients runs dry.
@@ -72,6 +74,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
             }
         };
     }
+    let console = arguments.console.bind(|| console::properties_for(&config))?;
     take_signals_apart().context("cannot start a thread")?;
     let logging = crate::logging::start(&config, log_filter)?;
     notices.iter().for_each(configuration::log);
@@ -90,7 +93,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         .build()
         .context("cannot start threads")?;
     let deadline = config.shutdown_timeout;
-    let done = runtime.block_on(serve(config, logging));
+    let done = runtime.block_on(serve(config, logging, console));
     runtime.shutdown_timeout(deadline);
     done
 }
@@ -147,16 +150,20 @@ fn workers(config: &BrokerConfig) -> usize {
     processors.clamp(*WORKERS.start(), *WORKERS.end())
 }
 
-async fn serve(config: BrokerConfig, logging: Reload) -> anyhow::Result<()> {
+async fn serve(config: BrokerConfig, logging: Reload, console: Option<console::Pending>) -> anyhow::Result<()> {
     let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
     let deadline = config.shutdown_timeout;
     let stall_timeout = config.log.disk_stall_timeout;
+    let console = console.map(|console| (console, config.clone()));
     let during_start = tokio::spawn(end_at_signal(TerminationSignals::listen().context("cannot listen for signals")?));
     let started = server::start(config, Os::real()).await;
     // What comes before this is done has reached `signals` too.
     during_start.abort();
     let server: Server = started.context("cannot start")?;
     server.broker().loggers.connect(logging);
+    if let Some((console, config)) = console {
+        start_console(console, &config, &server);
+    }
     let clock = server.broker().os.clock.clone();
     let settled = clock.now().1 + SETTLED;
     tokio::spawn(async move {
@@ -190,6 +197,17 @@ async fn serve(config: BrokerConfig, logging: Reload) -> anyhow::Result<()> {
             tracing::info!("stopped");
             Ok(())
         }
+    }
+}
+
+/// The console's port and options were checked before the broker started, so a failure here does not stop the broker.
+fn start_console(console: console::Pending, config: &BrokerConfig, server: &Server) {
+    match console.start(&console::bootstrap_for(config, server.addresses()).unwrap_or_default()) {
+        Ok((url, warnings)) => {
+            warnings.iter().for_each(|warning| tracing::warn!(warning, "console_warning"));
+            tracing::info!(%url, "console_started");
+        }
+        Err(error) => tracing::error!(error = format!("{error:#}"), "console_start_failed"),
     }
 }
 

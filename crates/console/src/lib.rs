@@ -1,1 +1,116 @@
-//! The web console.
+//! The web console: an HTTP server for the embedded front end (`web`) and the JSON API that it calls. It is built on `milena-client`,
+//! and works with Milena and Apache Kafka.
+//!
+//! Deliberately absent: users, roles and stored state of its own. The JSON API is private to the front end and may change.
+//!
+//! Invariants
+//! - W1: with SASL, every request to the cluster uses the credentials of the logged-in user, and sessions share no cached data.
+//! - W2: a route that changes anything is in `api::changes`, which read-only mode refuses and the log records.
+//! - W3: data from the cluster leaves only as JSON or as a download, never as HTML.
+//! - W4: the console sends no request to the cluster until a browser uses it, and stops some minutes after the last use.
+//!
+//! Reading order: `settings`, `listener`, `guard`, `session`, `api`; then `records`, `groups`, `survey` and `monitor`.
+
+mod api;
+mod assets;
+mod connect;
+mod failure;
+mod groups;
+mod guard;
+mod listener;
+mod monitor;
+mod records;
+mod session;
+mod settings;
+mod survey;
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use milena_config::properties::Properties;
+use tokio::sync::Semaphore;
+
+use crate::session::Sessions;
+use crate::settings::Settings;
+
+/// Why the console cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    #[error("{option}: {reason}")]
+    Option { option: String, reason: String },
+    #[error(transparent)]
+    Client(#[from] milena_client::Error),
+    #[error("cannot listen on {address}: {source}")]
+    Listen { address: String, source: std::io::Error },
+}
+
+/// A console that has bound its port, but does not serve yet.
+pub struct Console {
+    socket: TcpListener,
+    address: SocketAddr,
+    settings: Settings,
+}
+
+/// What all requests share.
+struct App {
+    settings: Settings,
+    bootstrap_servers: String,
+    sessions: Sessions,
+    /// One permit for each request that reads records.
+    readers: Arc<Semaphore>,
+}
+
+impl Console {
+    /// Validates `properties` and binds `listen` (`host:port`). Properties that start with `console.` configure the console, and the
+    /// others its clients.
+    pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
+        let settings = Settings::load(listen, properties)?;
+        let bound = TcpListener::bind(listen).and_then(|socket| Ok((socket.set_nonblocking(true).and(socket.local_addr())?, socket)));
+        let (address, socket) = bound.map_err(|source| StartError::Listen { address: listen.to_owned(), source })?;
+        Ok(Self { socket, address, settings })
+    }
+
+    /// The address to open in a browser on this machine.
+    pub fn url(&self) -> String {
+        let mut address = self.address;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        format!("{}://{address}", if self.settings.tls.is_some() { "https" } else { "http" })
+    }
+
+    /// Properties that are ignored, and risks of this configuration.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.settings.warnings.clone();
+        let (address, is_exposed) = (self.address, !self.address.ip().is_loopback());
+        if is_exposed && !self.settings.needs_login() {
+            warnings.push(format!("the console has no login without SASL: anyone who can reach {address} can use it"));
+        } else if is_exposed && self.settings.tls.is_none() {
+            warnings.push(format!("passwords reach {address} unencrypted; set console.ssl.keystore.location or use a TLS proxy"));
+        }
+        warnings
+    }
+
+    /// Returns the future that serves the console until it is dropped. Call this on the tokio runtime that will poll it.
+    pub fn serve(self, bootstrap_servers: &str) -> Result<impl Future<Output = ()> + Send + use<>, StartError> {
+        let Self { socket, address, mut settings } = self;
+        settings.client = settings.client.bootstrap_servers(bootstrap_servers);
+        let socket =
+            tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+        let (tls, sessions) = (settings.tls.clone(), Sessions::new(&settings, address.port())?);
+        let readers = Arc::new(Semaphore::new(records::MAX_READERS));
+        let app = Arc::new(App { settings, bootstrap_servers: bootstrap_servers.to_owned(), sessions, readers });
+        Ok(listener::accept(socket, tls, api::routes(app)))
+    }
+}
+
+/// Locks `mutex`. The guarded values are caches, which stay usable after a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Milliseconds since 1970.
+fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis().try_into().unwrap_or(i64::MAX))
+}

@@ -14,6 +14,7 @@ use milena_os::process::TerminationSignals;
 
 use super::local::{LocalCluster, PROPERTIES_FILE, Shape};
 use super::{count, join};
+use crate::console;
 
 const NODES_MAX: i64 = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,6 +44,8 @@ pub(super) struct Arguments {
     /// Sets an option on every node for this run. May be repeated.
     #[arg(long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<String>,
+    #[command(flatten)]
+    console: console::Embedded,
 }
 
 struct Node {
@@ -56,13 +59,14 @@ struct Node {
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let os = Os::real();
     let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
+    let console = arguments.console.bind(|| Ok(Default::default()))?;
     let cluster = LocalCluster::prepare(&os, &arguments.directory, Shape { nodes: arguments.nodes, port: arguments.port })?;
     let mut nodes =
         cluster.node_ids().map(|id| Node::spawn(&os, &cluster, id, &arguments.overrides)).collect::<anyhow::Result<Vec<_>>>()?;
     let result = tokio::select! {
         biased;
         _ = signals.next() => Ok(()),
-        result = supervise(&os, &cluster, &mut nodes) => result,
+        result = supervise(&os, &cluster, &mut nodes, console) => result,
     };
     if !nodes.is_empty() {
         eprintln!("Stopping {}. Press Ctrl-C again to kill them.", count(nodes.len(), "node"));
@@ -76,7 +80,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 /// Returns only if the startup fails or no node is left.
-async fn supervise(os: &Os, cluster: &LocalCluster, nodes: &mut Vec<Node>) -> anyhow::Result<()> {
+async fn supervise(os: &Os, cluster: &LocalCluster, nodes: &mut Vec<Node>, console: Option<console::Pending>) -> anyhow::Result<()> {
     tokio::select! {
         biased;
         exited = next_exit(os, nodes, POLL_INTERVAL) => {
@@ -88,8 +92,14 @@ async fn supervise(os: &Os, cluster: &LocalCluster, nodes: &mut Vec<Node>) -> an
     for node in nodes.iter() {
         eprintln!("Node {}: {}, process {}, log {}", node.id, cluster.address(node.id), node.child.id(), node.log.display());
     }
+    let bootstrap = join(cluster.node_ids().map(|id| cluster.address(id)));
+    if let Some(console) = console {
+        let (url, warnings) = console.start(&bootstrap)?;
+        warnings.iter().for_each(|warning| eprintln!("milena: {warning}"));
+        eprintln!("Console: {url}");
+    }
     eprintln!("The cluster is ready. Press Ctrl-C to stop it.");
-    println!("{}", join(cluster.node_ids().map(|id| cluster.address(id))));
+    println!("{bootstrap}");
     while !nodes.is_empty() {
         let (Node { id, .. }, status) = next_exit(os, nodes, SUPERVISION_INTERVAL).await?;
         eprintln!(

@@ -1,0 +1,61 @@
+//! The options of a topic, broker or group.
+
+use axum::Json;
+use axum::extract::Query;
+use milena_client::admin::{ConfigChange, ConfigResource, ConfigResourceType};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::done;
+use crate::failure::{Reply, only};
+use crate::session::User;
+
+#[derive(Deserialize)]
+pub(super) struct Resource {
+    kind: Kind,
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Topic,
+    Broker,
+    Group,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Change {
+    option: String,
+    /// `None` removes the override.
+    value: Option<String>,
+}
+
+pub(super) async fn describe(User(session): User, Query(resource): Query<Resource>) -> Reply {
+    let entries = only(session.admin.describe_configs(&[resource.into()]).await?)?;
+    let rows = entries.into_iter().map(|it| {
+        json!({ "name": it.name, "value": it.value, "source": it.source.name(), "sensitive": it.sensitive, "readOnly": it.read_only })
+    });
+    Ok(Json(rows.collect()))
+}
+
+pub(super) async fn alter(User(session): User, Query(resource): Query<Resource>, Json(change): Json<Change>) -> Reply {
+    let change = match change.value {
+        Some(value) => ConfigChange::set(change.option, value),
+        None => ConfigChange::delete(change.option),
+    };
+    session.admin.alter_configs(&resource.into(), &[change]).await?;
+    done()
+}
+
+impl From<Resource> for ConfigResource {
+    fn from(resource: Resource) -> Self {
+        let kind = match resource.kind {
+            Kind::Topic => ConfigResourceType::Topic,
+            Kind::Broker => ConfigResourceType::Broker,
+            Kind::Group => ConfigResourceType::Group,
+        };
+        Self::new(kind, resource.name)
+    }
+}

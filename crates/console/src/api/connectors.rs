@@ -1,0 +1,187 @@
+//! Connectors, through the REST API of the configured Connect cluster.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode};
+use milena_client::ErrorCode;
+use regex::Regex;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{Named, done, merged};
+use crate::App;
+use crate::connect::Connect;
+use crate::failure::{Failure, Reply, Result};
+use crate::session::{Session, User};
+
+/// Replaces secrets in responses. In an update, it keeps the stored value.
+const HIDDEN: &str = "[hidden]";
+
+static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?i-u)passw|secret|token$|credential|jaas\.config|user\.info|(private|access|api|keystore|account)[._-]?key")
+        .expect("the pattern is valid")
+});
+/// A URL or connection string with a password.
+static SECRET_VALUE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"://[^/@]*:[^/]*@|(?i-u:password|pwd) *=").expect("the pattern is valid"));
+
+type Config = BTreeMap<String, String>;
+
+#[derive(Deserialize)]
+pub(super) struct Command {
+    action: Action,
+    /// Restarts only this task.
+    task: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Pause,
+    Resume,
+    Stop,
+    Restart,
+}
+
+pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Reply {
+    let connectors = expanded(&app, &session).await?;
+    Ok(Json(connectors.iter().map(|(name, it)| summary(name, &it["info"], &it["status"])).collect()))
+}
+
+pub(super) async fn describe(State(app): State<Arc<App>>, User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    let connect = authorize(&app, &session).await?;
+    let info = connect.call(Method::GET, &["connectors", &name], None, None).await?;
+    let status = match connect.call(Method::GET, &["connectors", &name, "status"], None, None).await {
+        // A new connector has no status yet.
+        Err(failure) if failure.status == StatusCode::NOT_FOUND => Value::Null,
+        status => status?,
+    };
+    let options = info["config"].as_object().into_iter().flatten();
+    let config: Map<_, _> = options.map(|(name, value)| (name.clone(), if is_secret(name, value) { HIDDEN.into() } else { value.clone() })).collect();
+    Ok(Json(merged(summary(&name, &info, &status), json!({ "config": config }))))
+}
+
+pub(super) async fn plugins(State(app): State<Arc<App>>, User(session): User) -> Reply {
+    Ok(Json(authorize(&app, &session).await?.call(Method::GET, &["connector-plugins"], None, None).await?))
+}
+
+/// The options of a connector class.
+pub(super) async fn options(State(app): State<Arc<App>>, User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    Ok(Json(authorize(&app, &session).await?.call(Method::GET, &["connector-plugins", &name, "config"], None, None).await?))
+}
+
+pub(super) async fn create(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(Named { name }): Query<Named>,
+    Json(config): Json<Config>,
+) -> Reply {
+    if let Some((option, _)) = config.iter().find(|(_, value)| *value == HIDDEN) {
+        return Err(Failure::invalid(format_args!("{option} is {HIDDEN}; enter its value")));
+    }
+    authorize(&app, &session).await?.call(Method::POST, &["connectors"], None, Some(json!({ "name": name, "config": config }))).await?;
+    done()
+}
+
+pub(super) async fn update(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(Named { name }): Query<Named>,
+    Json(mut config): Json<Config>,
+) -> Reply {
+    let (connect, path) = (authorize(&app, &session).await?, ["connectors", &name, "config"]);
+    let stored = connect.call(Method::GET, &path, None, None).await?;
+    for (option, value) in config.iter_mut().filter(|(_, value)| *value == HIDDEN) {
+        let kept = stored[option].as_str().ok_or_else(|| Failure::invalid(format_args!("{option} has no stored value to keep")))?;
+        kept.clone_into(value);
+    }
+    connect.call(Method::PUT, &path, None, Some(json!(config))).await?;
+    done()
+}
+
+pub(super) async fn act(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(Named { name }): Query<Named>,
+    Query(command): Query<Command>,
+) -> Reply {
+    let task = command.task.map(|task| task.to_string());
+    let (method, rest, query) = match (command.action, &task) {
+        (Action::Restart, Some(task)) => (Method::POST, vec!["tasks", task, "restart"], None),
+        (_, Some(_)) => return Err(Failure::invalid("a single task can only be restarted")),
+        (Action::Restart, None) => (Method::POST, vec!["restart"], Some("includeTasks=true")),
+        (Action::Pause, None) => (Method::PUT, vec!["pause"], None),
+        (Action::Resume, None) => (Method::PUT, vec!["resume"], None),
+        (Action::Stop, None) => (Method::PUT, vec!["stop"], None),
+    };
+    authorize(&app, &session).await?.call(method, &[vec!["connectors", &name], rest].concat(), query, None).await?;
+    done()
+}
+
+pub(super) async fn delete(State(app): State<Arc<App>>, User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    authorize(&app, &session).await?.call(Method::DELETE, &["connectors", &name], None, None).await?;
+    done()
+}
+
+/// The `info` and `status` of every connector, by name. The configurations include their secrets.
+pub(super) async fn expanded(app: &App, session: &Session) -> Result<Map<String, Value>> {
+    match authorize(app, session).await?.call(Method::GET, &["connectors"], Some("expand=info&expand=status"), None).await? {
+        Value::Object(connectors) => Ok(connectors),
+        _ => Err(Failure::new(StatusCode::BAD_GATEWAY, "Connect did not return its connectors; it must be version 2.3 or later")),
+    }
+}
+
+/// Connect has no ACLs, and a connector runs with the worker's permissions. A logged-in user therefore needs Alter on the cluster, which
+/// already allows granting any ACL. Validating an empty feature update checks that permission and changes nothing.
+async fn authorize<'a>(app: &'a App, session: &Session) -> Result<&'a Connect> {
+    let absent = || Failure::new(StatusCode::NOT_IMPLEMENTED, "no Connect cluster is configured; start the console with --connect-url");
+    let connect = app.settings.connect.as_ref().ok_or_else(absent)?;
+    if session.user.is_none() {
+        return Ok(connect);
+    }
+    match session.admin.validate_features(&[]).await {
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            Err(Failure::forbidden("connectors need the Alter permission on the cluster"))
+        }
+        checked => Ok(checked.map(|()| connect)?),
+    }
+}
+
+fn summary(name: &str, info: &Value, status: &Value) -> Value {
+    json!({
+        "name": name,
+        "type": info["type"],
+        "class": info["config"]["connector.class"],
+        "state": status["connector"]["state"].as_str().unwrap_or("UNASSIGNED"),
+        "worker": status["connector"]["worker_id"],
+        "trace": status["connector"]["trace"],
+        "tasks": status["tasks"].as_array().cloned().unwrap_or_default(),
+    })
+}
+
+fn is_secret(name: &str, value: &Value) -> bool {
+    SECRET_NAME.is_match(name) || value.as_str().is_some_and(|value| SECRET_VALUE.is_match(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_recognized_by_name_or_inside_urls() {
+        for (name, value, expected) in [
+            ("database.password", "x", true),
+            ("producer.override.sasl.jaas.config", "x", true),
+            ("aws.secret.access.key", "x", true),
+            ("connection.url", "postgres://me:x@db/shop", true),
+            ("connection.url", "jdbc:mysql://db/shop?user=me&Password=x", true),
+            ("connection.url", "postgres://me@db:5432/shop", false),
+            ("key.converter", "StringConverter", false),
+        ] {
+            assert_eq!(is_secret(name, &value.into()), expected, "{name}={value}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Listing, describing and deleting groups.
+
+use axum::Json;
+use axum::extract::Query;
+use futures_util::future::join_all;
+use milena_client::admin::{Admin, GroupListing};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Named, PAGE_SIZE, Paging, done, merged};
+use crate::failure::{Failure, Reply, Result};
+use crate::groups::{Cause, Group, add_lag, causes, open_transactions};
+use crate::session::User;
+use crate::{lock, monitor, now_ms};
+
+/// The protocol has no request for the groups of a topic, so each group has to be described.
+const MAX_GROUPS_SEARCHED: usize = 2000;
+
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    /// Only the groups that read this topic.
+    topic: Option<String>,
+}
+
+pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Query(selection): Query<Selection>) -> Reply {
+    let (admin, matches) = (&session.admin, paging.matcher());
+    let mut listings = admin.list_groups().await?;
+    listings.retain(|listing| matches(&listing.id));
+    if let Some(topic) = &selection.topic {
+        listings = readers_of(admin, topic, &listings).await?;
+    }
+    let page = paging.slice(&listings);
+    let (mut groups, mut errors) = (Vec::new(), Vec::new());
+    for (listing, loaded) in page.iter().zip(load_all(admin, page).await) {
+        errors.push(loaded.as_ref().err().map(|failure| failure.message.clone()));
+        groups.push(loaded.unwrap_or_else(|_| Group::listed(listing)));
+    }
+    add_lag(admin, &mut groups).await?;
+    let rows = groups.iter().zip(errors).map(|(group, error)| {
+        let identity = json!({ "id": group.id, "kind": group.kind, "state": group.state, "error": error });
+        merged(identity, totals(group, Vec::new()))
+    });
+    Ok(Json(paging.json(listings.len(), rows.collect())))
+}
+
+pub(super) async fn describe(User(session): User, Query(Named { name }): Query<Named>, Query(paging): Query<Paging>) -> Reply {
+    lock(&session.lag).watch(now_ms(), &name);
+    let group = Group::measure(&session, &name).await?;
+    monitor::keep_running(&session);
+    let transactions = open_transactions(&session.probe, &group).await;
+    let partitions: Vec<_> = group.partitions.iter().collect();
+    let rows = paging.slice(&partitions).iter().map(|(it, position)| merged(json!({ "topic": it.topic(), "partition": it.partition() }), json!(position)));
+    let details = json!({
+        "lagSeconds": group.lag_seconds(),
+        "positions": paging.json(partitions.len(), rows.collect()),
+        "history": lock(&session.lag).points(&name),
+    });
+    Ok(Json(merged(merged(json!(group), totals(&group, transactions)), details)))
+}
+
+pub(super) async fn delete(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    session.admin.delete_group(&name).await?;
+    lock(&session.lag).forget(&name);
+    done()
+}
+
+async fn readers_of(admin: &Admin, topic: &str, listings: &[GroupListing]) -> Result<Vec<GroupListing>> {
+    if listings.len() > MAX_GROUPS_SEARCHED {
+        return Err(Failure::invalid(format_args!("more than {MAX_GROUPS_SEARCHED} groups would have to be searched; filter them by name")));
+    }
+    let mut readers = Vec::new();
+    for chunk in listings.chunks(PAGE_SIZE) {
+        for (listing, loaded) in chunk.iter().zip(load_all(admin, chunk).await) {
+            readers.extend(loaded.is_ok_and(|group| group.topics().contains(topic)).then(|| listing.clone()));
+        }
+    }
+    Ok(readers)
+}
+
+async fn load_all(admin: &Admin, listings: &[GroupListing]) -> Vec<Result<Group>> {
+    let loads: Vec<_> = listings.iter().map(|listing| Group::load(admin, &listing.id, Some(listing))).collect();
+    join_all(loads).await
+}
+
+fn totals(group: &Group, transactions: Vec<Cause>) -> Value {
+    let members = group.members.as_ref().map(Vec::len);
+    json!({ "memberCount": members, "topics": group.topics(), "lag": group.lag(), "causes": causes(group, transactions) })
+}

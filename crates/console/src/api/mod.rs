@@ -1,0 +1,129 @@
+//! The routes of the JSON API, with one file for each part of the front end.
+//!
+//! Names of topics, groups and connectors are query parameters, because browsers rewrite path segments such as `..`.
+
+mod acls;
+mod brokers;
+mod cluster;
+mod configs;
+mod connectors;
+mod dead_letters;
+mod groups;
+mod login;
+mod offset_reset;
+mod reassignments;
+mod records;
+mod topics;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{delete, get, post, put};
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::failure::Reply;
+use crate::{App, assets, guard};
+
+const MAX_BODY_BYTES: usize = 2 << 20;
+const PAGE_SIZE: usize = 50;
+
+/// The query of a request about one topic, group or connector.
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+/// The query of a request for one page of a list.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Paging {
+    /// Part of the name, in any case.
+    q: String,
+    /// From 0.
+    page: usize,
+}
+
+pub(crate) fn routes(app: Arc<App>) -> Router {
+    let changes = changes().route_layer(from_fn_with_state(app.clone(), guard::every_change));
+    let routes = reads().merge(changes).fallback(assets::serve).layer(DefaultBodyLimit::max(MAX_BODY_BYTES));
+    routes.layer(from_fn_with_state(app.clone(), guard::every_request)).with_state(app)
+}
+
+/// Routes that change nothing in the cluster.
+fn reads() -> Router<Arc<App>> {
+    Router::new()
+        .route("/api/session", get(login::describe).post(login::log_in).delete(login::log_out))
+        .route("/api/status", get(cluster::status))
+        .route("/api/cluster", get(cluster::overview))
+        .route("/api/brokers", get(brokers::list))
+        .route("/api/broker", get(brokers::describe))
+        .route("/api/reassignments", get(reassignments::list))
+        .route("/api/topics", get(topics::list))
+        .route("/api/topic", get(topics::describe))
+        .route("/api/topic/scan", post(records::scan))
+        .route("/api/topic/record", get(records::describe))
+        .route("/api/topic/download", get(records::download))
+        .route("/api/configs", get(configs::describe))
+        .route("/api/groups", get(groups::list))
+        .route("/api/group", get(groups::describe))
+        .route("/api/group/preview", post(offset_reset::preview))
+        .route("/api/dead-letters", get(dead_letters::list))
+        .route("/api/connectors", get(connectors::list))
+        .route("/api/connector", get(connectors::describe))
+        .route("/api/connector-plugins", get(connectors::plugins))
+        .route("/api/connector-options", get(connectors::options))
+        .route("/api/acls", get(acls::list))
+}
+
+fn changes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/api/topic/create", post(topics::create))
+        .route("/api/topic/delete", delete(topics::delete))
+        .route("/api/topic/partitions", post(topics::add_partitions))
+        .route("/api/topic/records", post(records::produce).delete(records::delete_all))
+        .route("/api/topic/replicas", put(reassignments::alter))
+        .route("/api/elect-leaders", post(reassignments::elect_preferred))
+        .route("/api/configs/alter", post(configs::alter))
+        .route("/api/group/delete", delete(groups::delete))
+        .route("/api/group/offsets", put(offset_reset::apply))
+        .route("/api/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/connector/config", post(connectors::create).put(connectors::update))
+        .route("/api/connector/action", post(connectors::act))
+        .route("/api/connector/delete", delete(connectors::delete))
+        .route("/api/acls/entries", post(acls::create).delete(acls::delete))
+}
+
+impl Paging {
+    fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
+        let wanted = self.q.trim().to_lowercase();
+        move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
+    }
+
+    /// The requested page of `items`, or the last one if the list has shrunk.
+    fn slice<'a, T>(&self, items: &'a [T]) -> &'a [T] {
+        items.chunks(PAGE_SIZE).nth(self.page_of(items.len())).unwrap_or_default()
+    }
+
+    fn json(&self, total: usize, items: Vec<Value>) -> Value {
+        json!({ "total": total, "page": self.page_of(total), "pageSize": PAGE_SIZE, "items": items })
+    }
+
+    fn page_of(&self, total: usize) -> usize {
+        self.page.min(total.saturating_sub(1) / PAGE_SIZE)
+    }
+}
+
+fn done() -> Reply {
+    Ok(Json(json!({})))
+}
+
+/// Adds the fields of the object `more` to the object `base`.
+fn merged(mut base: Value, more: Value) -> Value {
+    if let (Value::Object(base), Value::Object(more)) = (&mut base, more) {
+        base.extend(more);
+    }
+    base
+}

@@ -1,0 +1,139 @@
+//! Searching, showing, downloading, producing and deleting records.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use milena_client::{ConsumerRecord, ProducerRecord, TopicPartition};
+use serde::Deserialize;
+use tokio::sync::mpsc;
+
+use super::{Named, done};
+use crate::failure::{Failure, Reply, Result, all};
+use crate::records::scan::{Request, Scan};
+use crate::records::view::{DETAIL, record_json};
+use crate::session::{Session, User};
+use crate::{App, records};
+
+/// The topic, partition and offset of a record.
+#[derive(Deserialize)]
+pub(super) struct Address {
+    name: String,
+    partition: i32,
+    offset: i64,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "part", rename_all = "lowercase")]
+pub(super) enum Part {
+    Key,
+    Value,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewRecord {
+    key: Option<Data>,
+    value: Option<Data>,
+    #[serde(default)]
+    headers: Vec<(String, String)>,
+    partition: Option<i32>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Data {
+    Text(String),
+    Base64(String),
+}
+
+pub(super) async fn scan(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(Named { name }): Query<Named>,
+    Json(request): Json<Request>,
+) -> Result<Response> {
+    let permit = records::reader_permit(&app).await?;
+    let (sender, mut receiver) = mpsc::channel(1);
+    let scan = Scan::prepare(&session, name, request, sender).await?;
+    // The task ends when the response is dropped. Unlike the response, it keeps its deadline if the browser stops reading.
+    tokio::spawn(async move {
+        scan.run().await;
+        drop(permit);
+    });
+    let lines = futures_util::stream::poll_fn(move |context| {
+        receiver.poll_recv(context).map(|line| line.map(|line| Ok::<_, Infallible>(format!("{line}\n"))))
+    });
+    // The second header stops nginx from buffering the stream.
+    Ok(([("content-type", "application/x-ndjson"), ("x-accel-buffering", "no")], Body::from_stream(lines)).into_response())
+}
+
+pub(super) async fn describe(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
+    Ok(Json(record_json(&address.read(&app, &session).await?, &DETAIL)))
+}
+
+pub(super) async fn download(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(address): Query<Address>,
+    Query(part): Query<Part>,
+) -> Result<Response> {
+    let record = address.read(&app, &session).await?;
+    let (part, bytes) = match part {
+        Part::Key => ("key", record.key_bytes()),
+        Part::Value => ("value", record.value_bytes()),
+    };
+    let bytes = bytes.ok_or_else(|| Failure::not_found(format_args!("the record's {part} is null")))?;
+    // The consumer has validated the topic name, so it needs no quoting.
+    let disposition = format!("attachment; filename=\"{}-{}-{part}.bin\"", record.topic_partition(), record.offset());
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)], bytes).into_response())
+}
+
+pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {
+    // A producer would create a missing topic, and wait for a missing partition.
+    let topic = session.topic(&name).await?;
+    if let Some(index) = new.partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
+        return Err(Failure::invalid(format_args!("topic {name} has no partition {index}")));
+    }
+    let key = new.key.map(|data| data.decode("key")).transpose()?;
+    let value = new.value.map(|data| data.decode("value")).transpose()?;
+    let record = key.iter().fold(ProducerRecord::new(&name), ProducerRecord::key);
+    let record = value.iter().fold(record, ProducerRecord::value);
+    let record = new.partition.into_iter().fold(record, ProducerRecord::partition);
+    let record = new.headers.iter().fold(record, |record, (name, value)| record.header(name, Some(value.as_bytes())));
+    records::produce(&session.client, record).await
+}
+
+pub(super) async fn delete_all(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    const HIGH_WATERMARK: i64 = -1;
+    let before = session.topic(&name).await?.partitions.iter().map(|it| (TopicPartition::new(&name, it.index), HIGH_WATERMARK)).collect();
+    all(session.admin.delete_records(&before).await?)?;
+    done()
+}
+
+impl Address {
+    pub(super) async fn read(&self, app: &App, session: &Session) -> Result<ConsumerRecord> {
+        let _permit = records::reader_permit(app).await?;
+        if session.topic(&self.name).await?.partitions.iter().all(|partition| partition.index != self.partition) {
+            return Err(Failure::not_found(format_args!("topic {} has no partition {}", self.name, self.partition)));
+        }
+        records::read_one(&session.client, TopicPartition::new(&self.name, self.partition), self.offset).await
+    }
+}
+
+impl Data {
+    fn decode(self, part: &str) -> Result<Vec<u8>> {
+        match self {
+            Self::Text(text) => Ok(text.into_bytes()),
+            Self::Base64(text) => BASE64_STANDARD
+                .decode(text.split_whitespace().collect::<String>())
+                .map_err(|error| Failure::invalid(format_args!("the {part} is not valid Base64: {error}"))),
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The state and lag of groups.
+//!
+//! Reading order: this file, `history` (lag over time), `stall` (why a group does not advance).
+
+mod history;
+mod stall;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_client::admin::{Admin, GroupListing, OffsetSpec, TopicDescription};
+use milena_client::{ErrorCode, TopicPartition};
+use serde::Serialize;
+
+pub(crate) use self::history::LagHistories;
+pub(crate) use self::stall::{Cause, causes, open_transactions};
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::survey::offsets;
+use crate::{lock, now_ms, records};
+
+/// Lag in seconds costs a fetch for each partition, so only those with the most lag are measured.
+const MAX_TIMED_PARTITIONS: usize = 64;
+const TIMING_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Group {
+    pub(crate) id: String,
+    /// `Classic`, `Consumer`, `Share` or `Streams`.
+    pub(crate) kind: String,
+    pub(crate) state: String,
+    pub(crate) assignor: Option<String>,
+    pub(crate) coordinator: Option<i32>,
+    /// `None` if the client cannot describe this kind of group.
+    pub(crate) members: Option<Vec<Member>>,
+    #[serde(skip)]
+    pub(crate) partitions: BTreeMap<TopicPartition, Position>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Member {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    partitions: usize,
+}
+
+/// A group's progress in one partition.
+#[derive(Debug, Default, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Position {
+    pub(crate) committed: Option<i64>,
+    end: Option<i64>,
+    lag: Option<i64>,
+    /// The age of the oldest record that the group has not committed.
+    lag_seconds: Option<f64>,
+    offline: bool,
+    /// The client ID of the member that has the partition.
+    owner: Option<String>,
+    /// Whether the lag is known to consist of transaction markers only.
+    #[serde(skip)]
+    only_markers: bool,
+    /// How long the committed offset has been seen unchanged while records were waiting.
+    #[serde(skip)]
+    stuck_ms: i64,
+}
+
+impl Group {
+    /// Reads the group's members and offsets. `listing` saves a request for kinds that cannot be described.
+    pub(crate) async fn load(admin: &Admin, id: &str, listing: Option<&GroupListing>) -> Result<Self> {
+        let mut group = match admin.describe_group(id).await {
+            Ok(described) => {
+                let (assignor, coordinator) = (Some(described.assignor).filter(|it| !it.is_empty()), Some(described.coordinator.id));
+                let (kind, state) = (described.group_type, described.state);
+                let mut group = Self { id: id.to_owned(), kind, state, assignor, coordinator, members: Some(Vec::new()), ..Self::default() };
+                for it in described.members {
+                    group.add_member(Member { id: it.id, instance_id: it.instance_id, client_id: it.client_id, host: it.host, partitions: 0 }, it.assignment);
+                }
+                group
+            }
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => match listing {
+                Some(listing) => Self::listed(listing),
+                None => {
+                    let listed = admin.list_groups().await?.iter().find(|listing| listing.id == id).map(Self::listed);
+                    listed.ok_or_else(|| Failure::not_found(format_args!("group {id} does not exist")))?
+                }
+            },
+            Err(error) => return Err(error.into()),
+        };
+        if group.kind != "Share" {
+            for (partition, committed) in admin.list_group_offsets(id).await? {
+                group.partitions.entry(partition).or_default().committed = Some(committed.offset);
+            }
+        }
+        Ok(group)
+    }
+
+    pub(crate) fn listed(listing: &GroupListing) -> Self {
+        Self { id: listing.id.clone(), kind: listing.group_type.clone(), state: listing.state.clone(), ..Self::default() }
+    }
+
+    /// Like [`Group::load`], with the lag in records and seconds. Adds a point to the group's history.
+    pub(crate) async fn measure(session: &Session, id: &str) -> Result<Self> {
+        let mut group = Self::load(&session.admin, id, None).await?;
+        add_lag(&session.admin, std::slice::from_mut(&mut group)).await?;
+        group.add_lag_seconds(session).await;
+        lock(&session.lag).record(now_ms(), &mut group);
+        Ok(group)
+    }
+
+    pub(crate) fn topics(&self) -> BTreeSet<&str> {
+        self.partitions.keys().map(TopicPartition::topic).collect()
+    }
+
+    pub(crate) fn lag(&self) -> Option<i64> {
+        self.partitions.values().filter_map(|position| position.lag).reduce(i64::saturating_add)
+    }
+
+    /// `None` if records are waiting and the age of none is known.
+    pub(crate) fn lag_seconds(&self) -> Option<f64> {
+        let measured = self.partitions.values().filter(|it| it.is_behind()).map(|it| it.lag_seconds);
+        measured.reduce(|a, b| a.into_iter().chain(b).reduce(f64::max)).unwrap_or(self.lag().map(|_| 0.0))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.as_ref().map_or(self.state == "Empty", Vec::is_empty)
+    }
+
+    fn add_member(&mut self, member: Member, assignment: Vec<TopicPartition>) {
+        let member = Member { partitions: assignment.len(), ..member };
+        for partition in assignment {
+            self.partitions.entry(partition).or_default().owner = Some(member.client_id.clone());
+        }
+        self.members.get_or_insert_default().push(member);
+    }
+
+    async fn add_lag_seconds(&mut self, session: &Session) {
+        let mut behind: Vec<_> = self.partitions.iter().filter(|(_, position)| position.is_behind()).collect();
+        behind.sort_by_key(|(_, position)| std::cmp::Reverse(position.lag));
+        behind.truncate(MAX_TIMED_PARTITIONS);
+        let mut ranges: BTreeMap<_, _> = behind.into_iter().filter_map(|(name, it)| Some((name.clone(), it.committed?..it.end?))).collect();
+        let mut times = lock(&session.lag).take_known_timestamps(&self.id, &mut ranges);
+        if !ranges.is_empty() {
+            times.extend(records::first_timestamps(&session.client, ranges, TIMING_TIMEOUT).await);
+        }
+        lock(&session.lag).remember_timestamps(self, &times);
+        for (partition, position) in &mut self.partitions {
+            position.only_markers = times.get(partition) == Some(&None);
+            position.lag_seconds = match times.get(partition) {
+                Some(Some(time @ 0..)) => Some((now_ms() - time).max(0) as f64 / 1000.0),
+                _ => (position.lag.is_some() && !position.is_behind()).then_some(0.0),
+            };
+        }
+    }
+}
+
+impl Position {
+    fn is_behind(&self) -> bool {
+        self.lag.is_some_and(|lag| lag > 0) && !self.only_markers
+    }
+}
+
+/// Looks up the end of every partition that `groups` read.
+pub(crate) async fn add_lag(admin: &Admin, groups: &mut [Group]) -> Result<()> {
+    let names: BTreeSet<&str> = groups.iter().flat_map(Group::topics).collect();
+    let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
+    let topics: Vec<TopicDescription> = admin.describe_topics(&names).await?.into_values().flatten().collect();
+    let ends = offsets(admin, &topics, OffsetSpec::Latest).await?;
+    let mut offline = BTreeSet::new();
+    for topic in &topics {
+        offline.extend(topic.partitions.iter().filter(|it| it.leader.is_none()).map(|it| TopicPartition::new(&topic.name, it.index)));
+    }
+    for (partition, position) in groups.iter_mut().flat_map(|group| &mut group.partitions) {
+        position.offline = offline.contains(partition);
+        position.end = ends.get(partition).copied();
+        position.lag = position.lag.or(position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0)));
+    }
+    Ok(())
+}
+
+/// Adds a point to the history of each group that the user has opened recently.
+pub(crate) async fn sample_watched(session: &Session) {
+    let due = lock(&session.lag).due(now_ms());
+    let samples: Vec<_> = due.iter().map(|id| Group::measure(session, id)).collect();
+    // The group's page reports failures.
+    join_all(samples).await;
+}

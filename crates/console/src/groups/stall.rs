@@ -1,0 +1,103 @@
+//! Explains why a group does not advance.
+
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, TransactionFilter};
+use serde::Serialize;
+
+use super::{Group, Position};
+
+const REBALANCING_STATES: [&str; 4] = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
+/// A healthy transactional producer always has a transaction open, so younger ones are not reported.
+const MIN_TRANSACTION_SECONDS: f64 = 5.0;
+/// Several times the default `auto.commit.interval.ms`.
+const MIN_STUCK_MS: i64 = 60_000;
+const MAX_NAMED: usize = 5;
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct Cause {
+    title: &'static str,
+    detail: String,
+}
+
+/// The causes that apply to `group`, the most fundamental first. `transactions` is the result of [`open_transactions`].
+pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
+    let mut causes = Vec::new();
+    if let Some(offline) = named(group, |position| position.offline) {
+        let detail = format!("No broker leads {offline}. Start a broker that has a replica.");
+        causes.push(Cause { title: "Offline partition", detail });
+    }
+    if group.is_empty() && group.partitions.values().any(Position::is_behind) {
+        let detail = "Records are waiting, but no consumer has joined the group. Start the application.".to_owned();
+        causes.push(Cause { title: "No members", detail });
+    }
+    if REBALANCING_STATES.contains(&group.state.as_str()) {
+        let detail = "The group is reassigning partitions. If this lasts, a member is not polling, or members keep joining and leaving.";
+        causes.push(Cause { title: "Rebalancing", detail: detail.to_owned() });
+    }
+    causes.extend(transactions);
+    if let Some(stuck) = named(group, |position| position.stuck_ms >= MIN_STUCK_MS).filter(|_| causes.is_empty()) {
+        let detail = format!("The committed offset of {stuck} has not moved for over a minute. Check the application's log.");
+        causes.push(Cause { title: "Not committing", detail });
+    }
+    causes
+}
+
+/// The open transactions that the group has reached. Empty if the user may not describe producers.
+pub(crate) async fn open_transactions(admin: &Admin, group: &Group) -> Vec<Cause> {
+    let is_waiting = |it: &Position| it.is_behind() && it.lag_seconds.is_some_and(|age| age >= MIN_TRANSACTION_SECONDS || it.stuck_ms > 5000);
+    let waiting: Vec<TopicPartition> = group.partitions.iter().filter(|(_, it)| is_waiting(it)).map(|(name, _)| name.clone()).collect();
+    let mut blocking = Vec::new();
+    for (partition, producers) in admin.describe_producers(&waiting).await.unwrap_or_default() {
+        let open = producers.into_iter().flatten().filter_map(|producer| Some((producer.transaction_start?, producer.id))).min();
+        let position = &group.partitions[&partition];
+        // The committed offset may point at the marker of the previous transaction, or further back at several of them.
+        let has_reached = |start: i64| position.committed.is_some_and(|at| start - 1 <= at) || position.stuck_ms >= MIN_STUCK_MS;
+        blocking.extend(open.filter(|(start, _)| has_reached(*start)).map(|(start, producer)| (partition, start, producer)));
+    }
+    blocking.truncate(MAX_NAMED);
+    let mut causes = Vec::new();
+    for (partition, start, producer) in blocking {
+        let listed = admin.list_transactions(&TransactionFilter::default().producer_id(producer)).await.unwrap_or_default();
+        let owner = listed.first().map_or_else(|| format!("producer {producer}"), |it| format!("transactional ID {}", it.id));
+        let detail = format!(
+            "A transaction of {owner} is open in {partition} from offset {start}. Consumers with isolation.level=read_committed wait \
+             there until it ends; `milena transactions` can end it."
+        );
+        causes.push(Cause { title: "Open transaction", detail });
+    }
+    causes
+}
+
+/// Lists the partitions for which `condition` holds, if there are any.
+fn named(group: &Group, condition: impl Fn(&Position) -> bool) -> Option<String> {
+    let matching: Vec<_> = group.partitions.iter().filter(|(_, position)| condition(position)).map(|(name, _)| name).collect();
+    let names = matching.iter().take(MAX_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    match matching.len() {
+        0 => None,
+        1..=MAX_NAMED => Some(names),
+        count => Some(format!("{names} and {} more", count - MAX_NAMED)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stall_has_its_cause() {
+        let behind = Position { lag: Some(3), ..Position::default() };
+        let stuck = Position { stuck_ms: MIN_STUCK_MS, ..behind.clone() };
+        for (state, position, expected) in [
+            ("Stable", behind.clone(), &[][..]),
+            ("Empty", Position { lag: Some(0), ..Position::default() }, &[]),
+            ("Empty", Position { only_markers: true, ..behind.clone() }, &[]),
+            ("Empty", stuck.clone(), &["No members"]),
+            ("Reconciling", behind, &["Rebalancing"]),
+            ("Stable", Position { offline: true, ..Position::default() }, &["Offline partition"]),
+            ("Stable", stuck, &["Not committing"]),
+        ] {
+            let group = Group { state: state.to_owned(), partitions: [(TopicPartition::new("t", 0), position)].into(), ..Group::default() };
+            assert_eq!(causes(&group, Vec::new()).iter().map(|cause| cause.title).collect::<Vec<_>>(), expected, "{group:?}");
+        }
+    }
+}

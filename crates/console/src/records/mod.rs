@@ -1,0 +1,115 @@
+//! Reads and writes records for the browser. No consumer here joins a group or commits offsets.
+//!
+//! Reading order: `filter` (what matches), `view` (how a record is shown), `page` (which matches fit a page), `scan` (the search).
+
+mod filter;
+mod page;
+pub(crate) mod scan;
+pub(crate) mod view;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use milena_client::{
+    ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord, SeekTo,
+    TopicPartition,
+};
+use serde_json::json;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::App;
+use crate::failure::{Failure, Reply, Result};
+
+/// Each reader buffers about `FETCH_BYTES`, or one larger batch, for each broker.
+pub(crate) const MAX_READERS: usize = 8;
+const FETCH_BYTES: usize = 512 << 10;
+const PARTITION_FETCH_BYTES: usize = 128 << 10;
+/// A fetch at the end of a log delays the next one to the same broker for this long.
+const FETCH_WAIT: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
+const READER_WAIT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Above the topic's `max.message.bytes`, the broker refuses the record itself.
+const MAX_PRODUCED_BYTES: usize = 30 << 20;
+
+pub(crate) async fn reader_permit(app: &App) -> Result<OwnedSemaphorePermit> {
+    let permit = tokio::time::timeout(READER_WAIT, app.readers.clone().acquire_owned()).await.ok().and_then(Result::ok);
+    let message = format!("{MAX_READERS} searches and live tails are running; stop one and try again");
+    permit.ok_or_else(|| Failure::new(StatusCode::TOO_MANY_REQUESTS, message))
+}
+
+pub(crate) async fn read_one(client: &ClientConfig, partition: TopicPartition, offset: i64) -> Result<ConsumerRecord> {
+    let absent = Failure::not_found(format_args!("{partition} has no record at offset {offset}; it may have been deleted or compacted"));
+    let mut consumer = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT)?;
+    let end = consumer.end_offsets(std::slice::from_ref(&partition)).await?.remove(&partition).unwrap_or(0);
+    if !(0..end).contains(&offset) {
+        return Err(absent);
+    }
+    let (ranges, mut found) = (BTreeMap::from([(partition, offset..offset + 1)]), None);
+    let reading = read_first(&mut consumer, ranges, |_, record| found = record.filter(|record| record.offset() == offset));
+    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, format_args!("the record did not arrive within {READ_TIMEOUT:?}"));
+    tokio::time::timeout(READ_TIMEOUT, reading).await.map_err(late)??;
+    found.ok_or(absent)
+}
+
+/// The timestamp of the first record in each range, or `None` for a range of only transaction markers. Omits the partitions that could
+/// not be read within `timeout`.
+pub(crate) async fn first_timestamps(
+    client: &ClientConfig,
+    ranges: BTreeMap<TopicPartition, std::ops::Range<i64>>,
+    timeout: Duration,
+) -> BTreeMap<TopicPartition, Option<i64>> {
+    let mut times = BTreeMap::new();
+    if let Ok(mut consumer) = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT) {
+        let note = |partition, record: Option<ConsumerRecord>| drop(times.insert(partition, record.map(|record| record.timestamp())));
+        // Reading needs a permission that the user may lack.
+        let _ = tokio::time::timeout(timeout, read_first(&mut consumer, ranges, note)).await;
+    }
+    times
+}
+
+/// Sends one record, and returns its partition and offset.
+pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -> Reply {
+    let config = ProducerConfig::from(client.clone()).linger(Duration::ZERO).max_block(READ_TIMEOUT).delivery_timeout(DELIVERY_TIMEOUT);
+    let producer = Producer::new(config.set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
+    let stored = producer.send(record).await?.await?;
+    Ok(json!({ "partition": stored.partition, "offset": stored.offset }).into())
+}
+
+fn consumer(client: &ClientConfig, isolation: IsolationLevel, fetch_wait: Duration) -> Result<Consumer> {
+    let config = ConsumerConfig::from(client.clone())
+        .auto_offset_reset(OffsetReset::Earliest)
+        .isolation_level(isolation)
+        .set("allow.auto.create.topics", "false")?
+        .set("fetch.max.bytes", FETCH_BYTES.to_string())?
+        .set("max.partition.fetch.bytes", PARTITION_FETCH_BYTES.to_string())?
+        .set("fetch.max.wait.ms", fetch_wait.as_millis().to_string())?;
+    Ok(Consumer::new(config)?)
+}
+
+/// Passes the first record of each range to `found`.
+async fn read_first(
+    consumer: &mut Consumer,
+    mut ranges: BTreeMap<TopicPartition, std::ops::Range<i64>>,
+    mut found: impl FnMut(TopicPartition, Option<ConsumerRecord>),
+) -> Result<()> {
+    consumer.assign(ranges.keys().cloned())?;
+    ranges.iter().try_for_each(|(partition, range)| consumer.seek(partition, SeekTo::Offset(range.start)))?;
+    while !ranges.is_empty() {
+        for record in consumer.poll(POLL_TIMEOUT).await? {
+            if let Some((partition, _)) = ranges.remove_entry(record.topic_partition()) {
+                found(partition, Some(record));
+            }
+        }
+        for (partition, range) in ranges.clone() {
+            if consumer.position(&partition).await? >= range.end {
+                ranges.remove(&partition);
+                found(partition, None);
+            }
+        }
+        consumer.assign(ranges.keys().cloned())?;
+    }
+    Ok(())
+}

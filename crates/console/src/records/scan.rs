@@ -1,0 +1,239 @@
+//! Searches or tails a topic, and streams the result as lines of JSON.
+//!
+//! A line has `records`, `progress`, `offline` (partitions that are left out), `end` or `error`. A search reads one window of each
+//! partition at a time, and `end.cursor` has the offsets that it has not covered. Dropping the receiver cancels it.
+
+use std::time::Duration;
+
+use milena_client::{Consumer, ConsumerRecord, IsolationLevel, SeekTo, TopicPartition};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::filter::{Filter, Search};
+use super::page::{Direction, Page, Ranges};
+use super::view::{SUMMARY, record_json};
+use super::{FETCH_WAIT, POLL_TIMEOUT, consumer};
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::survey::online;
+
+const MAX_PAGE_RECORDS: usize = 500;
+/// A search stops at the first window that ends after this time or this many bytes. The user can continue it.
+const SEARCH_TIME: Duration = Duration::from_secs(30);
+const SEARCH_BYTES: usize = 1 << 30;
+/// Windows grow while reading one takes less time than this.
+const WINDOW_TIME: Duration = Duration::from_millis(400);
+const MAX_WINDOW_OFFSETS: i64 = 200_000;
+const TAIL_TIME: Duration = Duration::from_secs(15 * 60);
+const TAIL_FETCH_WAIT: Duration = Duration::from_millis(500);
+/// In each `REPORT_INTERVAL`. Further matches are only counted.
+const MAX_TAIL_RECORDS: usize = 50;
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Added to the time of a search or tail for its last window, or for a browser that has stopped reading.
+const GRACE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Request {
+    start: Start,
+    partition: Option<i32>,
+    #[serde(default)]
+    search: Search,
+    #[serde(default)]
+    committed_only: bool,
+    limit: usize,
+    /// Partition, first offset and end offset, from the end of an earlier search.
+    cursor: Option<Vec<(i32, i64, i64)>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Start {
+    Newest,
+    Oldest,
+    Offset(i64),
+    Time(i64),
+    Live,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Progress {
+    /// Records read.
+    scanned: i64,
+    bytes: usize,
+    /// Offsets to search.
+    total: i64,
+    /// Matches of a tail that were not sent.
+    skipped: usize,
+}
+
+pub(crate) struct Scan {
+    topic: String,
+    request: Request,
+    filter: Filter,
+    consumer: Consumer,
+    remaining: Ranges,
+    offline: Vec<i32>,
+    progress: Progress,
+    reported: Instant,
+    lines: mpsc::Sender<Value>,
+}
+
+impl Scan {
+    /// Validates `request` and looks up the offsets to read.
+    pub(crate) async fn prepare(session: &Session, topic: String, request: Request, lines: mpsc::Sender<Value>) -> Result<Self> {
+        if !(1..=MAX_PAGE_RECORDS).contains(&request.limit) {
+            return Err(Failure::invalid(format_args!("the limit must be from 1 to {MAX_PAGE_RECORDS}")));
+        }
+        let filter = Filter::new(&request.search)?;
+        let mut described = session.topic(&topic).await?;
+        if let Some(index) = request.partition {
+            described.partitions.retain(|partition| partition.index == index);
+            if described.partitions.is_empty() {
+                return Err(Failure::not_found(format_args!("topic {topic} has no partition {index}")));
+            }
+        }
+        let offline = described.partitions.iter().filter(|it| it.leader.is_none()).map(|it| it.index).collect();
+        let isolation = if request.committed_only { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted };
+        let consumer = consumer(&session.client, isolation, if request.start == Start::Live { TAIL_FETCH_WAIT } else { FETCH_WAIT })?;
+        let remaining = ranges(&consumer, &online(&described), &request).await?;
+        let progress = Progress { total: remaining.values().map(|range| range.end - range.start).sum(), ..Progress::default() };
+        Ok(Self { topic, request, filter, consumer, remaining, offline, progress, reported: Instant::now(), lines })
+    }
+
+    pub(crate) async fn run(mut self) {
+        let (lines, is_live) = (self.lines.clone(), self.request.start == Start::Live);
+        let limit = GRACE + if is_live { TAIL_TIME } else { SEARCH_TIME };
+        let reading = async {
+            self.send(json!({ "offline": self.offline, "progress": self.progress })).await;
+            let reason = if is_live { self.tail().await } else { self.search().await }?;
+            let cursor: Vec<_> = self.remaining.iter().map(|(partition, range)| (partition, range.start, range.end)).collect();
+            Ok::<_, Failure>(json!({ "progress": self.progress, "end": { "reason": reason, "cursor": cursor } }))
+        };
+        let last = tokio::select! {
+            biased;
+            () = lines.closed() => return,
+            result = tokio::time::timeout(limit, reading) => match result {
+                Ok(Ok(end)) => end,
+                Ok(Err(failure)) => json!({ "error": { "status": failure.status.as_u16(), "message": failure.message } }),
+                Err(_) => json!({ "error": { "status": 504, "message": format!("reading did not finish within {limit:?}") } }),
+            },
+        };
+        drop(self);
+        let _ = lines.send_timeout(last, GRACE).await;
+    }
+
+    /// Returns why it stopped.
+    async fn search(&mut self) -> Result<&'static str> {
+        let direction = if self.request.start == Start::Newest { Direction::NewestFirst } else { Direction::OldestFirst };
+        let (began, mut wanted) = (Instant::now(), self.request.limit);
+        let mut width = i64::try_from(wanted).expect("the limit was validated");
+        while !self.remaining.is_empty() {
+            if wanted == 0 {
+                return Ok("full");
+            } else if began.elapsed() > SEARCH_TIME || self.progress.bytes > SEARCH_BYTES {
+                return Ok("budget");
+            }
+            let (window_began, mut page) = (Instant::now(), Page::new(direction, wanted, &self.remaining, width));
+            self.fill(&mut page).await?;
+            let records = page.finish(&mut self.remaining);
+            wanted -= records.len();
+            self.send(json!({ "records": records, "progress": self.progress })).await;
+            if window_began.elapsed() < WINDOW_TIME {
+                width = (width * 4).min(MAX_WINDOW_OFFSETS);
+            }
+        }
+        Ok("complete")
+    }
+
+    async fn fill(&mut self, page: &mut Page<Value>) -> Result<()> {
+        let mut open: Vec<TopicPartition> = page.windows().keys().map(|index| TopicPartition::new(&self.topic, *index)).collect();
+        self.consumer.assign(open.clone())?;
+        open.iter().try_for_each(|it| self.consumer.seek(it, SeekTo::Offset(page.windows()[&it.partition()].start)))?;
+        while !open.is_empty() {
+            for record in self.consumer.poll(POLL_TIMEOUT).await? {
+                if page.windows()[&record.partition()].contains(&record.offset()) && self.examine(&record) {
+                    page.offer(record.partition(), record.offset(), record.timestamp(), record_json(&record, &SUMMARY));
+                }
+            }
+            // A window may end in transaction markers or a compacted gap, so only the position shows that it has been read.
+            let (before, mut unfinished) = (open.len(), Vec::new());
+            for partition in open {
+                if self.consumer.position(&partition).await? < page.windows()[&partition.partition()].end {
+                    unfinished.push(partition);
+                }
+            }
+            open = unfinished;
+            if open.len() < before {
+                self.consumer.assign(open.clone())?;
+            }
+            if self.reported.elapsed() > REPORT_INTERVAL {
+                self.send(json!({ "progress": self.progress })).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn tail(&mut self) -> Result<&'static str> {
+        let ends = std::mem::take(&mut self.remaining);
+        self.consumer.assign(ends.keys().map(|index| TopicPartition::new(&self.topic, *index)))?;
+        ends.iter().try_for_each(|(index, range)| self.consumer.seek(&TopicPartition::new(&self.topic, *index), SeekTo::Offset(range.end)))?;
+        let (began, mut records) = (Instant::now(), Vec::new());
+        while began.elapsed() < TAIL_TIME {
+            for record in self.consumer.poll(REPORT_INTERVAL).await? {
+                match (self.examine(&record), records.len() < MAX_TAIL_RECORDS) {
+                    (true, true) => records.push(record_json(&record, &SUMMARY)),
+                    (true, false) => self.progress.skipped += 1,
+                    (false, _) => {}
+                }
+            }
+            if self.reported.elapsed() >= REPORT_INTERVAL {
+                self.send(json!({ "records": std::mem::take(&mut records), "progress": self.progress })).await;
+            }
+        }
+        Ok("budget")
+    }
+
+    /// Counts `record`, and returns whether it matches.
+    fn examine(&mut self, record: &ConsumerRecord) -> bool {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers: usize = record.headers().map(|(name, value)| name.len() + length(value)).sum();
+        self.progress.scanned += 1;
+        self.progress.bytes += length(record.key()) + length(record.value()) + headers;
+        self.filter.matches(record)
+    }
+
+    async fn send(&mut self, line: Value) {
+        // `run` notices a closed channel.
+        let _ = self.lines.send(line).await;
+        self.reported = Instant::now();
+    }
+}
+
+/// The offsets to read in each of `partitions`. For a tail, each is an empty range at the end of the log.
+async fn ranges(consumer: &Consumer, partitions: &[TopicPartition], request: &Request) -> Result<Ranges> {
+    let (firsts, ends) = tokio::try_join!(consumer.beginning_offsets(partitions), consumer.end_offsets(partitions))?;
+    let times: Vec<_> = match request.start {
+        Start::Time(time) if request.cursor.is_none() => partitions.iter().map(|partition| (partition.clone(), time)).collect(),
+        _ => Vec::new(),
+    };
+    let at_time = consumer.offsets_for_times(times).await?;
+    let cursor: Option<Ranges> = request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect());
+    let mut ranges = Ranges::new();
+    for (partition, end) in ends {
+        let wanted = match (&cursor, request.start) {
+            (_, Start::Live) => end..end,
+            (Some(cursor), _) => cursor.get(&partition.partition()).cloned().unwrap_or(0..0),
+            (None, Start::Newest | Start::Oldest) => 0..end,
+            (None, Start::Offset(offset)) => offset..end,
+            (None, Start::Time(_)) => at_time.get(&partition).and_then(|found| found.as_ref()).map_or(end, |found| found.offset)..end,
+        };
+        let range = wanted.start.max(firsts.get(&partition).copied().unwrap_or(0))..wanted.end.min(end);
+        if !range.is_empty() || request.start == Start::Live {
+            ranges.insert(partition.partition(), range);
+        }
+    }
+    Ok(ranges)
+}

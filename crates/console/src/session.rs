@@ -1,0 +1,196 @@
+//! Logins and their sessions. Without SASL, all requests share one anonymous session.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use milena_client::ClientConfig;
+use milena_client::admin::{Admin, TopicDescription};
+use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::failure::{Failure, Result, only};
+use crate::groups::LagHistories;
+use crate::monitor::Monitor;
+use crate::settings::Settings;
+use crate::{App, lock};
+
+/// A further login ends the session that was used least recently.
+const MAX_SESSIONS: usize = 32;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
+/// With `FAILED_LOGIN_DELAY`, this limits the rate at which passwords can be guessed.
+const MAX_CONCURRENT_LOGINS: usize = 4;
+const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// One user's clients and cached data.
+pub(crate) struct Session {
+    pub(crate) user: Option<String>,
+    pub(crate) client: ClientConfig,
+    pub(crate) admin: Admin,
+    /// Has a short timeout, to report an unreachable cluster quickly.
+    pub(crate) probe: Admin,
+    pub(crate) monitor: Monitor,
+    pub(crate) lag: Mutex<LagHistories>,
+}
+
+/// Extracts the session of a request, or fails with status 401.
+pub(crate) struct User(pub(crate) Arc<Session>);
+
+pub(crate) struct Sessions {
+    anonymous: Option<Arc<Session>>,
+    /// Least recently used first.
+    logins: Mutex<Vec<Login>>,
+    attempts: Arc<Semaphore>,
+    /// Includes the port, because browsers share cookies between the ports of a host.
+    pub(crate) cookie: String,
+}
+
+struct Login {
+    token: String,
+    began: Instant,
+    used: Instant,
+    session: Arc<Session>,
+}
+
+impl Session {
+    fn new(user: Option<String>, client: ClientConfig) -> milena_client::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            user,
+            admin: Admin::new(client.clone())?,
+            probe: Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?,
+            monitor: Monitor::new(Admin::new(client.clone())?),
+            lag: Mutex::default(),
+            client,
+        }))
+    }
+
+    pub(crate) async fn topic(&self, name: &str) -> Result<TopicDescription> {
+        only(self.admin.describe_topics(&[name.to_owned()]).await?)
+    }
+}
+
+impl FromRequestParts<Arc<App>> for User {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self> {
+        let session = app.sessions.find(&parts.headers, Instant::now());
+        session.map(Self).ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "log in to use the console"))
+    }
+}
+
+impl Sessions {
+    pub(crate) fn new(settings: &Settings, port: u16) -> milena_client::Result<Self> {
+        let anonymous = match settings.mechanisms.first() {
+            // Only validates the bootstrap addresses.
+            Some(mechanism) => Admin::new(settings.client_of(*mechanism, "user", "password")?).map(|_| None)?,
+            None => Some(Session::new(None, settings.client.clone())?),
+        };
+        let attempts = Arc::new(Semaphore::new(MAX_CONCURRENT_LOGINS));
+        Ok(Self { anonymous, logins: Mutex::default(), attempts, cookie: format!("milena-console-{port}") })
+    }
+
+    pub(crate) fn find(&self, headers: &HeaderMap, now: Instant) -> Option<Arc<Session>> {
+        if let Some(session) = &self.anonymous {
+            return Some(session.clone());
+        }
+        let mut logins = lock(&self.logins);
+        logins.retain(|login| now - login.used < IDLE_TIMEOUT && now - login.began < LIFETIME);
+        let index = self.position(&logins, headers)?;
+        let login = Login { used: now, ..logins.remove(index) };
+        let session = login.session.clone();
+        logins.push(login);
+        Some(session)
+    }
+
+    /// Logs in to the cluster with `client`, and returns the token of the new session.
+    pub(crate) async fn log_in(&self, user: String, client: ClientConfig) -> Result<String> {
+        let busy = |_| Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many login attempts; try again in a moment");
+        let permit = self.attempts.clone().try_acquire_owned().map_err(busy)?;
+        let session = Session::new(Some(user), client)?;
+        // A task of its own keeps the permit even if the browser disconnects.
+        let attempt = tokio::spawn(async move {
+            let _permit = permit;
+            if let Err(error) = session.admin.describe_cluster().await {
+                tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), error = ?error.to_string(), "console_login_failed");
+                tokio::time::sleep(FAILED_LOGIN_DELAY).await;
+                return Err(error);
+            }
+            tracing::info!(user = ?session.user.as_deref().unwrap_or_default(), "console_login");
+            Ok(session)
+        });
+        let session = attempt.await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))??;
+        self.add(session, Instant::now())
+    }
+
+    pub(crate) fn log_out(&self, headers: &HeaderMap) {
+        let mut logins = lock(&self.logins);
+        if let Some(index) = self.position(&logins, headers) {
+            logins.remove(index);
+        }
+    }
+
+    fn add(&self, session: Arc<Session>, now: Instant) -> Result<String> {
+        let mut random = [0; 32];
+        getrandom::fill(&mut random).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+        let (token, mut logins) = (BASE64_URL_SAFE_NO_PAD.encode(random), lock(&self.logins));
+        if logins.len() == MAX_SESSIONS {
+            logins.remove(0);
+        }
+        logins.push(Login { token: token.clone(), began: now, used: now, session });
+        Ok(token)
+    }
+
+    fn position(&self, logins: &[Login], headers: &HeaderMap) -> Option<usize> {
+        let lines = headers.get_all(header::COOKIE).iter().map(|line| line.as_bytes());
+        let mut cookies = lines.flat_map(|line| line.split(|byte| *byte == b';'));
+        let token = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(self.cookie.as_bytes())?.strip_prefix(b"="))?;
+        logins.iter().position(|login| login.token.as_bytes().ct_eq(token).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_config::properties::Properties;
+
+    use super::*;
+
+    fn sessions() -> Sessions {
+        let mut settings = Settings::load("localhost:0", &Properties::parse(b"security.protocol=SASL_PLAINTEXT").unwrap()).unwrap();
+        settings.client = settings.client.bootstrap_servers("localhost:0");
+        Sessions::new(&settings, 80).unwrap()
+    }
+
+    fn log_in(sessions: &Sessions, now: Instant) -> HeaderMap {
+        let token = sessions.add(Session::new(None, ClientConfig::new("localhost:0")).unwrap(), now).unwrap();
+        HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").try_into().unwrap())])
+    }
+
+    #[test]
+    fn a_session_ends_when_idle_or_old() {
+        let (sessions, start) = (sessions(), Instant::now());
+        let (idle, busy) = (log_in(&sessions, start), log_in(&sessions, start));
+        assert!(sessions.find(&HeaderMap::new(), start).is_none());
+        for half_hours in 1..24 {
+            assert!(sessions.find(&busy, start + IDLE_TIMEOUT / 2 * half_hours).is_some());
+        }
+        assert!(sessions.find(&idle, start + IDLE_TIMEOUT).is_none());
+        assert!(sessions.find(&busy, start + LIFETIME).is_none());
+    }
+
+    #[test]
+    fn the_least_recently_used_session_makes_room() {
+        let (sessions, now) = (sessions(), Instant::now());
+        let cookies: Vec<_> = (0..MAX_SESSIONS).map(|_| log_in(&sessions, now)).collect();
+        assert!(sessions.find(&cookies[0], now).is_some());
+        log_in(&sessions, now);
+        assert!(sessions.find(&cookies[0], now).is_some());
+        assert!(sessions.find(&cookies[1], now).is_none());
+    }
+}

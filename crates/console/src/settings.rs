@@ -1,0 +1,174 @@
+//! The console's properties.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
+use milena_config::properties::Properties;
+use milena_security::sasl::Mechanism;
+use milena_security::tls::ServerTls;
+use milena_security::{Options, jaas, read_file};
+use tokio_rustls::TlsAcceptor;
+
+use crate::StartError;
+use crate::connect::Connect;
+
+const OPTIONS: [&str; 7] = [
+    "console.read.only",
+    "console.allowed.hosts",
+    "console.connect.url",
+    "console.connect.username",
+    "console.connect.password",
+    "console.connect.ca.location",
+    "console.assets.dir",
+];
+/// These would give every user the same identity.
+const CREDENTIALS: [&str; 4] = ["sasl.jaas.config", "sasl.username", "sasl.password", jaas::FILE_OPTION];
+const PASSWORD_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
+const API_TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Settings {
+    /// Without SASL credentials.
+    pub(crate) client: ClientConfig,
+    /// What the login form offers; empty without SASL.
+    pub(crate) mechanisms: Vec<Mechanism>,
+    pub(crate) read_only: bool,
+    /// In lower case.
+    pub(crate) allowed_hosts: Vec<String>,
+    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) connect: Option<Connect>,
+    /// Replaces the embedded front end.
+    pub(crate) assets: Option<PathBuf>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Settings {
+    pub(crate) fn load(listen: &str, properties: &Properties) -> Result<Self, StartError> {
+        let options: Options = properties.iter().collect();
+        let mut client = ClientConfig::default().client_id("milena-console").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT);
+        let (mut tls, mut warnings) = (Options::default(), Vec::new());
+        for (name, value) in properties.iter() {
+            match name.strip_prefix("console.") {
+                Some(option) if option.starts_with("ssl.") => tls.set(option, value),
+                Some(_) if OPTIONS.contains(&name) => {}
+                // A misspelled console.read.only must not leave the console writable.
+                Some(_) => return Err(invalid(name, format_args!("unknown option; use console.ssl.* or {}", OPTIONS.join(", ")))),
+                None if CREDENTIALS.contains(&name) => warnings.push(format!("ignoring {name}: users log in with their own credentials")),
+                None => client = client.set(name, value)?,
+            }
+        }
+        warnings.extend_from_slice(client.warnings());
+        let tls = (tls != Options::default()).then(|| ServerTls::load(&tls, &read_file)).transpose();
+        let settings = Self {
+            client,
+            mechanisms: mechanisms(&options)?,
+            read_only: match options.get("console.read.only").map(str::to_ascii_lowercase).as_deref() {
+                None | Some("false") => false,
+                Some("true") => true,
+                Some(other) => return Err(invalid("console.read.only", format_args!("`{other}` is neither true nor false"))),
+            },
+            allowed_hosts: allowed_hosts(listen, &options)?,
+            tls: tls.map_err(|error| invalid("console.ssl.*", error))?.map(|tls| tls.config().into()),
+            connect: Connect::load(&options)?,
+            assets: options.get("console.assets.dir").map(PathBuf::from),
+            warnings,
+        };
+        // Creating a client reads the trust store, so a wrong path fails now instead of at the first login. It does not connect.
+        let client = match settings.mechanisms.first() {
+            Some(mechanism) => settings.client_of(*mechanism, "user", "password")?,
+            None => settings.client.clone(),
+        };
+        Admin::new(client.bootstrap_servers("localhost:0"))?;
+        Ok(settings)
+    }
+
+    pub(crate) fn needs_login(&self) -> bool {
+        !self.mechanisms.is_empty()
+    }
+
+    /// The client configuration of one user. It uses a JAAS entry because `sasl.password` would be trimmed.
+    pub(crate) fn client_of(&self, mechanism: Mechanism, user: &str, password: &str) -> milena_client::Result<ClientConfig> {
+        let entry = format!("{} required username={} password={};", mechanism.login_module(), quoted(user), quoted(password));
+        self.client.clone().set("sasl.mechanism", mechanism.name())?.set("sasl.jaas.config", entry)
+    }
+}
+
+pub(crate) fn invalid(option: &str, reason: impl Display) -> StartError {
+    StartError::Option { option: option.to_owned(), reason: reason.to_string() }
+}
+
+fn mechanisms(options: &Options) -> Result<Vec<Mechanism>, StartError> {
+    if !options.get("security.protocol").is_some_and(|protocol| protocol.to_ascii_uppercase().starts_with("SASL_")) {
+        return Ok(Vec::new());
+    }
+    let names = options.get("sasl.mechanism").unwrap_or(PASSWORD_MECHANISMS);
+    let parsed = names.split(',').filter_map(|name| name.trim().to_ascii_uppercase().parse().ok());
+    let usable: Vec<Mechanism> = parsed.filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer)).collect();
+    if usable.is_empty() {
+        return Err(invalid("sasl.mechanism", format_args!("the console's login needs one of {PASSWORD_MECHANISMS}, not `{names}`")));
+    }
+    Ok(usable)
+}
+
+fn allowed_hosts(listen: &str, options: &Options) -> Result<Vec<String>, StartError> {
+    const OPTION: &str = "console.allowed.hosts";
+    let is_name = |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    if let Some(host) = options.list(OPTION).find(|host| !is_name(host)) {
+        return Err(invalid(OPTION, format_args!("`{host}` is not a host name; omit the scheme and the port")));
+    }
+    let own = listen.rsplit_once(':').map(|(host, _)| host).filter(|host| !host.is_empty());
+    Ok(options.list(OPTION).chain(own).chain(["localhost"]).map(str::to_ascii_lowercase).collect())
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(text: &str) -> Result<Settings, String> {
+        Settings::load("127.0.0.1:0", &Properties::parse(text.as_bytes()).unwrap()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn invalid_options_name_themselves() {
+        for (text, start) in [
+            ("console.readonly=true", "console.readonly: unknown option"),
+            ("console.read.only=yes", "console.read.only: `yes`"),
+            ("console.allowed.hosts=https://a.example", "console.allowed.hosts: `https://a.example`"),
+            ("console.connect.url=localhost:8083", "console.connect.url:"),
+            ("console.connect.username=me", "console.connect.username:"),
+            ("console.ssl.keystore.type=PEM", "console.ssl.*:"),
+            ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER", "sasl.mechanism:"),
+        ] {
+            let error = load(text).err().unwrap();
+            assert!(error.starts_with(start), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_file_with_a_bom_and_crlf_reads_like_a_clean_one() {
+        assert!(load("\u{feff}console.read.only = TRUE \r\n").unwrap().read_only);
+    }
+
+    #[test]
+    fn credentials_in_the_file_do_not_replace_the_login() {
+        let settings = load("security.protocol=sasl_plaintext\nsasl.username=admin\nsasl.password=secret").unwrap();
+        assert!(settings.needs_login());
+        assert_eq!(settings.warnings.len(), 2);
+        assert!(!format!("{:?}", settings.client).contains("sasl.password"));
+    }
+
+    #[test]
+    fn a_password_cannot_add_jaas_options() {
+        for password in ["a\" tokenauth=\"true", "back\\", "two\r\nlines", "/* ; //"] {
+            let entries = jaas::parse_entries(&format!("Module required password={};", quoted(password))).unwrap();
+            assert_eq!(entries[0].options, Options::from_iter([("password", password)]));
+        }
+    }
+}

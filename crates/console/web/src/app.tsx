@@ -1,0 +1,71 @@
+// Chooses between the login form and the pages, and maps paths to pages.
+
+import { useErrorBoundary } from "preact/hooks";
+import { useApi } from "./api";
+import { Shell } from "./components/shell";
+import { Failure, Loaded } from "./components/states";
+import { Acls } from "./pages/acls";
+import { Broker } from "./pages/broker";
+import { Brokers } from "./pages/brokers";
+import { Connector } from "./pages/connector";
+import { Connectors } from "./pages/connectors";
+import { DeadLetterTopic } from "./pages/dead-letter-topic";
+import { DeadLetters } from "./pages/dead-letters";
+import { Group } from "./pages/group";
+import { Groups } from "./pages/groups";
+import { Login } from "./pages/login";
+import { NotFound } from "./pages/not-found";
+import { Overview } from "./pages/overview";
+import { Reassignments } from "./pages/reassignments";
+import { Topic } from "./pages/topic";
+import { Topics } from "./pages/topics";
+import { type Route, useRoute } from "./router";
+import { type Session, SessionContext } from "./session";
+
+export function App() {
+  const session = useApi<Session>("/api/session", { poll: false });
+  const route = useRoute();
+  if (!session.data) {
+    return (
+      <main class="centered">
+        <Loaded from={session}>{() => null}</Loaded>
+      </main>
+    );
+  }
+  return (
+    <SessionContext.Provider value={session.data}>
+      {session.data.loggedIn ? (
+        <Shell key={session.data.user} section={route.section}>
+          <Page key={`${route.section}/${route.name}`} {...route} />
+        </Shell>
+      ) : (
+        <Login />
+      )}
+    </SessionContext.Provider>
+  );
+}
+
+function Page({ section, name, tab }: Route) {
+  const [error, reset] = useErrorBoundary();
+  if (error) return <Failure error={error} retry={reset} />;
+  switch (section) {
+    case "":
+      return <Overview />;
+    case "brokers":
+      return name === undefined ? <Brokers /> : <Broker id={name} tab={tab} />;
+    case "reassignments":
+      return <Reassignments />;
+    case "topics":
+      return name === undefined ? <Topics /> : <Topic name={name} tab={tab} />;
+    case "groups":
+      return name === undefined ? <Groups /> : <Group name={name} tab={tab} />;
+    case "dead-letters":
+      return name === undefined ? <DeadLetters /> : <DeadLetterTopic name={name} />;
+    case "connectors":
+      return name === undefined ? <Connectors /> : <Connector name={name} />;
+    case "acls":
+      return <Acls />;
+    default:
+      return <NotFound />;
+  }
+}

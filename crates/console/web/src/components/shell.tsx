@@ -1,0 +1,115 @@
+// The frame around every page: navigation, the cluster's reachability, the user and the theme.
+
+import { ArrowLeftRight, Gauge, Layers, LogOut, MailWarning, Menu, Plug, Server, ShieldCheck, Users, X } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { ApiError, change, useApi } from "../api";
+import { sentence } from "../format";
+import { navigate } from "../router";
+import { useSession } from "../session";
+import { Badge } from "./badge";
+import { Notice } from "./states";
+import { ThemeSwitch } from "./theme-switch";
+import { reportFailure, Toasts } from "./toasts";
+
+/** `g` followed by `key` opens the section. */
+const SECTIONS = [
+  { section: "", label: "Overview", key: "o", Icon: Gauge },
+  { section: "topics", label: "Topics", key: "t", Icon: Layers },
+  { section: "groups", label: "Groups", key: "g", Icon: Users },
+  { section: "dead-letters", label: "Dead letters", key: "d", Icon: MailWarning },
+  { section: "connectors", label: "Connectors", key: "c", Icon: Plug },
+  { section: "brokers", label: "Brokers", key: "b", Icon: Server },
+  { section: "reassignments", label: "Reassignments", key: "r", Icon: ArrowLeftRight },
+  { section: "acls", label: "ACLs", key: "a", Icon: ShieldCheck },
+];
+
+export function Shell({ section, children }: { section: string; children: ComponentChildren }) {
+  const session = useSession();
+  const { data, error } = useApi<{ clusterId: string }>("/api/status");
+  const [isMenuOpen, setMenuOpen] = useState(false);
+  useShortcuts();
+  return (
+    <div class="shell">
+      <a class="skip" href="#content">
+        Skip to content
+      </a>
+      <aside class={isMenuOpen ? "sidebar open" : "sidebar"}>
+        <div class="brand">
+          <a href="/">
+            <img src="/assets/icon.svg" alt="" width={26} height={26} /> Milena
+          </a>
+          {session.readOnly && <Badge tone="warn">Read-only</Badge>}
+          <button type="button" class="icon menu" aria-label="Menu" aria-expanded={isMenuOpen} onClick={() => setMenuOpen(!isMenuOpen)}>
+            {isMenuOpen ? <X /> : <Menu />}
+          </button>
+        </div>
+        <nav aria-label="Sections">
+          {SECTIONS.map((it) => (
+            <a key={it.key} href={`/${it.section}`} aria-current={it.section === section && "page"} onClick={() => setMenuOpen(false)}>
+              <it.Icon /> {it.label}
+              <span class="shortcut" aria-hidden="true">
+                g {it.key}
+              </span>
+            </a>
+          ))}
+        </nav>
+        <footer>
+          <div class="connection" title={`Cluster ${data?.clusterId ?? "unknown"} at ${session.bootstrapServers}`}>
+            <span class={`dot ${error ? "bad" : data ? "good" : ""}`} />
+            <span class="clip">{session.bootstrapServers}</span>
+          </div>
+          {session.user !== null && (
+            <div class="spread">
+              <strong class="clip">{session.user}</strong>
+              <button type="button" class="small" onClick={() => change("DELETE", "/api/session").catch(reportFailure)}>
+                <LogOut /> Log out
+              </button>
+            </div>
+          )}
+          <div class="spread">
+            <ThemeSwitch />
+            <a class="muted" href="/assets/licenses.txt" target="_blank" rel="noopener" title="Third-party licences">
+              v{session.version}
+            </a>
+          </div>
+        </footer>
+      </aside>
+      <main id="content" tabIndex={-1}>
+        {error && <Unreachable error={error} />}
+        {children}
+      </main>
+      <Toasts />
+    </div>
+  );
+}
+
+function Unreachable({ error }: { error: Error }) {
+  const isCluster = error instanceof ApiError && error.status !== 0;
+  return (
+    <Notice tone="bad" title={isCluster ? "The cluster is unreachable" : "The console is unreachable"}>
+      <p>{sentence(error.message)}</p>
+      {isCluster && <p>Check that the brokers are running, and that the console's address and security.protocol match their listener.</p>}
+    </Notice>
+  );
+}
+
+function useShortcuts(): void {
+  useEffect(() => {
+    let prefixAt = Number.NEGATIVE_INFINITY;
+    const onKey = (event: KeyboardEvent) => {
+      const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
+      if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+      const target = event.timeStamp - prefixAt < 1500 && SECTIONS.find((it) => it.key === event.key);
+      prefixAt = !target && event.key === "g" ? event.timeStamp : Number.NEGATIVE_INFINITY;
+      const search = event.key === "/" && document.querySelector<HTMLInputElement>("input[type=search]");
+      if (target) navigate(`/${target.section}`);
+      if (search) {
+        event.preventDefault();
+        search.focus();
+      }
+    };
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, []);
+}

@@ -1,0 +1,39 @@
+// Sets an option, or removes its override.
+
+import { useState } from "preact/hooks";
+import { change } from "../api";
+import { FormDialog } from "../components/dialog";
+import { Checkbox, Field, Input } from "../components/fields";
+import { Notice } from "../components/states";
+
+export interface Option {
+  name: string;
+  value: string | null;
+  source: string;
+  sensitive: boolean;
+  readOnly: boolean;
+}
+
+export function EditOption({ target, option, isOverride }: { target: string; option?: Option; isOverride?: boolean }) {
+  const [name, setName] = useState(option?.name ?? "");
+  const [value, setValue] = useState(option?.value ?? "");
+  const [removes, setRemoves] = useState(false);
+  const save = async () => {
+    await change("POST", target, { option: name.trim(), value: removes ? null : value });
+    return removes ? `Removed the override of ${name}.` : `Set ${name}.`;
+  };
+  return (
+    <FormDialog title={option ? `Edit ${option.name}` : "Set option"} submit="Save" onSubmit={save}>
+      {!option && (
+        <Field label="Option">
+          <Input required value={name} set={setName} />
+        </Field>
+      )}
+      <Field label="Value">
+        <Input type={option?.sensitive ? "password" : "text"} required={option?.sensitive} disabled={removes} value={value} set={setValue} />
+      </Field>
+      {isOverride && <Checkbox label="Remove the override and use the default" checked={removes} set={setRemoves} />}
+      {/^(log\.)?(retention|cleanup)\./.test(name) && <Notice tone="warn">Changing this option can delete existing records.</Notice>}
+    </FormDialog>
+  );
+}

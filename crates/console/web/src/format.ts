@@ -1,0 +1,61 @@
+// Numbers, sizes and times as the pages show them. An unknown value is a dash.
+
+type Maybe = number | null | undefined;
+
+export const UNKNOWN = "–";
+
+const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
+
+export function count(value: Maybe): string {
+  return value == null ? UNKNOWN : WHOLE.format(value);
+}
+
+export function compact(value: Maybe): string {
+  return value == null ? UNKNOWN : SHORT.format(value);
+}
+
+export function plural(value: number, noun: string): string {
+  return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+}
+
+export function bytes(value: Maybe): string {
+  if (value == null) return UNKNOWN;
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), units.length - 1);
+  const scaled = value / 1024 ** power;
+  return `${Number(scaled.toFixed(scaled < 100 ? 1 : 0))} ${units[power]}`;
+}
+
+export function duration(seconds: Maybe): string {
+  if (seconds == null) return UNKNOWN;
+  if (seconds < 120) return `${Number(seconds.toFixed(seconds < 10 ? 1 : 0))} s`;
+  if (seconds < 7200) return `${Number((seconds / 60).toFixed(1))} min`;
+  if (seconds < 172_800) return `${Number((seconds / 3600).toFixed(1))} h`;
+  return `${count(seconds / 86_400)} days`;
+}
+
+/** Local time with milliseconds. A producer can set any timestamp, so one beyond the year 9999 is shown as a number. */
+export function timestamp(ms: number): string {
+  if (ms < 0) return UNKNOWN;
+  return ms > 253_402_000_000_000 ? String(ms) : localIso(ms).replace("T", " ");
+}
+
+/** The value of a datetime-local input. */
+export function localInput(ms: number): string {
+  return localIso(ms).slice(0, 19);
+}
+
+/** `DESCRIBE_CONFIGS` and `PreparingRebalance` become `Describe configs` and `Preparing rebalance`. */
+export function words(name: string): string {
+  return sentence(name.replace(/([a-z])([A-Z])/g, "$1 $2").replaceAll("_", " ").toLowerCase());
+}
+
+/** Capitalizes the first word, unless it is an identifier. */
+export function sentence(text: string): string {
+  return /^[a-z]+( |$)/.test(text) ? text.charAt(0).toUpperCase() + text.slice(1) : text;
+}
+
+function localIso(ms: number): string {
+  return new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 23);
+}

@@ -1,0 +1,144 @@
+// One group: why it is stalled, its lag, members and options.
+
+import { History, Inbox, Trash2, Users } from "lucide-preact";
+import { type Paged, request, url, useApi } from "../api";
+import { Action } from "../components/action";
+import { Badge, StateBadge } from "../components/badge";
+import { Chart, SECOND_STEPS } from "../components/chart";
+import { Configs } from "../components/configs";
+import { ConfirmByName } from "../components/dialog";
+import { Header } from "../components/header";
+import { Name } from "../components/name";
+import { Empty, Loaded, Notice } from "../components/states";
+import { Stats } from "../components/stats";
+import { type Column, Table, usePaging } from "../components/table";
+import { chooseTab, Tabs } from "../components/tabs";
+import { ResetOffsets } from "../dialogs/reset-offsets";
+import { compact, count, duration, UNKNOWN } from "../format";
+import { navigate, pathTo } from "../router";
+import type { GroupSummary } from "../types";
+
+interface Position {
+  topic: string;
+  partition: number;
+  committed: number | null;
+  end: number | null;
+  lag: number | null;
+  lagSeconds: number | null;
+  offline: boolean;
+  owner: string | null;
+}
+
+interface Member {
+  id: string;
+  instanceId: string | null;
+  clientId: string;
+  host: string;
+  partitions: number;
+}
+
+interface Details extends GroupSummary {
+  assignor: string | null;
+  coordinator: number | null;
+  members: Member[] | null;
+  lagSeconds: number | null;
+  positions: Paged<Position>;
+  history: { time: number; records: number | null; seconds: number | null }[];
+}
+
+const TABS = ["partitions", "members", "configuration"] as const;
+const POSITION_COLUMNS: Column<Position>[] = [
+  { title: "Topic", cell: (it) => <Name section="topics" name={it.topic} />, class: "main" },
+  { title: "Partition", cell: (it) => it.partition, class: "number" },
+  { title: "Client", cell: (it) => it.owner ?? UNKNOWN, class: "optional third" },
+  { title: "Committed", cell: (it) => <Committed {...it} />, class: "number optional" },
+  { title: "End offset", cell: (it) => count(it.end), class: "number optional" },
+  { title: "Lag", cell: (it) => (it.offline ? <Badge tone="bad">Offline</Badge> : count(it.lag)), class: "number" },
+  { title: "Lag in time", cell: (it) => duration(it.lagSeconds), class: "number" },
+];
+const MEMBER_COLUMNS: Column<Member>[] = [
+  { title: "Client ID", cell: (it) => it.clientId, class: "third" },
+  { title: "Member ID", cell: (it) => <code class="wrap">{it.id}</code>, class: "main optional" },
+  { title: "Instance ID", cell: (it) => it.instanceId ?? UNKNOWN, class: "optional" },
+  { title: "Host", cell: (it) => it.host.replace(/^\//, "") },
+  { title: "Partitions", cell: (it) => count(it.partitions), class: "number" },
+];
+
+export function Group({ name, tab }: { name: string; tab?: string }) {
+  const group = useApi<Details>(url("group", { name, page: usePaging().page }));
+  const remove = async () => {
+    await request("DELETE", url("group/delete", { name }));
+    navigate("/groups");
+    return `Deleted group ${name}.`;
+  };
+  return (
+    <>
+      <Header title={name} parent={["Groups", "/groups"]} badges={group.data && <StateBadge state={group.data.state} />}>
+        {group.data && (
+          <>
+            <Action label="Delete group" icon={Trash2} class="danger">
+              <ConfirmByName title="Delete this group?" name={name} submit="Delete group" onSubmit={remove}>
+                <p>Its committed offsets cannot be recovered. The group must have no members.</p>
+              </ConfirmByName>
+            </Action>
+            {group.data.topics.length > 0 && (
+              <Action label="Reset offsets" icon={History}>
+                <ResetOffsets group={group.data} />
+              </Action>
+            )}
+          </>
+        )}
+      </Header>
+      <Loaded from={group}>{(data) => <Body group={data} tab={chooseTab(TABS, tab)} />}</Loaded>
+    </>
+  );
+}
+
+function Body({ group, tab }: { group: Details; tab: (typeof TABS)[number] }) {
+  const absent = group.lag === null ? "The group has no committed offsets." : "This needs the Read permission on the topics.";
+  return (
+    <>
+      {group.causes.map((cause) => (
+        <Notice key={cause.detail} tone="warn" title={`Stalled: ${cause.title.toLowerCase()}`}>
+          {cause.detail}
+        </Notice>
+      ))}
+      <Stats
+        items={[
+          ["Type", group.kind],
+          ["Members", count(group.memberCount)],
+          ["Partitions", count(group.positions.total)],
+          ["Assignor", group.assignor ?? UNKNOWN],
+          ["Coordinator", group.coordinator === null ? UNKNOWN : `Broker ${group.coordinator}`],
+        ]}
+      />
+      <div class="pair">
+        <Chart title="Lag in records" points={group.history.map((it) => [it.time, it.records])} format={compact} absent={absent} />
+        <Chart title="Lag in time" points={group.history.map((it) => [it.time, it.seconds])} format={duration} steps={SECOND_STEPS} absent={absent} />
+      </div>
+      <Tabs base={pathTo("groups", group.id)} tabs={TABS} current={tab} />
+      {tab === "partitions" && <Positions positions={group.positions} />}
+      {tab === "members" && <Members members={group.members} />}
+      {tab === "configuration" && <Configs kind="group" name={group.id} />}
+    </>
+  );
+}
+
+function Positions({ positions }: { positions: Paged<Position> }) {
+  if (positions.total === 0) return <Empty icon={Inbox} title="No assigned partitions or committed offsets" />;
+  return <Table label="Partitions" columns={POSITION_COLUMNS} rows={positions} id={(it) => `${it.topic}-${it.partition}`} />;
+}
+
+function Members({ members }: { members: Member[] | null }) {
+  if (!members?.length) return <Empty icon={Users} title={members ? "No members" : "The members of this type of group are not shown"} />;
+  return <Table label="Members" columns={MEMBER_COLUMNS} rows={members} id={(it) => it.id} />;
+}
+
+function Committed({ topic, partition, committed }: Position) {
+  if (committed === null) return UNKNOWN;
+  return (
+    <a href={`${pathTo("topics", topic)}?from=offset&at=${committed}&partition=${partition}`} title="Show the records from this offset">
+      {count(committed)}
+    </a>
+  );
+}

@@ -1,0 +1,55 @@
+// The login form of a cluster with SASL.
+
+import { useEffect, useState } from "preact/hooks";
+import { ApiError, refresh, request, toError } from "../api";
+import { Field, Input, Select } from "../components/fields";
+import { Notice } from "../components/states";
+import { sentence } from "../format";
+import { useSession } from "../session";
+
+export function Login() {
+  const { mechanisms } = useSession();
+  const [user, setUser] = useState("");
+  const [password, setPassword] = useState("");
+  const [mechanism, setMechanism] = useState(mechanisms[0] ?? "");
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<Error>();
+  useEffect(() => {
+    document.title = "Log in · Milena";
+    document.querySelector("input")?.focus();
+  }, []);
+  const logIn = async (event: Event) => {
+    event.preventDefault();
+    if (isBusy) return;
+    setBusy(true);
+    setError(undefined);
+    await request("POST", "/api/session", { user, password, mechanism }).then(refresh, (thrown) => setError(toError(thrown)));
+    setBusy(false);
+  };
+  return (
+    <main class="centered">
+      <form class="card login" onSubmit={logIn}>
+        <img src="/assets/icon.svg" alt="" width={40} height={40} />
+        <div>
+          <h1>Log in to Milena</h1>
+          <p class="muted">Use your SASL credentials. Your ACLs decide what you can see and change.</p>
+        </div>
+        <Field label="User name">
+          <Input required autocomplete="username" autocapitalize="none" value={user} set={setUser} />
+        </Field>
+        <Field label="Password">
+          <Input type="password" required autocomplete="current-password" value={password} set={setPassword} />
+        </Field>
+        {mechanisms.length > 1 && (
+          <Field label="Mechanism">
+            <Select value={mechanism} set={setMechanism} options={mechanisms.map((it) => [it, it] as const)} />
+          </Field>
+        )}
+        {error && <Notice tone="bad">{error instanceof ApiError && error.status === 401 ? "The user name or password is wrong." : sentence(error.message)}</Notice>}
+        <button type="submit" class="primary" aria-busy={isBusy}>
+          Log in
+        </button>
+      </form>
+    </main>
+  );
+}

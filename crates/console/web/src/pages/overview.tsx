@@ -1,0 +1,117 @@
+// The health and throughput of the cluster.
+
+import { Layers } from "lucide-preact";
+import { useApi } from "../api";
+import { Badge, BrokerBadge } from "../components/badge";
+import { BYTE_STEPS, Chart } from "../components/chart";
+import { Header } from "../components/header";
+import { Name } from "../components/name";
+import { PlacementBadge, Replicas } from "../components/replicas";
+import { Empty, Loaded, Notice } from "../components/states";
+import { Stats } from "../components/stats";
+import { type Column, Table } from "../components/table";
+import { bytes, compact, count, plural, UNKNOWN } from "../format";
+import { pathTo } from "../router";
+import type { BrokerList, BrokerSummary, Placement } from "../types";
+
+interface Cluster extends BrokerList {
+  controller: number | null;
+  voters: number | null;
+  quorumError: string | null;
+  topics: number;
+  throughput: { time: number; records: number | null; bytes: number | null }[];
+  busiest: { name: string; rate: number | null; size: number | null }[];
+}
+
+const TOPIC_COLUMNS: Column<Cluster["busiest"][number]>[] = [
+  { title: "Busiest topics", cell: (it) => <Name section="topics" name={it.name} />, class: "main" },
+  { title: "Records/s", cell: (it) => compact(it.rate), class: "number" },
+  { title: "Size", cell: (it) => bytes(it.size), class: "number" },
+];
+const BROKER_COLUMNS: Column<BrokerSummary>[] = [
+  { title: "Brokers", cell: (it) => <a href={pathTo("brokers", it.id)}>Broker {it.id}</a>, class: "main" },
+  { title: "State", cell: (it) => <BrokerBadge broker={it} /> },
+  { title: "Leaders", cell: (it) => count(it.leaders), class: "number optional" },
+  { title: "Size", cell: (it) => bytes(it.size), class: "number" },
+];
+const PARTITION_COLUMNS: Column<Placement>[] = [
+  { title: "Partitions that need attention", cell: (it) => <Name section="topics" name={it.topic} tab="partitions" />, class: "main" },
+  { title: "Partition", cell: (it) => it.partition, class: "number" },
+  { title: "Replicas", cell: (it) => <Replicas placement={it} />, class: "optional" },
+  { title: "State", cell: (it) => <PlacementBadge placement={it} /> },
+];
+
+const recordRate = (value: number | null) => (value === null ? UNKNOWN : `${compact(value)}/s`);
+const byteRate = (value: number | null) => (value === null ? UNKNOWN : `${bytes(value)}/s`);
+
+export function Overview() {
+  const cluster = useApi<Cluster>("/api/cluster");
+  const isHealthy = cluster.data && !cluster.error && problemsOf(cluster.data).length === 0;
+  return (
+    <>
+      <Header title="Overview" badges={isHealthy && <Badge tone="good">Healthy</Badge>} />
+      <Loaded from={cluster}>{(data) => <Details cluster={data} />}</Loaded>
+    </>
+  );
+}
+
+function Details({ cluster }: { cluster: Cluster }) {
+  const { brokers, partitions, throughput } = cluster;
+  const problems = problemsOf(cluster);
+  const sizes = brokers.flatMap((it) => it.size ?? []);
+  return (
+    <>
+      {problems.length > 0 && (
+        <Notice tone={partitions.offline > 0 || cluster.quorumError ? "bad" : "warn"} title="The cluster needs attention">
+          <ul>
+            {problems.map((problem) => (
+              <li key={problem}>{problem}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
+      <Stats
+        items={[
+          ["Brokers online", `${brokers.filter((it) => it.online).length} of ${brokers.length}`],
+          ["Active controller", cluster.controller === null ? UNKNOWN : `Node ${cluster.controller}`],
+          ["Topics", count(cluster.topics)],
+          ["Partitions", count(partitions.total)],
+          ["Size on disk", bytes(sizes.length > 0 ? sizes.reduce((a, b) => a + b) : null)],
+        ]}
+      />
+      <div class="pair">
+        <Chart title="Records produced" points={throughput.map((it) => [it.time, it.records])} format={recordRate} />
+        <Chart
+          title="Written to all replicas"
+          points={throughput.map((it) => [it.time, it.bytes])}
+          format={byteRate}
+          steps={BYTE_STEPS}
+          absent={sizes.length === 0 ? "This needs the Describe permission on the cluster." : undefined}
+        />
+      </div>
+      <div class="pair">
+        {cluster.busiest.length > 0 ? (
+          <Table label="Busiest topics" columns={TOPIC_COLUMNS} rows={cluster.busiest} id={(it) => it.name} />
+        ) : (
+          <Empty icon={Layers} title="No topics yet">
+            <a href="/topics">Go to topics</a>
+          </Empty>
+        )}
+        <Table label="Brokers" columns={BROKER_COLUMNS} rows={brokers} id={(it) => it.id} />
+      </div>
+      {partitions.unhealthy.length > 0 && (
+        <Table label="Unhealthy partitions" columns={PARTITION_COLUMNS} rows={partitions.unhealthy} id={(it) => `${it.topic}-${it.partition}`} />
+      )}
+    </>
+  );
+}
+
+function problemsOf({ brokers, partitions, quorumError }: Cluster): string[] {
+  const problems = [
+    quorumError && `No active controller responds: ${quorumError}`,
+    ...brokers.map((it) => (it.online ? it.offlineDirs > 0 && `Broker ${it.id} has an offline log directory.` : `Broker ${it.id} is offline.`)),
+    partitions.offline > 0 && `${plural(partitions.offline, "partition")} without a leader cannot be read or written.`,
+    partitions.underReplicated > 0 && `Replicas are out of sync in ${plural(partitions.underReplicated, "partition")}.`,
+  ];
+  return problems.filter((problem) => typeof problem === "string");
+}

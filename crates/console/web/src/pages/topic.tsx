@@ -1,0 +1,118 @@
+// One topic: its records, partitions, groups and options.
+
+import { Eraser, Plus, Send, Trash2 } from "lucide-preact";
+import { change, type Paged, request, url, useApi } from "../api";
+import { Action } from "../components/action";
+import { HealthBadge } from "../components/badge";
+import { Configs } from "../components/configs";
+import { ConfirmByName } from "../components/dialog";
+import { GroupList } from "../components/group-list";
+import { Header } from "../components/header";
+import { PlacementBadge, ReplicaLegend, Replicas } from "../components/replicas";
+import { Loaded } from "../components/states";
+import { Stats } from "../components/stats";
+import { type Column, Table, usePaging } from "../components/table";
+import { chooseTab, Tabs } from "../components/tabs";
+import { AddPartitions } from "../dialogs/add-partitions";
+import { MovePartition } from "../dialogs/move-partition";
+import { Produce } from "../dialogs/produce";
+import { bytes, compact, count } from "../format";
+import { RecordBrowser, recordsChanged } from "../records/browser";
+import { navigate, pathTo } from "../router";
+import type { Placement, TopicSummary } from "../types";
+
+type Partition = Placement & { start: number | null; end: number | null };
+
+const TABS = ["records", "partitions", "groups", "configuration"] as const;
+const COLUMNS: Column<Partition>[] = [
+  { title: "Partition", cell: (it) => <a href={`${pathTo("topics", it.topic)}?partition=${it.partition}`}>Partition {it.partition}</a> },
+  { title: "Replicas", cell: (it) => <Replicas placement={it} /> },
+  { title: "State", cell: (it) => <PlacementBadge placement={it} />, class: "main optional" },
+  { title: "First offset", cell: (it) => count(it.start), class: "number optional" },
+  { title: "End offset", cell: (it) => count(it.end), class: "number optional" },
+  {
+    title: "Actions",
+    class: "buttons",
+    cell: (it) => (
+      <Action label="Move" subject={`partition ${it.partition}`} class="small">
+        <MovePartition placement={it} />
+      </Action>
+    ),
+  },
+];
+
+export function Topic({ name, tab }: { name: string; tab?: string }) {
+  const current = chooseTab(TABS, tab);
+  const { page } = usePaging();
+  const topic = useApi<TopicSummary & { placements: Paged<Partition> }>(url("topic", { name, page: current === "partitions" ? page : 0 }));
+  return (
+    <>
+      <Header title={name} parent={["Topics", "/topics"]} badges={topic.data && <HealthBadge {...topic.data} />}>
+        {topic.data && <Actions topic={topic.data} />}
+      </Header>
+      <Loaded from={topic}>
+        {(data) => (
+          <>
+            <Stats
+              items={[
+                ["Records", count(data.records)],
+                ["Records/s", compact(data.rate)],
+                ["Size on disk", bytes(data.size)],
+                ["Partitions", count(data.partitions)],
+                ["Replication factor", count(data.replicationFactor)],
+              ]}
+            />
+            <Tabs base={pathTo("topics", name)} tabs={TABS} current={current} />
+            {current === "records" && <RecordBrowser topic={name} partitions={data.partitions} />}
+            {current === "partitions" && (
+              <>
+                <div class="toolbar">
+                  <Action label="Add partitions" icon={Plus}>
+                    <AddPartitions topic={data} />
+                  </Action>
+                  <ReplicaLegend />
+                </div>
+                <Table label="Partitions" columns={COLUMNS} rows={data.placements} id={(it) => it.partition} />
+              </>
+            )}
+            {current === "groups" && <GroupList topic={name} />}
+            {current === "configuration" && <Configs kind="topic" name={name} />}
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function Actions({ topic }: { topic: TopicSummary }) {
+  const { name } = topic;
+  const empty = async () => {
+    await change("DELETE", url("topic/records", { name }));
+    recordsChanged();
+    return `Deleted the records of ${name}.`;
+  };
+  const remove = async () => {
+    await request("DELETE", url("topic/delete", { name }));
+    navigate("/topics");
+    return `Deleted topic ${name}.`;
+  };
+  // Deleting an internal topic loses every group's offsets or every transaction's state.
+  if (topic.internal) return null;
+  return (
+    <>
+      <Action label="Delete records" icon={Eraser} class="danger">
+        <ConfirmByName title="Delete all records?" name={name} submit="Delete records" onSubmit={empty}>
+          <p>The topic and its options stay, but its records cannot be recovered.</p>
+        </ConfirmByName>
+      </Action>
+      <Action label="Delete topic" icon={Trash2} class="danger">
+        <ConfirmByName title="Delete this topic?" name={name} submit="Delete topic" onSubmit={remove}>
+          <p>Its records, its options and the offsets that groups have committed for it cannot be recovered.</p>
+        </ConfirmByName>
+      </Action>
+      <Action label="Produce" icon={Send} class="primary">
+        <Produce topic={topic} />
+      </Action>
+    </>
+  );
+}

@@ -1,0 +1,85 @@
+// One record in full, as far as a browser can show it.
+
+import { Copy, Download } from "lucide-preact";
+import { url, useApi } from "../api";
+import { Dialog } from "../components/dialog";
+import { Loaded } from "../components/states";
+import { Stats } from "../components/stats";
+import { type Column, Table } from "../components/table";
+import { report, reportFailure } from "../components/toasts";
+import { bytes, count, timestamp, words } from "../format";
+import { Content, Preview } from "./payload";
+import type { KafkaRecord, Payload } from "./scan";
+
+type Header = KafkaRecord["headers"][number];
+
+const HEADER_COLUMNS: Column<Header>[] = [
+  { title: "Name", cell: (it) => <Preview payload={it.name} />, class: "half" },
+  { title: "Value", cell: (it) => <Preview payload={it.value} />, class: "half" },
+];
+
+export function RecordDetail({ topic, partition, offset }: { topic: string; partition: number; offset: number }) {
+  const address = { name: topic, partition, offset };
+  const record = useApi<KafkaRecord>(url("topic/record", address), { poll: false });
+  return (
+    <Dialog title="Record" class="drawer">
+      <div class="body">
+        <Loaded from={record}>
+          {({ key, value, headers, headerCount, timestamp: time }) => (
+            <>
+              <Stats
+                items={[
+                  ["Partition", String(partition)],
+                  ["Offset", String(offset)],
+                  ["Timestamp", timestamp(time)],
+                ]}
+              />
+              <Part part="key" payload={key} download={url("topic/download", { ...address, part: "key" })} />
+              <Part part="value" payload={value} download={url("topic/download", { ...address, part: "value" })} />
+              <section class="part">
+                <header>
+                  <h3>Headers</h3>
+                  <span class="muted">
+                    {headers.length < headerCount && `the first ${headers.length} of `}
+                    {headerCount === 0 ? "none" : count(headerCount)}
+                  </span>
+                </header>
+                {headerCount > 0 && <Table label="Headers" columns={HEADER_COLUMNS} rows={headers} id={(it) => headers.indexOf(it)} />}
+              </section>
+            </>
+          )}
+        </Loaded>
+      </div>
+    </Dialog>
+  );
+}
+
+function Part({ part, payload, download }: { part: string; payload: Payload | null; download: string }) {
+  const isWhole = payload?.shown === payload?.size;
+  const copy = (text: string) => navigator.clipboard.writeText(text).then(() => report(`Copied the ${part}.`), reportFailure);
+  return (
+    <section class="part" aria-label={words(part)}>
+      <header>
+        <h3>{words(part)}</h3>
+        <span class="muted">
+          {payload && !isWhole && `the first ${bytes(payload.shown)} of `}
+          {payload ? bytes(payload.size) : "null"}
+          {payload?.binary && ", binary"}
+        </span>
+        {payload && payload.size > 0 && (
+          <span class="actions end">
+            {isWhole && !payload.binary && isSecureContext && (
+              <button type="button" class="small" onClick={() => copy(payload.text)}>
+                <Copy /> Copy
+              </button>
+            )}
+            <a class="button small" href={download} download>
+              <Download /> Download
+            </a>
+          </span>
+        )}
+      </header>
+      {payload && payload.size > 0 && <Content payload={payload} />}
+    </section>
+  );
+}

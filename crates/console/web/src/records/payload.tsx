@@ -1,0 +1,63 @@
+// Shows a key, value or header as text, indented JSON or a hex dump.
+
+import type { ComponentChildren } from "preact";
+import { Badge } from "../components/badge";
+import type { Payload } from "./scan";
+
+const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
+const MAX_INDENT = 20;
+
+/** One line. */
+export function Preview({ payload }: { payload: Payload | null }) {
+  if (!payload || payload.size === 0) return <em class="muted">{payload ? "empty" : "null"}</em>;
+  return (
+    <code>
+      {payload.binary && <Badge>binary</Badge>} {payload.binary ? payload.text.replace(/../g, "$& ") : payload.text}
+      {payload.shown < payload.size && "…"}
+    </code>
+  );
+}
+
+export function Content({ payload }: { payload: Payload }) {
+  if (payload.binary) return <pre class="hex">{hexDump(payload.text)}</pre>;
+  return <pre>{isJson(payload.text) ? indented(payload.text) : payload.text}</pre>;
+}
+
+function isJson(text: string): boolean {
+  try {
+    return typeof JSON.parse(text) === "object";
+  } catch {
+    return false;
+  }
+}
+
+/** Works on the text, because parsing would round large numbers and drop repeated keys. */
+function indented(json: string): ComponentChildren[] {
+  const tokens = json.match(JSON_TOKEN) ?? [];
+  let depth = 0;
+  const newline = (change: number) => {
+    depth += change;
+    return `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
+  };
+  return tokens.map((token, index) => {
+    if (token === "{" || token === "[") return token + newline(1);
+    if (token === "}" || token === "]") return newline(-1) + token;
+    if (token === ",") return token + newline(0);
+    if (token === ":") return ": ";
+    const kind = tokens[index + 1] === ":" ? "name" : token.startsWith('"') ? "string" : "literal";
+    return (
+      <span key={index} class={`json-${kind}`}>
+        {token}
+      </span>
+    );
+  });
+}
+
+function hexDump(hex: string): string {
+  const rows = (hex.match(/.{1,32}/g) ?? []).map((row, index) => {
+    const pairs = row.match(/../g) ?? [];
+    const text = pairs.map((pair) => String.fromCharCode(Number.parseInt(pair, 16))).join("");
+    return `${(index * 16).toString(16).padStart(4, "0")}  ${pairs.join(" ").padEnd(47)}  ${text.replace(/[^ -~]/g, ".")}`;
+  });
+  return rows.join("\n");
+}

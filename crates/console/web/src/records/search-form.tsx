@@ -1,0 +1,92 @@
+// The controls above the records. Their values are query parameters, so that a search can be bookmarked.
+
+import { Search } from "lucide-preact";
+import { useEffect, useState } from "preact/hooks";
+import { Checkbox, Field, Input, Select } from "../components/fields";
+import { localInput } from "../format";
+import { setQuery, useQuery } from "../router";
+import type { ScanRequest } from "./scan";
+
+const STARTS = [
+  ["", "Newest"],
+  ["oldest", "Oldest"],
+  ["offset", "Offset"],
+  ["time", "Time"],
+  ["live", "Live tail"],
+] as const;
+const SCOPES = [
+  ["", "Everything"],
+  ["key", "Key"],
+  ["value", "Value"],
+  ["headers", "Headers"],
+] as const;
+const HOUR_MS = 3_600_000;
+
+export function useScanRequest(): ScanRequest {
+  const query = useQuery();
+  const [from, at] = [query("from"), wholeNumber(query("at")) ?? 0];
+  const start = from === "offset" ? { offset: at } : from === "time" ? { time: at } : from === "oldest" || from === "live" ? from : "newest";
+  return {
+    start,
+    partition: wholeNumber(query("partition")),
+    search: { text: query("q"), scope: query("in") || "all", regex: query("regex") !== "" },
+    committedOnly: query("committed") !== "",
+  };
+}
+
+export function SearchForm({ partitions, restart }: { partitions: number; restart: () => void }) {
+  const query = useQuery();
+  const from = query("from");
+  const appliedAt = from === "time" ? localInput(wholeNumber(query("at")) ?? 0) : query("at");
+  const [text, setText] = useState(query("q"));
+  const [at, setAt] = useState(appliedAt);
+  useEffect(() => setAt(appliedAt), [appliedAt]);
+  useEffect(() => setText(query("q")), [query("q")]);
+  const apply = (values: Record<string, string>) => setQuery({ q: text, ...values });
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (text === query("q") && at === appliedAt) restart();
+    else apply({ at: from === "time" ? String(new Date(at).getTime()) : at });
+  };
+  const startAt = (start: string) => apply({ from: start, at: start === "time" ? String(Date.now() - HOUR_MS) : start === "offset" ? "0" : "" });
+  const indexes = Array.from({ length: partitions }, (_, index) => [String(index), String(index)] as const);
+  return (
+    <form class="card search-form" onSubmit={submit}>
+      <Field label="Start at">
+        <Select value={from} set={startAt} options={STARTS} />
+      </Field>
+      {from === "offset" && (
+        <Field label="Offset">
+          <Input type="number" min={0} required value={at} set={setAt} />
+        </Field>
+      )}
+      {from === "time" && (
+        <Field label="Local time">
+          <Input type="datetime-local" step={1} min="1970-01-02T00:00" required value={at} set={setAt} />
+        </Field>
+      )}
+      <Field label="Partition">
+        <Select value={query("partition")} set={(partition) => apply({ partition })} options={[["", "All"], ...indexes]} />
+      </Field>
+      <div class="grow">
+        <Field label="Search for">
+          <Input type="search" placeholder={query("regex") ? "Regular expression" : "Text, in any case"} value={text} set={setText} />
+        </Field>
+      </div>
+      <Field label="Search in">
+        <Select value={query("in")} set={(scope) => apply({ in: scope })} options={SCOPES} />
+      </Field>
+      <button type="submit">
+        <Search /> Search
+      </button>
+      <div class="options">
+        <Checkbox label="Regular expression" checked={query("regex") !== ""} set={(on) => apply({ regex: on ? "1" : "" })} />
+        <Checkbox label="Hide open and aborted transactions" checked={query("committed") !== ""} set={(on) => apply({ committed: on ? "1" : "" })} />
+      </div>
+    </form>
+  );
+}
+
+function wholeNumber(text: string): number | null {
+  return /^\d{1,15}$/.test(text) ? Number(text) : null;
+}

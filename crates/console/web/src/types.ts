@@ -1,0 +1,67 @@
+// The parts of API responses that several pages use.
+
+export interface Placement {
+  topic: string;
+  partition: number;
+  leader: number | null;
+  replicas: number[];
+  isr: number[];
+}
+
+export interface PartitionCounts {
+  total: number;
+  offline: number;
+  underReplicated: number;
+  notPreferred: number;
+  unhealthy: Placement[];
+}
+
+export interface BrokerSummary {
+  id: number;
+  address: string | null;
+  rack: string | null;
+  online: boolean;
+  leaders: number;
+  replicas: number;
+  outOfSync: number;
+  size: number | null;
+  offlineDirs: number;
+}
+
+export interface BrokerList {
+  brokers: BrokerSummary[];
+  partitions: PartitionCounts;
+}
+
+export interface TopicSummary {
+  name: string;
+  internal: boolean;
+  partitions: number;
+  replicationFactor: number | null;
+  offline: number;
+  underReplicated: number;
+  records: number | null;
+  size: number | null;
+  rate: number | null;
+}
+
+export interface GroupSummary {
+  id: string;
+  kind: string;
+  state: string;
+  memberCount: number | null;
+  topics: string[];
+  lag: number | null;
+  causes: { title: string; detail: string }[];
+  error?: string | null;
+}
+
+export interface ConnectorSummary {
+  name: string;
+  type: string | null;
+  class: string | null;
+  state: string;
+  worker: string | null;
+  trace: string | null;
+  tasks: { id: number; state: string; worker_id: string; trace?: string }[];
+}

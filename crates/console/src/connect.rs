@@ -77,7 +77,9 @@ impl Connect {
             // Passing the status on would end the user's console session.
             (StatusCode::UNAUTHORIZED, _) => Err(self.failed(&format!("the login was refused; check {USERNAME} and {PASSWORD}"))),
             (status, Some(body)) if status.is_success() => Ok(body),
-            (status, Some(body)) if status.as_u16() >= 400 => Err(Failure::new(status, body["message"].as_str().unwrap_or(status.as_str()))),
+            (status, Some(body)) if status.as_u16() >= 400 => {
+                Err(Failure::new(status, body["message"].as_str().unwrap_or(status.as_str())))
+            }
             (status, _) => Err(self.failed(&format!("HTTP {status} is not a response of Connect's REST API"))),
         }
     }

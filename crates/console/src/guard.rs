@@ -31,8 +31,8 @@ const HEADERS: [(&str, &str); 5] = [
 
 pub(crate) async fn every_request(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let is_api = request.uri().path().starts_with("/api/");
-    let checked =
-        check_host(request.headers(), &app.settings.allowed_hosts).and_then(|()| if is_api { check_origin(request.headers()) } else { Ok(()) });
+    let checked = check_host(request.headers(), &app.settings.allowed_hosts)
+        .and_then(|()| if is_api { check_origin(request.headers()) } else { Ok(()) });
     let mut response = match checked {
         Ok(()) => tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await.unwrap_or_else(|_| {
             let message = format!("the request did not finish within {REQUEST_TIMEOUT:?}; it may still take effect");

@@ -34,9 +34,9 @@ pub(super) struct Change {
 
 pub(super) async fn describe(User(session): User, Query(resource): Query<Resource>) -> Reply {
     let entries = only(session.admin.describe_configs(&[resource.into()]).await?)?;
-    let rows = entries.into_iter().map(|it| {
-        json!({ "name": it.name, "value": it.value, "source": it.source.name(), "sensitive": it.sensitive, "readOnly": it.read_only })
-    });
+    let rows = entries.into_iter().map(
+        |it| json!({ "name": it.name, "value": it.value, "source": it.source.name(), "sensitive": it.sensitive, "readOnly": it.read_only }),
+    );
     Ok(Json(rows.collect()))
 }
 

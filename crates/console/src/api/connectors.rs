@@ -60,7 +60,8 @@ pub(super) async fn describe(State(app): State<Arc<App>>, User(session): User, Q
         status => status?,
     };
     let options = info["config"].as_object().into_iter().flatten();
-    let config: Map<_, _> = options.map(|(name, value)| (name.clone(), if is_secret(name, value) { HIDDEN.into() } else { value.clone() })).collect();
+    let config: Map<_, _> =
+        options.map(|(name, value)| (name.clone(), if is_secret(name, value) { HIDDEN.into() } else { value.clone() })).collect();
     Ok(Json(merged(summary(&name, &info, &status), json!({ "config": config }))))
 }
 

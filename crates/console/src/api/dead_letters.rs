@@ -10,6 +10,7 @@ use milena_client::{ProducerRecord, TopicPartition};
 use serde_json::{Value, json};
 
 use super::records::Address;
+use super::topics::user_topic;
 use super::{PAGE_SIZE, connectors};
 use crate::failure::{Failure, Reply, Result};
 use crate::records::view::{cause, cause_name};
@@ -29,7 +30,9 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
     let (mut sources, mut warnings) = (BTreeMap::<String, Vec<Value>>::new(), Vec::new());
     for (kind, found) in [("group", groups), ("connector", connectors)] {
         match found {
-            Ok(found) => found.into_iter().for_each(|(topic, name)| sources.entry(topic).or_default().push(json!({ "kind": kind, "name": name }))),
+            Ok(found) => {
+                found.into_iter().for_each(|(topic, name)| sources.entry(topic).or_default().push(json!({ "kind": kind, "name": name })))
+            }
             Err(failure) if kind == "group" && failure.status.is_server_error() => return Err(failure),
             Err(failure) => warnings.push(format!("The dead-letter topics of {kind}s are not listed: {}", failure.message)),
         }
@@ -49,12 +52,14 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
 pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
     let mut letter = address.read(&app, &session).await?;
     let topic = cause(&letter, "topic").ok_or_else(|| Failure::invalid("the record has no header that names its source topic"))?;
-    let partitions = session.topic(&topic).await?.partitions;
-    let partition = cause(&letter, "partition").and_then(|text| text.parse().ok()).filter(|index| partitions.iter().any(|it| it.index == *index));
+    let partitions = user_topic(&session, &topic).await?.partitions;
+    let partition =
+        cause(&letter, "partition").and_then(|text| text.parse().ok()).filter(|index| partitions.iter().any(|it| it.index == *index));
     // Unless a share group is configured to copy records, its dead letters have only the cause headers.
     if letter.key().is_none() && letter.value().is_none() {
         let origin = partition.zip(cause(&letter, "offset").and_then(|text| text.parse().ok()));
-        let (partition, offset) = origin.ok_or_else(|| Failure::invalid("the record has neither content nor the offset of its original"))?;
+        let (partition, offset) =
+            origin.ok_or_else(|| Failure::invalid("the record has neither content nor the offset of its original"))?;
         let _permit = records::reader_permit(&app).await?;
         letter = records::read_one(&session.client, TopicPartition::new(&topic, partition), offset).await?;
     }

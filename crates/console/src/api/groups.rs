@@ -49,7 +49,10 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
     monitor::keep_running(&session);
     let transactions = open_transactions(&session.probe, &group).await;
     let partitions: Vec<_> = group.partitions.iter().collect();
-    let rows = paging.slice(&partitions).iter().map(|(it, position)| merged(json!({ "topic": it.topic(), "partition": it.partition() }), json!(position)));
+    let rows = paging
+        .slice(&partitions)
+        .iter()
+        .map(|(it, position)| merged(json!({ "topic": it.topic(), "partition": it.partition() }), json!(position)));
     let details = json!({
         "lagSeconds": group.lag_seconds(),
         "positions": paging.json(partitions.len(), rows.collect()),
@@ -66,7 +69,9 @@ pub(super) async fn delete(User(session): User, Query(Named { name }): Query<Nam
 
 async fn readers_of(admin: &Admin, topic: &str, listings: &[GroupListing]) -> Result<Vec<GroupListing>> {
     if listings.len() > MAX_GROUPS_SEARCHED {
-        return Err(Failure::invalid(format_args!("more than {MAX_GROUPS_SEARCHED} groups would have to be searched; filter them by name")));
+        return Err(Failure::invalid(format_args!(
+            "more than {MAX_GROUPS_SEARCHED} groups would have to be searched; filter them by name"
+        )));
     }
     let mut readers = Vec::new();
     for chunk in listings.chunks(PAGE_SIZE) {

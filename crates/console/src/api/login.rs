@@ -39,7 +39,9 @@ pub(super) async fn log_in(State(app): State<Arc<App>>, headers: HeaderMap, Json
     let mechanism = app.settings.mechanisms.iter().find(|mechanism| mechanism.name() == given.mechanism);
     let mechanism = *mechanism.ok_or_else(|| Failure::invalid("the console does not offer this SASL mechanism"))?;
     if [&given.user, &given.password].iter().any(|text| text.is_empty() || text.len() > MAX_CREDENTIAL_BYTES || text.contains('\0')) {
-        return Err(Failure::invalid(format_args!("the user name and the password must have 1 to {MAX_CREDENTIAL_BYTES} bytes, and no NUL")));
+        return Err(Failure::invalid(format_args!(
+            "the user name and the password must have 1 to {MAX_CREDENTIAL_BYTES} bytes, and no NUL"
+        )));
     }
     let client = app.settings.client_of(mechanism, &given.user, &given.password)?;
     let token = app.sessions.log_in(given.user, client).await?;

@@ -51,7 +51,8 @@ pub(super) async fn preview(User(session): User, Query(Named { name }): Query<Na
     if partitions.is_empty() {
         return Err(Failure::invalid("no partition matches the selection"));
     }
-    let (starts, ends) = tokio::try_join!(look_up(admin, &partitions, OffsetSpec::Earliest), look_up(admin, &partitions, OffsetSpec::Latest))?;
+    let (starts, ends) =
+        tokio::try_join!(look_up(admin, &partitions, OffsetSpec::Earliest), look_up(admin, &partitions, OffsetSpec::Latest))?;
     let at_time = match plan.to {
         Target::Time(time) => look_up(admin, &partitions, OffsetSpec::Timestamp(time)).await?,
         _ => BTreeMap::new(),

@@ -14,6 +14,7 @@ use milena_client::{ConsumerRecord, ProducerRecord, TopicPartition};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
+use super::topics::user_topic;
 use super::{Named, done};
 use crate::failure::{Failure, Reply, Result, all};
 use crate::records::scan::{Request, Scan};
@@ -97,7 +98,7 @@ pub(super) async fn download(
 
 pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {
     // A producer would create a missing topic, and wait for a missing partition.
-    let topic = session.topic(&name).await?;
+    let topic = user_topic(&session, &name).await?;
     if let Some(index) = new.partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
         return Err(Failure::invalid(format_args!("topic {name} has no partition {index}")));
     }
@@ -112,7 +113,8 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
 
 pub(super) async fn delete_all(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
     const HIGH_WATERMARK: i64 = -1;
-    let before = session.topic(&name).await?.partitions.iter().map(|it| (TopicPartition::new(&name, it.index), HIGH_WATERMARK)).collect();
+    let before =
+        user_topic(&session, &name).await?.partitions.iter().map(|it| (TopicPartition::new(&name, it.index), HIGH_WATERMARK)).collect();
     all(session.admin.delete_records(&before).await?)?;
     done()
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Named, Paging, done, merged};
-use crate::failure::{Reply, Result, only};
+use crate::failure::{Failure, Reply, Result, only};
 use crate::monitor;
 use crate::session::{Session, User};
 use crate::survey::{TopicUsage, offsets, partition_json, sum};
@@ -84,7 +84,8 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
 }
 
 pub(super) async fn create(User(session): User, Query(Named { name }): Query<Named>, Json(creation): Json<Creation>) -> Reply {
-    let topic = NewTopic::new(&name).partitions(creation.partitions.unwrap_or(-1)).replication_factor(creation.replication_factor.unwrap_or(-1));
+    let topic =
+        NewTopic::new(&name).partitions(creation.partitions.unwrap_or(-1)).replication_factor(creation.replication_factor.unwrap_or(-1));
     let topic = creation.configs.into_iter().fold(topic, |topic, (name, value)| topic.config(name, value));
     only(session.admin.create_topics(&[topic]).await?)?;
     // The front end opens the topic next, and the broker that describes it may learn of it a moment later.
@@ -104,9 +105,19 @@ pub(super) async fn add_partitions(User(session): User, Query(Named { name }): Q
 }
 
 pub(super) async fn delete(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    user_topic(&session, &name).await?;
     only(session.admin.delete_topics(&[name]).await?)?;
     session.monitor.forget_topic_names();
     done()
+}
+
+/// Describes a topic whose records are about to change. Refuses an internal one, which holds the state of all groups or transactions.
+pub(super) async fn user_topic(session: &Session, name: &str) -> Result<TopicDescription> {
+    let topic = session.topic(name).await?;
+    if topic.internal {
+        return Err(Failure::invalid(format_args!("{name} is an internal topic, which the console does not change")));
+    }
+    Ok(topic)
 }
 
 /// The first offsets and the high watermarks.

@@ -76,9 +76,13 @@ impl Group {
             Ok(described) => {
                 let (assignor, coordinator) = (Some(described.assignor).filter(|it| !it.is_empty()), Some(described.coordinator.id));
                 let (kind, state) = (described.group_type, described.state);
-                let mut group = Self { id: id.to_owned(), kind, state, assignor, coordinator, members: Some(Vec::new()), ..Self::default() };
+                let mut group =
+                    Self { id: id.to_owned(), kind, state, assignor, coordinator, members: Some(Vec::new()), ..Self::default() };
                 for it in described.members {
-                    group.add_member(Member { id: it.id, instance_id: it.instance_id, client_id: it.client_id, host: it.host, partitions: 0 }, it.assignment);
+                    group.add_member(
+                        Member { id: it.id, instance_id: it.instance_id, client_id: it.client_id, host: it.host, partitions: 0 },
+                        it.assignment,
+                    );
                 }
                 group
             }

@@ -44,7 +44,8 @@ pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
 
 /// The open transactions that the group has reached. Empty if the user may not describe producers.
 pub(crate) async fn open_transactions(admin: &Admin, group: &Group) -> Vec<Cause> {
-    let is_waiting = |it: &Position| it.is_behind() && it.lag_seconds.is_some_and(|age| age >= MIN_TRANSACTION_SECONDS || it.stuck_ms > 5000);
+    let is_waiting =
+        |it: &Position| it.is_behind() && it.lag_seconds.is_some_and(|age| age >= MIN_TRANSACTION_SECONDS || it.stuck_ms > 5000);
     let waiting: Vec<TopicPartition> = group.partitions.iter().filter(|(_, it)| is_waiting(it)).map(|(name, _)| name.clone()).collect();
     let mut blocking = Vec::new();
     for (partition, producers) in admin.describe_producers(&waiting).await.unwrap_or_default() {

@@ -117,7 +117,8 @@ mod tests {
                 assert!(pages.iter().all(|page| page.len() <= capacity), "seed {seed}");
                 let mut found = pages.concat();
                 found.sort_unstable();
-                let all = (0..).zip(&logs).flat_map(|(partition, log)| (0..).zip(log).filter_map(move |(at, it)| it.map(|_| (partition, at))));
+                let all =
+                    (0..).zip(&logs).flat_map(|(partition, log)| (0..).zip(log).filter_map(move |(at, it)| it.map(|_| (partition, at))));
                 assert_eq!(found, all.collect::<Vec<_>>(), "seed {seed}");
             }
         }

@@ -179,7 +179,8 @@ impl Scan {
     async fn tail(&mut self) -> Result<&'static str> {
         let ends = std::mem::take(&mut self.remaining);
         self.consumer.assign(ends.keys().map(|index| TopicPartition::new(&self.topic, *index)))?;
-        ends.iter().try_for_each(|(index, range)| self.consumer.seek(&TopicPartition::new(&self.topic, *index), SeekTo::Offset(range.end)))?;
+        ends.iter()
+            .try_for_each(|(index, range)| self.consumer.seek(&TopicPartition::new(&self.topic, *index), SeekTo::Offset(range.end)))?;
         let (began, mut records) = (Instant::now(), Vec::new());
         while began.elapsed() < TAIL_TIME {
             for record in self.consumer.poll(REPORT_INTERVAL).await? {
@@ -220,7 +221,8 @@ async fn ranges(consumer: &Consumer, partitions: &[TopicPartition], request: &Re
         _ => Vec::new(),
     };
     let at_time = consumer.offsets_for_times(times).await?;
-    let cursor: Option<Ranges> = request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect());
+    let cursor: Option<Ranges> =
+        request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect());
     let mut ranges = Ranges::new();
     for (partition, end) in ends {
         let wanted = match (&cursor, request.start) {

@@ -48,7 +48,12 @@ export function localInput(ms: number): string {
 
 /** `DESCRIBE_CONFIGS` and `PreparingRebalance` become `Describe configs` and `Preparing rebalance`. */
 export function words(name: string): string {
-  return sentence(name.replace(/([a-z])([A-Z])/g, "$1 $2").replaceAll("_", " ").toLowerCase());
+  return sentence(
+    name
+      .replace(/([a-z])([A-Z])/g, "$1 $2")
+      .replaceAll("_", " ")
+      .toLowerCase(),
+  );
 }
 
 /** Capitalizes the first word, unless it is an identifier. */

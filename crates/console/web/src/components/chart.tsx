@@ -19,7 +19,16 @@ interface Props {
 }
 
 export const BYTE_STEPS = Array.from({ length: 50 }, (_, power) => 2 ** power);
-export const SECOND_STEPS = [1, 2, 5, 10, 30, ...[1, 2, 5, 10, 30].map((it) => it * 60), ...[1, 2, 6, 12].map((it) => it * 3600), ...BYTE_STEPS.map((it) => it * 86_400)];
+export const SECOND_STEPS = [
+  1,
+  2,
+  5,
+  10,
+  30,
+  ...[1, 2, 5, 10, 30].map((it) => it * 60),
+  ...[1, 2, 6, 12].map((it) => it * 3600),
+  ...BYTE_STEPS.map((it) => it * 86_400),
+];
 const WHOLE_STEPS = Array.from({ length: 18 }, (_, power) => [1, 2, 5].map((it) => it * 10 ** power)).flat();
 
 export function Chart({ title, points, format, steps = WHOLE_STEPS, absent = "Collecting samples…" }: Props) {
@@ -75,9 +84,19 @@ function options(element: HTMLElement, format: Props["format"], steps: number[],
     },
     axes: [
       { ...axis, size: 26, space: 90, grid: { show: false }, values: (_, times) => times.map(clock) },
-      { ...axis, size: 76, space: 32, incrs: steps, grid: { stroke: color("outlineColor"), width: 1 }, values: (_, values) => values.map(format) },
+      {
+        ...axis,
+        size: 76,
+        space: 32,
+        incrs: steps,
+        grid: { stroke: color("outlineColor"), width: 1 },
+        values: (_, values) => values.map(format),
+      },
     ],
-    series: [{}, { stroke: color("caretColor"), fill: color("textDecorationColor"), width: 2, points: { show: (chart) => chart.data[0].length < 4 } }],
+    series: [
+      {},
+      { stroke: color("caretColor"), fill: color("textDecorationColor"), width: 2, points: { show: (chart) => chart.data[0].length < 4 } },
+    ],
     hooks: { setCursor: [(chart) => hover(chart.cursor.idx ?? null)] },
   };
 }

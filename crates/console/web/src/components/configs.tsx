@@ -55,7 +55,11 @@ export function Configs({ kind, name }: { kind: "topic" | "broker" | "group"; na
       <Loaded from={options}>
         {(all) => {
           const rows = all.filter((it) => matches(it.name, filter)).sort((a, b) => rank(a) - rank(b));
-          return rows.length === 0 ? <NoMatch what="options" /> : <Table label="Options" columns={columns} rows={rows} id={(it) => it.name} />;
+          return rows.length === 0 ? (
+            <NoMatch what="options" />
+          ) : (
+            <Table label="Options" columns={columns} rows={rows} id={(it) => it.name} />
+          );
         }}
       </Loaded>
     </>

@@ -23,7 +23,15 @@ export function Field({ label, hint, children }: { label: string; hint?: Compone
 }
 
 export function Input({ set, ...rest }: Bound & InputHTMLAttributes<HTMLInputElement>) {
-  return <input autocomplete="off" spellcheck={false} {...useContext(FieldContext)} {...rest} onInput={(event) => set(event.currentTarget.value)} />;
+  return (
+    <input
+      autocomplete="off"
+      spellcheck={false}
+      {...useContext(FieldContext)}
+      {...rest}
+      onInput={(event) => set(event.currentTarget.value)}
+    />
+  );
 }
 
 export function TextArea({ set, ...rest }: Bound & TextareaHTMLAttributes<HTMLTextAreaElement>) {

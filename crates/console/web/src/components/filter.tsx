@@ -27,7 +27,7 @@ export function Filter({ label }: { label: string }) {
     <div class="search">
       <Search />
       <Input type="search" aria-label={label} placeholder={label} value={text} set={type} />
-      <kbd aria-hidden="true">/</kbd>
+      <kbd>/</kbd>
     </div>
   );
 }

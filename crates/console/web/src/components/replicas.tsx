@@ -8,7 +8,8 @@ export function Replicas({ placement }: { placement: Placement }) {
   return (
     <span class="replicas">
       {placement.replicas.map((id) => {
-        const [style, role] = id === placement.leader ? ["leader", "leader"] : placement.isr.includes(id) ? ["", "in sync"] : ["behind", "out of sync"];
+        const [style, role] =
+          id === placement.leader ? ["leader", "leader"] : placement.isr.includes(id) ? ["", "in sync"] : ["behind", "out of sync"];
         return (
           <a key={id} class={style} href={pathTo("brokers", id)} title={`Broker ${id}, ${role}`} aria-label={`Broker ${id}, ${role}`}>
             {id}
@@ -21,7 +22,11 @@ export function Replicas({ placement }: { placement: Placement }) {
 
 export function PlacementBadge({ placement }: { placement: Placement }) {
   if (placement.leader === null) return <Badge tone="bad">Offline</Badge>;
-  return placement.isr.length < placement.replicas.length ? <Badge tone="warn">Under-replicated</Badge> : <Badge tone="good">In sync</Badge>;
+  return placement.isr.length < placement.replicas.length ? (
+    <Badge tone="warn">Under-replicated</Badge>
+  ) : (
+    <Badge tone="good">In sync</Badge>
+  );
 }
 
 export function ReplicaLegend() {

@@ -35,7 +35,8 @@ export function Loading() {
 
 export function Failure({ error, retry }: { error: Error; retry?: () => void }) {
   const status = error instanceof ApiError ? error.status : 0;
-  const [icon, title] = status === 403 ? [Lock, "Not allowed"] : status === 404 ? [SearchX, "Not found"] : [CircleAlert, "Could not load this"];
+  const [icon, title] =
+    status === 403 ? [Lock, "Not allowed"] : status === 404 ? [SearchX, "Not found"] : [CircleAlert, "Could not load this"];
   return (
     <div role="alert">
       <Empty icon={icon} title={title}>

@@ -32,7 +32,10 @@ export function CreateAcl() {
   const create = async () => {
     const principal = user.includes(":") ? user.trim() : `User:${user.trim()}`;
     const resource = isCluster ? { pattern: "LITERAL", resource: "kafka-cluster" } : { pattern, resource: name.trim() };
-    await change("POST", url("acls/entries", { principal, host: host.trim(), permission, resourceType, ...resource, operations: operations.join() }));
+    await change(
+      "POST",
+      url("acls/entries", { principal, host: host.trim(), permission, resourceType, ...resource, operations: operations.join() }),
+    );
     return `Created ${plural(operations.length, "ACL")} for ${principal}.`;
   };
   const tick = (operation: string, on: boolean) => setTicked(on ? [...ticked, operation] : ticked.filter((it) => it !== operation));

@@ -34,7 +34,11 @@ export function CreateTopic() {
     const chosen = Object.entries({ "cleanup.policy": policy, "retention.ms": retention }).filter(([, value]) => value !== "");
     const configs = Object.fromEntries([...chosen, ...parsePairs(others)]);
     const topic = name.trim();
-    await change("POST", url("topic/create", { name: topic }), { partitions: optionalNumber(partitions), replicationFactor: optionalNumber(factor), configs });
+    await change("POST", url("topic/create", { name: topic }), {
+      partitions: optionalNumber(partitions),
+      replicationFactor: optionalNumber(factor),
+      configs,
+    });
     navigate(pathTo("topics", topic));
     return `Created topic ${topic}.`;
   };

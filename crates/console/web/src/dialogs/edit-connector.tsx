@@ -24,7 +24,11 @@ export function EditConnector({ existing }: { existing?: { name: string; config:
   const definitions = useApi<Definition[]>(plugin && url("connector-options", { name: plugin }), { poll: false });
   const save = async () => {
     const id = existing?.name ?? name.trim();
-    await change(existing ? "PUT" : "POST", url("connector/config", { name: id }), { "connector.class": plugin, ...parseConfig(text), name: id });
+    await change(existing ? "PUT" : "POST", url("connector/config", { name: id }), {
+      "connector.class": plugin,
+      ...parseConfig(text),
+      name: id,
+    });
     if (!existing) navigate(pathTo("connectors", id));
     return `${existing ? "Updated" : "Created"} connector ${id}.`;
   };
@@ -37,7 +41,11 @@ export function EditConnector({ existing }: { existing?: { name: string; config:
             <Input required value={name} set={setName} />
           </Field>
           <Field label="Plugin" hint={plugins.error?.message}>
-            <Select value={plugin ?? ""} set={setChosen} options={plugins.data?.map((it) => [it.class, shortClass(it.class)] as const) ?? []} />
+            <Select
+              value={plugin ?? ""}
+              set={setChosen}
+              options={plugins.data?.map((it) => [it.class, shortClass(it.class)] as const) ?? []}
+            />
           </Field>
         </div>
       )}
@@ -51,7 +59,8 @@ export function EditConnector({ existing }: { existing?: { name: string; config:
             {definitions.data.map((it) => (
               <div key={it.name}>
                 <dt>
-                  <code>{it.name}</code> <span class="muted">{it.required ? "required" : it.default_value && `default ${it.default_value}`}</span>
+                  <code>{it.name}</code>{" "}
+                  <span class="muted">{it.required ? "required" : it.default_value && `default ${it.default_value}`}</span>
                 </dt>
                 <dd>{it.documentation}</dd>
               </div>

@@ -30,7 +30,13 @@ export function EditOption({ target, option, isOverride }: { target: string; opt
         </Field>
       )}
       <Field label="Value">
-        <Input type={option?.sensitive ? "password" : "text"} required={option?.sensitive} disabled={removes} value={value} set={setValue} />
+        <Input
+          type={option?.sensitive ? "password" : "text"}
+          required={option?.sensitive}
+          disabled={removes}
+          value={value}
+          set={setValue}
+        />
       </Field>
       {isOverride && <Checkbox label="Remove the override and use the default" checked={removes} set={setRemoves} />}
       {/^(log\.)?(retention|cleanup)\./.test(name) && <Notice tone="warn">Changing this option can delete existing records.</Notice>}

@@ -35,7 +35,8 @@ export function MovePartition({ placement }: { placement?: Placement }) {
         <Input required pattern=" *\d{1,9}([, ]+\d{1,9})*[, ]*" placeholder="1, 2, 3" value={text} set={setText} />
       </Field>
       <Notice tone={placement && replicas.length < placement.replicas.length ? "warn" : "info"}>
-        The replication factor will be {replicas.length || "the number of brokers listed"}. Replicas on other brokers are deleted when the move ends.
+        The replication factor will be {replicas.length || "the number of brokers listed"}. Replicas on other brokers are deleted when the
+        move ends.
       </Notice>
     </FormDialog>
   );

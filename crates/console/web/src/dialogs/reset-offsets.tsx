@@ -42,7 +42,11 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
   const [amount, setAmount] = useState("0");
   const [preview, setPreview] = useState<{ plan: string; rows: Row[] }>();
   const value = target === "time" ? new Date(time).getTime() : Number(amount);
-  const plan = { topic: topic || null, partition: optionalNumber(partition), to: ["earliest", "latest"].includes(target) ? target : { [target]: value } };
+  const plan = {
+    topic: topic || null,
+    partition: optionalNumber(partition),
+    to: ["earliest", "latest"].includes(target) ? target : { [target]: value },
+  };
   const planText = JSON.stringify(plan);
   const rows = preview?.plan === planText ? preview.rows : undefined;
   useEffect(() => setPreview(undefined), [planText]);
@@ -53,7 +57,14 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
     return `Reset the offsets of ${plural(rows.length, "partition")}.`;
   };
   return (
-    <FormDialog title="Reset offsets" class="wide" submit={rows ? "Reset offsets" : "Preview"} danger={!!rows} disabled={rows && hasMembers} onSubmit={submit}>
+    <FormDialog
+      title="Reset offsets"
+      class="wide"
+      submit={rows ? "Reset offsets" : "Preview"}
+      danger={!!rows}
+      disabled={rows && hasMembers}
+      onSubmit={submit}
+    >
       {hasMembers && <Notice tone="warn">The group has members. Stop its consumers before resetting its offsets.</Notice>}
       <div class="columns">
         <Field label="Topic">
@@ -86,5 +97,9 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
 
 function Effect({ current, offset }: Row) {
   if (current === null || current === offset) return <span class="muted">{current === null ? "First commit" : "No change"}</span>;
-  return offset < current ? <Badge tone="info">Rereads {count(current - offset)}</Badge> : <Badge tone="warn">Skips {count(offset - current)}</Badge>;
+  return offset < current ? (
+    <Badge tone="info">Rereads {count(current - offset)}</Badge>
+  ) : (
+    <Badge tone="warn">Skips {count(offset - current)}</Badge>
+  );
 }

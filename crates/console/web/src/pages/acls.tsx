@@ -23,7 +23,8 @@ const COLUMNS: Column<Acl>[] = [
     class: "main",
     cell: (it) => (
       <>
-        <span class="muted">{words(it.resourceType)}</span> <code class="wrap">{it.resource}</code> {it.pattern === "PREFIXED" && <Badge>Prefix</Badge>}
+        <span class="muted">{words(it.resourceType)}</span> <code class="wrap">{it.resource}</code>{" "}
+        {it.pattern === "PREFIXED" && <Badge>Prefix</Badge>}
       </>
     ),
   },
@@ -83,8 +84,8 @@ function Delete({ acl }: { acl: Acl }) {
     <Action label="Delete" subject={`${words(acl.operations)} of ${acl.principal} on ${resource}`} class="small danger">
       <FormDialog title="Delete this ACL?" submit="Delete ACL" danger onSubmit={remove}>
         <p>
-          It {acl.permission === "ALLOW" ? "allows" : "denies"} <strong>{acl.principal}</strong> the operation <strong>{words(acl.operations)}</strong> on{" "}
-          <strong>{resource}</strong>. Connected clients are affected at once.
+          It {acl.permission === "ALLOW" ? "allows" : "denies"} <strong>{acl.principal}</strong> the operation{" "}
+          <strong>{words(acl.operations)}</strong> on <strong>{resource}</strong>. Connected clients are affected at once.
         </p>
       </FormDialog>
     </Action>

@@ -92,8 +92,11 @@ function Storage({ id }: { id: string }) {
             <Filter label="Filter by topic" />
             <ReplicaLegend />
           </div>
-          {replicas.total > 0 && <Table label="Replicas" columns={REPLICA_COLUMNS} rows={replicas} id={(it) => `${it.path}/${it.topic}-${it.partition}`} />}
-          {replicas.total === 0 && (paging.q ? <NoMatch what="replicas" /> : <Empty icon={HardDrive} title="This broker has no replicas" />)}
+          {replicas.total > 0 && (
+            <Table label="Replicas" columns={REPLICA_COLUMNS} rows={replicas} id={(it) => `${it.path}/${it.topic}-${it.partition}`} />
+          )}
+          {replicas.total === 0 &&
+            (paging.q ? <NoMatch what="replicas" /> : <Empty icon={HardDrive} title="This broker has no replicas" />)}
         </>
       )}
     </Loaded>
@@ -113,7 +116,8 @@ function DiskUse({ totalBytes, usableBytes }: Directory) {
   if (totalBytes === null || usableBytes === null) return UNKNOWN;
   return (
     <span class="actions nowrap">
-      <progress aria-label="Disk space used" value={totalBytes - usableBytes} max={totalBytes} /> {bytes(usableBytes)} free of {bytes(totalBytes)}
+      <progress aria-label="Disk space used" value={totalBytes - usableBytes} max={totalBytes} /> {bytes(usableBytes)} free of{" "}
+      {bytes(totalBytes)}
     </span>
   );
 }

@@ -25,7 +25,8 @@ const COLUMNS: Column<BrokerSummary>[] = [
 
 export function Brokers() {
   const list = useApi<BrokerList>("/api/brokers");
-  const elect = async () => `Changed the leader of ${plural((await change<{ elected: number }>("POST", "/api/elect-leaders")).elected, "partition")}.`;
+  const elect = async () =>
+    `Changed the leader of ${plural((await change<{ elected: number }>("POST", "/api/elect-leaders")).elected, "partition")}.`;
   return (
     <>
       <Header title="Brokers">
@@ -38,7 +39,9 @@ export function Brokers() {
       <Loaded from={list}>
         {({ brokers, partitions }) => (
           <>
-            {partitions.notPreferred > 0 && <Notice tone="info">The preferred replica is not the leader in {plural(partitions.notPreferred, "partition")}.</Notice>}
+            {partitions.notPreferred > 0 && (
+              <Notice tone="info">The preferred replica is not the leader in {plural(partitions.notPreferred, "partition")}.</Notice>
+            )}
             <Table label="Brokers" columns={COLUMNS} rows={brokers} id={(it) => it.id} />
           </>
         )}

@@ -84,7 +84,11 @@ function Actions({ connector }: { connector: Details }) {
         </ConfirmByName>
       </Action>
       {state !== "STOPPED" && <Command name={name} action="stop" icon={Square} />}
-      {["PAUSED", "STOPPED"].includes(state) ? <Command name={name} action="resume" icon={Play} /> : <Command name={name} action="pause" icon={Pause} />}
+      {["PAUSED", "STOPPED"].includes(state) ? (
+        <Command name={name} action="resume" icon={Play} />
+      ) : (
+        <Command name={name} action="pause" icon={Pause} />
+      )}
       <Command name={name} action="restart" icon={RotateCw} />
       <Action label="Edit" icon={Pencil} class="primary">
         <EditConnector existing={connector} />
@@ -97,7 +101,8 @@ function Actions({ connector }: { connector: Details }) {
 function Command({ name, action, task, icon: Icon }: { name: string; action: string; task?: number; icon?: LucideIcon }) {
   if (useSession().readOnly) return null;
   const subject = task === undefined ? "the connector" : `task ${task}`;
-  const run = () => change("POST", url("connector/action", { name, action, task })).then(() => report(`Requested to ${action} ${subject}.`), reportFailure);
+  const run = () =>
+    change("POST", url("connector/action", { name, action, task })).then(() => report(`Requested to ${action} ${subject}.`), reportFailure);
   return (
     <button type="button" class={Icon ? undefined : "small"} aria-label={`${words(action)} ${subject}`} onClick={run}>
       {Icon && <Icon />}

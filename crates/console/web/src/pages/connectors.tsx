@@ -20,7 +20,11 @@ const COLUMNS: Column<ConnectorSummary>[] = [
   { title: "State", cell: (it) => <ConnectorBadge {...it} /> },
   { title: "Type", cell: (it) => words(it.type ?? ""), class: "optional" },
   { title: "Plugin", cell: (it) => shortClass(it.class), class: "optional" },
-  { title: "Tasks running", cell: (it) => `${it.tasks.filter((task) => task.state === "RUNNING").length} of ${it.tasks.length}`, class: "number optional" },
+  {
+    title: "Tasks running",
+    cell: (it) => `${it.tasks.filter((task) => task.state === "RUNNING").length} of ${it.tasks.length}`,
+    class: "number optional",
+  },
 ];
 
 export function Connectors() {

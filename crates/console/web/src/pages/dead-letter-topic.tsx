@@ -17,7 +17,11 @@ export function DeadLetterTopic({ name }: { name: string }) {
   const topic = useApi<TopicSummary>(url("topic", { name }));
   const columns: Column<KafkaRecord>[] = [
     KEY,
-    { title: "Cause", cell: (it) => <span title={it.cause?.message ?? undefined}>{it.cause?.message ?? UNKNOWN}</span>, class: "main clipped" },
+    {
+      title: "Cause",
+      cell: (it) => <span title={it.cause?.message ?? undefined}>{it.cause?.message ?? UNKNOWN}</span>,
+      class: "main clipped",
+    },
     { title: "Original", cell: (it) => <Original record={it} />, class: "key optional" },
     { title: "Written by", cell: (it) => it.cause?.source ?? UNKNOWN, class: "key optional" },
     { title: "Deliveries", cell: (it) => it.cause?.deliveries ?? UNKNOWN, class: "number key optional" },
@@ -26,7 +30,11 @@ export function DeadLetterTopic({ name }: { name: string }) {
   const records = topic.data?.records;
   return (
     <>
-      <Header title={name} parent={["Dead letters", "/dead-letters"]} badges={records != null && <Badge>{plural(records, "record")}</Badge>}>
+      <Header
+        title={name}
+        parent={["Dead letters", "/dead-letters"]}
+        badges={records != null && <Badge>{plural(records, "record")}</Badge>}
+      >
         <a class="button" href={pathTo("topics", name)}>
           Open as a topic
         </a>
@@ -49,14 +57,18 @@ function Original({ record: { cause } }: { record: KafkaRecord }) {
 function Replay({ topic, record: { cause, partition, offset } }: { topic: string; record: KafkaRecord }) {
   if (!cause) return null;
   const replay = async () => {
-    const stored = await change<{ partition: number; offset: number }>("POST", url("dead-letters/replay", { name: topic, partition, offset }));
+    const stored = await change<{ partition: number; offset: number }>(
+      "POST",
+      url("dead-letters/replay", { name: topic, partition, offset }),
+    );
     return `Replayed as offset ${stored.offset} of ${cause.topic}-${stored.partition}.`;
   };
   return (
     <Action label="Replay" subject={`offset ${offset} of partition ${partition}`} class="small">
       <FormDialog title="Replay this record?" submit="Replay" onSubmit={replay}>
         <p>
-          A copy without the cause headers is produced to <strong>{cause.topic}</strong>. Every group that reads that topic receives it. The dead letter stays here.
+          A copy without the cause headers is produced to <strong>{cause.topic}</strong>. Every group that reads that topic receives it. The
+          dead letter stays here.
         </p>
       </FormDialog>
     </Action>

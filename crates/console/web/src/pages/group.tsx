@@ -114,7 +114,13 @@ function Body({ group, tab }: { group: Details; tab: (typeof TABS)[number] }) {
       />
       <div class="pair">
         <Chart title="Lag in records" points={group.history.map((it) => [it.time, it.records])} format={compact} absent={absent} />
-        <Chart title="Lag in time" points={group.history.map((it) => [it.time, it.seconds])} format={duration} steps={SECOND_STEPS} absent={absent} />
+        <Chart
+          title="Lag in time"
+          points={group.history.map((it) => [it.time, it.seconds])}
+          format={duration}
+          steps={SECOND_STEPS}
+          absent={absent}
+        />
       </div>
       <Tabs base={pathTo("groups", group.id)} tabs={TABS} current={tab} />
       {tab === "partitions" && <Positions positions={group.positions} />}

@@ -45,7 +45,11 @@ export function Login() {
             <Select value={mechanism} set={setMechanism} options={mechanisms.map((it) => [it, it] as const)} />
           </Field>
         )}
-        {error && <Notice tone="bad">{error instanceof ApiError && error.status === 401 ? "The user name or password is wrong." : sentence(error.message)}</Notice>}
+        {error && (
+          <Notice tone="bad">
+            {error instanceof ApiError && error.status === 401 ? "The user name or password is wrong." : sentence(error.message)}
+          </Notice>
+        )}
         <button type="submit" class="primary" aria-busy={isBusy}>
           Log in
         </button>

@@ -100,7 +100,12 @@ function Details({ cluster }: { cluster: Cluster }) {
         <Table label="Brokers" columns={BROKER_COLUMNS} rows={brokers} id={(it) => it.id} />
       </div>
       {partitions.unhealthy.length > 0 && (
-        <Table label="Unhealthy partitions" columns={PARTITION_COLUMNS} rows={partitions.unhealthy} id={(it) => `${it.topic}-${it.partition}`} />
+        <Table
+          label="Unhealthy partitions"
+          columns={PARTITION_COLUMNS}
+          rows={partitions.unhealthy}
+          id={(it) => `${it.topic}-${it.partition}`}
+        />
       )}
     </>
   );
@@ -109,7 +114,9 @@ function Details({ cluster }: { cluster: Cluster }) {
 function problemsOf({ brokers, partitions, quorumError }: Cluster): string[] {
   const problems = [
     quorumError && `No active controller responds: ${quorumError}`,
-    ...brokers.map((it) => (it.online ? it.offlineDirs > 0 && `Broker ${it.id} has an offline log directory.` : `Broker ${it.id} is offline.`)),
+    ...brokers.map((it) =>
+      it.online ? it.offlineDirs > 0 && `Broker ${it.id} has an offline log directory.` : `Broker ${it.id} is offline.`,
+    ),
     partitions.offline > 0 && `${plural(partitions.offline, "partition")} without a leader cannot be read or written.`,
     partitions.underReplicated > 0 && `Replicas are out of sync in ${plural(partitions.underReplicated, "partition")}.`,
   ];

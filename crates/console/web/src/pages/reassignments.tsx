@@ -25,7 +25,11 @@ const COLUMNS: Column<Move>[] = [
   { title: "Partition", cell: (it) => it.partition, class: "number" },
   { title: "Target replicas", cell: (it) => it.replicas.filter((id) => !it.removing.includes(id)).join(", "), class: "optional" },
   { title: "Adding", cell: (it) => (it.adding.length > 0 ? <Badge tone="info">{it.adding.join(", ")}</Badge> : UNKNOWN) },
-  { title: "Removing", cell: (it) => (it.removing.length > 0 ? <Badge tone="warn">{it.removing.join(", ")}</Badge> : UNKNOWN), class: "optional" },
+  {
+    title: "Removing",
+    cell: (it) => (it.removing.length > 0 ? <Badge tone="warn">{it.removing.join(", ")}</Badge> : UNKNOWN),
+    class: "optional",
+  },
   { title: "Actions", cell: (it) => <Cancel {...it} />, class: "buttons" },
 ];
 

@@ -101,7 +101,12 @@ function apply(scan: Scan, line: Line, { progress: before }: Scan): Scan {
     status: line.end?.reason ?? "running",
     records: line.records?.length ? [...scan.records, ...line.records].slice(-MAX_RECORDS) : scan.records,
     progress: progress
-      ? { ...progress, scanned: before.scanned + progress.scanned, bytes: before.bytes + progress.bytes, total: before.total || progress.total }
+      ? {
+          ...progress,
+          scanned: before.scanned + progress.scanned,
+          bytes: before.bytes + progress.bytes,
+          total: before.total || progress.total,
+        }
       : scan.progress,
     offline: line.offline ?? scan.offline,
     cursor: line.end?.cursor,

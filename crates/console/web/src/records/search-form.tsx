@@ -25,7 +25,8 @@ const HOUR_MS = 3_600_000;
 export function useScanRequest(): ScanRequest {
   const query = useQuery();
   const [from, at] = [query("from"), wholeNumber(query("at")) ?? 0];
-  const start = from === "offset" ? { offset: at } : from === "time" ? { time: at } : from === "oldest" || from === "live" ? from : "newest";
+  const start =
+    from === "offset" ? { offset: at } : from === "time" ? { time: at } : from === "oldest" || from === "live" ? from : "newest";
   return {
     start,
     partition: wholeNumber(query("partition")),
@@ -48,7 +49,8 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
     if (text === query("q") && at === appliedAt) restart();
     else apply({ at: from === "time" ? String(new Date(at).getTime()) : at });
   };
-  const startAt = (start: string) => apply({ from: start, at: start === "time" ? String(Date.now() - HOUR_MS) : start === "offset" ? "0" : "" });
+  const startAt = (start: string) =>
+    apply({ from: start, at: start === "time" ? String(Date.now() - HOUR_MS) : start === "offset" ? "0" : "" });
   const indexes = Array.from({ length: partitions }, (_, index) => [String(index), String(index)] as const);
   return (
     <form class="card search-form" onSubmit={submit}>
@@ -81,7 +83,11 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
       </button>
       <div class="options">
         <Checkbox label="Regular expression" checked={query("regex") !== ""} set={(on) => apply({ regex: on ? "1" : "" })} />
-        <Checkbox label="Hide open and aborted transactions" checked={query("committed") !== ""} set={(on) => apply({ committed: on ? "1" : "" })} />
+        <Checkbox
+          label="Hide open and aborted transactions"
+          checked={query("committed") !== ""}
+          set={(on) => apply({ committed: on ? "1" : "" })}
+        />
       </div>
     </form>
   );

@@ -1,0 +1,35 @@
+// Runs the suites in order. All but `secured` share one three-node cluster, which `outage` ends.
+
+import { after, afterEach, before, describe } from "node:test";
+import { brokers } from "./suites/brokers";
+import { connectors } from "./suites/connectors";
+import { deadLetters } from "./suites/dead-letters";
+import { empty } from "./suites/empty";
+import { groups } from "./suites/groups";
+import { guards } from "./suites/guards";
+import { outage } from "./suites/outage";
+import { records } from "./suites/records";
+import { secured } from "./suites/secured";
+import { speed } from "./suites/speed";
+import { topics } from "./suites/topics";
+import { checkBrowserErrors, closeBrowser, launchBrowser } from "./support/browser";
+import { options } from "./support/options";
+import { stopAll } from "./support/process";
+
+const suites = options.speed ? { speed } : { empty, topics, records, groups, connectors, deadLetters, brokers, guards, secured, outage };
+const chosen = Object.entries(suites).filter(([name]) => new RegExp(options.only ?? "").test(name));
+if (chosen.length === 0) throw new Error(`--only matches none of ${Object.keys(suites).join(", ")}`);
+
+describe("console", () => {
+  before(launchBrowser);
+  after(async () => {
+    stopAll();
+    await closeBrowser();
+  });
+  for (const [name, suite] of chosen) {
+    describe(name, () => {
+      afterEach(checkBrowserErrors);
+      suite();
+    });
+  }
+});

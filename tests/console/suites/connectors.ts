@@ -1,0 +1,59 @@
+// Managing connectors on a real Connect worker.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { act, click, dialog, expectRows, fill, inspect, page, rows, see } from "../support/browser";
+import { Cluster } from "../support/cluster";
+import { directory, file } from "../support/process";
+
+export function connectors(): void {
+  it("creates, edits, pauses and deletes a connector without revealing its password", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("lines");
+    const input = file("input.txt", "first line");
+    await page.goto(`${cluster.url}/connectors`);
+    await see("No connectors yet");
+    await act("Create connector", { Name: "import lines", Plugin: "FileStreamSourceConnector", Configuration: `file=${input}` }, "Create");
+    await see("topic", dialog().getByRole("alert"));
+    await fill({ Configuration: `file=${input}\ntopic=lines\ndatabase.password=swordfish` });
+    await dialog().getByText("Options of this plugin").click();
+    await inspect("connector-create");
+    await click("Create");
+    await expectRows("Tasks", [/Running/]);
+    assert.equal(await cluster.tool("consume --topic lines --from-beginning --max-messages 1"), "first line\n");
+    await see("[hidden]", rows("Configuration"));
+    await inspect("connector");
+    await act(
+      "Edit",
+      { Configuration: JSON.stringify({ file: input, topic: "lines", "batch.size": 7, "database.password": "[hidden]" }) },
+      "Save",
+    );
+    await see("batch.size", rows("Configuration"));
+    const stored = await (await fetch(`${cluster.connectUrl}/connectors/import lines/config`)).json();
+    assert.deepEqual([stored["batch.size"], stored["database.password"]], ["7", "swordfish"]);
+    await click("Pause the connector");
+    await expectRows("Tasks", [/Paused/]);
+    await click("Resume the connector");
+    await expectRows("Tasks", [/Running/]);
+    await act("Delete", { "Type its name to confirm": "import lines" }, "Delete connector");
+    await see("No connectors yet");
+  });
+
+  it("shows why a task failed", async () => {
+    const cluster = await Cluster.get();
+    await page.goto(`${cluster.url}/connectors`);
+    await act(
+      "Create connector",
+      { Name: "export", Plugin: "FileStreamSinkConnector", Configuration: `topics=lines\nfile=${directory}/absent/out` },
+      "Create",
+    );
+    await see("Task 0 failed");
+    await see("absent/out", page.getByRole("alert"));
+    await inspect("connector-failed");
+    await click("Restart task 0");
+    await see("Requested to restart task 0");
+    await page.goto(`${cluster.url}/connectors`);
+    await expectRows("Connectors", [/^export\s+1 task failed\s+Sink/]);
+    await inspect("connectors");
+  });
+}

@@ -1,0 +1,53 @@
+// Finding, reading and replaying dead letters.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { act, click, expectRows, fill, follow, inspect, page, see } from "../support/browser";
+import { Cluster, MARKUP } from "../support/cluster";
+import { directory } from "../support/process";
+
+export function deadLetters(): void {
+  it("finds a sink's dead letter and replays it without the cause headers", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("readings");
+    await cluster.produce("readings", [["unit:celsius", "sensor-1", "not json"]]);
+    const data = {
+      "connector.class": "FileStreamSink",
+      topics: "readings",
+      file: `${directory}/readings.txt`,
+      "value.converter": "JsonConverter",
+      "errors.tolerance": "all",
+      "errors.deadletterqueue.topic.name": "readings.dead",
+      "errors.deadletterqueue.context.headers.enable": "true",
+    };
+    assert((await page.request.post(`${cluster.url}/api/connector/config?name=archive`, { data })).ok());
+    await page.goto(`${cluster.url}/dead-letters`);
+    await expectRows("Dead-letter topics", [/^readings.dead\s+connector archive\s+1$/]);
+    await inspect("dead-letters");
+    await follow("readings.dead");
+    await expectRows("Records", [/sensor-1.*JSON.*readings-0 @ 0\s+archive/is]);
+    await act("Replay offset 0 of partition 0", {}, "Replay");
+    await see("Replayed as offset 1 of readings-0");
+    const replayed = await cluster.tool(
+      "consume --topic readings --partition 0 --offset 1 --max-messages 1 --formatter-property print.headers=true",
+    );
+    assert.equal(replayed, "unit:celsius\tnot json\n");
+  });
+
+  it("replays the original of a dead letter that has only KIP-1191's headers", async () => {
+    const cluster = await Cluster.get();
+    await Promise.all([cluster.createTopic("jobs"), cluster.createTopic("dlq.jobs")]);
+    await cluster.produce("jobs", [["", "job-1", "resize"]]);
+    const cause = { topic: "jobs", partition: 0, offset: 0, group: "workers", "delivery.count": 5, message: MARKUP };
+    const headers = Object.entries(cause).map(([name, value]) => `__dlq.errors.${name}:${value}`);
+    await cluster.produce("dlq.jobs", [[headers.join(), "NULL", "NULL"]]);
+    await page.goto(`${cluster.url}/dead-letters`);
+    await fill({ "Another topic": "dlq.jobs" });
+    await click("Open");
+    await expectRows("Records", [/<img src.*jobs-0 @ 0\s+workers\s+5/s]);
+    await inspect("dead-letter-topic");
+    await act("Replay offset 0 of partition 0", {}, "Replay");
+    await see("Replayed as offset 1 of jobs-0");
+    assert.equal(await cluster.tool("consume --topic jobs --partition 0 --offset 1 --max-messages 1"), "resize\n");
+  });
+}

@@ -1,0 +1,93 @@
+// Lag, the causes of stalls, and offset resets.
+
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import { act, click, dialog, expectRows, fill, follow, inspect, page, rows, see } from "../support/browser";
+import { Cluster, MARKUP, orders } from "../support/cluster";
+
+export function groups(): void {
+  it("shows the lag of a group without members in records and time", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("invoices");
+    await cluster.tool(`verifiable-producer --topic invoices --max-messages 30 --message-create-time ${Date.now() - 3 * 3_600_000}`);
+    await cluster.tool("consume --topic invoices --group billing --from-beginning --max-messages 10");
+    await page.goto(`${cluster.url}/groups`);
+    await expectRows("Groups", [/^billing\s+No members\s+Classic\s+invoices\s+0\s+20/]);
+    await follow("billing");
+    await see("Stalled: no members");
+    await expectRows("Partitions", [/10\s+30\s+20\s+3 h/]);
+    await see("3 h", page.getByRole("region", { name: "Lag in time" }));
+    await inspect("group");
+    await page.goto(`${cluster.url}/topics/invoices/groups`);
+    await expectRows("Groups", [/^billing/]);
+  });
+
+  it("resets offsets only after a preview", async () => {
+    const cluster = await Cluster.get();
+    await page.goto(`${cluster.url}/groups/billing`);
+    await act("Reset offsets", { "Reset to": "A specific offset", Offset: "99" }, "Preview");
+    await expectRows("Preview", [/10\s+30\s+Skips 20/]);
+    await see("Offsets outside the log");
+    await fill({ "Reset to": "Current offset plus or minus", Records: "-4" });
+    await click("Preview");
+    await expectRows("Preview", [/10\s+6\s+Rereads 4\s+24/]);
+    await inspect("group-reset");
+    await cluster.expectOutput("consumer-groups --describe --group billing", /invoices\s+0\s+10\s/);
+    await click("Reset offsets");
+    await cluster.expectOutput("consumer-groups --describe --group billing", /invoices\s+0\s+6\s/);
+  });
+
+  it("names a rebalance, keeps markup in IDs as text, and refuses a reset", async () => {
+    const cluster = await Cluster.get();
+    const id = `${MARKUP}/../?#%`;
+    const consume = "consume --topic invoices --from-beginning --command-property session.timeout.ms=300000 --command-property";
+    const first = cluster.background(consume, `client.id=${MARKUP}`, "--group", id);
+    await first.printed(/^(29)$/m);
+    await page.goto(`${cluster.url}/groups`);
+    await see(id, rows("Groups"));
+    await inspect("groups");
+    await follow(id);
+    await follow("Members");
+    await see(MARKUP, rows("Members"));
+    await act("Reset offsets", {}, "Preview");
+    await expectRows("Preview", 1);
+    assert(await dialog().getByRole("button", { name: "Reset offsets" }).isDisabled());
+    await click("Cancel");
+    first.child.kill("SIGSTOP");
+    const second = cluster.background(consume, "client.id=second", "--group", id);
+    await see("Stalled: rebalancing");
+    await inspect("group-rebalancing");
+    first.kill();
+    second.kill();
+  });
+
+  it("names the open transaction that blocks a group", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("ledger");
+    await cluster.produce("ledger", orders(2));
+    const flags = "--transactional-id ledger-writer --transaction-duration-ms 600000 --command-property transaction.timeout.ms=600000";
+    const producer = cluster.background(`producer-perf --topic ledger --num-records 9000 --throughput 5 --record-size 10 ${flags}`);
+    const consumer = cluster.background(
+      "consume --topic ledger --group audit --from-beginning --isolation-level read_committed --command-property group.protocol=consumer --command-property auto.commit.interval.ms=100",
+    );
+    await consumer.printed(/("id":1,)/);
+    await page.goto(`${cluster.url}/groups/audit`);
+    await see("transactional ID ledger-writer is open in ledger-0 from offset 2");
+    await inspect("group-transaction");
+    await page.goto(`${cluster.url}/topics/ledger?committed=1`);
+    await see("Reached the end");
+    await expectRows("Records", 2);
+    producer.kill();
+    consumer.kill();
+  });
+
+  it("opens and deletes a group whose name is not a valid path segment", async () => {
+    const cluster = await Cluster.get();
+    await cluster.tool("consume --topic invoices --group .. --from-beginning --max-messages 1");
+    await page.goto(`${cluster.url}/groups`);
+    await follow("..");
+    await act("Delete group", { "Type its name to confirm": ".." }, "Delete group");
+    await see("Deleted group ..");
+    assert.doesNotMatch(await cluster.tool("consumer-groups --list"), /^\.\.$/m);
+  });
+}

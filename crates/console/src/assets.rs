@@ -37,7 +37,7 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, method: Method, uri: Uri,
     let mut hasher = DefaultHasher::new();
     hasher.write(&content);
     let tag = format!("\"{:x}\"", hasher.finish());
-    let head = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache"), (header::ETAG, &tag)];
+    let head = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "no-cache"), (header::ETAG, tag.as_str())];
     let is_cached = headers.get(header::IF_NONE_MATCH).is_some_and(|cached| *cached == tag);
     Ok(if is_cached { (StatusCode::NOT_MODIFIED, head).into_response() } else { (head, content).into_response() })
 }

@@ -105,7 +105,7 @@ fn mechanisms(options: &Options) -> Result<Vec<Mechanism>, StartError> {
         return Ok(Vec::new());
     }
     let names = options.get("sasl.mechanism").unwrap_or(PASSWORD_MECHANISMS);
-    let parsed = names.split(',').filter_map(|name| name.trim().to_ascii_uppercase().parse().ok());
+    let parsed = names.split(',').filter_map(|name| name.trim().to_ascii_uppercase().parse::<Mechanism>().ok());
     let usable: Vec<Mechanism> = parsed.filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer)).collect();
     if usable.is_empty() {
         return Err(invalid("sasl.mechanism", format_args!("the console's login needs one of {PASSWORD_MECHANISMS}, not `{names}`")));

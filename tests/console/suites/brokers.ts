@@ -46,6 +46,6 @@ export function brokers(): void {
     await cluster.expectOutput("topics --describe --topic moving", /Leader: 2\s/);
     await page.goto(`${cluster.url}/brokers/2/configuration?q=log.cleaner.backoff`);
     await act("Edit log.cleaner.backoff.ms", { Value: "20000" }, "Save");
-    await expectRows("Options", [/20000 20 s\s+Override/]);
+    await expectRows("Options", [/20000 \(20 s\)\s+Override/]);
   });
 }

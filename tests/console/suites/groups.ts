@@ -11,7 +11,7 @@ export function groups(): void {
     await cluster.createTopic("invoices");
     await cluster.tool(`verifiable-producer --topic invoices --max-messages 30 --message-create-time ${Date.now() - 3 * 3_600_000}`);
     await cluster.tool("consume --topic invoices --group billing --from-beginning --max-messages 10");
-    await page.goto(`${cluster.url}/groups`);
+    await page.goto(`${cluster.url}/groups?q=bill`);
     await expectRows("Groups", [/^billing\s+No members\s+Classic\s+invoices\s+0\s+20/]);
     await follow("billing");
     await see("Stalled: no members");

@@ -92,7 +92,7 @@ export function guards(): void {
     const { url } = await Cluster.get();
     for (const [path, body, status, reason] of [
       ["topic/records?name=guarded", "{", 400, /JSON/],
-      ["topic/records?name=guarded", "[".repeat(10_000), 422, /JSON/],
+      ["topic/records?name=guarded", "[".repeat(10_000), 400, /JSON/],
       ["topic/records?name=guarded", '{"partition":7}', 400, /no partition 7/],
       ["topic/records?name=absent", "{}", 404, /UNKNOWN_TOPIC/],
       ["topic/create?name=a/b", "{}", 400, /INVALID_TOPIC/],

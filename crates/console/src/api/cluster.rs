@@ -27,7 +27,6 @@ pub(super) async fn overview(User(session): User) -> Reply {
     Ok(Json(json!({
         "brokers": brokers?,
         "controller": quorum.as_ref().ok().map(|quorum| quorum.leader),
-        "voters": quorum.as_ref().ok().map(|quorum| quorum.voters.len()),
         "quorumError": quorum.err().filter(milena_client::Error::is_retriable).map(|error| error.to_string()),
         "topics": topics().count(),
         "partitions": survey.partitions,

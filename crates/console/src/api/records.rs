@@ -93,7 +93,7 @@ pub(super) async fn download(
     let bytes = bytes.ok_or_else(|| Failure::not_found(format_args!("the record's {part} is null")))?;
     // The consumer has validated the topic name, so it needs no quoting.
     let disposition = format!("attachment; filename=\"{}-{}-{part}.bin\"", record.topic_partition(), record.offset());
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, &disposition)], bytes).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, disposition.as_str())], bytes).into_response())
 }
 
 pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {

@@ -63,7 +63,7 @@ pub(crate) async fn first_timestamps(
 ) -> BTreeMap<TopicPartition, Option<i64>> {
     let mut times = BTreeMap::new();
     if let Ok(mut consumer) = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT) {
-        let note = |partition, record: Option<ConsumerRecord>| drop(times.insert(partition, record.map(|record| record.timestamp())));
+        let note = |partition, record: Option<ConsumerRecord>| _ = times.insert(partition, record.map(|record| record.timestamp()));
         // Reading needs a permission that the user may lack.
         let _ = tokio::time::timeout(timeout, read_first(&mut consumer, ranges, note)).await;
     }
@@ -72,7 +72,7 @@ pub(crate) async fn first_timestamps(
 
 /// Sends one record, and returns its partition and offset.
 pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -> Reply {
-    let config = ProducerConfig::from(client.clone()).linger(Duration::ZERO).max_block(READ_TIMEOUT).delivery_timeout(DELIVERY_TIMEOUT);
+    let config = ProducerConfig::from(client.clone().request_timeout(DELIVERY_TIMEOUT / 2)).linger(Duration::ZERO).max_block(READ_TIMEOUT).delivery_timeout(DELIVERY_TIMEOUT);
     let producer = Producer::new(config.set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
     let stored = producer.send(record).await?.await?;
     Ok(json!({ "partition": stored.partition, "offset": stored.offset }).into())

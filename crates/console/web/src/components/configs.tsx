@@ -73,7 +73,7 @@ function Value({ option: { name, value, sensitive } }: { option: Option }) {
   const readable = !isReadable ? "" : name.endsWith(".ms") ? duration(number / 1000) : name.endsWith(".bytes") ? bytes(number) : "";
   return (
     <>
-      <code class="wrap">{value}</code> <span class="muted nowrap">{readable}</span>
+      <code class="wrap">{value}</code> {readable && <span class="muted nowrap">({readable})</span>}
     </>
   );
 }

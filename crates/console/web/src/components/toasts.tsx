@@ -26,7 +26,7 @@ export function Toasts() {
   const [toasts, setToasts] = useState<Toast[]>([]);
   useEffect(() => {
     show = (toast) => {
-      setToasts((shown) => [...shown.slice(-2), toast]);
+      setToasts((shown) => [...shown.filter((it) => it.failed).slice(-2), toast]);
       setTimeout(() => setToasts((shown) => shown.filter((it) => it !== toast)), toast.failed ? 12_000 : 6000);
     };
   }, []);

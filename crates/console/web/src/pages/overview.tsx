@@ -16,7 +16,6 @@ import type { BrokerList, BrokerSummary, Placement } from "../types";
 
 interface Cluster extends BrokerList {
   controller: number | null;
-  voters: number | null;
   quorumError: string | null;
   topics: number;
   throughput: { time: number; records: number | null; bytes: number | null }[];

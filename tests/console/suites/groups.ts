@@ -33,6 +33,7 @@ export function groups(): void {
     await expectRows("Preview", [/10\s+6\s+Rereads 4\s+24/]);
     await inspect("group-reset");
     await cluster.expectOutput("consumer-groups --describe --group billing", /invoices\s+0\s+10\s/);
+    await fill({ "Replace the current offsets with these": true });
     await click("Reset offsets");
     await cluster.expectOutput("consumer-groups --describe --group billing", /invoices\s+0\s+6\s/);
   });

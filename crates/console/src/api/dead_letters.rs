@@ -53,8 +53,9 @@ pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Que
     let mut letter = address.read(&app, &session).await?;
     let topic = cause(&letter, "topic").ok_or_else(|| Failure::invalid("the record has no header that names its source topic"))?;
     let partitions = user_topic(&session, &topic).await?.partitions;
-    let partition =
-        cause(&letter, "partition").and_then(|text| text.parse::<i32>().ok()).filter(|index| partitions.iter().any(|it| it.index == *index));
+    let partition = cause(&letter, "partition")
+        .and_then(|text| text.parse::<i32>().ok())
+        .filter(|index| partitions.iter().any(|it| it.index == *index));
     // Unless a share group is configured to copy records, its dead letters have only the cause headers.
     if letter.key().is_none() && letter.value().is_none() {
         let origin = partition.zip(cause(&letter, "offset").and_then(|text| text.parse().ok()));

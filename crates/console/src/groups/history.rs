@@ -60,9 +60,10 @@ impl LagHistories {
     /// Adds a point if the group is watched, and sets how long each of its partitions has been stuck.
     pub(super) fn record(&mut self, now_ms: i64, group: &mut Group) {
         let Some(history) = self.0.get_mut(&group.id) else { return };
-        if history.is_due(now_ms) {
-            push_point(&mut history.points, LagPoint { time: now_ms, records: group.lag(), seconds: group.lag_seconds() });
-        }
+        // A recent point is updated instead, so that the chart ends with the value that the table shows.
+        let recent = if history.is_due(now_ms) { None } else { history.points.pop_back() };
+        let time = recent.map_or(now_ms, |recent| recent.time);
+        push_point(&mut history.points, LagPoint { time, records: group.lag(), seconds: group.lag_seconds() });
         let earlier = std::mem::take(&mut history.waiting);
         for (partition, position) in group.partitions.iter_mut().filter(|(_, position)| position.is_behind()) {
             let since = earlier.get(partition).filter(|(offset, _)| *offset == position.committed).map_or(now_ms, |(_, since)| *since);

@@ -62,7 +62,7 @@ pub(crate) async fn open_transactions(admin: &Admin, group: &Group) -> Vec<Cause
         let owner = listed.first().map_or_else(|| format!("producer {producer}"), |it| format!("transactional ID {}", it.id));
         let detail = format!(
             "A transaction of {owner} is open in {partition} from offset {start}. Consumers with isolation.level=read_committed wait \
-             there until it ends; `milena transactions` can end it."
+             there until it commits, aborts or times out."
         );
         causes.push(Cause { title: "Open transaction", detail });
     }

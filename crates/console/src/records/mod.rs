@@ -72,7 +72,10 @@ pub(crate) async fn first_timestamps(
 
 /// Sends one record, and returns its partition and offset.
 pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -> Reply {
-    let config = ProducerConfig::from(client.clone().request_timeout(DELIVERY_TIMEOUT / 2)).linger(Duration::ZERO).max_block(READ_TIMEOUT).delivery_timeout(DELIVERY_TIMEOUT);
+    let config = ProducerConfig::from(client.clone().request_timeout(DELIVERY_TIMEOUT / 2))
+        .linger(Duration::ZERO)
+        .max_block(READ_TIMEOUT)
+        .delivery_timeout(DELIVERY_TIMEOUT);
     let producer = Producer::new(config.set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
     let stored = producer.send(record).await?.await?;
     Ok(json!({ "partition": stored.partition, "offset": stored.offset }).into())

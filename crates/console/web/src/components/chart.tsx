@@ -19,16 +19,7 @@ interface Props {
 }
 
 export const BYTE_STEPS = Array.from({ length: 50 }, (_, power) => 2 ** power);
-export const SECOND_STEPS = [
-  1,
-  2,
-  5,
-  10,
-  30,
-  ...[1, 2, 5, 10, 30].map((it) => it * 60),
-  ...[1, 2, 6, 12].map((it) => it * 3600),
-  ...BYTE_STEPS.map((it) => it * 86_400),
-];
+export const SECOND_STEPS = [1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600, 43_200, ...BYTE_STEPS.map((it) => it * 86_400)];
 const WHOLE_STEPS = Array.from({ length: 18 }, (_, power) => [1, 2, 5].map((it) => it * 10 ** power)).flat();
 
 export function Chart({ title, points, format, steps = WHOLE_STEPS, absent = "Collecting samples…" }: Props) {
@@ -79,11 +70,11 @@ function options(element: HTMLElement, format: Props["format"], steps: number[],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false } },
     scales: {
-      x: { range: (_, first, last) => (last == null ? [null, null] : [Math.min(first, last - MIN_SPAN_S), last]) },
+      x: { range: ({ data: [times] }) => timeRange(times[0], times[times.length - 1]) },
       y: { range: (_, __, highest) => [0, Math.max((highest ?? 0) * 1.15, 4)] },
     },
     axes: [
-      { ...axis, size: 26, space: 90, grid: { show: false }, values: (_, times) => times.map(clock) },
+      { ...axis, size: 26, space: 70, incrs: SECOND_STEPS, grid: { show: false }, values: (_, times) => times.map(clock) },
       {
         ...axis,
         size: 76,
@@ -99,6 +90,10 @@ function options(element: HTMLElement, format: Props["format"], steps: number[],
     ],
     hooks: { setCursor: [(chart) => hover(chart.cursor.idx ?? null)] },
   };
+}
+
+function timeRange(first: number | undefined, last: number | undefined): uPlot.Range.MinMax {
+  return first === undefined || last === undefined ? [null, null] : [Math.min(first, last - MIN_SPAN_S), last];
 }
 
 function clock(seconds: number): string {

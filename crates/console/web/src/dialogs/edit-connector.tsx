@@ -56,15 +56,18 @@ export function EditConnector({ existing }: { existing?: { name: string; config:
         <details>
           <summary>Options of this plugin</summary>
           <dl class="definitions">
-            {definitions.data.map((it) => (
-              <div key={it.name}>
-                <dt>
-                  <code>{it.name}</code>{" "}
-                  <span class="muted">{it.required ? "required" : it.default_value && `default ${it.default_value}`}</span>
-                </dt>
-                <dd>{it.documentation}</dd>
-              </div>
-            ))}
+            {definitions.data
+              .filter((it) => !["name", "connector.class"].includes(it.name))
+              .sort((a, b) => Number(b.required) - Number(a.required))
+              .map((it) => (
+                <div key={it.name}>
+                  <dt>
+                    <code>{it.name}</code>{" "}
+                    <span class="muted">{it.required ? "required" : it.default_value && `default ${it.default_value}`}</span>
+                  </dt>
+                  <dd>{it.documentation}</dd>
+                </div>
+              ))}
           </dl>
         </details>
       )}

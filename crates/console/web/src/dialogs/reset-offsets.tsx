@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { change, request, url } from "../api";
 import { Badge } from "../components/badge";
 import { FormDialog } from "../components/dialog";
-import { Field, Input, optionalNumber, Select } from "../components/fields";
+import { Checkbox, Field, Input, optionalNumber, Select } from "../components/fields";
 import { Notice } from "../components/states";
 import { type Column, Table } from "../components/table";
 import { count, localInput, plural } from "../format";
@@ -41,6 +41,7 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
   const [time, setTime] = useState(() => localInput(Date.now() - 3_600_000));
   const [amount, setAmount] = useState("0");
   const [preview, setPreview] = useState<{ plan: string; rows: Row[] }>();
+  const [isConfirmed, setConfirmed] = useState(false);
   const value = target === "time" ? new Date(time).getTime() : Number(amount);
   const plan = {
     topic: topic || null,
@@ -49,7 +50,10 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
   };
   const planText = JSON.stringify(plan);
   const rows = preview?.plan === planText ? preview.rows : undefined;
-  useEffect(() => setPreview(undefined), [planText]);
+  useEffect(() => {
+    setPreview(undefined);
+    setConfirmed(false);
+  }, [planText]);
   const hasMembers = group.memberCount === null ? group.state !== "Empty" : group.memberCount > 0;
   const submit = async () => {
     if (!rows) return void setPreview({ plan: planText, rows: await request("POST", url("group/preview", { name: group.id }), plan) });
@@ -62,7 +66,7 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
       class="wide"
       submit={rows ? "Reset offsets" : "Preview"}
       danger={!!rows}
-      disabled={rows && hasMembers}
+      disabled={rows && (hasMembers || !isConfirmed)}
       onSubmit={submit}
     >
       {hasMembers && <Notice tone="warn">The group has members. Stop its consumers before resetting its offsets.</Notice>}
@@ -91,6 +95,7 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
       </div>
       {rows && <Table label="Preview" columns={COLUMNS} rows={rows} id={(it) => `${it.topic}-${it.partition}`} />}
       {rows?.some((it) => it.clamped) && <Notice tone="info">Offsets outside the log were moved to its start or end.</Notice>}
+      {rows && !hasMembers && <Checkbox label="Replace the current offsets with these" checked={isConfirmed} set={setConfirmed} />}
     </FormDialog>
   );
 }

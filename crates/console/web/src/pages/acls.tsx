@@ -16,8 +16,15 @@ type Acl = Record<"principal" | "host" | "permission" | "resourceType" | "patter
 
 const COLUMNS: Column<Acl>[] = [
   { title: "Principal", cell: (it) => <strong>{it.principal}</strong>, class: "third" },
-  { title: "Permission", cell: (it) => <Badge tone={it.permission === "ALLOW" ? "good" : "bad"}>{words(it.permission)}</Badge> },
-  { title: "Operation", cell: (it) => words(it.operations) },
+  {
+    title: "Access",
+    class: "third",
+    cell: (it) => (
+      <>
+        <Badge tone={it.permission === "ALLOW" ? "good" : "bad"}>{words(it.permission)}</Badge> {words(it.operations)}
+      </>
+    ),
+  },
   {
     title: "Resource",
     class: "main",

@@ -52,9 +52,14 @@ pub(crate) async fn every_change(State(app): State<Arc<App>>, User(session): Use
     }
     // The query names the resource. The body may hold records and secrets, and is not logged.
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let response = next.run(request).await;
-    tracing::info!(user = ?session.user.as_deref().unwrap_or("anonymous"), %method, %uri, status = response.status().as_u16(), "console_change");
-    response
+    // In a task of its own, the change ends and is logged even if the browser disconnects.
+    let change = tokio::spawn(async move {
+        let response = next.run(request).await;
+        let (user, status) = (session.user.as_deref().unwrap_or("anonymous"), response.status().as_u16());
+        tracing::info!(?user, %method, %uri, status, "console_change");
+        response
+    });
+    change.await.unwrap_or_else(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error).into_response())
 }
 
 /// Stops DNS rebinding, in which another site points its own name at this server. That needs a name, so any IP address is accepted.

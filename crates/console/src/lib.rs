@@ -59,6 +59,8 @@ struct App {
     sessions: Sessions,
     /// One permit for each request that reads records.
     readers: Arc<Semaphore>,
+    /// A live tail needs one of these as well.
+    tails: Arc<Semaphore>,
 }
 
 impl Console {
@@ -99,9 +101,11 @@ impl Console {
         let socket =
             tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
         let (tls, sessions) = (settings.tls.clone(), Sessions::new(&settings, address.port())?);
-        let readers = Arc::new(Semaphore::new(records::MAX_READERS));
-        let app = Arc::new(App { settings, bootstrap_servers: bootstrap_servers.to_owned(), sessions, readers });
-        Ok(listener::accept(socket, tls, api::routes(app)))
+        let (readers, tails) = (Arc::new(Semaphore::new(records::MAX_READERS)), Arc::new(Semaphore::new(records::MAX_TAILS)));
+        let app = Arc::new(App { settings, bootstrap_servers: bootstrap_servers.to_owned(), sessions, readers, tails });
+        Ok(async move {
+            tokio::join!(listener::accept(socket, tls, api::routes(app.clone())), app.sessions.expire_periodically());
+        })
     }
 }
 

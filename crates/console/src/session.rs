@@ -11,7 +11,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use milena_client::ClientConfig;
 use milena_client::admin::{Admin, TopicDescription};
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::failure::{Failure, Result, only};
@@ -20,13 +20,14 @@ use crate::monitor::Monitor;
 use crate::settings::Settings;
 use crate::{App, lock};
 
-/// A further login ends the session that was used least recently.
+/// A further login ends the least recently used session of the user who has the most.
 const MAX_SESSIONS: usize = 32;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// With `FAILED_LOGIN_DELAY`, this limits the rate at which passwords can be guessed.
 const MAX_CONCURRENT_LOGINS: usize = 4;
 const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One user's clients and cached data.
@@ -38,6 +39,8 @@ pub(crate) struct Session {
     pub(crate) probe: Admin,
     pub(crate) monitor: Monitor,
     pub(crate) lag: Mutex<LagHistories>,
+    /// Sends nothing. Its receivers learn when the session is dropped.
+    pub(crate) alive: watch::Sender<()>,
 }
 
 /// Extracts the session of a request, or fails with status 401.
@@ -67,6 +70,7 @@ impl Session {
             probe: Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?,
             monitor: Monitor::new(Admin::new(client.clone())?),
             lag: Mutex::default(),
+            alive: watch::Sender::new(()),
             client,
         }))
     }
@@ -100,8 +104,8 @@ impl Sessions {
         if let Some(session) = &self.anonymous {
             return Some(session.clone());
         }
+        self.expire(now);
         let mut logins = lock(&self.logins);
-        logins.retain(|login| now - login.used < IDLE_TIMEOUT && now - login.began < LIFETIME);
         let index = self.position(&logins, headers)?;
         let login = Login { used: now, ..logins.remove(index) };
         let session = login.session.clone();
@@ -136,12 +140,29 @@ impl Sessions {
         }
     }
 
+    /// Removes expired sessions, and with them their passwords and connections, even if no request arrives. Never returns.
+    pub(crate) async fn expire_periodically(&self) {
+        if self.anonymous.is_some() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            self.expire(Instant::now());
+        }
+    }
+
+    fn expire(&self, now: Instant) {
+        lock(&self.logins).retain(|login| now - login.used < IDLE_TIMEOUT && now - login.began < LIFETIME);
+    }
+
     fn add(&self, session: Arc<Session>, now: Instant) -> Result<String> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
         let (token, mut logins) = (BASE64_URL_SAFE_NO_PAD.encode(random), lock(&self.logins));
         if logins.len() == MAX_SESSIONS {
-            logins.remove(0);
+            let count = |of: &Login| logins.iter().filter(|login| login.session.user == of.session.user).count();
+            let index = (0..MAX_SESSIONS).min_by_key(|index| std::cmp::Reverse(count(&logins[*index]))).unwrap_or(0);
+            logins.remove(index);
         }
         logins.push(Login { token: token.clone(), began: now, used: now, session });
         Ok(token)
@@ -167,15 +188,15 @@ mod tests {
         Sessions::new(&settings, 80).unwrap()
     }
 
-    fn log_in(sessions: &Sessions, now: Instant) -> HeaderMap {
-        let token = sessions.add(Session::new(None, ClientConfig::new("localhost:0")).unwrap(), now).unwrap();
+    fn log_in(sessions: &Sessions, user: &str, now: Instant) -> HeaderMap {
+        let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0")).unwrap(), now).unwrap();
         HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").try_into().unwrap())])
     }
 
     #[test]
     fn a_session_ends_when_idle_or_old() {
         let (sessions, start) = (sessions(), Instant::now());
-        let (idle, busy) = (log_in(&sessions, start), log_in(&sessions, start));
+        let (idle, busy) = (log_in(&sessions, "a", start), log_in(&sessions, "a", start));
         assert!(sessions.find(&HeaderMap::new(), start).is_none());
         for half_hours in 1..24 {
             assert!(sessions.find(&busy, start + IDLE_TIMEOUT / 2 * half_hours).is_some());
@@ -185,11 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_session_makes_room() {
+    fn many_logins_of_one_user_end_only_its_least_recently_used_session() {
         let (sessions, now) = (sessions(), Instant::now());
-        let cookies: Vec<_> = (0..MAX_SESSIONS).map(|_| log_in(&sessions, now)).collect();
+        let other = log_in(&sessions, "other", now);
+        let cookies: Vec<_> = (1..MAX_SESSIONS).map(|_| log_in(&sessions, "script", now)).collect();
         assert!(sessions.find(&cookies[0], now).is_some());
-        log_in(&sessions, now);
+        log_in(&sessions, "script", now);
+        assert!(sessions.find(&other, now).is_some());
         assert!(sessions.find(&cookies[0], now).is_some());
         assert!(sessions.find(&cookies[1], now).is_none());
     }

@@ -7,7 +7,7 @@ import { act, click, dialog, expectRows, fill, inspect, page, rows, see } from "
 import { Cluster, MARKUP, orders } from "../support/cluster";
 import { eventually } from "../support/process";
 
-const MAX_READERS = 8;
+const MAX_TAILS = 6;
 
 export function records(): void {
   it("pages through all partitions without gaps or repeats", async () => {
@@ -138,10 +138,15 @@ export function records(): void {
     assert(new Set(lines.match(/"scanned":\d+/g)).size > 3, lines);
     assert.equal((await scan({ start: "oldest", limit: 501 })).status, 400);
     const tails = new AbortController();
-    const open = await Promise.all(Array.from({ length: MAX_READERS }, () => scan({ start: "live", limit: 1 }, tails.signal)));
-    assert.equal((await scan({ start: "oldest", limit: 1 })).status, 429);
+    const open = await Promise.all(Array.from({ length: MAX_TAILS }, () => scan({ start: "live", limit: 1 }, tails.signal)));
+    assert.equal((await scan({ start: "live", limit: 1 })).status, 429);
+    assert.match(await (await scan({ start: "oldest", limit: 1 })).text(), /"reason":"full"/);
     assert(open.every((response) => response.ok));
     tails.abort();
-    await eventually(async () => assert.match(await (await scan({ start: "oldest", limit: 1 })).text(), /"reason":"full"/));
+    await eventually(async () => {
+      const tail = await scan({ start: "live", limit: 1 });
+      await tail.body?.cancel();
+      assert(tail.ok);
+    });
   });
 }

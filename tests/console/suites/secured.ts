@@ -94,7 +94,19 @@ export function secured(): void {
     await expectRows("ACLs", [/Read/]);
     assert((await page.request.get(`${url}/api/connectors`)).ok());
     await server.printed(/(console_change user="admin" method=DELETE uri=\/api\/acls)/);
+    const other = await page.context().newPage();
+    await other.goto(`${url}/assets/licenses.txt`);
+    const tail = await other.evaluateHandle(() =>
+      fetch("/api/topic/scan?name=salaries", {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: '{"start":"live","limit":1}',
+      }),
+    );
+    await page.bringToFront();
     await click("Log out");
+    assert.match(await tail.evaluate((response) => response.text()), /the session has ended/);
+    await other.close();
     await see("Log in to Milena");
     assert.equal((await page.request.get(`${url}/api/acls`, { headers: { cookie: `${cookie.name}=${cookie.value}` } })).status(), 401);
   });

@@ -14,7 +14,7 @@ const MAX_MEMORY_MIB = 50;
 export function speed(): void {
   it("the list of 10,000 topics loads in at most twice the time of 1,000, within 50 MiB", async (test) => {
     const server = new Milena("server", "--override", "listeners=PLAINTEXT://127.0.0.1:0", "--override", "log.dirs=speed");
-    const flags = ["--bootstrap-server", await server.printed(/(127\.0\.0\.1:[1-9]\d*)\D/)];
+    const flags = ["--bootstrap-server", await server.printed(/listener=PLAINTEXT address=(\S+)\n/)];
     const creator = await startConsole([...flags, "--log-level", "warn"]);
     const medians: number[] = [];
     let created = 0;

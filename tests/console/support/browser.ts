@@ -17,7 +17,13 @@ export async function launchBrowser(): Promise<void> {
   const args = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--no-proxy-server"];
   browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args });
   // The secured suite serves HTTPS with a certificate of its own.
-  page = await browser.newPage({ viewport: WIDE, timezoneId: "Asia/Kolkata", reducedMotion: "reduce", ignoreHTTPSErrors: true });
+  const context = await browser.newContext({
+    viewport: WIDE,
+    timezoneId: "Asia/Kolkata",
+    reducedMotion: "reduce",
+    ignoreHTTPSErrors: true,
+  });
+  page = await context.newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   page.on("pageerror", (error) => errors.push(String(error)));
   page.on("console", (message) => /Content Security Policy|Trusted/.test(message.text()) && errors.push(message.text()));

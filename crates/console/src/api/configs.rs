@@ -24,10 +24,15 @@ enum Kind {
     Group,
 }
 
+/// In the query, so that the audit log names it.
+#[derive(Deserialize)]
+pub(super) struct Target {
+    option: String,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Change {
-    option: String,
     /// `None` removes the override.
     value: Option<String>,
 }
@@ -40,10 +45,15 @@ pub(super) async fn describe(User(session): User, Query(resource): Query<Resourc
     Ok(Json(rows.collect()))
 }
 
-pub(super) async fn alter(User(session): User, Query(resource): Query<Resource>, Json(change): Json<Change>) -> Reply {
+pub(super) async fn alter(
+    User(session): User,
+    Query(resource): Query<Resource>,
+    Query(target): Query<Target>,
+    Json(change): Json<Change>,
+) -> Reply {
     let change = match change.value {
-        Some(value) => ConfigChange::set(change.option, value),
-        None => ConfigChange::delete(change.option),
+        Some(value) => ConfigChange::set(target.option, value),
+        None => ConfigChange::delete(target.option),
     };
     session.admin.alter_configs(&resource.into(), &[change]).await?;
     done()

@@ -21,12 +21,13 @@ use crate::session::{Session, User};
 const HIDDEN: &str = "[hidden]";
 
 static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?i-u)passw|secret|token$|credential|jaas\.config|user\.info|(private|access|api|keystore|account)[._-]?key")
+    Regex::new(r"(?i-u)passw|passphrase|\bpass\b|secret|authorization|token$|credential|jaas\.config|user\.info|(private|access|api|keystore|account|customer)[._-]?key")
         .expect("the pattern is valid")
 });
-/// A URL or connection string with a password.
-static SECRET_VALUE: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"://[^/@]*:[^/]*@|(?i-u:password|pwd) *=").expect("the pattern is valid"));
+/// A URL, connection string or HTTP header with a credential, or a PEM key.
+static SECRET_VALUE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"://[^/@]*:.*@|PRIVATE KEY|(?i-u:(password|pwd) *=|bearer |authorization *:)").expect("the pattern is valid")
+});
 
 type Config = BTreeMap<String, String>;
 
@@ -59,9 +60,19 @@ pub(super) async fn describe(State(app): State<Arc<App>>, User(session): User, Q
         Err(failure) if failure.status == StatusCode::NOT_FOUND => Value::Null,
         status => status?,
     };
-    let options = info["config"].as_object().into_iter().flatten();
-    let config: Map<_, _> =
-        options.map(|(name, value)| (name.clone(), if is_secret(name, value) { HIDDEN.into() } else { value.clone() })).collect();
+    let class = info["config"]["connector.class"].as_str().unwrap_or_default();
+    let definitions = match connect.call(Method::GET, &["connector-plugins", class, "config"], None, None).await {
+        // The plugin may be missing, or the worker older than this route.
+        Err(failure) if failure.status.is_client_error() => Value::Null,
+        definitions => definitions?,
+    };
+    let is_password = |name: &str| definitions.as_array().into_iter().flatten().any(|it| it["name"] == name && it["type"] == "PASSWORD");
+    let mut config = info["config"].as_object().cloned().unwrap_or_default();
+    for (name, value) in &mut config {
+        if is_password(name) || is_secret(name, value) {
+            *value = HIDDEN.into();
+        }
+    }
     Ok(Json(merged(summary(&name, &info, &status), json!({ "config": config }))))
 }
 
@@ -180,6 +191,9 @@ mod tests {
             ("connection.url", "postgres://me:x@db/shop", true),
             ("connection.url", "jdbc:mysql://db/shop?user=me&Password=x", true),
             ("connection.url", "postgres://me@db:5432/shop", false),
+            ("connection.url", "postgres://me:a/b@db", true),
+            ("http.headers", "Authorization: Basic x", true),
+            ("db.pass", "x", true),
             ("key.converter", "StringConverter", false),
         ] {
             assert_eq!(is_secret(name, &value.into()), expected, "{name}={value}");

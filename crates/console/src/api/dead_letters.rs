@@ -50,7 +50,8 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
 
 /// Produces the record to the topic and partition that its cause headers name, without those headers.
 pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
-    let mut letter = address.read(&app, &session).await?;
+    let _permit = records::reader_permit(&app).await?;
+    let mut letter = address.read(&session).await?;
     let topic = cause(&letter, "topic").ok_or_else(|| Failure::invalid("the record has no header that names its source topic"))?;
     let partitions = user_topic(&session, &topic).await?.partitions;
     let partition = cause(&letter, "partition")
@@ -61,7 +62,6 @@ pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Que
         let origin = partition.zip(cause(&letter, "offset").and_then(|text| text.parse().ok()));
         let (partition, offset) =
             origin.ok_or_else(|| Failure::invalid("the record has neither content nor the offset of its original"))?;
-        let _permit = records::reader_permit(&app).await?;
         letter = records::read_one(&session.client, TopicPartition::new(&topic, partition), offset).await?;
     }
     let mut record = letter.key().into_iter().fold(ProducerRecord::new(&topic), ProducerRecord::key);

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
@@ -21,6 +22,9 @@ use crate::records::scan::{Request, Scan};
 use crate::records::view::{DETAIL, record_json};
 use crate::session::{Session, User};
 use crate::{App, records};
+
+const DOWNLOAD_CHUNK_BYTES: usize = 64 << 10;
+const DOWNLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The topic, partition and offset of a record.
 #[derive(Deserialize)]
@@ -60,13 +64,15 @@ pub(super) async fn scan(
     Query(Named { name }): Query<Named>,
     Json(request): Json<Request>,
 ) -> Result<Response> {
+    let tail_permit = if request.is_live() { Some(records::tail_permit(&app).await?) } else { None };
     let permit = records::reader_permit(&app).await?;
     let (sender, mut receiver) = mpsc::channel(1);
-    let scan = Scan::prepare(&session, name, request, sender).await?;
+    let scan = Scan::prepare(&session, name, request, sender, permit).await?;
+    let session_end = session.alive.subscribe();
     // The task ends when the response is dropped. Unlike the response, it keeps its deadline if the browser stops reading.
     tokio::spawn(async move {
-        scan.run().await;
-        drop(permit);
+        scan.run(session_end).await;
+        drop(tail_permit);
     });
     let lines = futures_util::stream::poll_fn(move |context| {
         receiver.poll_recv(context).map(|line| line.map(|line| Ok::<_, Infallible>(format!("{line}\n"))))
@@ -76,7 +82,8 @@ pub(super) async fn scan(
 }
 
 pub(super) async fn describe(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
-    Ok(Json(record_json(&address.read(&app, &session).await?, &DETAIL)))
+    let _permit = records::reader_permit(&app).await?;
+    Ok(Json(record_json(&address.read(&session).await?, &DETAIL)))
 }
 
 pub(super) async fn download(
@@ -85,7 +92,8 @@ pub(super) async fn download(
     Query(address): Query<Address>,
     Query(part): Query<Part>,
 ) -> Result<Response> {
-    let record = address.read(&app, &session).await?;
+    let permit = records::reader_permit(&app).await?;
+    let record = address.read(&session).await?;
     let (part, bytes) = match part {
         Part::Key => ("key", record.key_bytes()),
         Part::Value => ("value", record.value_bytes()),
@@ -93,7 +101,22 @@ pub(super) async fn download(
     let bytes = bytes.ok_or_else(|| Failure::not_found(format_args!("the record's {part} is null")))?;
     // The consumer has validated the topic name, so it needs no quoting.
     let disposition = format!("attachment; filename=\"{}-{}-{part}.bin\"", record.topic_partition(), record.offset());
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, disposition.as_str())], bytes).into_response())
+    let head = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, disposition),
+        (header::CONTENT_LENGTH, bytes.len().to_string()),
+    ];
+    // Only this task holds the record, so a slow download counts as a reader and a stalled one frees its memory.
+    let (sender, mut receiver) = mpsc::channel(1);
+    tokio::spawn(async move {
+        for chunk in bytes.chunks(DOWNLOAD_CHUNK_BYTES) {
+            if sender.send_timeout(Ok::<_, Infallible>(chunk.to_vec()), DOWNLOAD_STALL_TIMEOUT).await.is_err() {
+                break;
+            }
+        }
+        drop(permit);
+    });
+    Ok((head, Body::from_stream(futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)))).into_response())
 }
 
 pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {
@@ -120,8 +143,8 @@ pub(super) async fn delete_all(User(session): User, Query(Named { name }): Query
 }
 
 impl Address {
-    pub(super) async fn read(&self, app: &App, session: &Session) -> Result<ConsumerRecord> {
-        let _permit = records::reader_permit(app).await?;
+    /// The caller must hold a reader permit.
+    pub(super) async fn read(&self, session: &Session) -> Result<ConsumerRecord> {
         if session.topic(&self.name).await?.partitions.iter().all(|partition| partition.index != self.partition) {
             return Err(Failure::not_found(format_args!("topic {} has no partition {}", self.name, self.partition)));
         }

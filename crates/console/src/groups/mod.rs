@@ -163,6 +163,11 @@ impl Group {
 }
 
 impl Position {
+    /// Whether a member has the partition and the log has had records, but the group has no offset in it.
+    fn lacks_commit(&self) -> bool {
+        self.committed.is_none() && self.owner.is_some() && self.end.is_some_and(|end| end > 0)
+    }
+
     fn is_behind(&self) -> bool {
         self.lag.is_some_and(|lag| lag > 0) && !self.only_markers
     }

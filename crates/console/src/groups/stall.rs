@@ -35,24 +35,30 @@ pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
         causes.push(Cause { title: "Rebalancing", detail: detail.to_owned() });
     }
     causes.extend(transactions);
-    if let Some(stuck) = named(group, |position| position.stuck_ms >= MIN_STUCK_MS).filter(|_| causes.is_empty()) {
+    if let Some(stuck) = named(group, |it| it.stuck_ms >= MIN_STUCK_MS && it.is_behind()).filter(|_| causes.is_empty()) {
         let detail = format!("The committed offset of {stuck} has not moved for over a minute. Check the application's log.");
         causes.push(Cause { title: "Not committing", detail });
+    }
+    if let Some(stuck) = named(group, |it| it.stuck_ms >= MIN_STUCK_MS && it.lacks_commit()).filter(|_| causes.is_empty()) {
+        let detail = format!(
+            "The group has committed nothing in {stuck}, so its lag is unknown. This is normal if it started at the end and no record \
+             has arrived since, or if it stores its offsets elsewhere."
+        );
+        causes.push(Cause { title: "No committed offset", detail });
     }
     causes
 }
 
 /// The open transactions that the group has reached. Empty if the user may not describe producers.
 pub(crate) async fn open_transactions(admin: &Admin, group: &Group) -> Vec<Cause> {
-    let is_waiting =
-        |it: &Position| it.is_behind() && it.lag_seconds.is_some_and(|age| age >= MIN_TRANSACTION_SECONDS || it.stuck_ms > 5000);
+    let is_waiting = |it: &Position| it.lag_seconds.unwrap_or(0.0).max(it.stuck_ms as f64 / 1000.0) >= MIN_TRANSACTION_SECONDS;
     let waiting: Vec<TopicPartition> = group.partitions.iter().filter(|(_, it)| is_waiting(it)).map(|(name, _)| name.clone()).collect();
     let mut blocking = Vec::new();
     for (partition, producers) in admin.describe_producers(&waiting).await.unwrap_or_default() {
         let open = producers.into_iter().flatten().filter_map(|producer| Some((producer.transaction_start?, producer.id))).min();
         let position = &group.partitions[&partition];
         // The committed offset may point at the marker of the previous transaction, or further back at several of them.
-        let has_reached = |start: i64| position.committed.is_some_and(|at| start - 1 <= at) || position.stuck_ms >= MIN_STUCK_MS;
+        let has_reached = |start: i64| start - 1 <= position.committed.unwrap_or(0) || position.stuck_ms >= MIN_STUCK_MS;
         blocking.extend(open.filter(|(start, _)| has_reached(*start)).map(|(start, producer)| (partition, start, producer)));
     }
     blocking.truncate(MAX_NAMED);
@@ -95,6 +101,7 @@ mod tests {
             ("Empty", stuck.clone(), &["No members"]),
             ("Reconciling", behind, &["Rebalancing"]),
             ("Stable", Position { offline: true, ..Position::default() }, &["Offline partition"]),
+            ("Stable", Position { lag: None, end: Some(3), owner: Some("c".into()), ..stuck.clone() }, &["No committed offset"]),
             ("Stable", stuck, &["Not committing"]),
         ] {
             let group = Group { state: state.to_owned(), partitions: [(TopicPartition::new("t", 0), position)].into(), ..Group::default() };

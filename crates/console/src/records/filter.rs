@@ -1,8 +1,12 @@
 //! Decides whether a record matches a search.
 
+use std::sync::Arc;
+
+use axum::http::StatusCode;
 use milena_client::ConsumerRecord;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::failure::{Failure, Result};
 
@@ -46,7 +50,25 @@ impl Filter {
         Ok(Self { pattern, scope: search.scope })
     }
 
-    pub(super) fn matches(&self, record: &ConsumerRecord) -> bool {
+    /// Keeps the matching records. A pattern can take seconds for a large record, so it runs on another thread. That thread shares the
+    /// caller's reader permit, and stops after the current record once the caller has dropped it.
+    pub(super) async fn select(
+        self: &Arc<Self>,
+        mut records: Vec<ConsumerRecord>,
+        permit: &Arc<OwnedSemaphorePermit>,
+    ) -> Result<Vec<ConsumerRecord>> {
+        if self.pattern.is_none() || records.is_empty() {
+            return Ok(records);
+        }
+        let (filter, permit) = (self.clone(), permit.clone());
+        let selecting = tokio::task::spawn_blocking(move || {
+            records.retain(|record| Arc::strong_count(&permit) > 1 && filter.matches(record));
+            records
+        });
+        selecting.await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))
+    }
+
+    fn matches(&self, record: &ConsumerRecord) -> bool {
         let Some(pattern) = &self.pattern else { return true };
         let covers = |scope| self.scope == Scope::All || self.scope == scope;
         let found = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| pattern.is_match(bytes));

@@ -8,6 +8,7 @@ pub(crate) mod scan;
 pub(crate) mod view;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -16,13 +17,15 @@ use milena_client::{
     TopicPartition,
 };
 use serde_json::json;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::App;
 use crate::failure::{Failure, Reply, Result};
 
 /// Each reader buffers about `FETCH_BYTES`, or one larger batch, for each broker.
 pub(crate) const MAX_READERS: usize = 8;
+/// Tails last long, and must leave readers for the other pages.
+pub(crate) const MAX_TAILS: usize = 6;
 const FETCH_BYTES: usize = 512 << 10;
 const PARTITION_FETCH_BYTES: usize = 128 << 10;
 /// A fetch at the end of a log delays the next one to the same broker for this long.
@@ -34,10 +37,15 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above the topic's `max.message.bytes`, the broker refuses the record itself.
 const MAX_PRODUCED_BYTES: usize = 30 << 20;
 
+/// Limits the consumers that measure lag in time, of all sessions together.
+static TIMERS: Semaphore = Semaphore::const_new(2);
+
 pub(crate) async fn reader_permit(app: &App) -> Result<OwnedSemaphorePermit> {
-    let permit = tokio::time::timeout(READER_WAIT, app.readers.clone().acquire_owned()).await.ok().and_then(Result::ok);
-    let message = format!("{MAX_READERS} searches and live tails are running; stop one and try again");
-    permit.ok_or_else(|| Failure::new(StatusCode::TOO_MANY_REQUESTS, message))
+    permit(&app.readers, format!("{MAX_READERS} searches, live tails and downloads")).await
+}
+
+pub(crate) async fn tail_permit(app: &App) -> Result<OwnedSemaphorePermit> {
+    permit(&app.tails, format!("{MAX_TAILS} live tails")).await
 }
 
 pub(crate) async fn read_one(client: &ClientConfig, partition: TopicPartition, offset: i64) -> Result<ConsumerRecord> {
@@ -62,6 +70,7 @@ pub(crate) async fn first_timestamps(
     timeout: Duration,
 ) -> BTreeMap<TopicPartition, Option<i64>> {
     let mut times = BTreeMap::new();
+    let Ok(_permit) = tokio::time::timeout(timeout, TIMERS.acquire()).await else { return times };
     if let Ok(mut consumer) = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT) {
         let note = |partition, record: Option<ConsumerRecord>| _ = times.insert(partition, record.map(|record| record.timestamp()));
         // Reading needs a permission that the user may lack.
@@ -79,6 +88,13 @@ pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -
     let producer = Producer::new(config.set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
     let stored = producer.send(record).await?.await?;
     Ok(json!({ "partition": stored.partition, "offset": stored.offset }).into())
+}
+
+async fn permit(permits: &Arc<Semaphore>, holders: String) -> Result<OwnedSemaphorePermit> {
+    match tokio::time::timeout(READER_WAIT, permits.clone().acquire_owned()).await {
+        Ok(Ok(permit)) => Ok(permit),
+        _ => Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, format_args!("{holders} are running; stop one and try again"))),
+    }
 }
 
 fn consumer(client: &ClientConfig, isolation: IsolationLevel, fetch_wait: Duration) -> Result<Consumer> {

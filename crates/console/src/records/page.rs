@@ -42,6 +42,10 @@ impl<T> Page<T> {
         &self.covered
     }
 
+    pub(super) fn covers(&self, partition: i32, offset: i64) -> bool {
+        self.covered.get(&partition).is_some_and(|window| window.contains(&offset))
+    }
+
     pub(super) fn offer(&mut self, partition: i32, offset: i64, timestamp: i64, item: T) {
         let rank = self.ranks.entry(partition).or_insert(timestamp);
         *rank = timestamp.max(*rank);
@@ -55,6 +59,19 @@ impl<T> Page<T> {
         match self.direction {
             Direction::OldestFirst => covered.end = covered.end.min(offset),
             Direction::NewestFirst => covered.start = covered.start.max(offset + 1),
+        }
+    }
+
+    /// Gives up on the window of `partition`, which has been read up to `position`.
+    pub(super) fn cut(&mut self, partition: i32, position: i64) {
+        let covered = self.covered.get_mut(&partition).expect("only windows are read");
+        match self.direction {
+            Direction::OldestFirst => covered.end = covered.end.min(position),
+            // The unread offsets come first in this direction, so none of the window counts.
+            Direction::NewestFirst => {
+                covered.start = covered.end;
+                self.matches.retain(|(_, index, _), _| *index != partition);
+            }
         }
     }
 
@@ -84,7 +101,7 @@ mod tests {
             let mut page = Page::new(direction, capacity, &remaining, width);
             for (partition, window) in page.windows().clone() {
                 for offset in window {
-                    if let Some(time) = logs[partition as usize][offset as usize].filter(|_| page.windows()[&partition].contains(&offset)) {
+                    if let Some(time) = logs[partition as usize][offset as usize].filter(|_| page.covers(partition, offset)) {
                         page.offer(partition, offset, time, (partition, offset));
                     }
                 }
@@ -100,6 +117,17 @@ mod tests {
         let logs = [vec![Some(1), Some(4), Some(5)], vec![Some(2), Some(3), Some(6)]];
         assert_eq!(pages(&logs, Direction::OldestFirst, 3, 3), [[(0, 0), (1, 0), (1, 1)], [(0, 1), (0, 2), (1, 2)]]);
         assert_eq!(pages(&logs, Direction::NewestFirst, 3, 3), [[(1, 2), (0, 2), (0, 1)], [(1, 1), (1, 0), (0, 0)]]);
+    }
+
+    #[test]
+    fn a_cut_window_leaves_its_unread_offsets_to_the_next_page() {
+        for (direction, found, rest) in [(Direction::OldestFirst, vec![1], 4..10), (Direction::NewestFirst, vec![], 0..10)] {
+            let mut remaining = Ranges::from([(0, 0..10)]);
+            let mut page = Page::new(direction, 5, &remaining, 10);
+            page.offer(0, 1, 0, 1);
+            page.cut(0, 4);
+            assert_eq!((page.finish(&mut remaining), &remaining[&0]), (found, &rest));
+        }
     }
 
     #[test]

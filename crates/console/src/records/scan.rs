@@ -3,12 +3,13 @@
 //! A line has `records`, `progress`, `offline` (partitions that are left out), `end` or `error`. A search reads one window of each
 //! partition at a time, and `end.cursor` has the offsets that it has not covered. Dropping the receiver cancels it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::{Consumer, ConsumerRecord, IsolationLevel, SeekTo, TopicPartition};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::Instant;
 
 use super::filter::{Filter, Search};
@@ -20,7 +21,7 @@ use crate::session::Session;
 use crate::survey::online;
 
 const MAX_PAGE_RECORDS: usize = 500;
-/// A search stops at the first window that ends after this time or this many bytes. The user can continue it.
+/// A search pauses after this time or this many bytes, but not within its first window, so that continuing it always advances.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 const SEARCH_BYTES: usize = 1 << 30;
 /// Windows grow while reading one takes less time than this.
@@ -72,7 +73,9 @@ struct Progress {
 pub(crate) struct Scan {
     topic: String,
     request: Request,
-    filter: Filter,
+    filter: Arc<Filter>,
+    permit: Arc<OwnedSemaphorePermit>,
+    began: Instant,
     consumer: Consumer,
     remaining: Ranges,
     offline: Vec<i32>,
@@ -81,13 +84,25 @@ pub(crate) struct Scan {
     lines: mpsc::Sender<Value>,
 }
 
+impl Request {
+    pub(crate) fn is_live(&self) -> bool {
+        self.start == Start::Live
+    }
+}
+
 impl Scan {
     /// Validates `request` and looks up the offsets to read.
-    pub(crate) async fn prepare(session: &Session, topic: String, request: Request, lines: mpsc::Sender<Value>) -> Result<Self> {
+    pub(crate) async fn prepare(
+        session: &Session,
+        topic: String,
+        request: Request,
+        lines: mpsc::Sender<Value>,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Self> {
         if !(1..=MAX_PAGE_RECORDS).contains(&request.limit) {
             return Err(Failure::invalid(format_args!("the limit must be from 1 to {MAX_PAGE_RECORDS}")));
         }
-        let filter = Filter::new(&request.search)?;
+        let (filter, permit) = (Arc::new(Filter::new(&request.search)?), Arc::new(permit));
         let mut described = session.topic(&topic).await?;
         if let Some(index) = request.partition {
             described.partitions.retain(|partition| partition.index == index);
@@ -97,14 +112,15 @@ impl Scan {
         }
         let offline = described.partitions.iter().filter(|it| it.leader.is_none()).map(|it| it.index).collect();
         let isolation = if request.committed_only { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted };
-        let consumer = consumer(&session.client, isolation, if request.start == Start::Live { TAIL_FETCH_WAIT } else { FETCH_WAIT })?;
+        let consumer = consumer(&session.client, isolation, if request.is_live() { TAIL_FETCH_WAIT } else { FETCH_WAIT })?;
         let remaining = ranges(&consumer, &online(&described), &request).await?;
         let progress = Progress { total: remaining.values().map(|range| range.end - range.start).sum(), ..Progress::default() };
-        Ok(Self { topic, request, filter, consumer, remaining, offline, progress, reported: Instant::now(), lines })
+        let began = Instant::now();
+        Ok(Self { topic, request, filter, permit, began, consumer, remaining, offline, progress, reported: began, lines })
     }
 
-    pub(crate) async fn run(mut self) {
-        let (lines, is_live) = (self.lines.clone(), self.request.start == Start::Live);
+    pub(crate) async fn run(mut self, mut session_end: watch::Receiver<()>) {
+        let (lines, is_live) = (self.lines.clone(), self.request.is_live());
         let limit = GRACE + if is_live { TAIL_TIME } else { SEARCH_TIME };
         let reading = async {
             self.send(json!({ "offline": self.offline, "progress": self.progress })).await;
@@ -115,6 +131,7 @@ impl Scan {
         let last = tokio::select! {
             biased;
             () = lines.closed() => return,
+            _ = session_end.changed() => json!({ "error": { "status": 401, "message": "the session has ended" } }),
             result = tokio::time::timeout(limit, reading) => match result {
                 Ok(Ok(end)) => end,
                 Ok(Err(failure)) => json!({ "error": { "status": failure.status.as_u16(), "message": failure.message } }),
@@ -128,16 +145,16 @@ impl Scan {
     /// Returns why it stopped.
     async fn search(&mut self) -> Result<&'static str> {
         let direction = if self.request.start == Start::Newest { Direction::NewestFirst } else { Direction::OldestFirst };
-        let (began, mut wanted) = (Instant::now(), self.request.limit);
+        let (mut wanted, mut is_first) = (self.request.limit, true);
         let mut width = i64::try_from(wanted).expect("the limit was validated");
         while !self.remaining.is_empty() {
             if wanted == 0 {
                 return Ok("full");
-            } else if began.elapsed() > SEARCH_TIME || self.progress.bytes > SEARCH_BYTES {
+            } else if self.is_over_budget() {
                 return Ok("budget");
             }
             let (window_began, mut page) = (Instant::now(), Page::new(direction, wanted, &self.remaining, width));
-            self.fill(&mut page).await?;
+            self.fill(&mut page, std::mem::take(&mut is_first)).await?;
             let records = page.finish(&mut self.remaining);
             wanted -= records.len();
             self.send(json!({ "records": records, "progress": self.progress })).await;
@@ -148,21 +165,27 @@ impl Scan {
         Ok("complete")
     }
 
-    async fn fill(&mut self, page: &mut Page<Value>) -> Result<()> {
+    async fn fill(&mut self, page: &mut Page<Value>, is_first: bool) -> Result<()> {
         let mut open: Vec<TopicPartition> = page.windows().keys().map(|index| TopicPartition::new(&self.topic, *index)).collect();
         self.consumer.assign(open.clone())?;
         open.iter().try_for_each(|it| self.consumer.seek(it, SeekTo::Offset(page.windows()[&it.partition()].start)))?;
         while !open.is_empty() {
-            for record in self.consumer.poll(POLL_TIMEOUT).await? {
-                if page.windows()[&record.partition()].contains(&record.offset()) && self.examine(&record) {
+            let mut records = self.consumer.poll(POLL_TIMEOUT).await?;
+            records.retain(|record| page.covers(record.partition(), record.offset()));
+            for record in self.examine(records).await? {
+                // An earlier match may have shrunk the window.
+                if page.covers(record.partition(), record.offset()) {
                     page.offer(record.partition(), record.offset(), record.timestamp(), record_json(&record, &SUMMARY));
                 }
             }
             // A window may end in transaction markers or a compacted gap, so only the position shows that it has been read.
             let (before, mut unfinished) = (open.len(), Vec::new());
             for partition in open {
-                if self.consumer.position(&partition).await? < page.windows()[&partition.partition()].end {
-                    unfinished.push(partition);
+                let position = self.consumer.position(&partition).await?;
+                match (position < page.windows()[&partition.partition()].end, !is_first && self.is_over_budget()) {
+                    (true, true) => page.cut(partition.partition(), position),
+                    (true, false) => unfinished.push(partition),
+                    (false, _) => {}
                 }
             }
             open = unfinished;
@@ -181,13 +204,14 @@ impl Scan {
         self.consumer.assign(ends.keys().map(|index| TopicPartition::new(&self.topic, *index)))?;
         ends.iter()
             .try_for_each(|(index, range)| self.consumer.seek(&TopicPartition::new(&self.topic, *index), SeekTo::Offset(range.end)))?;
-        let (began, mut records) = (Instant::now(), Vec::new());
-        while began.elapsed() < TAIL_TIME {
-            for record in self.consumer.poll(REPORT_INTERVAL).await? {
-                match (self.examine(&record), records.len() < MAX_TAIL_RECORDS) {
-                    (true, true) => records.push(record_json(&record, &SUMMARY)),
-                    (true, false) => self.progress.skipped += 1,
-                    (false, _) => {}
+        let mut records = Vec::new();
+        while self.began.elapsed() < TAIL_TIME {
+            let polled = self.consumer.poll(REPORT_INTERVAL).await?;
+            for record in self.examine(polled).await? {
+                if records.len() < MAX_TAIL_RECORDS {
+                    records.push(record_json(&record, &SUMMARY));
+                } else {
+                    self.progress.skipped += 1;
                 }
             }
             if self.reported.elapsed() >= REPORT_INTERVAL {
@@ -197,13 +221,19 @@ impl Scan {
         Ok("budget")
     }
 
-    /// Counts `record`, and returns whether it matches.
-    fn examine(&mut self, record: &ConsumerRecord) -> bool {
+    /// Counts `records`, and returns those that match.
+    async fn examine(&mut self, records: Vec<ConsumerRecord>) -> Result<Vec<ConsumerRecord>> {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let headers: usize = record.headers().map(|(name, value)| name.len() + length(value)).sum();
-        self.progress.scanned += 1;
-        self.progress.bytes += length(record.key()) + length(record.value()) + headers;
-        self.filter.matches(record)
+        for record in &records {
+            let headers: usize = record.headers().map(|(name, value)| name.len() + length(value)).sum();
+            self.progress.scanned += 1;
+            self.progress.bytes += length(record.key()) + length(record.value()) + headers;
+        }
+        self.filter.select(records, &self.permit).await
+    }
+
+    fn is_over_budget(&self) -> bool {
+        self.began.elapsed() > SEARCH_TIME || self.progress.bytes > SEARCH_BYTES
     }
 
     async fn send(&mut self, line: Value) {
@@ -233,7 +263,7 @@ async fn ranges(consumer: &Consumer, partitions: &[TopicPartition], request: &Re
             (None, Start::Time(_)) => at_time.get(&partition).and_then(|found| found.as_ref()).map_or(end, |found| found.offset)..end,
         };
         let range = wanted.start.max(firsts.get(&partition).copied().unwrap_or(0))..wanted.end.min(end);
-        if !range.is_empty() || request.start == Start::Live {
+        if !range.is_empty() || request.is_live() {
             ranges.insert(partition.partition(), range);
         }
     }

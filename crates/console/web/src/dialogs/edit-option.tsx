@@ -19,7 +19,7 @@ export function EditOption({ target, option, isOverride }: { target: string; opt
   const [value, setValue] = useState(option?.value ?? "");
   const [removes, setRemoves] = useState(false);
   const save = async () => {
-    await change("POST", target, { option: name.trim(), value: removes ? null : value });
+    await change("POST", `${target}&${new URLSearchParams({ option: name.trim() })}`, { value: removes ? null : value });
     return removes ? `Removed the override of ${name}.` : `Set ${name}.`;
   };
   return (

@@ -46,7 +46,7 @@ export function records(): void {
       await fill({ "Search for": text, "Search in": scope });
       await click("Search");
       await expectRows("Records", [...expected]);
-      await see(`120 records read`);
+      await see(expected.length === 0 ? "No records match" : "120 records read");
     }
     await fill({ "Search for": "^order-11[89]$", "Regular expression": true });
     await expectRows("Records", 2);

@@ -71,6 +71,7 @@ export async function fill(values: Record<string, string | boolean>): Promise<vo
 
 /** Opens a dialog, fills it in and submits it. */
 export async function act(button: string, values: Record<string, string | boolean>, submit: string): Promise<void> {
+  await dialog().waitFor({ state: "detached" });
   await click(button);
   await dialog().waitFor();
   await fill(values);

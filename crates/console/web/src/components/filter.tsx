@@ -1,7 +1,7 @@
 // The filter above a list. Its text is the query parameter `q`.
 
 import { Search } from "lucide-preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { setQuery, useQuery } from "../router";
 import { Input } from "./fields";
 
@@ -11,10 +11,10 @@ export function Filter({ label }: { label: string }) {
   const applied = useQuery()("q");
   const [text, setText] = useState(applied);
   const timer = useRef<number>();
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (timer.current === undefined) setText(applied);
   }, [applied]);
-  useEffect(() => () => clearTimeout(timer.current), []);
+  useLayoutEffect(() => () => clearTimeout(timer.current), []);
   const type = (typed: string) => {
     setText(typed);
     clearTimeout(timer.current);

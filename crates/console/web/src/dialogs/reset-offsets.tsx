@@ -1,6 +1,6 @@
 // Resets a group's offsets in two steps: a preview, then the commit of exactly those offsets.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { change, request, url } from "../api";
 import { Badge } from "../components/badge";
 import { FormDialog } from "../components/dialog";
@@ -50,7 +50,7 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
   };
   const planText = JSON.stringify(plan);
   const rows = preview?.plan === planText ? preview.rows : undefined;
-  useEffect(() => {
+  useLayoutEffect(() => {
     setPreview(undefined);
     setConfirmed(false);
   }, [planText]);

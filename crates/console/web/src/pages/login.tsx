@@ -1,6 +1,6 @@
 // The login form of a cluster with SASL.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, refresh, request, toError } from "../api";
 import { Field, Input, Select } from "../components/fields";
 import { Notice } from "../components/states";
@@ -14,7 +14,7 @@ export function Login() {
   const [mechanism, setMechanism] = useState(mechanisms[0] ?? "");
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<Error>();
-  useEffect(() => {
+  useLayoutEffect(() => {
     document.title = "Log in · Milena";
     document.querySelector("input")?.focus();
   }, []);

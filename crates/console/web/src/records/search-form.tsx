@@ -1,7 +1,7 @@
 // The controls above the records. Their values are query parameters, so that a search can be bookmarked.
 
 import { Search } from "lucide-preact";
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { Checkbox, Field, Input, Select } from "../components/fields";
 import { localInput } from "../format";
 import { setQuery, useQuery } from "../router";
@@ -41,8 +41,8 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
   const appliedAt = from === "time" ? localInput(wholeNumber(query("at")) ?? 0) : query("at");
   const [text, setText] = useState(query("q"));
   const [at, setAt] = useState(appliedAt);
-  useEffect(() => setAt(appliedAt), [appliedAt]);
-  useEffect(() => setText(query("q")), [query("q")]);
+  useLayoutEffect(() => setAt(appliedAt), [appliedAt]);
+  useLayoutEffect(() => setText(query("q")), [query("q")]);
   const apply = (values: Record<string, string>) => setQuery({ q: text, ...values });
   const submit = (event: Event) => {
     event.preventDefault();

@@ -190,7 +190,7 @@ mod tests {
 
     fn log_in(sessions: &Sessions, user: &str, now: Instant) -> HeaderMap {
         let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0")).unwrap(), now).unwrap();
-        HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").try_into().unwrap())])
+        HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").into_bytes().try_into().unwrap())])
     }
 
     #[test]

@@ -208,7 +208,8 @@ impl<P: Position> Output<P> {
     }
 
     pub(in crate::database) fn end_table(&mut self, table: &Table) {
-        tracing::info!(table = ?table.name.to_string(), rows = self.copied_rows.take(), "snapshot_table_copied");
+        let rows = self.copied_rows.take();
+        tracing::info!(table = ?table.name.to_string(), rows, "snapshot_table_copied");
         self.progress().leave();
     }
 

@@ -5,7 +5,8 @@ use std::fmt;
 use super::parameter::Parameter;
 use super::sql::Dialect;
 use crate::database::PLACEHOLDER;
-use crate::{Config, Data, Error, Problem, Record, Result, Schema, Struct, Value};
+use crate::database::capture::mapping::names;
+use crate::{Config, Data, Error, Problem, Record, Result, Schema, Struct, Type, Value};
 
 const NEEDS_SCHEMAS: &str = "with JsonConverter, keep schemas.enable=true";
 
@@ -213,9 +214,18 @@ impl Operation {
 
     /// Whether both have the same statement.
     pub(super) fn has_shape_of(&self, other: &Self) -> bool {
-        let is_same = |(ours, theirs): (&Cell, &Cell)| ours.column == theirs.column && ours.in_key == theirs.in_key;
+        let is_same = |(ours, theirs): (&Cell, &Cell)| {
+            ours.column == theirs.column && ours.in_key == theirs.in_key && ours.is_binary() == theirs.is_binary()
+        };
         (&self.target, self.action, self.cells.len()) == (&other.target, other.action, other.cells.len())
             && self.cells.iter().zip(&other.cells).all(is_same)
+    }
+}
+
+impl Cell {
+    /// Whether its values, unless null, are `Parameter::Bytes` for MySQL.
+    pub(super) fn is_binary(&self) -> bool {
+        *self.schema.kind() == Type::Bytes && self.schema.name() != Some(Schema::DECIMAL) || self.schema.name() == Some(names::GEOMETRY)
     }
 }
 

@@ -23,7 +23,9 @@ impl Dialect {
         };
         let condition = || equalities(values.len()..cells.len(), " AND ");
         let insert = || {
-            let row = |row: usize| (0..cells.len()).map(|index| self.marker(row * cells.len() + index)).collect::<Vec<_>>().join(", ");
+            let row = |row: usize| {
+                (0..cells.len()).map(|index| self.marker(row * cells.len() + index, &cells[index])).collect::<Vec<_>>().join(", ")
+            };
             format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), (0..rows).map(row).collect::<Vec<_>>().join("), ("))
         };
         // A row that has only a key still needs an assignment.
@@ -77,9 +79,11 @@ impl Dialect {
         }
     }
 
-    fn marker(self, index: usize) -> String {
+    fn marker(self, index: usize, cell: &Cell) -> String {
         match self {
             Self::Postgres => format!("${}", index + 1),
+            // Otherwise the bytes count as text in the character set of the connection.
+            Self::MySql if cell.is_binary() => "CAST(? AS BINARY)".to_owned(),
             Self::MySql => "?".to_owned(),
         }
     }
@@ -89,7 +93,7 @@ impl Dialect {
         let is_decimal = matches!(cell.schema.name(), Some(Schema::DECIMAL | names::VARIABLE_DECIMAL));
         match self {
             Self::MySql if cell.in_key && is_decimal => format!("CAST(? AS {})", mysql_type(&cell.schema, true)),
-            _ => self.marker(index),
+            _ => self.marker(index, cell),
         }
     }
 

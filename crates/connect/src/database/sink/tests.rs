@@ -54,6 +54,14 @@ fn changes_become_statements_and_an_unchanged_toast_value_is_not_written() {
 }
 
 #[test]
+fn mysql_gets_bytes_and_decimal_keys_with_their_types() {
+    let table = table("t", &[("a", Mapping::Bytes, true), ("b", Mapping::Decimal(2), true)]);
+    let records = records(&table, vec![Change::Delete(vec![Value::Bytes(vec![0xff].into()), Mapping::Decimal(2).number("1").unwrap()])]);
+    let expected = "DELETE FROM `db_shop_t` WHERE `a` = CAST(? AS BINARY) AND `b` = CAST(? AS DECIMAL(65, 2))";
+    assert_eq!(statements(Dialect::MySql, &[], &records)[0], expected);
+}
+
+#[test]
 fn names_stay_data() {
     let create = |dialect: Dialect, name: &str| {
         let records = records(&table("t", &[(name, Mapping::String, true)]), vec![Change::Insert(vec!["'; --".into()])]);

@@ -386,6 +386,7 @@ fn kind(reply: &Reply) -> &'static str {
         Reply::CommitOffsets(_) => "commit",
         Reply::DeleteOffsets(_) => "delete offsets",
         Reply::DeleteGroup(_) => "delete group",
+        Reply::StreamsHeartbeat(_) => "streams heartbeat",
     }
 }
 

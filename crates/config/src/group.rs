@@ -2,7 +2,6 @@
 
 use crate::broker;
 use crate::option::{OptionRow, options};
-use crate::reasons::STREAMS;
 
 options! { KAFKA:
     /// Least time between two assignments of this group.
@@ -30,15 +29,15 @@ options! { KAFKA:
     /// After this long without a heartbeat a member is removed from this share group.
     SHARE_SESSION_TIMEOUT_MS: int "share.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_SHARE_SESSION_TIMEOUT_MS.times(1)];
     /// Least time between two assignments of this streams group.
-    STREAMS_ASSIGNMENT_INTERVAL_MS: int "streams.assignment.interval.ms" = "1000", AtLeast(0), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS.times(1)];
+    STREAMS_ASSIGNMENT_INTERVAL_MS: int "streams.assignment.interval.ms" = "1000", AtLeast(0), Medium, OnResource, Works => [broker::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS.times(1)];
     /// How often members of this streams group are told to send heartbeats.
-    STREAMS_HEARTBEAT_INTERVAL_MS: int "streams.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS.times(1)];
+    STREAMS_HEARTBEAT_INTERVAL_MS: int "streams.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS.times(1)];
     /// How long the first assignment of this streams group waits for more members.
-    STREAMS_INITIAL_REBALANCE_DELAY_MS: int "streams.initial.rebalance.delay.ms" = "3000", AtLeast(0), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS.times(1)];
+    STREAMS_INITIAL_REBALANCE_DELAY_MS: int "streams.initial.rebalance.delay.ms" = "3000", AtLeast(0), Medium, OnResource, Works => [broker::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS.times(1)];
     /// Warm copies of each state store that this streams group keeps.
-    STREAMS_NUM_STANDBY_REPLICAS: int "streams.num.standby.replicas" = "0", AtLeast(0), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_NUM_STANDBY_REPLICAS.times(1)];
+    STREAMS_NUM_STANDBY_REPLICAS: int "streams.num.standby.replicas" = "0", AtLeast(0), Medium, OnResource, Works => [broker::GROUP_STREAMS_NUM_STANDBY_REPLICAS.times(1)];
     /// After this long without a heartbeat a member is removed from this streams group.
-    STREAMS_SESSION_TIMEOUT_MS: int "streams.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Later(STREAMS) => [broker::GROUP_STREAMS_SESSION_TIMEOUT_MS.times(1)];
+    STREAMS_SESSION_TIMEOUT_MS: int "streams.session.timeout.ms" = "45000", AtLeast(1), Medium, OnResource, Works => [broker::GROUP_STREAMS_SESSION_TIMEOUT_MS.times(1)];
 }
 
 options! { OWN:

@@ -368,7 +368,7 @@ public final class Sweep extends Behaviours {
         notYet("alterShareGroupOffsets", KafkaException.class, () -> admin.alterShareGroupOffsets(fresh("share"), Map.of(partition, 1L)).all());
         notYet("deleteShareGroupOffsets", nobody, () -> admin.deleteShareGroupOffsets(fresh("share"), Set.of("never-made")).all());
         call("deleteShareGroups", () -> refused(nobody, admin.deleteShareGroups(Set.of(fresh("share"))).all()));
-        notYet("describeStreamsGroups", nobody, () -> admin.describeStreamsGroups(Set.of(fresh("streams"))).all());
+        call("describeStreamsGroups", () -> refused(nobody, admin.describeStreamsGroups(Set.of(fresh("streams"))).all()));
         // These go by the keys of ordinary groups.
         call("listStreamsGroupOffsets", () -> get(admin.listStreamsGroupOffsets(Map.of(fresh("streams"), new ListStreamsGroupOffsetsSpec())).all()));
         call("alterStreamsGroupOffsets", () -> get(admin.alterStreamsGroupOffsets(fresh("streams"), Map.of(made(0), new OffsetAndMetadata(0))).all()));

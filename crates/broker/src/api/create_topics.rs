@@ -95,12 +95,15 @@ fn new_partitions(context: &Context<'_>, topic: &CreatableTopic) -> usize {
 /// Creates topics that a client needs and that do not exist yet, on the client's behalf. Returns why each could not be created; one that
 /// another request created meanwhile is no failure. Internal topics are created on the broker's own behalf, regardless of ACLs and quotas.
 pub(super) async fn on_first_use(context: &Context<'_>, names: &[&str]) -> BTreeMap<String, Refusal> {
-    let cluster = &context.broker.cluster;
-    let timeout_ms = if cluster.is_lone() { FIRST_USE_WAIT_MS } else { FIRST_USE_CLUSTER_WAIT_MS };
-    let topics = names.iter().map(|name| to_wire(cluster.topic_on_first_use(name))).collect();
-    let request = CreateTopicsRequest { topics, timeout_ms, ..CreateTopicsRequest::default() };
+    create_missing(context, names.iter().map(|name| context.broker.cluster.topic_on_first_use(name)).collect()).await
+}
+
+/// As [`on_first_use`], with the given partition counts and settings.
+pub(super) async fn create_missing(context: &Context<'_>, topics: Vec<CreateTopic>) -> BTreeMap<String, Refusal> {
+    let timeout_ms = if context.broker.cluster.is_lone() { FIRST_USE_WAIT_MS } else { FIRST_USE_CLUSTER_WAIT_MS };
     let node = Caller::node();
-    let caller = if names.iter().all(|name| is_internal(name)) { &node } else { context.caller };
+    let caller = if topics.iter().all(|topic| is_internal(&topic.name)) { &node } else { context.caller };
+    let request = CreateTopicsRequest { topics: topics.into_iter().map(to_wire).collect(), timeout_ms, ..CreateTopicsRequest::default() };
     let response =
         handle(&Context { request: RequestInfo { version: CreateTopicsRequest::HIGHEST, ..context.request }, caller }, request).await;
     let failures = response.topics.into_iter().filter_map(|topic| match ErrorCode::from_i16(topic.error_code) {

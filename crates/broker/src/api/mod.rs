@@ -104,6 +104,8 @@ mod share_group_heartbeat;
 mod share_groups;
 mod share_state;
 mod spare;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -188,6 +190,8 @@ use milena_protocol::messages::share_acknowledge_request::ShareAcknowledgeReques
 use milena_protocol::messages::share_fetch_request::ShareFetchRequest;
 use milena_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use milena_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use milena_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
@@ -376,6 +380,8 @@ static TABLE: &[Entry] = &[
     single!(WriteShareGroupState, write_share_group_state, WriteShareGroupStateRequest, cluster(ClusterAction), exempt),
     single!(DeleteShareGroupState, delete_share_group_state, DeleteShareGroupStateRequest, cluster(ClusterAction), exempt),
     single!(ReadShareGroupStateSummary, read_share_group_state_summary, ReadShareGroupStateSummaryRequest, cluster(ClusterAction), exempt),
+    single!(StreamsGroupHeartbeat, streams_group_heartbeat, StreamsGroupHeartbeatRequest, each(Read Group, Describe Topic, Create Topic)),
+    single!(StreamsGroupDescribe, streams_group_describe, StreamsGroupDescribeRequest, each(Describe Group, Describe Topic)),
     single!(DescribeShareGroupOffsets, describe_share_group_offsets, DescribeShareGroupOffsetsRequest, each(Describe Group, Describe Topic)),
     single!(AlterShareGroupOffsets, alter_share_group_offsets, AlterShareGroupOffsetsRequest, each(Read Group, Read Topic)),
     single!(DeleteShareGroupOffsets, delete_share_group_offsets, DeleteShareGroupOffsetsRequest, each(Delete Group, Read Topic)),

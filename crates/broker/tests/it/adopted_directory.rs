@@ -41,11 +41,12 @@ const KEPT: &str = "__cluster_metadata-0.kafka";
 const OPTIONS: [(&str, &str); 2] = [("log.dirs", "/data"), ("offsets.retention.minutes", "2147483647")];
 
 /// What is served of the levels of Kafka 4.3.
-const LEVELS: [(&str, i16); 5] = [
+const LEVELS: [(&str, i16); 6] = [
     ("eligible.leader.replicas.version", 1),
     ("group.version", 1),
     ("metadata.version", 30),
     ("share.version", 1),
+    ("streams.version", 1),
     ("transaction.version", 2),
 ];
 
@@ -288,7 +289,7 @@ fn a_preview_changes_nothing() {
     let carried = preview(&os, &home()).expect("a Kafka's").expect("can be carried");
     assert_eq!((carried.topics, carried.partitions, carried.quotas, carried.credentials), (9, 11, 1, 1));
     let lowered: Vec<_> = carried.lowered.iter().map(|lowered| (lowered.feature.as_str(), lowered.from)).collect();
-    assert_eq!(lowered, [("streams.version", 1)]);
+    assert_eq!(lowered, [("", 0); 0]);
     assert_eq!(carried.without_folder, [""; 0]);
     assert_eq!(tree(&os.disk, "/data"), before);
     drop(Home::open(&os, &home()).expect("taken over"));

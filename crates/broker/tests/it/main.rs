@@ -33,6 +33,7 @@ mod quotas;
 mod replication;
 mod request_limits;
 mod share_groups;
+mod streams_groups;
 mod telemetry;
 mod topics;
 mod transactions;

@@ -1,10 +1,10 @@
 //! Options: the group coordinator; classic, consumer and streams groups.
 
 use crate::option::options;
-use crate::reasons::{BUFFERS, NO_LINGER, STREAMS, THREADS};
+use crate::reasons::{BUFFERS, NO_LINGER, THREADS};
 
 options! { GROUPS_ROWS:
-    /// Which kinds of groups are served: `classic`, `consumer`, `share`, `streams`; of the last two none is yet.
+    /// Which kinds of groups are served: `classic`, `consumer`, `share`, `streams`. Share groups depend on the feature `share.version` instead.
     GROUP_COORDINATOR_REBALANCE_PROTOCOLS: list "group.coordinator.rebalance.protocols" = "classic,consumer,streams", SubsetNotEmpty(&["consumer", "classic", "share", "streams"]), Medium, ReadOnly, Works;
     /// Threads of Kafka's group coordinator.
     GROUP_COORDINATOR_THREADS: int "group.coordinator.threads" = "4", AtLeast(1), High, ReadOnly, Never(THREADS);
@@ -67,29 +67,29 @@ options! { GROUPS_ROWS:
     /// How often subscriptions by regular expression are matched against new topics.
     GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS: int "group.consumer.regex.refresh.interval.ms" = "600000", AtLeast(10_000), Medium, ReadOnly, Works, internal;
     /// After this long without a heartbeat a member is removed from its streams group.
-    GROUP_STREAMS_SESSION_TIMEOUT_MS: int "group.streams.session.timeout.ms" = "45000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_SESSION_TIMEOUT_MS: int "group.streams.session.timeout.ms" = "45000", AtLeast(1), Medium, ReadOnly, Works;
     /// Shortest session timeout that a streams group may set.
-    GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS: int "group.streams.min.session.timeout.ms" = "45000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS: int "group.streams.min.session.timeout.ms" = "45000", AtLeast(1), Medium, ReadOnly, Works;
     /// Longest session timeout that a streams group may set.
-    GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS: int "group.streams.max.session.timeout.ms" = "60000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS: int "group.streams.max.session.timeout.ms" = "60000", AtLeast(1), Medium, ReadOnly, Works;
     /// How often members of streams groups are told to send heartbeats.
-    GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: int "group.streams.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: int "group.streams.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, ReadOnly, Works;
     /// Shortest heartbeat interval that a streams group may set.
-    GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS: int "group.streams.min.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS: int "group.streams.min.heartbeat.interval.ms" = "5000", AtLeast(1), Medium, ReadOnly, Works;
     /// Longest heartbeat interval that a streams group may set.
-    GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS: int "group.streams.max.heartbeat.interval.ms" = "15000", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS: int "group.streams.max.heartbeat.interval.ms" = "15000", AtLeast(1), Medium, ReadOnly, Works;
     /// Most members of one streams group.
-    GROUP_STREAMS_MAX_SIZE: int "group.streams.max.size" = "2147483647", AtLeast(1), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MAX_SIZE: int "group.streams.max.size" = "2147483647", AtLeast(1), Medium, ReadOnly, Works;
     /// Warm copies of each state store that a streams group keeps.
-    GROUP_STREAMS_NUM_STANDBY_REPLICAS: int "group.streams.num.standby.replicas" = "0", AtLeast(0), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_NUM_STANDBY_REPLICAS: int "group.streams.num.standby.replicas" = "0", AtLeast(0), Medium, ReadOnly, Works;
     /// Most warm copies that a streams group may set.
-    GROUP_STREAMS_MAX_STANDBY_REPLICAS: int "group.streams.max.standby.replicas" = "2", AtLeast(0), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MAX_STANDBY_REPLICAS: int "group.streams.max.standby.replicas" = "2", AtLeast(0), Medium, ReadOnly, Works;
     /// How long the first assignment of a streams group waits for more members.
-    GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS: int "group.streams.initial.rebalance.delay.ms" = "3000", AtLeast(0), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS: int "group.streams.initial.rebalance.delay.ms" = "3000", AtLeast(0), Medium, ReadOnly, Works;
     /// Least time between two assignments of one streams group.
-    GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: int "group.streams.assignment.interval.ms" = "1000", AtLeast(0), Medium, ClusterWide, Later(STREAMS);
+    GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: int "group.streams.assignment.interval.ms" = "1000", AtLeast(0), Medium, ClusterWide, Works;
     /// Smallest assignment interval that a streams group may set.
-    GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS: int "group.streams.min.assignment.interval.ms" = "0", AtLeast(0), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS: int "group.streams.min.assignment.interval.ms" = "0", AtLeast(0), Medium, ReadOnly, Works;
     /// Largest assignment interval that a streams group may set.
-    GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS: int "group.streams.max.assignment.interval.ms" = "15000", AtLeast(0), Medium, ReadOnly, Later(STREAMS);
+    GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS: int "group.streams.max.assignment.interval.ms" = "15000", AtLeast(0), Medium, ReadOnly, Works;
 }

@@ -9,11 +9,11 @@ pub enum Cause {
     SessionOver,
     /// A member did not sync, or did not give up what it had to, in its time.
     MemberLate,
-    /// A member brings other topics, or other protocols.
+    /// A member's subscription or protocols changed; in a streams group, its profile or the number of standbys.
     SubscriptionChanged,
     /// The leader of a classic group joins again: what it assigns by has changed.
     LeaderAsked,
-    /// Topics that a group of the consumer protocol reads came, went or got more partitions.
+    /// Topics that a consumer or streams group uses came, went or got more partitions.
     TopicsChanged,
     /// A group turned into a classic one.
     ProtocolChanged,

@@ -46,6 +46,7 @@ use crate::types::{PartitionIndex, Timestamp, TopicId};
 pub(super) use draft::Draft;
 use member::{Assignment, Current, Member};
 use regex::Resolved;
+pub(super) use target::metadata_hash;
 
 /// The epochs of a group of which neither has been recorded yet.
 const FIRST_EPOCH: i32 = 1;

@@ -111,7 +111,7 @@ impl GroupShard {
                 State::PreparingRebalance | State::CompletingRebalance | State::Stable => false,
             },
         };
-        if !is_empty || group.share.as_ref().is_some_and(|share| !share.is_deletable()) {
+        if !is_empty || group.has_streams_members() || group.share.as_ref().is_some_and(|share| !share.is_deletable()) {
             return Some(Err(DeleteGroupError::NonEmpty));
         }
         let mut turn = Turn { now, id, options: &self.options, timers: &mut self.timers, decision };
@@ -223,6 +223,8 @@ pub(super) fn remove(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) 
     if let Some(consumer) = &group.consumer {
         group.sessions.forget_all(turn);
         consumer.take_back(turn);
+    } else if let Some(streams) = &group.streams {
+        streams.delete(turn);
     } else {
         group.live().die(turn);
     }

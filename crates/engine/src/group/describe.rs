@@ -45,6 +45,7 @@ pub enum GroupType {
     Classic,
     Consumer,
     Share,
+    Streams,
 }
 
 impl GroupType {
@@ -54,6 +55,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 }
@@ -103,7 +105,10 @@ impl ListFilter {
 impl GroupShard {
     /// None: there is no such classic group.
     pub fn describe(&self, id: &GroupId) -> Option<Description> {
-        let group = self.groups.get(id).filter(|group| !group.is_share() && group.consumer.is_none() && !group.is_of_another_kind())?;
+        let group = self
+            .groups
+            .get(id)
+            .filter(|group| !group.is_share() && group.consumer.is_none() && group.streams.is_none() && !group.is_of_another_kind())?;
         Some(group.seen(|classic| {
             let stable = classic.state == State::Stable;
             let protocol = classic.protocol.clone().filter(|_| stable).unwrap_or_default();
@@ -161,6 +166,9 @@ impl GroupShard {
             }
             if let Some(share) = &group.share {
                 return Listed { id, protocol_type: "share".to_owned(), state: share.state(), kind: GroupType::Share };
+            }
+            if let Some(streams) = &group.streams {
+                return streams.listed(id);
             }
             let (state, protocol_type) = group.seen(|classic| (classic.state, classic.protocol_type.clone().unwrap_or_default()));
             Listed { id, protocol_type, state: state.name(), kind: GroupType::Classic }

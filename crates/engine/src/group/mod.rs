@@ -5,7 +5,7 @@
 //! (who waits, who was heard when, a rebalance under way) is soft: it is lost with the machine, and members rejoin as they do in Kafka.
 //!
 //! Deliberately not here: which partition a group belongs to and who leads it (`broker/coordinator`), whether a topic exists or a
-//! principal may (the API files). Share and streams groups have rooms of their own; until they do, their records are carried along, see [`records::Record::Other`].
+//! principal may (the API files).
 //!
 //! Invariants, cited by assertions and tests:
 //! - G1: a waiter is answered once: never twice, and never forgotten while the machine lives.
@@ -16,7 +16,7 @@
 //! - G6: a heartbeat makes no record.
 //! - G7: a group without members and without a wait arms no timer but the shard's own: for retention, and for deletions that are under way.
 //!
-//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `offsets`, `delete`, `describe`, `watch`, `start_over`, `timers`.
+//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `streams` and its folder, `offsets`, `delete`, `describe`, `watch`, `start_over`, `timers`.
 //!
 //! Source: KIP-848 and, of classic groups, KIP-62, 134, 211, 345, 394, 429, 559, 814; semantics rules 45-56, 104-106, 114.
 
@@ -33,6 +33,7 @@ mod request;
 mod shard;
 pub mod share;
 mod start_over;
+pub mod streams;
 mod subscription;
 #[cfg(test)]
 mod testing;

@@ -172,10 +172,13 @@ impl GroupShard {
         partitions.iter().filter_map(found).collect()
     }
 
-    /// Whether `member` of that epoch may ask for the offsets of a group (KIP-848). Only consumer groups look at it.
+    /// Whether `member` of that epoch may ask for the offsets of a group (KIP-848). Only consumer and streams groups check it.
     ///
     /// Without a member and with an epoch below 0 anybody may.
     pub fn may_fetch(&self, group: &GroupId, member: Option<&MemberId>, epoch: i32) -> Result<(), FetchError> {
+        if let Some(streams) = self.groups.get(group).and_then(|group| group.streams.as_ref()) {
+            return streams.may_fetch(member, epoch);
+        }
         let Some(consumer) = self.groups.get(group).and_then(|group| group.consumer.as_ref()) else { return Ok(()) };
         let Some(id) = member else {
             return if epoch < 0 { Ok(()) } else { Err(FetchError::UnknownMember("".into())) };
@@ -262,6 +265,9 @@ impl GroupShard {
         if group.is_share() {
             return Err(CommitError::UnknownGroup { group: ask.group.clone(), generation: ask.generation });
         }
+        if let Some(streams) = &group.streams {
+            return streams.may_commit(ask, by);
+        }
         let state = group.seen(|classic| classic.state);
         let named = names_member(ask);
         match state {
@@ -305,7 +311,7 @@ impl GroupShard {
     fn may_delete_offsets(&self, id: &GroupId) -> Result<&Group, DeleteOffsetsError> {
         let unknown = || DeleteOffsetsError::UnknownGroup(id.clone());
         let group = self.groups.get(id).filter(|group| !group.is_share()).ok_or_else(unknown)?;
-        if group.consumer.is_some() {
+        if group.consumer.is_some() || group.streams.is_some() {
             return Ok(group);
         }
         match group.seen(|classic| (classic.state, classic.is_consumer())) {
@@ -358,7 +364,7 @@ impl ConsumerGroup {
     }
 }
 
-fn names_member(ask: &CommitOffsets) -> bool {
+pub(super) fn names_member(ask: &CommitOffsets) -> bool {
     ask.generation >= 0 || ask.member.is_some() || ask.instance.is_some()
 }
 
@@ -387,25 +393,27 @@ fn offset_record(now: Now, ask: &CommitOffsets, partition: &CommitPartition) -> 
 impl Group {
     /// Whether members may be reading the topic.
     fn is_reading(&self, topic: &TopicName) -> bool {
-        match &self.consumer {
-            Some(consumer) => consumer.reads(topic),
-            None => self.seen(|classic| classic.state != State::Empty && classic.reads(topic)),
+        match (&self.consumer, &self.streams) {
+            (Some(consumer), _) => consumer.reads(topic),
+            (None, Some(streams)) => streams.reads(topic),
+            (None, None) => self.seen(|classic| classic.state != State::Empty && classic.reads(topic)),
         }
     }
 
     fn is_empty(&self) -> bool {
         match &self.consumer {
             Some(consumer) => consumer.members.is_empty(),
-            None => self.seen(|classic| classic.state == State::Empty && !classic.has_pending()),
+            None => !self.has_streams_members() && self.seen(|classic| classic.state == State::Empty && !classic.has_pending()),
         }
     }
 }
 
 /// Rule 53. A group that is Empty and has no offsets left goes with them. True: that was all of it.
 fn expire_group(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) -> bool {
-    let expired = match &group.consumer {
-        Some(consumer) => Some(expired_of_consumers(consumer, &group.offsets, turn)),
-        None => group.seen(|classic| expired(classic, &group.offsets, turn)),
+    let expired = if group.consumer.is_some() || group.streams.is_some() {
+        Some(expired_unread(group, turn))
+    } else {
+        group.seen(|classic| expired(classic, &group.offsets, turn))
     };
     let Some(expired) = expired else { return true };
     let nothing_left = expired.len() == group.offsets.len() && group.offsets.pending.is_empty();
@@ -422,13 +430,14 @@ fn expire_group(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) -> bo
 }
 
 /// What nobody reads any more and was committed longer ago than the retention.
-fn expired_of_consumers(consumer: &ConsumerGroup, offsets: &Offsets, turn: &Turn<'_>) -> Vec<(TopicName, PartitionIndex)> {
+fn expired_unread(group: &Group, turn: &Turn<'_>) -> Vec<(TopicName, PartitionIndex)> {
+    let offsets = &group.offsets;
     let is_expired = |topic: &TopicName, partition: PartitionIndex, value: &CommittedOffset| {
         let expires = value.expires_at.unwrap_or_else(|| value.committed_at.plus(turn.options.retention));
         turn.now.wall >= expires && !offsets.is_pending(topic, partition)
     };
     let mut expired = Vec::new();
-    for (topic, partitions) in offsets.committed.iter().filter(|(topic, _)| !consumer.reads(topic)) {
+    for (topic, partitions) in offsets.committed.iter().filter(|(topic, _)| !group.is_reading(topic)) {
         let gone = partitions.iter().filter(|(partition, found)| is_expired(topic, **partition, &found.value));
         expired.extend(gone.map(|(partition, _)| (topic.clone(), *partition)));
     }

@@ -1,7 +1,8 @@
 //! The facts that a shard records, and their bytes: Kafka's records of `__consumer_offsets`.
 //!
-//! Kinds 0 and 1 are committed offsets, kind 2 is a classic group, 3, 5 to 8 and 16 are consumer groups (`records/consumer`); a null
-//! value takes the fact back. Written versions, pinned:
+//! Kinds 0 and 1 are committed offsets, kind 2 is a classic group, 3, 5 to 8 and 16 are consumer groups (`records/consumer`), 10 to 15
+//! share groups (`records/share`), 17 and 19 to 23 streams groups (`records/streams`).
+//! A null value takes the fact back. Written versions, pinned:
 //! an offset as value version 4, or 1 when the client gave a retention time; a group as value version 3. Read: every version.
 //! Source: protocol facts `records/consumer_offsets.msg`.
 
@@ -18,11 +19,13 @@ use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
 
 pub use self::consumer::{ConsumerFact, GroupEpoch, TargetEpoch};
 pub use self::share::ShareFact;
+pub use self::streams::{StreamsEpoch, StreamsFact};
 use super::{GroupId, InstanceId, MemberId, TopicName};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
 
 pub(super) mod consumer;
 pub(super) mod share;
+mod streams;
 
 /// One fact. `None` takes it back.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,7 +44,7 @@ pub enum Record {
         group: GroupId,
         fact: ConsumerFact,
     },
-    /// A record of a kind that this machine decides nothing about (streams groups of an adopted log). Kept by
+    /// A record of a kind that this machine decides nothing about (kind 4, which Kafka wrote before 4.1). Kept by
     /// its key alone, so that it can be taken back when a classic group of the same name takes its place; its value stays in the log.
     Other {
         group: GroupId,
@@ -51,6 +54,10 @@ pub enum Record {
     Share {
         group: GroupId,
         fact: ShareFact,
+    },
+    Streams {
+        group: GroupId,
+        fact: StreamsFact,
     },
 }
 
@@ -129,6 +136,7 @@ impl Record {
             Self::Group { group, .. } => GroupMetadataKey { group: text(group) }.encode_framed(out),
             Self::Consumer { group, fact } => fact.encode_key(group, out),
             Self::Share { group, fact } => fact.encode_key(group, out),
+            Self::Streams { group, fact } => fact.encode_key(group, out),
             Self::Other { key, .. } => {
                 key.iter().for_each(|byte| out.i8(byte.cast_signed()));
                 Ok(())
@@ -147,6 +155,7 @@ impl Record {
             Self::Consumer { fact, .. } => fact.encode_value(out),
             Self::Share { fact, .. } => fact.encode_value(out),
             Self::Offset { value: None, .. } | Self::Group { value: None, .. } | Self::Other { present: false, .. } => Ok(false),
+            Self::Streams { fact, .. } => fact.encode_value(out),
             Self::Other { present: true, .. } => unreachable!("a record of another kind is only ever taken back"),
         }
     }
@@ -180,8 +189,9 @@ impl Record {
                 Ok(fact.map(|(group, fact)| Self::Consumer { group, fact }))
             }
             10..=15 => Ok(ShareFact::decode(kind, &mut cursor, value)?.map(|(group, fact)| Self::Share { group, fact })),
-            4 | 17 | 19..=23 => {
-                // All of their keys begin with the group's id.
+            17 | 19..=23 => Ok(StreamsFact::decode(kind, &mut cursor, value)?.map(|(group, fact)| Self::Streams { group, fact })),
+            4 => {
+                // Its key begins with the group's id.
                 let named = ConsumerGroupMetadataKey::decode(&mut cursor, 0)?;
                 Ok(Some(Self::Other { group: named.group_id.into(), key: Bytes::copy_from_slice(key), present: value.is_some() }))
             }

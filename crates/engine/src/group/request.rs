@@ -26,6 +26,7 @@ pub enum Request {
     /// Topics that exist no more: what groups have committed for them goes too. Nobody waits for it.
     DropTopics(Vec<DroppedTopic>),
     Share(super::share::ShareRequest),
+    StreamsHeartbeat(super::streams::Heartbeat),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -185,4 +186,5 @@ pub enum Reply {
     DeleteOffsets(Result<Vec<Result<(), DeletePartitionError>>, DeleteOffsetsError>),
     DeleteGroup(Result<(), DeleteGroupError>),
     Share(Result<super::share::ShareReply, super::share::ShareGroupError>),
+    StreamsHeartbeat(Result<super::streams::Response, super::streams::HeartbeatError>),
 }

@@ -18,6 +18,7 @@ use super::names::NAME_MAX;
 use super::offsets::{Committer, Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
 use super::share::{ShareGroup, ShareTimers};
+use super::streams::{self, StreamsGroup};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
 use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync};
@@ -72,6 +73,9 @@ pub(super) struct Group {
     /// A share group, as recorded; changed by `replay` alone.
     pub(super) share: Option<Box<ShareGroup>>,
     pub(super) share_timers: ShareTimers,
+    /// A streams group, as recorded; changed by `replay` alone. Then there is no group of another type.
+    pub(super) streams: Option<Box<StreamsGroup>>,
+    pub(super) streams_live: streams::Live,
 }
 
 impl Group {
@@ -82,7 +86,12 @@ impl Group {
 
     /// Known as a group of another kind only: described and listed by nobody here.
     pub(super) fn is_of_another_kind(&self) -> bool {
-        self.consumer.is_none() && self.stored.is_none() && self.live.is_none() && !self.is_share() && !self.others.is_empty()
+        self.consumer.is_none()
+            && self.streams.is_none()
+            && self.stored.is_none()
+            && self.live.is_none()
+            && !self.is_share()
+            && !self.others.is_empty()
     }
 
     /// A classic member cannot take a share group's place (rule 113).
@@ -96,11 +105,15 @@ impl Group {
         self.others.iter().any(|key| !matches!(key.first_chunk(), Some([0, 4])))
     }
 
+    pub(super) fn has_streams_members(&self) -> bool {
+        self.streams.as_ref().is_some_and(|streams| !streams.is_empty())
+    }
+
     fn is_nothing(&self) -> bool {
         let idle = self.live.as_ref().is_none_or(|live| matches!(live.state, State::Empty | State::Dead) && !live.has_pending());
         let recorded = self.consumer.is_some() || self.stored.is_some() || !self.offsets.is_empty() || !self.others.is_empty();
         // Sessions are armed before the member that they are of is replayed.
-        !recorded && !self.is_share() && idle && self.sessions.is_empty()
+        !recorded && !self.is_share() && idle && self.sessions.is_empty() && self.streams.is_none() && self.streams_live.is_idle()
     }
 }
 
@@ -159,6 +172,10 @@ impl GroupShard {
                 ShareGroup::replay(&mut self.groups.entry(group.clone()).or_default().share, fact);
                 self.forget_if_nothing(&group);
             }
+            Record::Streams { group, fact } => {
+                StreamsGroup::replay(&mut self.groups.entry(group.clone()).or_default().streams, fact);
+                self.forget_if_nothing(&group);
+            }
             Record::Other { group, key, present } => {
                 let others = &mut self.groups.entry(group.clone()).or_default().others;
                 if present {
@@ -199,6 +216,9 @@ impl GroupShard {
         if group.stored.as_ref().is_some_and(|stored| !stored.members.is_empty()) {
             group.live().resume(&mut turn);
         }
+        if let Some(streams) = &group.streams {
+            group.streams_live.resume(&mut turn, &self.image, streams);
+        }
         if let Some(consumer) = &group.consumer {
             let timeout = self.options.consumer.of(&self.image, id).session_timeout;
             group.sessions.resume(&mut turn, consumer, timeout);
@@ -220,6 +240,7 @@ impl GroupShard {
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
             Request::Share(request) => self.decide_share(now, request, &mut decision),
+            Request::StreamsHeartbeat(request) => self.streams_heartbeat(now, &request, &mut decision),
         }
         // What was just decided may be the first that can ever expire.
         if !decision.records.is_empty() {
@@ -255,6 +276,8 @@ impl GroupShard {
                 Timer::MemberRebalance(group, member) => self.on_member_rebalance(now, &group, &member, &mut decision),
                 Timer::MemberSync(group, member) => self.on_member_sync(now, &group, &member, &mut decision),
                 Timer::ShareSession(group, member) => self.on_share_session(now, &group, &member, &mut decision),
+                Timer::StreamsSession(group, member) => self.on_streams_session(now, &group, &member, &mut decision),
+                Timer::StreamsRevocation(group, member) => self.on_streams_revocation(now, &group, &member, &mut decision),
                 Timer::Retention => {
                     self.retention = None;
                     self.expire_offsets(now, &mut decision);
@@ -285,10 +308,14 @@ impl GroupShard {
         let mut turn = Turn { now, id: &id, options: &self.options, timers: &mut self.timers, decision };
         // Nobody is in it: it gives way.
         let empty = group.consumer.clone();
+        let empty_streams = group.streams.clone();
         let live = group.live();
         live.join(&mut turn, ask, |turn| {
             if let Some(consumer) = empty {
                 consumer.take_back(turn);
+            }
+            if let Some(streams) = empty_streams {
+                streams.delete(turn);
             }
             // The group is recorded before its first member is told anything, so that it exists for whoever loads the shard next.
             if unrecorded {
@@ -327,11 +354,14 @@ impl GroupShard {
         if self.groups.get(&ask.group).is_some_and(Group::is_share) {
             return Err(JoinError::InconsistentProtocol);
         }
+        if self.groups.get(&ask.group).is_some_and(Group::has_streams_members) {
+            return Err(JoinError::InconsistentProtocol);
+        }
         if self.is_of_consumers(&ask.group) {
             let may = self.options.consumer.migration.takes_classic_members();
             return if may { Ok(()) } else { Err(JoinError::InconsistentProtocol) };
         }
-        let is_new = |group: &GroupId| self.groups.get(group).is_none_or(|group| group.consumer.is_some());
+        let is_new = |group: &GroupId| self.groups.get(group).is_none_or(|group| group.consumer.is_some() || group.streams.is_some());
         if is_new(&ask.group) && (ask.protocol_type.is_empty() || ask.protocols.is_empty()) {
             return Err(JoinError::InconsistentProtocol);
         }
@@ -383,7 +413,10 @@ impl GroupShard {
 
     /// Runs `act` on the group in motion of a group that exists; else says false.
     fn with_group(&mut self, now: Now, id: &GroupId, decision: &mut Decision, act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>)) -> bool {
-        let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_share() && group.consumer.is_none()) else { return false };
+        let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_share() && group.consumer.is_none() && group.streams.is_none())
+        else {
+            return false;
+        };
         act(group.live(), &mut Turn { now, id, options: &self.options, timers: &mut self.timers, decision });
         true
     }
@@ -423,7 +456,7 @@ impl GroupShard {
         if group.consumer.is_some() {
             return self.beat(now, ask, subject, decision);
         }
-        if group.is_of_another_kind() || group.is_share() {
+        if group.is_of_another_kind() || group.is_share() || group.streams.is_some() {
             return Err(ConsumerHeartbeatError::OtherKind(id.clone()));
         }
         let mut turn = Turn { now, id, options: &self.options, timers: &mut self.timers, decision };
@@ -621,6 +654,10 @@ impl GroupShard {
             if let Some(consumer) = &group.consumer {
                 consumer.check_invariants(id);
                 assert!(group.stored.is_none() && group.live.is_none(), "one kind at a time");
+            }
+            if let Some(streams) = &group.streams {
+                streams.check_invariants(id);
+                assert!(group.stored.is_none() && group.live.is_none() && group.consumer.is_none(), "one kind at a time");
             }
             if let Some(live) = &group.live {
                 live.check_invariants(group.stored.as_ref());

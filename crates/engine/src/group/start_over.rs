@@ -31,6 +31,7 @@ impl GroupShard {
             let (group, more) = match record {
                 Record::Offset { group, .. } => (group, false),
                 Record::Share { group, .. } => (group, true),
+                Record::Streams { group, .. } => (group, true),
                 Record::Group { group, .. } | Record::Consumer { group, .. } | Record::Other { group, .. } => (group, true),
             };
             *groups.entry(group).or_default() |= more;
@@ -58,6 +59,7 @@ impl GroupShard {
             live.hand_over(&mut turn);
         }
         group.sessions.forget_all(&mut turn);
+        group.streams_live.reset(&mut turn);
         told.extend(parked.replies.into_iter().map(|(waiter, _)| waiter));
         self.resume(now, id, &mut Decision::default());
         self.forget_if_nothing(id);

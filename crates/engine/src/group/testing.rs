@@ -228,6 +228,10 @@ impl Shell {
         };
         assert_eq!(offsets(&compacted), offsets(&shard));
         assert_eq!(compacted.recorded_consumers(), shard.recorded_consumers());
+        for (id, group) in &self.shard.groups {
+            let streams = |shard: &GroupShard| shard.groups.get(id).and_then(|group| group.streams.clone());
+            assert_eq!((streams(&shard), streams(&compacted)), (group.streams.clone(), group.streams.clone()));
+        }
         shard
     }
 

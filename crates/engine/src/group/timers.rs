@@ -24,6 +24,10 @@ pub(super) enum Timer {
     MemberRebalance(GroupId, MemberId),
     /// A classic member of a consumer group has had its time to sync.
     MemberSync(GroupId, MemberId),
+    /// The session of a member of a streams group may have expired.
+    StreamsSession(GroupId, MemberId),
+    /// A member of a streams group did not revoke its tasks within its rebalance timeout.
+    StreamsRevocation(GroupId, MemberId),
     /// Time to look for offsets that have expired.
     Retention,
     /// A deletion goes on.

@@ -49,6 +49,9 @@ impl GroupShard {
             return Some(share.watched());
         }
         let committed = group.offsets.watched();
+        if let Some(streams) = &group.streams {
+            return Some(streams.watched(committed));
+        }
         Some(match &group.consumer {
             Some(consumer) => consumer.watched(committed),
             None => group.seen(|classic| classic.watched(committed)),

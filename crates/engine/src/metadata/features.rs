@@ -31,7 +31,7 @@ pub const SUPPORTED: &[SupportedFeature] = &[
     SupportedFeature { name: "group.version", lowest: 0, highest: 1 },
     SupportedFeature { name: "metadata.version", lowest: METADATA_LOWEST, highest: METADATA_VERSION },
     SupportedFeature { name: "share.version", lowest: 0, highest: 1 },
-    SupportedFeature { name: "streams.version", lowest: 0, highest: 0 },
+    SupportedFeature { name: "streams.version", lowest: 0, highest: 1 },
     SupportedFeature { name: "transaction.version", lowest: 0, highest: 2 },
 ];
 

@@ -4,5 +4,6 @@ mod configs;
 mod group;
 mod metadata;
 mod share;
+mod streams;
 mod telemetry;
 pub(super) mod transaction;

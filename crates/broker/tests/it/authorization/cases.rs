@@ -135,6 +135,8 @@ fn groups(version: i16, topic_id: Uuid) -> Vec<Case> {
             topic_partitions: Some(vec![]),
         } => GroupAuthorizationFailed),
         case!(ConsumerGroupDescribe { group_ids: vec![group()] } => GroupAuthorizationFailed),
+        case!(StreamsGroupHeartbeat { group_id: group(), member_id: "member".to_owned(), member_epoch: 1 } => GroupAuthorizationFailed),
+        case!(StreamsGroupDescribe { group_ids: vec![group()] } => GroupAuthorizationFailed),
     ];
     cases.extend((version >= 1).then(|| find(1, TRANSACTIONAL_ID, TransactionalIdAuthorizationFailed)));
     cases

@@ -23,12 +23,13 @@ use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, Offs
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::produce_request::ProduceRequest;
+use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_testkit::{Client, TestBroker, batches, requests, simulate};
 
 use super::every_api::state;
 use super::{GROUP, Secured, TOPIC, TRANSACTIONAL_ID, USER_IP, acl, errors};
-use crate::door;
+use crate::{door, streams_groups};
 
 fn produce(topic: &str) -> ProduceRequest {
     requests::produce(topic, batches::of_values(0, &[b"value"]))
@@ -217,6 +218,35 @@ fn a_pattern_subscribes_only_to_topics_that_the_member_may_describe() {
         secured.revoke_all().await;
         secured.allow(Describe, Group, "regex").await;
         let describe = ConsumerGroupDescribeRequest { group_ids: vec!["regex".to_owned()], ..Default::default() };
+        assert_eq!(refusals(&mut user, &describe).await, [TopicAuthorizationFailed]);
+    });
+}
+
+#[test]
+fn a_streams_member_needs_describe_on_its_topology_and_create_on_internal_topics() {
+    simulate(6, async {
+        let mut secured = Secured::single_node().await;
+        secured.allow(Read, Group, "app").await;
+        secured.allow(Read, Topic, TOPIC).await;
+        let (mut user, join) = (secured.user().await, streams_groups::join("a", TOPIC));
+        assert_eq!(refusals(&mut user, &join).await, [TopicAuthorizationFailed]);
+        secured.allow(Describe, Topic, "app-~").await;
+        let mut missing = async || {
+            let statuses = user.call(&join, 0).await.unwrap().status.unwrap();
+            statuses.into_iter().find(|status| status.status_code == 3).map(|status| status.status_detail)
+        };
+        for _ in 0..2 {
+            let detail = missing().await.expect("the topics are not created");
+            assert!(detail.contains("cannot create app-changelog: authorization failed"), "{detail}");
+        }
+        secured.allow(Create, Topic, "app-~").await;
+        assert!(missing().await.is_some_and(|detail| !detail.contains("cannot create")));
+        assert_eq!(missing().await, None);
+
+        secured.revoke_all().await;
+        secured.allow(Describe, Group, "app").await;
+        secured.allow(Describe, Topic, TOPIC).await;
+        let describe = StreamsGroupDescribeRequest { group_ids: vec!["app".to_owned()], ..Default::default() };
         assert_eq!(refusals(&mut user, &describe).await, [TopicAuthorizationFailed]);
     });
 }

@@ -85,7 +85,7 @@ pub(super) fn ids(image: &Image, names: &BTreeSet<TopicName>) -> BTreeSet<TopicI
 
 /// One number for all that an assignment depends on: ids, names, partitions and their racks. Kafka's, so that an adopted group is found
 /// unchanged; 0 where no topic exists.
-pub(super) fn metadata_hash(image: &Image, names: &BTreeSet<TopicName>) -> i64 {
+pub(in crate::group) fn metadata_hash(image: &Image, names: &BTreeSet<TopicName>) -> i64 {
     let mut hashes = Vec::new();
     for topic in names.iter().filter_map(|name| image.topic(name.as_str())) {
         hashes.extend_from_slice(&topic_hash(image, topic).to_le_bytes());

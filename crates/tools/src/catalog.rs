@@ -69,6 +69,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(console_consumer, "consume", Some("kafka-console-consumer"), Fails),
     tool!(consumer_groups, "consumer-groups", Some("kafka-consumer-groups"), Fails, stdout("\nError: ", 0)),
     tool!(groups, "groups", Some("kafka-groups"), Fails, stdout("Error while executing groups command : ", 1)),
+    tool!(streams_groups, "streams-groups", Some("kafka-streams-groups"), Fails, stdout("\nError: Executing streams group command failed due to ", 1)),
     tool!(streams_reset, "streams-reset", Some("kafka-streams-application-reset"), Fails),
     tool!(transactions, "transactions", Some("kafka-transactions"), Succeeds),
     tool!(configs, "configs", Some("kafka-configs"), Fails),

@@ -29,6 +29,7 @@ pub(crate) mod reassign;
 pub(crate) mod replica_verification;
 pub(crate) mod server_start;
 pub(crate) mod server_stop;
+pub(crate) mod streams_groups;
 pub(crate) mod streams_reset;
 pub(crate) mod topics;
 pub(crate) mod transactions;

@@ -9,6 +9,7 @@ mod interruptions;
 mod json;
 mod links;
 mod records;
+mod streams_groups;
 mod streams_reset;
 mod transactions;
 

@@ -92,14 +92,14 @@ pub(crate) struct Arguments {
 }
 
 /// A `--topic` value: the topic, and its partitions unless all are meant.
-type TopicChoice = (String, Option<Vec<i32>>);
+pub(crate) type TopicChoice = (String, Option<Vec<i32>>);
 
 pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<()> {
     if let Some(pattern) = &arguments.validate_regex {
         return validate_regex(pattern, context);
     }
     check(&arguments)?;
-    let topics = arguments.topic.iter().map(|text| topic_choice(text)).collect::<Result<Vec<_>>>()?;
+    let topics = arguments.topic.iter().map(|text| topic_choice("--topic", text)).collect::<Result<Vec<_>>>()?;
     let mut settings = arguments.connection.settings(context, &[])?;
     settings.set("default.api.timeout.ms", arguments.timeout);
     let admin = settings.admin(context).await?;
@@ -131,12 +131,13 @@ fn check(arguments: &Arguments) -> Result<()> {
     if arguments.describe && arguments.state.as_ref().is_some_and(|states| !states.is_empty()) {
         return usage("--state takes a value only with --list");
     }
-    if arguments.reset_offsets { arguments.reset.check(!arguments.topic.is_empty() || arguments.all_topics) } else { Ok(()) }
+    let has_topics = !arguments.topic.is_empty() || arguments.all_topics;
+    if arguments.reset_offsets { arguments.reset.check(has_topics, "--topic or --all-topics") } else { Ok(()) }
 }
 
-fn topic_choice(text: &str) -> Result<TopicChoice> {
+pub(super) fn topic_choice(option: &str, text: &str) -> Result<TopicChoice> {
     match text.split_once(':') {
-        Some((topic, partitions)) => Ok((topic.to_owned(), Some(integers("--topic", partitions)?))),
+        Some((topic, partitions)) => Ok((topic.to_owned(), Some(integers(option, partitions)?))),
         None => Ok((text.to_owned(), None)),
     }
 }
@@ -185,7 +186,7 @@ async fn list(arguments: &Arguments, admin: &Admin, context: &mut Context) -> Re
 }
 
 /// The canonical spelling of each comma-separated item.
-fn choices(option: &str, text: Option<&str>, known: &[&'static str]) -> Result<Vec<&'static str>> {
+pub(super) fn choices(option: &str, text: Option<&str>, known: &[&'static str]) -> Result<Vec<&'static str>> {
     let items = text.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty());
     let canonical = |item: &str| match known.iter().find(|name| name.eq_ignore_ascii_case(item)) {
         Some(name) => Ok(*name),
@@ -213,7 +214,7 @@ async fn delete(admin: &Admin, groups: &BTreeSet<String>, context: &mut Context)
     Err(Failure::Partial(format!("{} of {} groups were not deleted", failed.len(), groups.len())))
 }
 
-async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicChoice], context: &mut Context) -> Result<()> {
+pub(super) async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicChoice], context: &mut Context) -> Result<()> {
     let (mut partitions, mut rows) = (BTreeSet::new(), Vec::new());
     for (topic, indexes) in topics {
         match indexes {

@@ -15,17 +15,17 @@ use crate::failure::{Failure, Result, rejected, usage};
 use crate::table::Table;
 use crate::{files, time};
 
-type Offsets = BTreeMap<TopicPartition, i64>;
+pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(super) struct Options {
+pub(crate) struct Options {
     /// Print the new offsets without committing them. This is the default.
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     /// Commit the new offsets.
     #[arg(long)]
-    execute: bool,
+    pub(crate) execute: bool,
     /// Print the new offsets as CSV, which --from-file reads.
     #[arg(long, conflicts_with = "output")]
     export: bool,
@@ -63,7 +63,8 @@ pub(crate) struct Scenario {
 }
 
 impl Options {
-    pub(super) fn check(&self, has_topics: bool) -> Result<()> {
+    /// `topic_flags` names the flags that choose topics.
+    pub(crate) fn check(&self, has_topics: bool, topic_flags: &str) -> Result<()> {
         if self.scenario == Scenario::default() {
             return usage(
                 "--reset-offsets requires one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime, \
@@ -71,9 +72,63 @@ impl Options {
             );
         }
         if !has_topics && self.scenario.from_file.is_none() {
-            return usage("--reset-offsets requires --topic or --all-topics");
+            return usage(format!("--reset-offsets requires {topic_flags}"));
         }
         Ok(())
+    }
+
+    pub(crate) fn warn_of_implicit_dry_run(&self, context: &mut Context) {
+        if !self.dry_run && !self.execute {
+            context.warn("this is a dry run; add --execute to commit the offsets, or --dry-run to silence this warning");
+        }
+    }
+
+    pub(crate) fn reads_file(&self) -> bool {
+        self.scenario.from_file.is_some()
+    }
+
+    /// The new offsets of one of `groups`. A file may list only partitions of `topics`.
+    pub(crate) async fn offsets(
+        &self,
+        admin: &Admin,
+        groups: &BTreeSet<String>,
+        group: &str,
+        topics: &[TopicChoice],
+        context: &mut Context,
+    ) -> Result<Offsets> {
+        let Some(path) = &self.scenario.from_file else { return plan(&self.scenario, admin, group, topics, context).await };
+        let listed = read_plan(path, groups)?.remove(group);
+        let offsets = listed.ok_or_else(|| files::invalid(path, format!("it has no offsets for group '{group}'")))?;
+        match offsets.keys().find(|partition| !is_chosen(topics, partition)) {
+            Some(outside) => Err(files::invalid(path, format!("{outside} is not among the chosen input topics of group '{group}'"))),
+            None => within_log(admin, offsets, context).await,
+        }
+    }
+
+    /// CSV rows omit the group if the command line `names_one_group`.
+    pub(crate) fn print(&self, plans: &BTreeMap<&String, Offsets>, is_json: bool, names_one_group: bool, context: &mut Context) {
+        let rows =
+            plans.iter().flat_map(|(group, offsets)| offsets.iter().map(move |(it, offset)| (*group, it.topic(), it.partition(), offset)));
+        if is_json {
+            context.json(
+            &rows
+                .map(|(group, topic, partition, offset)| json!({"group": group, "topic": topic, "partition": partition, "offset": offset}))
+                .collect(),
+        );
+        } else if self.export {
+            let mut writer = csv::Writer::from_writer(Vec::new());
+            for (group, topic, partition, offset) in rows {
+                let cells = [group.clone(), topic.to_owned(), partition.to_string(), offset.to_string()];
+                writer.write_record(&cells[usize::from(names_one_group)..]).expect("writing to memory cannot fail");
+            }
+            context.write(&writer.into_inner().expect("writing to memory cannot fail"));
+            outln!(context);
+        } else {
+            let mut table = Table::new(&[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)]);
+            rows.for_each(|(group, topic, partition, offset)| table.row(&[group, &topic, &partition, offset]));
+            outln!(context);
+            table.print(context);
+        }
     }
 }
 
@@ -109,9 +164,7 @@ pub(super) async fn run(
     context: &mut Context,
 ) -> Result<()> {
     let options = &arguments.reset;
-    if !options.dry_run && !options.execute {
-        context.warn("this is a dry run; add --execute to commit the offsets, or --dry-run to silence this warning");
-    }
+    options.warn_of_implicit_dry_run(context);
     let from_file = options.scenario.from_file.as_deref().map(|path| read_plan(path, groups)).transpose()?;
     let mut listed = from_file.iter().flatten().filter(|(group, _)| groups.contains(*group)).flat_map(|(_, offsets)| offsets.keys());
     if let Some(outside) = listed.find(|partition| !is_chosen(topics, partition)) {
@@ -141,7 +194,7 @@ pub(super) async fn run(
         }
     }
     plans.retain(|group, _| !failed.contains(group));
-    print(arguments, &plans, context);
+    options.print(&plans, arguments.output.is_json(), arguments.group.len() == 1, context);
     match groups.len() - plans.len() {
         0 => Ok(()),
         skipped => Err(Failure::Partial(format!("{skipped} of {} groups were not reset", groups.len()))),
@@ -154,7 +207,7 @@ fn is_chosen(topics: &[TopicChoice], partition: &TopicPartition) -> bool {
     topics.is_empty() || topics.iter().any(|(topic, indexes)| topic == partition.topic() && indexes.as_ref().is_none_or(has_index))
 }
 
-async fn commit(admin: &Admin, group: &str, offsets: &Offsets, context: &Context) -> Result<()> {
+pub(crate) async fn commit(admin: &Admin, group: &str, offsets: &Offsets, context: &Context) -> Result<()> {
     let failure = |what: &str, error| Failure::Rejected(format!("cannot reset {what}group '{group}': {}", context.explain(&error)));
     for (partition, committed) in admin.alter_group_offsets(group, offsets).await.map_err(|error| failure("", error))? {
         committed.map_err(|error| failure(&format!("{partition} of "), error))?;
@@ -209,7 +262,7 @@ async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicCh
     Ok(offsets)
 }
 
-async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
+pub(crate) async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
     let mut offsets = Offsets::new();
     for (partition, listed) in admin.list_offsets(partitions, spec).await? {
         offsets.extend(listed?.map(|listed| (partition, listed.offset)));
@@ -261,31 +314,6 @@ fn parse_plan(text: &str, groups: &BTreeSet<String>) -> std::result::Result<BTre
         }
     }
     Ok(plans)
-}
-
-fn print(arguments: &Arguments, plans: &BTreeMap<&String, Offsets>, context: &mut Context) {
-    let rows =
-        plans.iter().flat_map(|(group, offsets)| offsets.iter().map(move |(it, offset)| (*group, it.topic(), it.partition(), offset)));
-    if arguments.output.is_json() {
-        context.json(
-            &rows
-                .map(|(group, topic, partition, offset)| json!({"group": group, "topic": topic, "partition": partition, "offset": offset}))
-                .collect(),
-        );
-    } else if arguments.reset.export {
-        let mut writer = csv::Writer::from_writer(Vec::new());
-        for (group, topic, partition, offset) in rows {
-            let cells = [group.clone(), topic.to_owned(), partition.to_string(), offset.to_string()];
-            writer.write_record(&cells[usize::from(arguments.group.len() == 1)..]).expect("writing to memory cannot fail");
-        }
-        context.write(&writer.into_inner().expect("writing to memory cannot fail"));
-        outln!(context);
-    } else {
-        let mut table = Table::new(&[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)]);
-        rows.for_each(|(group, topic, partition, offset)| table.row(&[group, &topic, &partition, offset]));
-        outln!(context);
-        table.print(context);
-    }
 }
 
 #[cfg(test)]

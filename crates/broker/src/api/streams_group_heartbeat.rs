@@ -7,7 +7,8 @@
 //! - Missing internal topics are created on the client's behalf. A failure is added to the status MISSING_INTERNAL_TOPICS, and the next
 //!   heartbeat tries again.
 //! - INVALID_REQUEST for a malformed request, a changed topology, static membership, warm-up tasks, task offsets and source topic
-//!   patterns; STREAMS_INVALID_TOPOLOGY; GROUP_ID_NOT_FOUND; UNKNOWN_MEMBER_ID; FENCED_MEMBER_EPOCH; GROUP_MAX_SIZE_REACHED.
+//!   patterns; STREAMS_INVALID_TOPOLOGY; STREAMS_TOPOLOGY_FENCED; GROUP_ID_NOT_FOUND; UNKNOWN_MEMBER_ID;
+//!   FENCED_MEMBER_EPOCH; GROUP_MAX_SIZE_REACHED.
 //! - UNSUPPORTED_VERSION if `streams.version` is 0, or `group.coordinator.rebalance.protocols` lacks `streams`.
 //! - Needs Read on the group, Describe on every topic of the topology, and Create on internal topics that are missing.
 //!

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use milena_client::TopicPartition;
 use milena_client::admin::Admin;
-use milena_client::{ErrorKind, TopicPartition};
 use milena_protocol::ErrorCode;
 
 use super::consumer_groups::reset::Scenario;
@@ -101,12 +101,9 @@ async fn members(admin: &Admin, group: &str) -> Result<Vec<String>> {
 
 /// The protocol of streams groups has no request that removes members, so --force does not help.
 async fn refuse_active_streams_group(admin: &Admin, group: &str) -> Result<()> {
-    match admin.describe_streams_group(group).await {
-        Ok(description) if description.members.is_empty() => Ok(()),
-        Ok(_) => rejected(format!("streams group '{group}' still has members; stop them, or wait until their sessions expire")),
-        Err(error) if error.kind() == ErrorKind::UnsupportedVersion => Ok(()),
-        Err(error) if matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) => Ok(()),
-        Err(error) => Err(error.into()),
+    match super::streams_groups::active_state(admin, group).await? {
+        Some(_) => rejected(format!("streams group '{group}' still has members; stop them, or wait until their sessions expire")),
+        None => Ok(()),
     }
 }
 

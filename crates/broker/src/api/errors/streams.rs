@@ -14,6 +14,7 @@ impl From<HeartbeatError> for Refusal {
             HeartbeatError::Invalid(_) | HeartbeatError::TopologyChanged(_) | HeartbeatError::UnknownTask(_) => ErrorCode::InvalidRequest,
             HeartbeatError::Topology(_) => ErrorCode::StreamsInvalidTopology,
             HeartbeatError::UnknownGroup(_) | HeartbeatError::OtherKind(_) => ErrorCode::GroupIdNotFound,
+            HeartbeatError::TopologyFenced(_) => ErrorCode::StreamsTopologyFenced,
             HeartbeatError::Full { .. } => ErrorCode::GroupMaxSizeReached,
             HeartbeatError::UnknownMember { .. } => ErrorCode::UnknownMemberId,
             HeartbeatError::FencedEpoch { .. } => ErrorCode::FencedMemberEpoch,

@@ -23,6 +23,7 @@ fn heartbeat(broker: &Broker, member_epoch: i32) -> StreamsGroupHeartbeatRespons
         member_id: "member".into(),
         member_epoch,
         rebalance_timeout_ms: 60_000,
+        process_id: Some("process".into()),
         topology: (member_epoch == 0).then(|| Topology { subtopologies: vec![subtopology], ..Default::default() }),
         active_tasks: Some(vec![]),
         standby_tasks: Some(vec![]),
@@ -61,6 +62,7 @@ fn a_group_is_described_while_it_runs_and_changed_only_after_it_has_stopped() {
     groups("--delete --group app --delete-all-internal-topics").failed(1, "could not be deleted");
     groups("--delete --group other").failed(1, "not a streams group");
     broker.tool("streams-reset --application-id app --force").failed(1, "still has members");
+    broker.tool("consumer-groups --reset-offsets --group app --all-topics --to-current --export").failed(1, "is Stable");
     heartbeat(&broker, -1);
 
     groups("--reset-offsets --group app --input-topic app-changelog --to-latest --execute").failed(1, "not an input topic");

@@ -25,6 +25,8 @@ const JOINING: i32 = 0;
 const LEAVING: i32 = -1;
 /// A member that waits for others to release tasks sends this many heartbeats per interval.
 const HEARTBEATS_WHILE_WAITING: u32 = 10;
+/// Keeps the record of a member small enough to be written.
+const TAGS_BYTES_MAX: usize = 16 * 1024;
 const SHORTENED_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -81,6 +83,8 @@ pub enum HeartbeatError {
     Topology(#[from] TopologyError),
     #[error("the topology differs from that of group {0} and cannot be updated; delete the group or use another application.id")]
     TopologyChanged(GroupId),
+    #[error("the topology epoch is older than that of group {0}, and the topology lacks some of its topics")]
+    TopologyFenced(GroupId),
     #[error("the member reports task {0}, which is not in the topology")]
     UnknownTask(TaskId),
     #[error("streams group {0} does not exist")]
@@ -110,14 +114,17 @@ impl Heartbeat {
     /// The checks that do not depend on the group.
     pub(super) fn validate(&self) -> Result<(), HeartbeatError> {
         let joins = self.is_join();
+        let tags_bytes: usize = self.tags.iter().flatten().map(|(key, value)| key.len() + value.len() + 4).sum();
         let faults = [
             (self.member.as_str().is_empty(), "the member ID is empty"),
             (self.group.as_str().is_empty(), "the group ID is empty"),
             (self.rack.as_deref() == Some(""), "the rack ID is empty"),
             (self.client_id.len() > NAME_MAX, "the client ID is too long"),
+            (tags_bytes > TAGS_BYTES_MAX, "the client tags exceed 16 KiB"),
             (self.epoch < LEAVING, "the member epoch is below -1"),
             (joins && self.rebalance_timeout.is_none(), "a joining member must send a rebalance timeout"),
             (joins && self.owned != Some(Tasks::default()), "a joining member must send empty lists of tasks"),
+            (joins && self.process.as_ref().is_none_or(String::is_empty), "a joining member must send its process ID"),
             (joins && self.topology.is_none(), "a joining member must send its topology"),
             (!joins && self.topology.is_some(), "only a joining member may send a topology"),
         ];
@@ -228,6 +235,8 @@ impl Draft<'_, '_> {
             (Some(own), Some(sent)) if sent.epoch >= own.epoch && !sent.is_same_as(own) => {
                 Err(HeartbeatError::TopologyChanged(request.group.clone()))
             }
+            // The member was authorized for the topics that it sent, and would learn the names of the others.
+            (Some(own), Some(sent)) if !sent.has_topics_of(own) => Err(HeartbeatError::TopologyFenced(request.group.clone())),
             (Some(topology), _) | (None, Some(topology)) => Ok(Arc::clone(topology)),
             (None, None) => Err(HeartbeatError::Invalid("the group has no topology; join again")),
         }

@@ -107,6 +107,9 @@ impl Layout {
 }
 
 /// Adds the repartition topics to the `counts` of the source topics. One without a fixed count is as wide as its widest writer.
+///
+/// As in Kafka, subtopologies are visited in order and a count is final once set, so a writer counts only with the inputs known by then.
+/// A strict maximum could disagree with the topics that Kafka, or the application under the classic protocol, has already created.
 pub(super) fn derive_repartition_counts(topology: &Topology, counts: &mut Counts) -> Result<(), TopologyError> {
     let subtopologies = &topology.subtopologies;
     let (mut writers, mut readers) = (BTreeMap::<_, Vec<usize>>::new(), BTreeMap::new());

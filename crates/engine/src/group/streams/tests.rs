@@ -164,7 +164,8 @@ fn copartitioning_overrides_derived_counts_and_names_topics_that_disagree() {
 
 #[test]
 fn invalid_topologies_create_no_group() {
-    let cases: [(fn(&mut Vec<Subtopology>), TopologyError); 8] = [
+    type Damage = fn(&mut Vec<Subtopology>);
+    let cases: [(Damage, TopologyError); 9] = [
         (|all| all[1].id = "0".into(), TopologyError::DuplicateSubtopology("0".into())),
         (|all| all[0].sources.clear(), TopologyError::NoInput("0".into())),
         (|all| all[0].repartition_sinks.clear(), TopologyError::Underivable("repartition".into())),
@@ -175,6 +176,7 @@ fn invalid_topologies_create_no_group() {
             |all| all[0].copartition_groups.push(CopartitionGroup { sources: vec![-1], ..Default::default() }),
             TopologyError::CopartitionIndex("0".into()),
         ),
+        (|all| _ = all[1].changelogs[0].configs.insert("x".repeat(600_000), String::new()), TopologyError::TooLarge),
         (|all| all.resize(1001, Subtopology::default()), TopologyError::TooLarge),
     ];
     for (damage, expected) in cases {
@@ -191,8 +193,17 @@ fn a_changed_topology_is_refused_and_an_older_one_is_reported() {
     let at = |epoch, member| Heartbeat { topology: Some(Arc::new(Topology { epoch, ..topology() })), ..join(member) };
     step(shell, at(1, "a"));
     assert_eq!(send(shell, at(2, "b")), Err(HeartbeatError::TopologyChanged("g".into())));
+    assert_eq!(send(shell, Heartbeat { topology: Some(Arc::default()), ..join("b") }), Err(HeartbeatError::TopologyFenced("g".into())));
     assert!(matches!(send(shell, at(0, "b")).unwrap().statuses[..], [Status::StaleTopology(_)]));
     assert!(matches!(send(shell, owning("a", 2, active("0_2"))), Err(HeartbeatError::UnknownTask(_))));
+}
+
+#[test]
+fn a_member_needs_a_process_id_and_tags_that_fit_a_record() {
+    let tags = Some(BTreeMap::from([("zone".to_owned(), "x".repeat(20_000))]));
+    for request in [Heartbeat { process: None, ..join("a") }, Heartbeat { tags, ..join("a") }] {
+        assert!(matches!(send(&mut shell(), request), Err(HeartbeatError::Invalid(_))));
+    }
 }
 
 #[test]

@@ -10,6 +10,8 @@ use crate::metadata::{check_topic_name, is_internal};
 const SUBTOPOLOGIES_MAX: usize = 1_000;
 /// The most entries in all of a topology's lists of topics.
 const TOPICS_MAX: usize = 20_000;
+/// The topology is one record, and shares its batch with those of the first member.
+const BYTES_MAX: usize = 512 * 1024;
 /// Every assignment repeats the ID.
 const SUBTOPOLOGY_ID_BYTES_MAX: usize = 249;
 
@@ -52,7 +54,7 @@ pub struct CopartitionGroup {
 pub enum TopologyError {
     #[error("the topology epoch is negative")]
     NegativeEpoch,
-    #[error("the topology has more than {SUBTOPOLOGIES_MAX} subtopologies or {TOPICS_MAX} references to topics")]
+    #[error("the topology has more than {SUBTOPOLOGIES_MAX} subtopologies, {TOPICS_MAX} references to topics or {BYTES_MAX} bytes")]
     TooLarge,
     #[error("a subtopology ID is longer than {SUBTOPOLOGY_ID_BYTES_MAX} bytes")]
     IdTooLong,
@@ -83,7 +85,7 @@ impl Topology {
         }
         let groups = self.subtopologies.iter().flat_map(|subtopology| &subtopology.copartition_groups);
         let copartitioned: usize = groups.map(|group| 1 + group.sources.len() + group.repartition_sources.len()).sum();
-        if self.subtopologies.len() > SUBTOPOLOGIES_MAX || self.topics().count() + copartitioned > TOPICS_MAX {
+        if self.subtopologies.len() > SUBTOPOLOGIES_MAX || self.topics().count() + copartitioned > TOPICS_MAX || self.bytes() > BYTES_MAX {
             return Err(TopologyError::TooLarge);
         }
         let (mut ids, mut inputs) = (BTreeSet::new(), BTreeSet::new());
@@ -105,6 +107,19 @@ impl Topology {
     /// Every topic that the topology mentions, with duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &TopicName> {
         self.subtopologies.iter().flat_map(Subtopology::topics)
+    }
+
+    /// Roughly the size of its record.
+    fn bytes(&self) -> usize {
+        let internal = self.subtopologies.iter().flat_map(|it| it.repartition_sources.iter().chain(&it.changelogs));
+        let configs = internal.flat_map(|topic| &topic.configs).map(|(name, value)| name.len() + value.len());
+        let ids = self.subtopologies.iter().map(|subtopology| subtopology.id.len());
+        configs.chain(ids).chain(self.topics().map(|topic| topic.as_str().len())).map(|length| length + 4).sum()
+    }
+
+    pub(super) fn has_topics_of(&self, other: &Self) -> bool {
+        let own: BTreeSet<&TopicName> = self.topics().collect();
+        other.topics().all(|topic| own.contains(topic))
     }
 
     /// Equality regardless of the order of the subtopologies.

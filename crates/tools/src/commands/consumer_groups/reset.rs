@@ -218,7 +218,7 @@ pub(crate) async fn commit(admin: &Admin, group: &str, offsets: &Offsets, contex
 async fn active_state(admin: &Admin, group: &str) -> Result<Option<String>> {
     match admin.describe_group(group).await {
         Ok(description) => Ok(Some(description.state).filter(|state| state != "Empty")),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => crate::commands::streams_groups::active_state(admin, group).await,
         Err(error) => Err(error.into()),
     }
 }

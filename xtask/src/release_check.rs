@@ -46,6 +46,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         }),
         ("Streams under kills", streams_under_kills),
         ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
+        ("Java streams group", |root| run(root, &root.join("tests/streams/groups"), &[])),
         ("Spark, Flink and Storm", |root| run(root, &root.join("tests/engines/run"), &[])),
         ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
         ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),

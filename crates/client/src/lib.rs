@@ -2,6 +2,7 @@
 //!
 //! - [`Producer`] sends records, in batches, by default idempotently, and optionally in transactions.
 //! - [`Consumer`] reads them, alone or in a group.
+//! - [`ShareConsumer`] takes them from a work queue, and acknowledges each one.
 //! - Their configurations have typed methods, and take Kafka's property names through `set`.
 //! - Transient failures are retried. An [`Error`] says whether trying again later can help.
 //!
@@ -35,6 +36,7 @@ pub mod wire;
 
 pub use cluster::Node;
 pub use config::ClientConfig;
+pub use consumer::{AcknowledgementMode, AcquireMode, ShareCommit, ShareConsumer, ShareConsumerConfig, ShareRecord};
 pub use consumer::{
     Assignor, CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, GroupMetadata, GroupProtocol, IsolationLevel, OffsetReset,
     Rebalance, RebalanceKind, SeekTo, TimestampOffset, TimestampType,

@@ -32,7 +32,7 @@ pub struct GroupListing {
 #[non_exhaustive]
 pub struct GroupDescription {
     pub id: String,
-    /// `Classic` or `Consumer`.
+    /// `Classic`, `Consumer` or `Share`.
     pub group_type: String,
     pub state: String,
     /// Empty while a classic group has no members.
@@ -53,7 +53,7 @@ pub struct GroupMember {
     pub client_id: String,
     pub host: String,
     pub assignment: Vec<TopicPartition>,
-    /// `None` in a classic group.
+    /// `None` in a classic or share group.
     pub target_assignment: Option<Vec<TopicPartition>>,
     pub epoch: Option<i32>,
     /// Whether a member of a KIP-848 group uses that protocol rather than the classic one.
@@ -213,7 +213,7 @@ fn classic_member(member: DescribedGroupMember, is_consumer: bool) -> GroupMembe
     }
 }
 
-fn partitions(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
+pub(super) fn partitions(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
     let mut all = Vec::new();
     for (topic, indexes) in topics {
         all.extend(indexes.into_iter().map(|index| TopicPartition::new(topic.as_str(), index)));

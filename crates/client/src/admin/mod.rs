@@ -3,8 +3,6 @@
 //! Every call finds the node that serves it and retries transient failures until `default.api.timeout.ms` has passed. A call about
 //! several items returns [`Each`]: the outer `Result` is that of the request, the inner ones are those of the items.
 //!
-//! Delegation tokens and share groups are not covered.
-//!
 //! ```
 //! use milena_client::ClientConfig;
 //! use milena_client::admin::{Admin, NewTopic};
@@ -31,6 +29,7 @@ mod quotas;
 mod replicas;
 mod routing;
 mod streams_groups;
+mod share_groups;
 mod topics;
 mod transactions;
 
@@ -49,6 +48,7 @@ pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::{QuotaEntity, QuotaMatch, ScramCredential};
 pub use replicas::{LogDir, Reassignment, ReplicaLog, ReplicationFactorChange};
 pub use streams_groups::{StreamsGroupDescription, StreamsGroupMember, StreamsSubtopology, StreamsTasks};
+pub use share_groups::ShareGroupOffset;
 pub use topics::{NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionFilter, TransactionListing};
 

@@ -71,7 +71,12 @@ impl Fetched {
         Ok(None)
     }
 
-    fn decode(&mut self, raw: RawBatch<'_>, source: &Bytes, config: &ConsumerConfig) -> Result<Option<DecodedBatch>, DecodeError> {
+    pub(super) fn decode(
+        &mut self,
+        raw: RawBatch<'_>,
+        source: &Bytes,
+        config: &ConsumerConfig,
+    ) -> Result<Option<DecodedBatch>, DecodeError> {
         if config.check_crcs && !raw.checksum_matches() {
             return Err(DecodeError::Checksum);
         }
@@ -138,7 +143,7 @@ impl Fetched {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum DecodeError {
+pub(super) enum DecodeError {
     #[error("CRC mismatch")]
     Checksum,
     #[error(transparent)]

@@ -6,7 +6,7 @@
 //! - R3: positions are committed automatically only from inside a later poll, or on close.
 //! - R4: a partition is given up voluntarily only after its revocation callback and automatic commit have ended.
 //!
-//! Reading order: this file, `state`, `reader` (polls), `fetcher` and `plan` (requests), `commit`, `group`.
+//! Reading order: this file, `state`, `reader` (polls), `fetcher` and `plan` (requests), `commit`, `group`. The share consumer is in `share`.
 
 mod commit;
 mod config;
@@ -20,6 +20,7 @@ mod reader;
 mod rebalance;
 mod record;
 mod session;
+mod share;
 mod shared;
 mod state;
 
@@ -44,6 +45,7 @@ pub use self::lookup::TimestampOffset;
 use self::reader::Reader;
 pub use self::rebalance::{Rebalance, RebalanceKind};
 pub use self::record::{ConsumerRecord, TimestampType};
+pub use self::share::{AcknowledgementMode, AcquireMode, ShareCommit, ShareConsumer, ShareConsumerConfig, ShareRecord};
 pub use self::shared::SeekTo;
 use self::shared::Shared;
 use self::state::Membership;

@@ -13,4 +13,5 @@ mod groups;
 mod produce_faults;
 mod producing;
 mod proxy;
+mod share;
 mod transactions;

@@ -194,6 +194,9 @@ impl Shared {
             AnyResponse::Metadata(response) => response.brokers.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port)),
             AnyResponse::Produce(response) => response.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port)),
             AnyResponse::Fetch(response) => response.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port)),
+            AnyResponse::ShareFetch(response) => {
+                response.node_endpoints.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port))
+            }
             AnyResponse::FindCoordinator(response) => {
                 rewrite(&mut response.host, &mut response.port);
                 response.coordinators.iter_mut().for_each(|node| rewrite(&mut node.host, &mut node.port));

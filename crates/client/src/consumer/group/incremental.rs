@@ -23,6 +23,14 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 /// Partitions by topic ID.
 type Partitions = BTreeSet<(Uuid, i32)>;
 
+pub(in crate::consumer) fn new_member_id() -> Result<String> {
+    let mut id = Uuid::ZERO;
+    getrandom::fill(&mut id.0).map_err(|error| Error::new(ErrorKind::InvalidState, format!("cannot generate a member ID: {error}")))?;
+    // Keeps the text form from starting with a dash, which command-line tools would take for an option.
+    id.0[0] &= 0x7f;
+    Ok(id.to_string())
+}
+
 #[derive(Debug)]
 pub(super) struct Incremental {
     member_id: String,
@@ -35,11 +43,7 @@ pub(super) struct Incremental {
 impl Incremental {
     /// Generates the member ID, which lasts for the whole subscription (KIP-1082).
     pub(super) fn new() -> Result<Self> {
-        let mut id = Uuid::ZERO;
-        getrandom::fill(&mut id.0).map_err(|error| Error::new(ErrorKind::InvalidState, format!("cannot generate a member ID: {error}")))?;
-        // Keeps the text form from starting with a dash, which command-line tools would take for an option.
-        id.0[0] &= 0x7f;
-        Ok(Self { member_id: id.to_string(), epoch: 0, known: false })
+        Ok(Self { member_id: new_member_id()?, epoch: 0, known: false })
     }
 
     pub(super) async fn participate(&mut self, group: &Group) -> Result<Infallible, End> {

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::classic::Classic;
 pub use self::custom::{AssignorMember, CustomAssignor, MemberAssignment};
 use self::incremental::Incremental;
+pub(super) use self::incremental::new_member_id;
 use super::rebalance::Notice;
 use super::state::Membership;
 use super::{GroupProtocol, RebalanceKind, Shared};

@@ -115,6 +115,7 @@ macro_rules! configurable {
 configurable!(ClientConfig);
 configurable!(milena_client::ProducerConfig);
 configurable!(milena_client::ConsumerConfig);
+configurable!(milena_client::ShareConsumerConfig);
 
 impl Settings {
     pub(crate) fn get(&self, name: &str) -> Option<&str> {

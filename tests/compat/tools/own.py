@@ -14,13 +14,14 @@ import time
 
 DIFFERENCES = pathlib.Path(__file__).resolve().parent / "differences.txt"
 # Lines of standard error that are an interface.
-PARSED = r"Processed a total of \d+ messages|Consumer group '.*' has no active members\."
+PARSED = r"Processed a total of \d+ messages|(?:Consumer|Share) group '.*' (?:has no active members|is not empty)\."
 # Kafka's advice that does not apply to our tools.
 IRRELEVANT = r"The consumer rebalance protocol \(KIP-848\).*|WARNING: Due to limitations in metric names.*"
 # Kafka prints these warnings to standard output. Ours go to standard error, where they cannot be mistaken for data.
 WARNINGS = r"(?i:warning|warn): .*|Option --\S+ is deprecated.*| `metadata` flag is deprecated.*"
 EXPLANATIONS = [
     (r"^Error: (?!Deletion of some).*", "Error: [words]"),
+    (r"^(\S+ +Error:|\* Group .* could not be deleted due to:) .*", r"\1 [words]"),
     (r"^(The regular expression .* is invalid:) .*", r"\1 [words]"),
     (r"( payload: Error at \d+, skipping\.) .*", r"\1 [words]"),
     # The first line of a stack trace.

@@ -196,7 +196,7 @@ fn figures(from: &Totals, to: &Totals) -> String {
 }
 
 /// Translates a pattern of Java's `SimpleDateFormat`.
-fn strftime(pattern: &str) -> std::result::Result<String, String> {
+pub(super) fn strftime(pattern: &str) -> std::result::Result<String, String> {
     const FIELDS: [(&str, &str); 9] =
         [("yyyy", "%Y"), ("yy", "%y"), ("MM", "%m"), ("dd", "%d"), ("HH", "%H"), ("mm", "%M"), ("ss", "%S"), ("SSS", "%3f"), ("Z", "%z")];
     let tokens = regex::Regex::new("'[^']*'|y+|M+|d+|H+|m+|s+|S+|(?s:.)").expect("the pattern is valid");

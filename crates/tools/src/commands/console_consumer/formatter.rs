@@ -14,7 +14,7 @@ use crate::records::{self, Family, Primitive};
 
 type Formatted = std::result::Result<(), String>;
 
-pub(super) enum Formatter {
+pub(crate) enum Formatter {
     Columns(Columns),
     Nothing,
     /// The records of an internal topic that have one of these types.
@@ -46,7 +46,7 @@ const COLUMNS: [(&str, Column); 8] = [
     ("print.value", Column::Value),
 ];
 
-pub(super) struct Columns {
+pub(crate) struct Columns {
     shown: Vec<Column>,
     separator: String,
     line_separator: String,
@@ -74,9 +74,10 @@ impl Formatter {
         })
     }
 
-    pub(super) fn format(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Formatted {
+    /// Only a record of a share group has a `delivery_count`.
+    pub(crate) fn format(&self, record: &ConsumerRecord, delivery_count: Option<u16>, out: &mut Vec<u8>) -> Formatted {
         match self {
-            Self::Columns(columns) => return columns.format(record, out),
+            Self::Columns(columns) => return columns.format(record, delivery_count, out),
             Self::Nothing => {}
             Self::Coordinator(family, types) => {
                 let Some(key) = record.key() else { return Ok(()) };
@@ -88,7 +89,11 @@ impl Formatter {
                     put(out, format_args!(r#"{{"key":{{"type":{id},"data":{key}}},"value":{value}}}"#));
                 }
             }
-            Self::Json => put(out, format_args!("{}\n", document(record))),
+            Self::Json => {
+                let mut document = document(record);
+                delivery_count.into_iter().for_each(|count| document["delivery_count"] = count.into());
+                put(out, format_args!("{document}\n"));
+            }
         }
         Ok(())
     }
@@ -113,14 +118,17 @@ impl Columns {
         })
     }
 
-    fn format(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Formatted {
+    fn format(&self, record: &ConsumerRecord, delivery_count: Option<u16>, out: &mut Vec<u8>) -> Formatted {
         for (index, column) in self.shown.iter().enumerate() {
             match column {
                 Column::Timestamp if record.timestamp() < 0 => out.extend_from_slice(b"NO_TIMESTAMP"),
                 Column::Timestamp => put(out, format_args!("{}:{}", timestamp_type(record), record.timestamp())),
                 Column::Partition => put(out, format_args!("Partition:{}", record.partition())),
                 Column::Offset => put(out, format_args!("Offset:{}", record.offset())),
-                Column::Delivery => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                Column::Delivery => match delivery_count {
+                    Some(count) => put(out, format_args!("Delivery:{count}")),
+                    None => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                },
                 Column::Epoch => match record.leader_epoch() {
                     Some(epoch) => put(out, format_args!("Epoch:{epoch}")),
                     None => out.extend_from_slice(b"Epoch:NOT_PRESENT"),
@@ -177,7 +185,7 @@ fn timestamp_type(record: &ConsumerRecord) -> &'static str {
     if record.timestamp_type() == TimestampType::LogAppendTime { "LogAppendTime" } else { "CreateTime" }
 }
 
-fn document(record: &ConsumerRecord) -> Value {
+pub(crate) fn document(record: &ConsumerRecord) -> Value {
     let field = |bytes: Option<&[u8]>| match bytes {
         Some(bytes) => std::str::from_utf8(bytes).map_or_else(|_| json!({"base64": STANDARD.encode(bytes)}), Value::from),
         None => Value::Null,

@@ -3,7 +3,7 @@
 //! A record counts as consumed only once it has been written to standard output. Before the consumer closes, and thereby commits,
 //! it moves back to the first record that was fetched but not written.
 
-mod formatter;
+pub(super) mod formatter;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -75,12 +75,12 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Debug, clap::Args)]
-struct Formatting {
+pub(super) struct Formatting {
     /// DefaultMessageFormatter, NoOpMessageFormatter, or one of Kafka's for internal topics, such as OffsetsMessageFormatter.
     #[arg(long, value_name = "CLASS", conflicts_with = "output")]
     formatter: Option<String>,
-    /// print.key, print.value, print.headers, print.timestamp, print.partition, print.offset, print.epoch, key.separator, line.separator,
-    /// headers.separator, null.literal, or key., value. or headers.deserializer. May be repeated.
+    /// print.key, print.value, print.headers, print.timestamp, print.partition, print.offset, print.delivery, print.epoch, key.separator,
+    /// line.separator, headers.separator, null.literal, or key., value. or headers.deserializer. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     formatter_property: Vec<(String, String)>,
     /// A properties file with those options.
@@ -162,7 +162,7 @@ async fn warn_if_missing(consumer: &Consumer, topic: &str, partition: Option<i32
     }
 }
 
-fn formatter(options: &mut Formatting, context: &mut Context) -> Result<Formatter> {
+pub(super) fn formatter(options: &mut Formatting, context: &mut Context) -> Result<Formatter> {
     let mut properties = options.formatter_config.as_ref().map(|path| files::properties(context, path)).transpose()?.unwrap_or_default();
     let (current, old) = (std::mem::take(&mut options.formatter_property), std::mem::take(&mut options.property));
     properties.extend(renamed(context, ["--formatter-property", "--property"], current, old)?);
@@ -244,7 +244,7 @@ impl Printer<'_> {
         for (index, record) in records.iter().enumerate() {
             self.processed += 1;
             self.line.clear();
-            let Err(problem) = self.formatter.format(record, &mut self.line) else {
+            let Err(problem) = self.formatter.format(record, None, &mut self.line) else {
                 context.write(&self.line);
                 continue;
             };

@@ -138,14 +138,14 @@ fn state_table(group: &GroupDescription, verbose: bool) -> Table {
     table
 }
 
-fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     partitions.iter().for_each(|partition| topics.entry(partition.topic()).or_default().push(partition.partition()));
     topics
 }
 
 /// `a:0,1;b:2`
-fn assignment(partitions: &[TopicPartition]) -> String {
+pub(crate) fn assignment(partitions: &[TopicPartition]) -> String {
     join(by_topic(partitions).iter().map(|(topic, indexes)| format!("{topic}:{}", join(indexes, ","))), ";")
 }
 

@@ -1,6 +1,6 @@
 //! `milena consumer-groups`, `kafka-consumer-groups`.
 
-mod describe;
+pub(super) mod describe;
 pub(super) mod reset;
 
 use std::collections::BTreeSet;
@@ -142,7 +142,7 @@ pub(super) fn topic_choice(option: &str, text: &str) -> Result<TopicChoice> {
     }
 }
 
-async fn all_partitions(admin: &Admin, topic: &str) -> milena_client::Result<Vec<TopicPartition>> {
+pub(super) async fn all_partitions(admin: &Admin, topic: &str) -> milena_client::Result<Vec<TopicPartition>> {
     let described = admin.describe_topics(&[topic.to_owned()]).await?.remove(topic).expect("every requested topic has a result")?;
     Ok(described.partitions.iter().map(|partition| TopicPartition::new(topic, partition.index)).collect())
 }

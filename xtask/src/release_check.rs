@@ -38,7 +38,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         }),
         ("Rust client speed", |root| client(root, &["speed"])),
         ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
-        ("cluster faults", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
+        ("cluster faults, transactions and share groups", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
         ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
         ("change capture", |root| {
             let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
@@ -58,6 +58,7 @@ pub fn release_check(root: &Path) -> Result<()> {
         ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
         ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
         ("bench, power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
+        ("share groups speed", share_groups_speed),
         ("a million a second", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
     ];
     let mut failed = Vec::new();
@@ -86,6 +87,15 @@ fn portable(root: &Path) -> Result<()> {
     cargo(root, &["test", "--quiet", "--package", "milena-os", "--package", "milena", "--features", "milena/portable"])?;
     let milena = target_directory(root).join("debug/milena");
     outside::system(root, &["--milena", &milena.display().to_string(), "--kills", "5", "--cuts", "5"])
+}
+
+fn share_groups_speed(root: &Path) -> Result<()> {
+    let milena = release::last(root)?;
+    run(
+        root,
+        &root.join("tests/system/cluster/queue_bench"),
+        &["--milena", milena.to_str().context("the target directory's name is not UTF-8")?],
+    )
 }
 
 fn client(root: &Path, words: &[&str]) -> Result<()> {

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import disks
 import operations
+import queues
 import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
@@ -199,4 +200,5 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **operations.SCENARIOS,
     **transactions.SCENARIOS,
+    **queues.SCENARIOS,
 }

@@ -28,8 +28,8 @@ mod quorum;
 mod quotas;
 mod replicas;
 mod routing;
-mod streams_groups;
 mod share_groups;
+mod streams_groups;
 mod topics;
 mod transactions;
 
@@ -47,8 +47,8 @@ pub use partitions::{ActiveProducer, ListedOffset, OffsetSpec};
 pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::{QuotaEntity, QuotaMatch, ScramCredential};
 pub use replicas::{LogDir, Reassignment, ReplicaLog, ReplicationFactorChange};
-pub use streams_groups::{StreamsGroupDescription, StreamsGroupMember, StreamsSubtopology, StreamsTasks};
 pub use share_groups::ShareGroupOffset;
+pub use streams_groups::{StreamsGroupDescription, StreamsGroupMember, StreamsSubtopology, StreamsTasks};
 pub use topics::{NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{OpenTransaction, TransactionDescription, TransactionFilter, TransactionListing};
 

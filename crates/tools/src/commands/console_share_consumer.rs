@@ -1,7 +1,7 @@
 //! `milena share-consume`, `kafka-console-share-consumer`.
 //!
 //! A record is acknowledged only once it has been written to standard output. One that was fetched but not written is held until
-//! the consumer closes: releasing it would use up one of its deliveries, and could start its back-off.
+//! the consumer closes: releasing it would count as a failure and start its back-off.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -104,7 +104,7 @@ fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings
     settings.set("group.id", arguments.group.as_ref());
     settings.set_default("group.id", "console-share-consumer");
     settings.set_default("client.id", "console-share-consumer");
-    // Records that are locked but not printed are withheld from other consumers, and Kafka counts that as a delivery.
+    // Records that are locked but not printed are withheld from other consumers, and use up one of their deliveries.
     if context.mode == Mode::Milena && arguments.limit() < u64::MAX {
         let largest_divisor = (1..=DEFAULT_POLL_RECORDS).rev().find(|size| arguments.limit().is_multiple_of(*size));
         settings.set_default("share.acquire.mode", "record_limit");

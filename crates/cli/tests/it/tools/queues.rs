@@ -28,8 +28,9 @@ fn wait_for_dead_letters(broker: &Broker, count: usize) {
 }
 
 #[test]
-fn records_that_are_not_printed_keep_their_deliveries() {
-    let broker = queue("share.delivery.count.limit=2");
+fn records_that_are_not_printed_are_not_released() {
+    // A released record would not return during this test.
+    let broker = queue("share.retry.backoff.ms=300000,share.delivery.count.limit=10");
     broker.pipe("produce --topic t", b"a\nb\nc\nd\ne\nf\n").succeeded();
     for value in ["a", "b", "c"] {
         let record = &take(&broker, 1, "")[0];
@@ -93,7 +94,7 @@ fn a_dead_letter_that_cannot_be_replayed_stops_the_run_until_it_is_skipped() {
         ("gone", "0", "c"),
         ("t", "99", "NULL"),
         ("dead", "0", "d"),
-        ("t", "1", &large),
+        ("t", "1", large.as_str()),
         ("t", "2", "e"),
     ];
     let input: String = letters.iter().map(|(topic, offset, value)| format!("{}\t{value}\n", cause(topic, offset))).collect();

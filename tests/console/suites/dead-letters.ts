@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { act, click, expectRows, fill, follow, inspect, page, see } from "../support/browser";
-import { Cluster, MARKUP } from "../support/cluster";
+import { act, click, expectRows, fill, follow, inspect, page, rows, see } from "../support/browser";
+import { Cluster, MARKUP, orders } from "../support/cluster";
 import { directory } from "../support/process";
 
 export function deadLetters(): void {
@@ -32,6 +32,34 @@ export function deadLetters(): void {
       "consume --topic readings --partition 0 --offset 1 --max-messages 1 --formatter-property print.headers=true",
     );
     assert.equal(replayed, "unit:celsius\tnot json\n");
+  });
+
+  it("shows a share group's dead letters, members and lag, and resets its offsets", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("mail");
+    await cluster.createTopic("mail.dead", "--partitions 1 --config errors.deadletterqueue.group.enable=true");
+    await cluster.tool(
+      "configs --alter --group mailers --add-config share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=mail.dead",
+    );
+    await cluster.expectOutput("configs --describe --group mailers", /mail.dead/);
+    await cluster.produce("mail", orders(2));
+    const consumer = cluster.background("share-consume --topic mail --group mailers --reject");
+    await page.goto(`${cluster.url}/dead-letters`);
+    await see("group mailers", rows("Dead-letter topics").filter({ hasText: /[2-9]$/ }));
+    await follow("mail.dead");
+    await see("mail-0 @ 1", rows("Records"));
+    await page.goto(`${cluster.url}/groups?q=mailers`);
+    await expectRows("Groups", [/^mailers\s+Stable\s+Share\s+mail\s+1\s+0/]);
+    consumer.child.kill("SIGTERM");
+    await consumer.exitCode();
+    await follow("mailers");
+    await see("Empty");
+    await act("Reset offsets", {}, "Preview");
+    await fill({ "Replace the current offsets with these": true });
+    await click("Reset offsets");
+    await expectRows("Partitions", [/\s0\s+2\s+2\s/]);
+    await see("Stalled: no members");
+    await inspect("group-share");
   });
 
   it("replays the original of a dead letter that has only KIP-1191's headers", async () => {

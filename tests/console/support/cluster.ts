@@ -30,6 +30,7 @@ export class Cluster {
     const overrides = [
       "offsets.topic.num.partitions=3",
       "transaction.state.log.num.partitions=3",
+      "share.coordinator.state.topic.num.partitions=3",
       "group.initial.rebalance.delay.ms=0",
       "message.max.bytes=20000000",
       "auto.create.topics.enable=false",

@@ -21,6 +21,9 @@ use crate::{App, records};
 /// The option of both share groups (KIP-1191) and sink connectors.
 const TOPIC_OPTION: &str = "errors.deadletterqueue.topic.name";
 
+/// A replay is due at once. An invalid delay would also make it a dead letter again.
+const DELAY_HEADERS: [&[u8]; 2] = [b"milena.deliver.at", b"milena.delay.ms"];
+
 /// Dead-letter topics, each with the name of a group or connector that writes to it.
 type Sources = Vec<(String, String)>;
 
@@ -48,7 +51,7 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
     Ok(Json(json!({ "topics": rows.collect::<Value>(), "warnings": warnings })))
 }
 
-/// Produces the record to the topic and partition that its cause headers name, without those headers.
+/// Produces the record to the topic and partition that its cause headers name, without those and its delay headers.
 pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
     let _permit = records::reader_permit(&app).await?;
     let mut letter = address.read(&session).await?;
@@ -67,7 +70,7 @@ pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Que
     let mut record = letter.key().into_iter().fold(ProducerRecord::new(&topic), ProducerRecord::key);
     record = letter.value().into_iter().fold(record, ProducerRecord::value);
     record = partition.into_iter().fold(record, ProducerRecord::partition);
-    for (name, value) in letter.headers().filter(|(name, _)| cause_name(name).is_none()) {
+    for (name, value) in letter.headers().filter(|(name, _)| cause_name(name).is_none() && !DELAY_HEADERS.contains(name)) {
         record = record.header(std::str::from_utf8(name).map_err(|_| Failure::invalid("a header name is not UTF-8"))?, value);
     }
     records::produce(&session.client, record).await

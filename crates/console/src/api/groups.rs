@@ -83,7 +83,7 @@ async fn readers_of(admin: &Admin, topic: &str, listings: &[GroupListing]) -> Re
 }
 
 async fn load_all(admin: &Admin, listings: &[GroupListing]) -> Vec<Result<Group>> {
-    let loads: Vec<_> = listings.iter().map(|listing| Group::load(admin, &listing.id, Some(listing))).collect();
+    let loads: Vec<_> = listings.iter().map(|listing| Group::load(admin, &listing.id, Some(listing.group_type.as_str()))).collect();
     join_all(loads).await
 }
 

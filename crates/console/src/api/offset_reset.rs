@@ -81,11 +81,18 @@ pub(super) async fn apply(User(session): User, Query(Named { name }): Query<Name
     if offsets.is_empty() || offsets.iter().any(|it| it.offset < 0) {
         return Err(Failure::invalid("expected at least one offset, and no negative one"));
     }
-    if !Group::load(&session.admin, &name, None).await?.is_empty() {
+    let admin = &session.admin;
+    let group = Group::load(admin, &name, None).await?;
+    if !group.is_empty() {
         return Err(Failure::invalid(format_args!("group {name} has members; stop its consumers before resetting its offsets")));
     }
-    let offsets = offsets.into_iter().map(|it| (TopicPartition::new(it.topic, it.partition), it.offset)).collect();
-    all(session.admin.alter_group_offsets(&name, &offsets).await?)?;
+    let offsets: BTreeMap<_, _> = offsets.into_iter().map(|it| (TopicPartition::new(it.topic, it.partition), it.offset)).collect();
+    let results = if group.is_share() {
+        admin.alter_share_group_offsets(&name, &offsets).await
+    } else {
+        admin.alter_group_offsets(&name, &offsets).await
+    };
+    all(results?)?;
     done()
 }
 

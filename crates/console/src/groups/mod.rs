@@ -1,21 +1,22 @@
 //! The state and lag of groups.
 //!
-//! Reading order: this file, `history` (lag over time), `stall` (why a group does not advance).
+//! Reading order: this file, `load` (each type of group), `history` (lag over time), `stall` (why a group does not advance).
 
 mod history;
+mod load;
 mod stall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing, OffsetSpec, TopicDescription};
-use milena_client::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 pub(crate) use self::history::LagHistories;
 pub(crate) use self::stall::{Cause, causes, open_transactions};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::session::Session;
 use crate::survey::offsets;
 use crate::{lock, now_ms, records};
@@ -33,7 +34,7 @@ pub(crate) struct Group {
     pub(crate) state: String,
     pub(crate) assignor: Option<String>,
     pub(crate) coordinator: Option<i32>,
-    /// `None` if the client cannot describe this kind of group.
+    /// `None` if the group was listed but could not be described.
     pub(crate) members: Option<Vec<Member>>,
     #[serde(skip)]
     pub(crate) partitions: BTreeMap<TopicPartition, Position>,
@@ -59,8 +60,8 @@ pub(crate) struct Position {
     /// The age of the oldest record that the group has not committed.
     lag_seconds: Option<f64>,
     offline: bool,
-    /// The client ID of the member that has the partition.
-    owner: Option<String>,
+    /// The client IDs of the members that have the partition; only a share group has several.
+    owners: Vec<String>,
     /// Whether the lag is known to consist of transaction markers only.
     #[serde(skip)]
     only_markers: bool,
@@ -70,39 +71,6 @@ pub(crate) struct Position {
 }
 
 impl Group {
-    /// Reads the group's members and offsets. `listing` saves a request for kinds that cannot be described.
-    pub(crate) async fn load(admin: &Admin, id: &str, listing: Option<&GroupListing>) -> Result<Self> {
-        let mut group = match admin.describe_group(id).await {
-            Ok(described) => {
-                let (assignor, coordinator) = (Some(described.assignor).filter(|it| !it.is_empty()), Some(described.coordinator.id));
-                let (kind, state) = (described.group_type, described.state);
-                let mut group =
-                    Self { id: id.to_owned(), kind, state, assignor, coordinator, members: Some(Vec::new()), ..Self::default() };
-                for it in described.members {
-                    group.add_member(
-                        Member { id: it.id, instance_id: it.instance_id, client_id: it.client_id, host: it.host, partitions: 0 },
-                        it.assignment,
-                    );
-                }
-                group
-            }
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => match listing {
-                Some(listing) => Self::listed(listing),
-                None => {
-                    let listed = admin.list_groups().await?.iter().find(|listing| listing.id == id).map(Self::listed);
-                    listed.ok_or_else(|| Failure::not_found(format_args!("group {id} does not exist")))?
-                }
-            },
-            Err(error) => return Err(error.into()),
-        };
-        if group.kind != "Share" {
-            for (partition, committed) in admin.list_group_offsets(id).await? {
-                group.partitions.entry(partition).or_default().committed = Some(committed.offset);
-            }
-        }
-        Ok(group)
-    }
-
     pub(crate) fn listed(listing: &GroupListing) -> Self {
         Self { id: listing.id.clone(), kind: listing.group_type.clone(), state: listing.state.clone(), ..Self::default() }
     }
@@ -134,12 +102,8 @@ impl Group {
         self.members.as_ref().map_or(self.state == "Empty", Vec::is_empty)
     }
 
-    fn add_member(&mut self, member: Member, assignment: Vec<TopicPartition>) {
-        let member = Member { partitions: assignment.len(), ..member };
-        for partition in assignment {
-            self.partitions.entry(partition).or_default().owner = Some(member.client_id.clone());
-        }
-        self.members.get_or_insert_default().push(member);
+    pub(crate) fn is_share(&self) -> bool {
+        self.kind == "Share"
     }
 
     async fn add_lag_seconds(&mut self, session: &Session) {
@@ -165,7 +129,7 @@ impl Group {
 impl Position {
     /// Whether a member has the partition and the log has had records, but the group has no offset in it.
     fn lacks_commit(&self) -> bool {
-        self.committed.is_none() && self.owner.is_some() && self.end.is_some_and(|end| end > 0)
+        self.committed.is_none() && !self.owners.is_empty() && self.end.is_some_and(|end| end > 0)
     }
 
     fn is_behind(&self) -> bool {

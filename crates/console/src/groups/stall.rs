@@ -36,7 +36,9 @@ pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
     }
     causes.extend(transactions);
     if let Some(stuck) = named(group, |it| it.stuck_ms >= MIN_STUCK_MS && it.is_behind()).filter(|_| causes.is_empty()) {
-        let detail = format!("The committed offset of {stuck} has not moved for over a minute. Check the application's log.");
+        let hint =
+            if group.is_share() { "Its oldest record may be delayed, or a member may hold it." } else { "Check the application's log." };
+        let detail = format!("The group's offset in {stuck} has not moved for over a minute. {hint}");
         causes.push(Cause { title: "Not committing", detail });
     }
     if let Some(stuck) = named(group, |it| it.stuck_ms >= MIN_STUCK_MS && it.lacks_commit()).filter(|_| causes.is_empty()) {
@@ -101,7 +103,7 @@ mod tests {
             ("Empty", stuck.clone(), &["No members"]),
             ("Reconciling", behind, &["Rebalancing"]),
             ("Stable", Position { offline: true, ..Position::default() }, &["Offline partition"]),
-            ("Stable", Position { lag: None, end: Some(3), owner: Some("c".into()), ..stuck.clone() }, &["No committed offset"]),
+            ("Stable", Position { lag: None, end: Some(3), owners: vec!["c".into()], ..stuck.clone() }, &["No committed offset"]),
             ("Stable", stuck, &["Not committing"]),
         ] {
             let group = Group { state: state.to_owned(), partitions: [(TopicPartition::new("t", 0), position)].into(), ..Group::default() };

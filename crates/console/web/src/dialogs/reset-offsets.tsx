@@ -70,6 +70,9 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
       onSubmit={submit}
     >
       {hasMembers && <Notice tone="warn">The group has members. Stop its consumers before resetting its offsets.</Notice>}
+      {group.kind === "Share" && (
+        <Notice tone="info">A reset also discards the delivery counts and acknowledgements after the new offset.</Notice>
+      )}
       <div class="columns">
         <Field label="Topic">
           <Select value={topic} set={setTopic} options={[["", "All topics"], ...group.topics.map((it) => [it, it] as const)]} />

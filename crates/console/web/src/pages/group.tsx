@@ -14,7 +14,7 @@ import { Stats } from "../components/stats";
 import { type Column, Table, usePaging } from "../components/table";
 import { chooseTab, Tabs } from "../components/tabs";
 import { ResetOffsets } from "../dialogs/reset-offsets";
-import { compact, count, duration, UNKNOWN } from "../format";
+import { compact, count, duration, plural, UNKNOWN } from "../format";
 import { navigate, pathTo } from "../router";
 import type { GroupSummary } from "../types";
 
@@ -26,7 +26,7 @@ interface Position {
   lag: number | null;
   lagSeconds: number | null;
   offline: boolean;
-  owner: string | null;
+  owners: string[];
 }
 
 interface Member {
@@ -40,7 +40,7 @@ interface Member {
 interface Details extends GroupSummary {
   assignor: string | null;
   coordinator: number | null;
-  members: Member[] | null;
+  members: Member[];
   lagSeconds: number | null;
   positions: Paged<Position>;
   history: { time: number; records: number | null; seconds: number | null }[];
@@ -50,7 +50,11 @@ const TABS = ["partitions", "members", "configuration"] as const;
 const POSITION_COLUMNS: Column<Position>[] = [
   { title: "Topic", cell: (it) => <Name section="topics" name={it.topic} />, class: "main" },
   { title: "Partition", cell: (it) => it.partition, class: "number" },
-  { title: "Client", cell: (it) => it.owner ?? UNKNOWN, class: "optional third" },
+  {
+    title: "Client",
+    cell: ({ owners }) => (owners.length > 1 ? plural(owners.length, "member") : (owners[0] ?? UNKNOWN)),
+    class: "optional third",
+  },
   { title: "Committed", cell: (it) => <Committed {...it} />, class: "number optional" },
   { title: "End offset", cell: (it) => count(it.end), class: "number optional" },
   { title: "Lag", cell: (it) => (it.offline ? <Badge tone="bad">Offline</Badge> : count(it.lag)), class: "number" },
@@ -135,8 +139,8 @@ function Positions({ positions }: { positions: Paged<Position> }) {
   return <Table label="Partitions" columns={POSITION_COLUMNS} rows={positions} id={(it) => `${it.topic}-${it.partition}`} />;
 }
 
-function Members({ members }: { members: Member[] | null }) {
-  if (!members?.length) return <Empty icon={Users} title={members ? "No members" : "The members of this type of group are not shown"} />;
+function Members({ members }: { members: Member[] }) {
+  if (members.length === 0) return <Empty icon={Users} title="No members" />;
   return <Table label="Members" columns={MEMBER_COLUMNS} rows={members} id={(it) => it.id} />;
 }
 

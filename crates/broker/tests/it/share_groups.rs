@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_protocol::batch::BatchOptions;
+use milena_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use milena_protocol::messages::alter_share_group_offsets_request::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic};
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -279,6 +280,25 @@ fn an_empty_group_can_be_reset_and_deleted_with_its_state() {
         world.succeed(&delete).await;
         assert_eq!(world.succeed(&ListGroupsRequest::default()).await.groups, []);
         assert_eq!(errors(&world.call(&read_state(world.topic_id)).await), [ErrorCode::InvalidRequest]);
+    });
+}
+
+#[test]
+fn fetched_records_count_against_the_consumer_quota() {
+    simulate(9, async {
+        let world = World::start(&[], &[]).await;
+        world.produce(&jobs(400)).await;
+        let quota = AlterClientQuotasRequest {
+            entries: one! {
+                entity: one! { entity_type: "user".to_owned(), entity_name: None },
+                ops: one! { key: "consumer_byte_rate".to_owned(), value: 1024.0 },
+            },
+            ..Default::default()
+        };
+        world.succeed(&quota).await;
+        let response = world.member("a").await.call(&[], |_| {}).await;
+        assert_eq!(acquired(&response).len(), 400);
+        assert!(response.throttle_time_ms > 10_000, "{}", response.throttle_time_ms);
     });
 }
 

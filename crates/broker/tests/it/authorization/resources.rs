@@ -25,7 +25,7 @@ use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::produce_request::ProduceRequest;
 use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
-use milena_testkit::{Client, TestBroker, batches, requests, simulate};
+use milena_testkit::{Client, TestBroker, batches, requests, share, simulate};
 
 use super::every_api::state;
 use super::{GROUP, Secured, TOPIC, TRANSACTIONAL_ID, USER_IP, acl, errors};
@@ -267,6 +267,25 @@ fn authorized_operations_follow_the_acls() {
         assert_eq!(user.call(&request, 10).await.unwrap().cluster_authorized_operations, 1 << 5 | 1 << 8);
         let request = DescribeGroupsRequest { groups: vec![GROUP.to_owned()], include_authorized_operations: true, ..Default::default() };
         assert_eq!(user.call(&request, 5).await.unwrap().groups[0].authorized_operations, 1 << 3 | 1 << 8);
+    });
+}
+
+#[test]
+fn a_share_consumer_needs_read_on_the_topic_for_every_fetch() {
+    simulate(9, async {
+        let mut secured = Secured::single_node().await;
+        secured.allow(Read, Group, "workers").await;
+        let mut user = secured.user().await;
+        let (join, partition) = (share::heartbeat("workers", "member", 0, TOPIC), (secured.topic_id, 0));
+        assert_eq!(refusals(&mut user, &join).await, [TopicAuthorizationFailed]);
+        secured.allow(Read, Topic, TOPIC).await;
+        assert_eq!(refusals(&mut user, &join).await, []);
+        assert_eq!(refusals(&mut user, &share::fetch("workers", "member", 0, partition, &[])).await, []);
+        secured.revoke_all().await;
+        secured.allow(Read, Group, "workers").await;
+        let response = user.call(&share::fetch("workers", "member", 1, partition, &[(0, share::ACCEPT)]), 2).await.unwrap();
+        let (data, denied) = (&response.responses[0].partitions[0], TopicAuthorizationFailed.code());
+        assert_eq!((data.error_code, data.acknowledge_error_code), (denied, denied));
     });
 }
 

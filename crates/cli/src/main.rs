@@ -49,13 +49,11 @@ enum Command {
 fn main() -> ExitCode {
     // First, before the heap grows. A failure only costs memory.
     let _ = milena_os::process::disable_transparent_huge_pages();
-    let typed: Vec<_> = std::env::args_os().collect();
-    let words = match milena_tools::dispatch(typed.clone(), Arguments::command) {
+    let builtin = match milena_tools::dispatch(std::env::args_os().collect(), Arguments::command) {
         ControlFlow::Break(code) => return code,
-        ControlFlow::Continue(words) => words,
+        ControlFlow::Continue(builtin) => builtin,
     };
-    let has_kafka_name = words != typed;
-    let done = match Arguments::parse_from(words).command {
+    let done = match Arguments::parse_from(&builtin.words).command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
@@ -67,23 +65,13 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => {
             log_queue::QUEUE.settle();
-            output::error().map_or(ExitCode::SUCCESS, |error| unwritten(error, has_kafka_name))
+            output::error().map_or(ExitCode::SUCCESS, |error| builtin.report_output_error(error))
         }
         Err(error) if error.is::<Told>() => ExitCode::FAILURE,
         Err(error) => {
             log_queue::QUEUE.tell_end(&told(&error));
             ExitCode::FAILURE
         }
-    }
-}
-
-/// Reports a failed write to standard output, with the exit codes of the tools.
-fn unwritten(error: &std::io::Error, has_kafka_name: bool) -> ExitCode {
-    eprintln!("milena: cannot write to standard output: {error}");
-    match error.kind() {
-        std::io::ErrorKind::BrokenPipe if has_kafka_name => ExitCode::SUCCESS,
-        std::io::ErrorKind::BrokenPipe => ExitCode::from(141),
-        _ => ExitCode::FAILURE,
     }
 }
 

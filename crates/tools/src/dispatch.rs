@@ -16,10 +16,25 @@ use crate::failure::{Failure, Report, Result};
 /// Scripts read the first word to learn which flags exist.
 const KAFKA_VERSION: &str = concat!("4.3.1 (Milena ", env!("CARGO_PKG_VERSION"), ")");
 
+/// A command line for one of the binary's own commands.
+#[derive(Debug)]
+pub struct Builtin {
+    pub words: Vec<OsString>,
+    mode: Mode,
+}
+
+impl Builtin {
+    /// Reports a failed write to standard output as the tools do.
+    pub fn report_output_error(&self, error: &std::io::Error) -> ExitCode {
+        eprintln!("milena: {}", Failure::Output(error.kind(), error.to_string()));
+        ExitCode::from(crate::failure::output_exit_code(error.kind(), self.mode))
+    }
+}
+
 /// Runs the tool that `words`, the whole command line, names. `builtin` creates the parser of the binary's own commands.
 ///
 /// Returns `Break` with the exit code if the command line has been handled, and otherwise `Continue` with a command line for `builtin`.
-pub fn dispatch(words: Vec<OsString>, builtin: fn() -> Command) -> ControlFlow<ExitCode, Vec<OsString>> {
+pub fn dispatch(words: Vec<OsString>, builtin: fn() -> Command) -> ControlFlow<ExitCode, Builtin> {
     if let Some((name, rest)) = kafka_invocation(&words) {
         let context = Context::new(Mode::Kafka, name.to_owned(), builtin);
         return match TOOLS.iter().find(|tool| tool.kafka_name == Some(name)) {
@@ -30,7 +45,7 @@ pub fn dispatch(words: Vec<OsString>, builtin: fn() -> Command) -> ControlFlow<E
     let subcommand = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     // A broker's startup does not pay for building the tools' parsers.
     if subcommand == "server" {
-        return ControlFlow::Continue(words);
+        return ControlFlow::Continue(Builtin { words, mode: Mode::Milena });
     }
     if let Some(tool) = TOOLS.iter().find(|tool| tool.name == subcommand || tool.alias() == Some(subcommand)) {
         let parser = tool.parser(tool.name);
@@ -45,7 +60,7 @@ pub fn dispatch(words: Vec<OsString>, builtin: fn() -> Command) -> ControlFlow<E
         }
     }
     match catalog::with_tools(builtin()).try_get_matches_from(&words) {
-        Ok(_) => ControlFlow::Continue(words),
+        Ok(_) => ControlFlow::Continue(Builtin { words, mode: Mode::Milena }),
         Err(error) => ControlFlow::Break(parse_failure(&error, Help::Succeeds, Context::new(Mode::Milena, "milena".to_owned(), builtin))),
     }
 }
@@ -103,7 +118,7 @@ fn parse_failure(error: &clap::Error, help: Help, mut context: Context) -> ExitC
 }
 
 /// Translates `kafka-server-start`, `kafka-storage` and the Connect scripts to the binary's own commands.
-fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> ControlFlow<ExitCode, Vec<OsString>> {
+fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> ControlFlow<ExitCode, Builtin> {
     assert!(name == SERVER_START || name == STORAGE || CONNECT.contains(&name), "every other Kafka name is a tool");
     let daemon = name != STORAGE && arguments.first().is_some_and(|word| word == "-daemon");
     let arguments = &arguments[usize::from(daemon)..];
@@ -121,7 +136,7 @@ fn to_builtin(name: &str, arguments: &[OsString], mut context: Context) -> Contr
         Some(server) if !server.contains_id("file") => Err(Failure::Usage("the path of a server.properties file is required".to_owned())),
         Some(_) if daemon => server_start::daemon(&mut context, &words, "kafkaServer.out"),
         None if daemon => server_start::daemon(&mut context, &words, &format!("{name}.out")),
-        _ => return ControlFlow::Continue(words),
+        _ => return ControlFlow::Continue(Builtin { words, mode: Mode::Kafka }),
     };
     ControlFlow::Break(finish(result, Report::Stderr, context))
 }

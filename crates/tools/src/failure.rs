@@ -53,6 +53,14 @@ pub(crate) fn rejected<T>(message: impl Into<String>) -> Result<T> {
     Err(Failure::Rejected(message.into()))
 }
 
+pub(crate) fn output_exit_code(kind: io::ErrorKind, mode: Mode) -> u8 {
+    match (kind, mode) {
+        (io::ErrorKind::BrokenPipe, Mode::Kafka) => 0,
+        (io::ErrorKind::BrokenPipe, Mode::Milena) => BROKEN_PIPE,
+        _ => 1,
+    }
+}
+
 impl Failure {
     /// Prints the failure and returns the exit code.
     pub(crate) fn report(&self, context: &mut Context, kafka: Report) -> u8 {
@@ -71,8 +79,8 @@ impl Failure {
                 }
                 1
             }
-            (Self::Partial(_) | Self::Output(io::ErrorKind::BrokenPipe, _), _) if as_kafka => 0,
-            (Self::Output(io::ErrorKind::BrokenPipe, _), _) => BROKEN_PIPE,
+            (Self::Partial(_), _) if as_kafka => 0,
+            (Self::Output(kind, _), _) => output_exit_code(*kind, context.mode),
             (Self::Usage(_), _) if !as_kafka => 2,
             _ => 1,
         };

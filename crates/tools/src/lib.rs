@@ -30,4 +30,4 @@ mod signals;
 mod table;
 mod time;
 
-pub use dispatch::dispatch;
+pub use dispatch::{Builtin, dispatch};

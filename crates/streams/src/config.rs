@@ -188,6 +188,10 @@ impl StreamsConfig {
             "state.cleanup.delay.ms" => self.cleanup_delay = millis()?,
             "repartition.purge.interval.ms" => self.purge_interval = millis()?,
             "windowstore.changelog.additional.retention.ms" => self.additional_retention = millis()?,
+            "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
+                self.on_deserialization_error = handler(name, value)?;
+            }
+            "processing.exception.handler" => self.on_processing_error = handler(name, value)?,
             "group.protocol" if value.eq_ignore_ascii_case("classic") => {}
             _ => self.set_for_clients(name, value)?,
         }
@@ -307,6 +311,15 @@ impl fmt::Debug for StreamsConfig {
 
 fn last<'a>(properties: &'a [(String, String)], name: &str) -> Option<&'a str> {
     properties.iter().rfind(|property| property.0 == name).map(|(_, value)| value.as_str())
+}
+
+/// The equivalent of one of Kafka's handler classes, which may be named without its package.
+fn handler(name: &str, class: &str) -> Result<ErrorHandler> {
+    match class.trim_start_matches("org.apache.kafka.streams.errors.") {
+        "LogAndFailExceptionHandler" | "LogAndFailProcessingExceptionHandler" => Ok(ErrorHandler::Fail),
+        "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Ok(ErrorHandler::Skip),
+        _ => Err(invalid(name, class, "LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
+    }
 }
 
 fn saturated(number: u64) -> i64 {

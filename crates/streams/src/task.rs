@@ -6,6 +6,7 @@
 //! - K2: a store failure is never passed to an error handler, because skipping the record would lose it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -100,7 +101,9 @@ pub(crate) struct Task {
     /// The latest event time processed; -1 before the first record.
     pub(crate) stream_time: Cell<i64>,
     pub(crate) wall_clock: Cell<i64>,
-    timers: RefCell<Vec<Scheduled>>,
+    /// By the number in their `Timer`.
+    timers: RefCell<BTreeMap<usize, Scheduled>>,
+    next_timer: Cell<usize>,
 }
 
 pub(crate) struct Input {
@@ -114,7 +117,6 @@ struct Scheduled {
     node: NodeId,
     clock: Clock,
     interval: i64,
-    /// `i64::MAX` once cancelled.
     due: i64,
 }
 
@@ -205,10 +207,11 @@ impl Task {
         }
         let mut stores: Vec<_> = graph.stores.iter().map(|_| None).collect();
         for (store, backend) in backends {
-            stores[*store] = Some(RefCell::new(Store::new(backend.clone())));
+            let limit = graph.stores[*store].changelog.map(|_| environment.config.max_record_bytes.saturating_sub(RECORD_OVERHEAD));
+            stores[*store] = Some(RefCell::new(Store::new(backend.clone()).with_entry_limit(limit)));
         }
-        let (origin, wall_clock, timers) = Default::default();
-        Self { id, environment, inputs, outbox, operators, stores, origin, stream_time: Cell::new(-1), wall_clock, timers }
+        let (origin, wall_clock, timers, next_timer) = Default::default();
+        Self { id, environment, inputs, outbox, operators, stores, origin, stream_time: Cell::new(-1), wall_clock, timers, next_timer }
     }
 
     /// Initializes the operators, downstream ones first so that they can take records. A failure is not passed to a handler.
@@ -308,31 +311,25 @@ impl Task {
             Clock::StreamTime => 0,
             Clock::WallClock => self.wall_clock.get() + interval,
         };
-        let mut timers = self.timers.borrow_mut();
-        timers.push(Scheduled { node, clock, interval, due });
-        Timer(timers.len() - 1)
+        let number = self.next_timer.replace(self.next_timer.get() + 1);
+        self.timers.borrow_mut().insert(number, Scheduled { node, clock, interval, due });
+        Timer(number)
     }
 
     pub(crate) fn cancel(&self, timer: Timer) {
-        if let Some(scheduled) = self.timers.borrow_mut().get_mut(timer.0) {
-            scheduled.due = i64::MAX;
-        }
+        self.timers.borrow_mut().remove(&timer.0);
     }
 
     /// When the next wall-clock timer is due.
     pub(crate) fn next_wall_clock_timer(&self) -> Option<i64> {
-        self.timers.borrow().iter().filter(|timer| timer.clock == Clock::WallClock).map(|timer| timer.due).min()
+        self.timers.borrow().values().filter(|timer| timer.clock == Clock::WallClock).map(|timer| timer.due).min()
     }
 
     /// Runs each due timer once, however many intervals it has missed.
     fn fire(&self, clock: Clock, now: i64) -> Result<()> {
-        let count = self.timers.borrow().len();
-        for index in 0..count {
-            let Scheduled { node, clock: own, interval, due } = self.timers.borrow()[index];
-            if own != clock || due > now {
-                continue;
-            }
-            self.timers.borrow_mut()[index].due = due + ((now - due) / interval + 1) * interval;
+        let mut numbers = 0..self.next_timer.get();
+        while let Some((index, node)) = self.take_due(numbers.clone(), clock, now) {
+            numbers.start = index + 1;
             self.origin.set(None);
             let record = Incoming { offset: -1, timestamp: now, key: None, value: None, headers: Headers::default() };
             let context = Context { task: self, node, timestamp: now, headers: &record.headers };
@@ -341,6 +338,14 @@ impl Task {
                 .or_else(|error| self.handle(error.context(format_args!("punctuation in task {}", self.id)), &record))?;
         }
         Ok(())
+    }
+
+    /// Finds the first due timer among `numbers`, and moves it to its next time.
+    fn take_due(&self, numbers: std::ops::Range<usize>, clock: Clock, now: i64) -> Option<(usize, NodeId)> {
+        let mut timers = self.timers.borrow_mut();
+        let (number, timer) = timers.range_mut(numbers).find(|(_, timer)| timer.clock == clock && timer.due <= now)?;
+        timer.due += ((now - timer.due) / timer.interval + 1) * timer.interval;
+        Some((*number, timer.node))
     }
 
     #[cold]
@@ -374,4 +379,24 @@ pub(crate) fn check_timestamp(timestamp: i64) -> Result<i64> {
 /// Runs application code, and turns a panic into an error.
 pub(crate) fn caught<T>(run: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|payload| Err(Error::panicked(&*payload)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StreamsBuilder;
+
+    #[test]
+    fn cancelled_timers_take_no_memory() {
+        let builder = StreamsBuilder::new();
+        builder.stream::<(), ()>("in").to("out");
+        let environment = Environment::new(&builder.build().unwrap(), StreamsConfig::new("test", ""), Vec::new());
+        let task = Task::new(TaskId { subtopology: 0, partition: 0 }, Arc::new(environment), &[], Rc::default());
+        let first = task.schedule(0, Clock::WallClock, 1);
+        task.cancel(first);
+        (0..100).for_each(|_| task.cancel(task.schedule(0, Clock::WallClock, 1)));
+        task.schedule(0, Clock::WallClock, 7);
+        task.cancel(first);
+        assert_eq!((task.timers.borrow().len(), task.next_wall_clock_timer()), (1, Some(7)));
+    }
 }

@@ -132,7 +132,8 @@ impl Addition<'_> {
         }
         // Computed first, so that a failure that the handler skips leaves the sessions as they were.
         let total = (self.add)(self.key, self.value, total.as_deref())?;
-        let mut old = None;
+        let (merged, mut old) = (self.local_key(end, start), None);
+        context.store(self.store).check_size(&merged, total.as_deref())?;
         for session in sessions {
             if start == end {
                 old = Some(session.stamped.value);
@@ -145,6 +146,6 @@ impl Addition<'_> {
                 )?;
             }
         }
-        context.at(end).update(self.store, self.local_key(end, start), total, old)
+        context.at(end).update(self.store, merged, total, old)
     }
 }

@@ -40,7 +40,7 @@ impl JoinKind {
     }
 
     fn has_result(self, left: bool, right: bool) -> bool {
-        (left && right) || (left && self.keeps(Side::Left)) || (right && self.keeps(Side::Right))
+        if left { right || self.keeps(Side::Left) } else { right && self.keeps(Side::Right) }
     }
 }
 

@@ -72,6 +72,8 @@ pub(crate) struct Store {
     sorted: OnceCell<BTreeSet<Slice>>,
     bytes: usize,
     writes: u64,
+    /// The most that a key and its value may take together, for a store whose entries must fit into changelog records.
+    entry_limit: Option<usize>,
 }
 
 struct Entry {
@@ -111,7 +113,32 @@ pub(crate) struct Cursor {
 impl Store {
     pub(crate) fn new(backend: Backend) -> Self {
         let (layout, checkpoint) = (backend.layout(), backend.checkpoint());
-        Self { backend, layout, checkpoint, cache: HashMap::new(), dirty: Vec::new(), sorted: OnceCell::new(), bytes: 0, writes: 0 }
+        Self {
+            backend,
+            layout,
+            checkpoint,
+            cache: HashMap::new(),
+            dirty: Vec::new(),
+            sorted: OnceCell::new(),
+            bytes: 0,
+            writes: 0,
+            entry_limit: None,
+        }
+    }
+
+    pub(crate) fn with_entry_limit(self, entry_limit: Option<usize>) -> Self {
+        Self { entry_limit, ..self }
+    }
+
+    /// Fails if `put` would refuse the entry. Left to the commit, the failure would name no record and bypass the error handler.
+    pub(crate) fn check_size(&self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        let (name, size) = (self.backend.name(), key.len() + value.map_or(0, <[u8]>::len));
+        let message = match self.entry_limit {
+            _ if key.len() > MAX_KEY_BYTES => format!("a key of store {name} takes {} bytes, but the limit is {MAX_KEY_BYTES}", key.len()),
+            Some(limit) if size > limit => format!("an entry of store {name} takes {size} bytes, but max.request.size leaves {limit}"),
+            _ => return Ok(()),
+        };
+        Err(Error::new(ErrorKind::Processing, message))
     }
 
     pub(crate) fn backend(&self) -> &Backend {
@@ -149,10 +176,7 @@ impl Store {
 
     /// Like `put`, and remembers `deferred` for [`take_deferred`](Self::take_deferred).
     pub(crate) fn put_deferred(&mut self, Write { key, value, timestamp }: Write, deferred: Option<Deferred>) -> Result<bool> {
-        if key.len() > MAX_KEY_BYTES {
-            let message = format!("a key of store {} takes {} bytes, but the limit is {MAX_KEY_BYTES}", self.backend.name(), key.len());
-            return Err(Error::new(ErrorKind::Processing, message));
-        }
+        self.check_size(&key, value.as_deref())?;
         if self.layout != Layout::KeyValue {
             self.observe(TimedKey::of(&key).time);
             if self.layout.is_expired(&key, self.checkpoint.max_time) {

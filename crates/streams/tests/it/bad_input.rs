@@ -83,6 +83,23 @@ fn oversized_output_is_a_processing_error_whose_dead_letter_fits() {
 }
 
 #[test]
+fn an_aggregate_that_outgrows_its_changelog_record_goes_to_the_error_handler() {
+    let builder = StreamsBuilder::new();
+    let grouped = builder.stream::<String, String>("in").group_by_key();
+    grouped.sessions(SessionWindows::with_gap(ms(10))).reduce("sessions", |text, more| text + &more);
+    let (topology, config) = (builder.build().unwrap(), StreamsConfig::new("test", "").set("max.request.size", "2000").unwrap());
+    let records = || [(0, 1000), (1, 1000), (2, 1)].map(|(time, length)| record("a", "x".repeat(length), time));
+    let error = TestDriver::with_config(&topology, config.clone()).unwrap().pipe_all("in", records()).unwrap_err();
+    assert!(error.to_string().starts_with("topic in, partition 0, offset 1: an entry of store sessions"), "{error}");
+
+    let skipping = config.set("processing.exception.handler", "LogAndContinueProcessingExceptionHandler").unwrap();
+    let mut driver = TestDriver::with_config(&topology, skipping).unwrap();
+    driver.pipe_all("in", records()).unwrap();
+    let sessions = driver.store("sessions").unwrap().sessions::<String, String>().unwrap().fetch(&"a".to_owned(), ..).unwrap();
+    assert_eq!(Vec::from_iter(sessions.iter().map(|(session, text)| (session.start, session.end, text.len()))), [(0, 2, 1001)]);
+}
+
+#[test]
 fn garbage_in_internal_topics_and_global_tables_is_an_error_not_a_panic() {
     let builder = StreamsBuilder::new();
     let (left, right) = (builder.table::<i32, i32>("left", "left"), builder.table::<i32, i32>("right", "right"));

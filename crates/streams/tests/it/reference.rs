@@ -135,7 +135,7 @@ impl Scenario {
             "table-left" => left().left_join(&right(), with_left),
             "table-outer" => left().outer_join(&right(), outer),
             "table-transformed" => {
-                left().filter(|_, value| number(Some(value)) % 3 > 0).outer_join(&right().map_values(|value| value + "!"), outer)
+                left().filter(|_, value| !number(Some(value)).is_multiple_of(3)).outer_join(&right().map_values(|value| value + "!"), outer)
             }
             "foreign-inner" => left().join_foreign(&right(), foreign, store, inner),
             "foreign-left" => left().left_join_foreign(&right(), foreign, store, with_left),

@@ -105,19 +105,21 @@ impl Task {
     /// Finds the files of stored offsets by their inodes, also if they were renamed within their directory meanwhile.
     fn resume(&mut self, stored: Vec<(FileId, Progress)>) -> Result<()> {
         let mut listing = self.matches()?;
+        let matched: BTreeSet<FileId> = listing.keys().copied().collect();
         let directories: BTreeSet<_> = stored.iter().map(|(_, progress)| directory(&progress.path)).collect();
         listing.extend(directories.into_iter().flat_map(list_directory));
         for (id, progress) in &stored {
             // Device numbers can change across reboots.
             let renumbered =
                 || listing.iter().find(|(other, _)| other.inode == id.inode && stored.iter().all(|(known, _)| known != *other));
-            let found = listing.get_key_value(id).or_else(renumbered);
+            let open = |(_, (path, _)): (_, &(PathBuf, _))| reopen(path, progress, &matched).map_err(|error| Error::file(path, error));
+            let found = listing.get_key_value(id).or_else(renumbered).map(open).transpose()?.flatten();
             // A missing directory may be a file system that is not mounted yet.
-            if found.is_none_or(|(current, _)| current != id) && directory(&progress.path).exists() {
+            if found.as_ref().is_none_or(|followed| followed.id != *id) && directory(&progress.path).exists() {
                 self.batch.offsets.set(json!(id), Json::Null);
             }
-            if let Some((_, (path, _))) = found {
-                self.follow(self.files.len(), Followed::open(path, progress.clone()).map_err(|error| Error::file(path, error))?)?;
+            if let Some(followed) = found {
+                self.follow(self.files.len(), followed)?;
             }
         }
         self.files.sort_by_cached_key(|followed| followed.file.metadata().and_then(|metadata| metadata.modified()).ok());
@@ -167,9 +169,8 @@ impl Task {
         let old = std::mem::replace(&mut followed.progress, start);
         followed.drained_at = None;
         self.batch.offsets.set(json!(followed.id), json!(followed.progress));
-        let stem = Path::new(&old.path).file_stem().unwrap_or_default().as_encoded_bytes();
         let is_candidate = |(id, (path, _)): &(FileId, (PathBuf, Metadata))| {
-            path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(stem)) && self.files.iter().all(|known| known.id != *id)
+            is_rotated_name(path, &old.path) && self.files.iter().all(|known| known.id != *id)
         };
         let candidates = list_directory(directory(&old.path)).into_iter().filter(is_candidate);
         let mut copies = candidates.filter_map(|(_, (path, _))| Followed::open(&path, old.clone()).ok());
@@ -244,6 +245,30 @@ impl Task {
         }
         Ok(listing)
     }
+}
+
+/// `None` if the log was deleted and `path` is an unrelated file that has reused its inode.
+fn reopen(path: &Path, progress: &Progress, matched: &BTreeSet<FileId>) -> io::Result<Option<Followed>> {
+    let is_related = is_rotated_name(path, &progress.path);
+    let followed = match Followed::open(path, progress.clone()) {
+        Err(error) if !is_related && matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+            tracing::warn!(path = %path.display(), %error, "log_file_unreadable");
+            return Ok(None);
+        }
+        opened => opened?,
+    };
+    let is_same = match progress.fingerprint {
+        Some(_) => followed.is_intact()?,
+        None => is_related || matched.contains(&followed.id),
+    };
+    // Other content under the same name is a truncation, whose copy may have unread lines.
+    Ok((is_same || path == Path::new(&progress.path)).then_some(followed))
+}
+
+/// Whether rotation may have given the log `original` the name of `path`.
+fn is_rotated_name(path: &Path, original: &str) -> bool {
+    let stem = Path::new(original).file_stem().unwrap_or_default().as_encoded_bytes();
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(stem))
 }
 
 fn parse_offset(partition: &Json, offset: &Json) -> Result<(FileId, Progress)> {
@@ -341,6 +366,20 @@ mod tests {
 
             logs.task.take_if(|_| restart);
             assert_eq!(logs.lines().await, "");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_unrelated_file_that_reuses_the_inode_of_a_log_is_not_read() {
+        for (content, expected) in [("1\n", "1"), ("", "")] {
+            let mut logs = Fixture::new("*.log");
+            logs.append("app.log", content);
+            assert_eq!(logs.lines().await, expected);
+            logs.task = None;
+            fs::rename(logs.path("app.log"), logs.path("passwords")).unwrap();
+            fs::write(logs.path("passwords"), "hunter2\n").unwrap();
+            assert_eq!(logs.lines().await, "");
+            assert!(logs.offsets.iter().all(|(_, offset)| offset.is_null()));
         }
     }
 

@@ -7,7 +7,7 @@ use regex::Regex;
 use super::PACKAGE;
 use crate::config::clients::{ClientProperties, Clients};
 use crate::storage::topics::{InternalTopic, Replication};
-use crate::{Config, Key, Kind, Problem, Properties, Result};
+use crate::{Config, Error, Key, Kind, Problem, Properties, Result};
 
 pub(super) const HEARTBEATS: &str = "heartbeats";
 const POLICIES: &[&str] =
@@ -94,7 +94,8 @@ impl Flow {
             let prefix = format!("{}cluster", end.prefix());
             Some(Problem::new(format!("{prefix}.bootstrap.servers"), checked.err()?.context(prefix)))
         };
-        ends.iter().filter_map(check).collect()
+        let removed = config.iter().filter_map(|(name, _)| Some(Problem::new(name, refuse_blacklist(name).err()?)));
+        ends.iter().filter_map(check).chain(removed).collect()
     }
 
     pub(super) fn keeps_names(&self) -> bool {
@@ -185,6 +186,12 @@ impl End {
             Self::Target => "target.",
         }
     }
+}
+
+/// Ignoring such an option would copy what the operator meant to keep out of the target.
+pub(super) fn refuse_blacklist(option: &str) -> Result<()> {
+    let removed = |list| Err(Error::config(format_args!("the option {option} was removed in Kafka 4.0; use {list}.exclude")));
+    option.strip_suffix(".blacklist").map_or(Ok(()), removed)
 }
 
 #[cfg(test)]

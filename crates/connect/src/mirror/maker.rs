@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use tokio::task::JoinSet;
 
-use super::flow::{CLUSTERS, Flow, TOPICS};
+use super::flow::{CLUSTERS, Flow, TOPICS, refuse_blacklist};
 use crate::config::clients::is_connection_property;
 use crate::config::providers::Providers;
 use crate::runtime::settings::{Mode, is_option};
@@ -100,6 +100,7 @@ impl File {
                     aliases.join(", ")
                 )));
             }
+            refuse_blacklist(option)?;
             let is_flow = scope.contains("->");
             let for_connectors =
                 (is_flow || scope.is_empty()) && [SOURCE, CHECKPOINT, HEARTBEAT].iter().any(|class| takes(&plugins, class, option));
@@ -274,6 +275,7 @@ mod tests {
             ("", "no flow is enabled"),
             ("A->C.enabled=true", "not an option of a flow"),
             ("A->B.enabled=yes", "expected true or false"),
+            ("A->B.enabled=true\nA->B.topics.blacklist=secret", "use topics.exclude"),
             (&both, "in a loop"),
             (&both.replace("\nreplication", "\nA->B.replication"), "in a loop"),
         ];

@@ -50,14 +50,18 @@ struct Mirror<'a> {
     filter: TopicFilter,
     reverse: TopicFilter,
     excluded_options: Regex,
+    /// Whether the source and the target are the same cluster.
+    is_one_cluster: bool,
 }
 
 /// Runs until it fails, unless all periodic activities are disabled.
 pub(super) async fn maintain(flow: &Flow, planner: &Planner) -> Result<()> {
+    let (source, target) = (flow.clients(End::Source).admin.admin()?, flow.clients(End::Target).admin.admin()?);
     let mirror = Mirror {
         flow,
-        source: flow.clients(End::Source).admin.admin()?,
-        target: flow.clients(End::Target).admin.admin()?,
+        is_one_cluster: is_one_cluster(&source, &target).await?,
+        source,
+        target,
         filter: TopicFilter::new(&flow.config, "")?,
         reverse: TopicFilter::new(&flow.config, "reverse.")?,
         excluded_options: flow.config.patterns("config.properties.exclude")?,
@@ -115,6 +119,11 @@ impl Mirror<'_> {
         let remote = self.flow.remote_name(topic);
         if remote == topic && self.reverse.matches(topic) {
             return Err(Error::config(format_args!("both directions would copy {topic} under the same name, in an endless loop")));
+        }
+        if self.is_one_cluster && self.flow.copies(&self.filter, &remote) {
+            return Err(Error::config(format_args!(
+                "the source and the target are the same cluster, so {remote} would be copied in an endless loop; check bootstrap.servers"
+            )));
         }
         match existing {
             None => {
@@ -191,6 +200,12 @@ impl Mirror<'_> {
         }
         Ok(options)
     }
+}
+
+/// The ID alone does not tell, because clusters that were set up from one example often share it.
+async fn is_one_cluster(source: &Admin, target: &Admin) -> Result<bool> {
+    let (source, target) = (source.describe_cluster().await?, target.describe_cluster().await?);
+    Ok(source.id == target.id && source.nodes.iter().any(|node| target.nodes.contains(node)))
 }
 
 /// For those of `topics` that exist.

@@ -6,7 +6,7 @@ use milena_connect::{MirrorMaker, TopicPartition};
 use milena_os::Os;
 use milena_testkit::TestBroker;
 
-use crate::fixture::{Cluster, Scene, eventually, text};
+use crate::fixture::{Cluster, Scene, eventually, expect_states, text};
 
 async fn cluster(options: &[(&str, &str)]) -> (TestBroker, Cluster) {
     let options = [&[("group.initial.rebalance.delay.ms", "0"), ("offsets.topic.num.partitions", "1")], options].concat();
@@ -105,4 +105,24 @@ async fn acls_are_copied_without_permission_to_write() {
     let expected = [Acl::deny("User:banned", AclOperation::All, topic("A.t")), Acl::allow("User:owner", AclOperation::Read, topic("A.t"))];
     let copied = async || b.admin().describe_acls(&AclFilter::any()).await.unwrap();
     eventually(copied, |acls| acls.len() == expected.len() && expected.iter().all(|acl| acls.contains(acl))).await;
+}
+
+#[tokio::test]
+async fn a_cluster_is_not_mirrored_into_itself_in_a_loop() {
+    let scene = Scene::new();
+    scene.cluster.send([ProducerRecord::new(&scene.id).value("once")]).await;
+    let worker = scene.standalone("key.converter=ByteArray value.converter=ByteArray").await;
+    let flow = format!(
+        "connector.class=MirrorSourceConnector source.cluster.alias=A source.cluster.bootstrap.servers={0} \
+         target.cluster.bootstrap.servers={0} replication.factor=1 emit.offset-syncs.enabled=false",
+        scene.cluster.0
+    );
+    let identity = "topics={id} replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
+    for (name, endless) in [("prefixed", "topics=.*{id}"), ("identity", identity)] {
+        scene.put(&worker, &format!("name={name} {flow} {endless}")).await;
+        let status = expect_states(&worker, name, &["FAILED"]).await;
+        assert!(status.to_string().contains("the same cluster"), "{status}");
+    }
+    scene.put(&worker, &format!("name=once {flow} topics={{id}}")).await;
+    assert_eq!(scene.cluster.values(&scene.expand("A.{id}"), 1).await, ["once"]);
 }

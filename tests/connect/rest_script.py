@@ -151,5 +151,5 @@ class Script:
         self.step("PATCH", path, {"offsets": [{"partition": partition, "offset": invalid}]})
         if "filename" in partition:
             self.bad_input()
-        self.step("DELETE", path)
-        assert self.step("GET", path) == {"offsets": []}
+        deleted, left = self.step("DELETE", path), self.step("GET", path)
+        assert left == {"offsets": []}, f"{left} after {deleted}"

@@ -90,9 +90,9 @@ class Site:
         path.write_text("".join(f"{option}={value}\n" for option, value in options.items()))
         return path
 
-    def start(self, command: list[str]) -> subprocess.Popen[bytes]:
-        with open(self.directory / "workers.log", "ab") as log:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory)
+    def start(self, command: list[str], log: str = "workers.log") -> subprocess.Popen[bytes]:
+        with open(self.directory / log, "ab") as output:
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd=self.directory)
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         return process

@@ -14,7 +14,7 @@
 //! - C6: resolved placeholders are never written to a topic, a status or a response.
 //!
 //! Reading order: `data`, `connector`, `source` and `sink` (what plugins see); `storage` (the internal topics); `runtime`; `rest`.
-//! `convert`, `transform`, `files` and `mirror` are the built-in plugins.
+//! `convert`, `transform`, `files`, `objects` and `mirror` are the built-in plugins.
 
 mod config;
 mod connector;
@@ -24,6 +24,7 @@ mod database;
 mod error;
 mod files;
 mod mirror;
+mod objects;
 mod plugins;
 mod rest;
 mod runtime;

@@ -13,6 +13,8 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("replicator", "MirrorSourceConnector"),
     ("jdbcsource", "PostgresConnector or MySqlConnector, which read the database's log"),
     ("unwrapfromenvelope", "ExtractNewRecordState"),
+    ("hdfs", "S3SinkConnector, whose store.url may be a directory"),
+    ("s3sink", "S3SinkConnector"),
     ("avro", "ByteArrayConverter, which passes the bytes through"),
     ("protobuf", "ByteArrayConverter, which passes the bytes through"),
     ("jsonschema", "JsonConverter"),
@@ -57,6 +59,7 @@ impl Plugins {
         files::register(&mut plugins);
         mirror::register(&mut plugins);
         database::register(&mut plugins);
+        crate::objects::register(&mut plugins);
         convert::register(&mut plugins);
         transform::register(&mut plugins);
         plugins

@@ -81,7 +81,7 @@ impl Feedback {
     }
 
     /// Reports a record of this call that cannot be written (KIP-610). With `errors.tolerance=all` it goes to the dead-letter topic,
-    /// if there is one; otherwise the task fails.
+    /// if there is one. Otherwise the task flushes and commits the records before it, and fails.
     pub fn reject(&mut self, record: &SinkRecord, error: Error) {
         self.rejected.push((record.origin.clone(), record.offset, error));
     }

@@ -112,6 +112,7 @@ impl WorkerBuilder {
             statuses,
             offsets,
             log_levels: LogLevels::new(self.log_control),
+            metrics: Default::default(),
             local: watch::Sender::default(),
             health: watch::Sender::new(Health::Starting),
             generation: 0.into(),

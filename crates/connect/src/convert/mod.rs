@@ -26,6 +26,11 @@ pub enum Encoded {
     Written,
 }
 
+/// Appends `data` as JSON without its schema, and with decimals as numbers.
+pub(crate) fn write_plain_json(data: &Data, out: &mut Vec<u8>) -> Result<()> {
+    json_value::Format { numeric_decimals: true, null_to_default: false }.write(&data.value, data.schema.as_ref(), out)
+}
+
 pub(crate) fn register(plugins: &mut Plugins) {
     use self::primitive::{ByteArrayConverter, FixedWidthConverter, StringConverter};
     const PACKAGE: &str = "org.apache.kafka.connect";

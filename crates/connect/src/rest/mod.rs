@@ -38,6 +38,7 @@ fn connector_routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/", get(worker::describe))
         .route("/health", get(worker::health))
+        .route("/metrics", get(worker::metrics))
         .route("/connectors", get(connectors::list).post(connectors::create))
         .route("/connectors/{name}", get(connectors::describe).delete(connectors::delete))
         .route("/connectors/{name}/config", get(connectors::config).put(connectors::put).patch(connectors::patch))

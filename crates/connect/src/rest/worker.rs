@@ -1,7 +1,8 @@
-//! `/`, `/health` and `/admin/loggers`.
+//! `/`, `/health`, `/metrics` and `/admin/loggers`.
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use serde_json::json;
 
 use super::{Body, Failure, Query, Reply, Worker, empty, has, ok, reply};
@@ -24,6 +25,10 @@ pub(super) async fn health(State(shared): Worker) -> Reply {
         Health::Unhealthy(reason) => (StatusCode::INTERNAL_SERVER_ERROR, "unhealthy", reason.clone()),
     };
     reply(code, json!({ "status": status, "message": message }))
+}
+
+pub(super) async fn metrics(State(shared): Worker) -> Reply {
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], crate::runtime::metrics::render(&shared)).into_response())
 }
 
 pub(super) async fn loggers(State(shared): Worker) -> Reply {

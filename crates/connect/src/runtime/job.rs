@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::metrics::JobMetrics;
 use super::setup::{RESTART, Setup};
 use super::{Shared, planning, sink_task, source_task};
 use crate::plugins::Role;
@@ -37,6 +38,8 @@ pub(super) struct RunningJob {
     pub(super) spec: Spec,
     stop: watch::Sender<()>,
     finished: oneshot::Receiver<()>,
+    /// Keeps the metrics of a job whose thread has ended after its last failure.
+    _metrics: Arc<JobMetrics>,
 }
 
 /// What a job's thread knows.
@@ -46,6 +49,7 @@ pub(super) struct JobContext {
     pub(super) spec: Spec,
     /// With unresolved placeholders.
     pub(super) raw: Properties,
+    pub(super) metrics: Arc<JobMetrics>,
     /// Closed to stop the job.
     stop: watch::Receiver<()>,
 }
@@ -53,7 +57,8 @@ pub(super) struct JobContext {
 impl RunningJob {
     pub(super) fn start(shared: Arc<Shared>, job: Job, spec: Spec, raw: Properties) -> Self {
         let ((stop, stop_receiver), (finished_sender, finished)) = (watch::channel(()), oneshot::channel());
-        let context = JobContext { shared: shared.clone(), job: job.clone(), spec, raw, stop: stop_receiver };
+        let metrics = shared.metrics.register(&job);
+        let context = JobContext { shared: shared.clone(), job: job.clone(), spec, raw, metrics: metrics.clone(), stop: stop_receiver };
         let name = if job.task.is_some() { "connect-task" } else { "connector" };
         let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             context.run_with_restarts();
@@ -62,7 +67,7 @@ impl RunningJob {
         if let Err(error) = spawned {
             shared.report(&job, State::Failed, Some(format!("cannot start a thread: {error}")));
         }
-        Self { spec, stop, finished }
+        Self { spec, stop, finished, _metrics: metrics }
     }
 
     /// Signals the job at once. The future resolves when its thread has ended.
@@ -146,6 +151,7 @@ impl JobContext {
             if self.is_stopping() {
                 return tracing::warn!(cause, "job_stop_failed");
             }
+            self.metrics.failures.add(1);
             let Some(next) = restarts.after(error.kind(), started.elapsed()) else {
                 tracing::error!(cause, "job_failed");
                 return self

@@ -114,6 +114,7 @@ impl Member {
         let generation = self.session.group.generation();
         tracing::info!(generation, jobs = assignment.jobs.len(), "jobs_assigned");
         self.session.confirmed = Instant::now();
+        self.shared.metrics.rebalances.add(1);
         self.shared.generation.store(generation, Ordering::Relaxed);
         self.shared.health.send_replace(Health::Healthy);
         self.owned = assignment.jobs;

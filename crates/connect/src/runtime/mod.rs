@@ -4,15 +4,17 @@
 //! The group leader only assigns jobs, that is, connectors and tasks.
 //!
 //! Reading order: `settings` and `setup` (options); `member` and `assignor` (which jobs run here); `supervisor` and `job` (their
-//! threads); `planning`, `source_task` and `sink_task` (what the threads do); `publisher` (statuses); `control` and `offsets` (what
-//! the REST API calls).
+//! threads); `planning`, `source_task` and `sink_task` (what the threads do); `publisher` (statuses); `control`, `offsets` and
+//! `metrics` (what the REST API calls).
 
 mod assignor;
 pub(crate) mod control;
 mod dead_letters;
+mod ignored;
 mod job;
 pub(crate) mod log_levels;
 pub(crate) mod member;
+pub(crate) mod metrics;
 pub(crate) mod offsets;
 mod pipeline;
 mod planning;
@@ -51,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) statuses: Log<StatusState>,
     pub(crate) offsets: OffsetStore,
     pub(crate) log_levels: LogLevels,
+    pub(crate) metrics: metrics::Metrics,
     /// The statuses of this worker's jobs, which `publisher` copies to `statuses`.
     pub(crate) local: watch::Sender<BTreeMap<Job, Status>>,
     pub(crate) health: watch::Sender<Health>,

@@ -10,6 +10,7 @@ use milena_client::{ConsumerRecord, ProducerRecord};
 use tokio::time::Instant;
 
 use super::Shared;
+use super::metrics::JobMetrics;
 use crate::transform::Chain;
 use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Header, Record, Result};
 
@@ -122,6 +123,12 @@ impl Stage {
 }
 
 impl Serialized {
+    /// The bytes of the key, value and headers.
+    pub(super) fn payload_bytes(&self) -> usize {
+        let length = |range: &Option<Range<usize>>| range.as_ref().map_or(0, Range::len);
+        length(&self.key) + length(&self.value) + self.headers.iter().map(|(name, value)| name.len() + length(value)).sum::<usize>()
+    }
+
     pub(super) fn record<'a>(&'a self, buffer: &'a [u8]) -> ProducerRecord<'a> {
         let bytes = |range: &Option<Range<usize>>| range.clone().map(|range| &buffer[range]);
         let record = self.partition.into_iter().fold(ProducerRecord::new(&self.topic), ProducerRecord::partition);
@@ -139,6 +146,7 @@ pub(super) struct Tolerance {
     max_retry_delay: Duration,
     /// Records skipped since the last report.
     skipped: u64,
+    metrics: Arc<JobMetrics>,
 }
 
 /// The retries of one call.
@@ -146,10 +154,16 @@ pub(super) struct Tolerance {
 pub(super) struct Retries(Option<(Instant, Duration)>);
 
 impl Tolerance {
-    pub(super) fn new(config: &Config) -> Result<Self> {
+    pub(super) fn new(config: &Config, metrics: Arc<JobMetrics>) -> Result<Self> {
         // -1 is unlimited.
         let retry_timeout = Duration::from_millis(config.number::<i64>("errors.retry.timeout")?.cast_unsigned());
-        Ok(Self { config: config.clone(), retry_timeout, max_retry_delay: config.millis("errors.retry.delay.max.ms")?, skipped: 0 })
+        Ok(Self {
+            config: config.clone(),
+            retry_timeout,
+            max_retry_delay: config.millis("errors.retry.delay.max.ms")?,
+            skipped: 0,
+            metrics,
+        })
     }
 
     /// Succeeds if the record is to be skipped. Only a fault of the record itself can be, never an outage.
@@ -163,6 +177,7 @@ impl Tolerance {
             return Err(error.clone().context(format_args!("{record} failed in {stage}")));
         }
         self.skipped += 1;
+        self.metrics.records_skipped.add(1);
         Ok(())
     }
 
@@ -181,6 +196,7 @@ impl Tolerance {
             return Err(error);
         }
         tracing::warn!(cause = self.config.redact(&error.to_string()), "call_retried");
+        self.metrics.retries.add(1);
         *delay = self.max_retry_delay.min(*delay);
         tokio::time::sleep(left.min(*delay)).await;
         *delay *= 2;

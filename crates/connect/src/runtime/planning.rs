@@ -17,7 +17,7 @@ pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
     let has_stale_tasks = || shared.configs.read(|state| !state.task_configs(name).is_empty() && state.current_tasks(name).is_none());
     match context.spec.target {
         Target::Started => {
-            for option in setup.ignored(&context.raw) {
+            for option in context.raw.keys().filter(|name| !super::ignored::is_read(setup, &shared.plugins, name)) {
                 tracing::warn!(option, "connector_option_ignored");
             }
             return plan(context, setup).await;

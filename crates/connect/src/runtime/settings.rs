@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::ignored::is_converter_option;
 use crate::config::clients::{ClientProperties, Clients, is_connection_property};
 use crate::config::providers::Providers;
 use crate::storage::topics::{InternalTopic, Replication};
@@ -89,7 +90,13 @@ impl Settings {
         let providers = Providers::new(properties)?;
         let keys = [OPTIONS, if mode == Mode::Standalone { STANDALONE } else { DISTRIBUTED }].concat();
         let config = providers.resolve(properties)?.checked(&keys)?;
-        for name in properties.keys().filter(|name| !is_option(mode, name)) {
+        let is_read = |name: &str| match name.split_once('.') {
+            Some(("key" | "value" | "header", rest)) if rest.starts_with("converter.") => is_converter_option(&config, plugins, name),
+            // That prefix belongs in a connector's options.
+            Some(("producer" | "consumer" | "admin", rest)) => !rest.starts_with("override."),
+            _ => is_option(mode, name),
+        };
+        for name in properties.keys().filter(|name| !is_read(name)) {
             tracing::warn!(option = name, "worker_option_ignored");
         }
         for option in ["key.converter", "value.converter", "header.converter"] {

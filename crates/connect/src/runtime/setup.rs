@@ -63,21 +63,6 @@ const SINK: &[Key] = &[
     Key::with_default("errors.deadletterqueue.context.headers.enable", Kind::Boolean, "false", "Whether headers describe the error."),
 ];
 
-/// Prefixes of options that have no `Key`. The last ones configure the clients of connectors that open their own.
-const SECTIONS: &[&str] = &[
-    "key.converter.",
-    "value.converter.",
-    "header.converter.",
-    "transforms.",
-    "predicates.",
-    "topic.creation.",
-    "producer.",
-    "consumer.",
-    "admin.",
-    "source.",
-    "target.",
-];
-
 /// A connector's or task's configuration, resolved and matched with its plugin.
 pub(crate) struct Setup {
     pub(crate) plugin: ConnectorPlugin,
@@ -119,15 +104,6 @@ impl Setup {
         problems.extend(checks.into_iter().filter_map(|(option, result)| Some(Problem::new(option, result.err()?))));
         problems.extend(self.check_overrides(shared));
         problems.into_iter().map(|problem| Problem { message: self.config.redact(&problem.message), ..problem }).collect()
-    }
-
-    /// The options of `raw` that nothing reads.
-    pub(super) fn ignored<'a>(&self, raw: &'a Properties) -> Vec<&'a String> {
-        // As in Kafka, a converter's options count only together with its class.
-        let is_orphan =
-            |name: &str| name.split_once(".converter.").is_some_and(|(part, _)| !raw.contains_key(&format!("{part}.converter")));
-        let in_section = |name: &str| SECTIONS.iter().any(|prefix| name.starts_with(prefix)) && !is_orphan(name);
-        raw.keys().filter(|name| !in_section(name) && self.keys.iter().all(|key| key.name != *name)).collect()
     }
 
     pub(super) fn name(&self) -> &str {

@@ -16,6 +16,7 @@ use crate::storage::statuses::State;
 use crate::{Error, Feedback, FlushReason, Result, Sink, SinkConnector, SinkOffsets, SinkRecord};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+const LAG_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A rebalance, which waits until the sender is dropped.
 type Notice = (Rebalance, oneshot::Sender<()>);
@@ -81,7 +82,7 @@ impl<'a> SinkTask<'a> {
             context,
             class: setup.plugin.class.clone(),
             pipeline: Pipeline::new(shared, config)?,
-            tolerance: Tolerance::new(config)?,
+            tolerance: Tolerance::new(config, context.metrics.clone())?,
             consumer,
             dead_letters: DeadLetters::open(config, &clients).await?,
             sink: connector.start(context.task_context(setup)).await?,
@@ -95,7 +96,7 @@ impl<'a> SinkTask<'a> {
 
     /// Returns when the task is stopped.
     async fn copy(&mut self, mut notices: mpsc::UnboundedReceiver<Notice>) -> Result<()> {
-        let context = self.context;
+        let (context, mut measure_at) = (self.context, Instant::now());
         loop {
             let wait = self.commit_at.saturating_duration_since(Instant::now()).clamp(POLL_TIMEOUT / 10, POLL_TIMEOUT);
             tokio::select! {
@@ -112,6 +113,11 @@ impl<'a> SinkTask<'a> {
             }
             if Instant::now() >= self.commit_at {
                 self.commit(FlushReason::Commit).await?;
+            }
+            if Instant::now() >= measure_at {
+                measure_at = Instant::now() + LAG_INTERVAL;
+                let lag: i64 = self.consumer.assignment().iter().filter_map(|partition| self.consumer.current_lag(partition)).sum();
+                context.metrics.lag.set(lag.unsigned_abs());
             }
         }
     }
@@ -169,12 +175,21 @@ impl<'a> SinkTask<'a> {
             count += 1;
         }
         self.tainted = true;
+        self.context.metrics.records_read.add(count);
         let feedback = self.put(&records).await?;
+        self.context.metrics.records_written.add(records.len().saturating_sub(feedback.rejected.len()));
+        let mut rejected = Vec::new();
         for (partition, offset, error) in feedback.rejected {
-            let original = consumed.iter().find(|record| record.offset() == offset && *record.topic_partition() == partition);
-            let original = original
-                .ok_or_else(|| Error::failed(format_args!("the sink rejected {partition}@{offset}, which is not in this batch")))?;
-            self.reject(original, &Rejection { stage: "TASK_PUT", class: self.class.clone(), error }).await?;
+            let index = consumed.iter().position(|record| record.offset() == offset && *record.topic_partition() == partition);
+            let unknown = || Error::failed(format_args!("the sink rejected {partition}@{offset}, which is not in this batch"));
+            rejected.push((index.ok_or_else(unknown)?, error));
+        }
+        rejected.sort_by_key(|(index, _)| *index);
+        for (index, error) in rejected {
+            if let Err(error) = self.reject(&consumed[index], &Rejection { stage: "TASK_PUT", class: self.class.clone(), error }).await {
+                (count, outcome) = (count.min(index), Err(error));
+                break;
+            }
         }
         self.tainted = false;
         let mut topics = BTreeSet::new();
@@ -202,10 +217,11 @@ impl<'a> SinkTask<'a> {
 
     async fn reject(&mut self, original: &ConsumerRecord, rejection: &Rejection) -> Result<()> {
         self.tolerance.skip(rejection, format_args!("the record at offset {} of {}", original.offset(), original.topic_partition()))?;
-        match &self.dead_letters {
-            Some(dead_letters) => dead_letters.send(&self.context.job, original, rejection).await,
-            None => Ok(()),
+        if let Some(dead_letters) = &self.dead_letters {
+            dead_letters.send(&self.context.job, original, rejection).await?;
+            self.context.metrics.dead_letters.add(1);
         }
+        Ok(())
     }
 
     async fn commit(&mut self, reason: FlushReason) -> Result<()> {
@@ -225,10 +241,15 @@ impl<'a> SinkTask<'a> {
             return Err(Error::failed(format_args!("the sink flushed offset {offset} of {partition}, which it has not received")));
         }
         self.tainted = false;
+        if flushed.is_empty() {
+            return Ok(());
+        }
         let commit =
             self.consumer.commit_offsets(flushed.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::new(*offset))));
         // A rebalance or an outage can refuse a commit. The next one makes up for it, or the records are delivered again.
-        match timeout(settings.flush_timeout, commit).await {
+        let (result, metrics) = (timeout(settings.flush_timeout, commit).await, &self.context.metrics);
+        (if matches!(result, Ok(Ok(()))) { &metrics.commits } else { &metrics.commit_failures }).add(1);
+        match result {
             Ok(Ok(())) => self.committed.extend(flushed),
             Ok(Err(error)) => tracing::warn!(%error, "offset_commit_failed"),
             Err(_) => tracing::warn!("offset_commit_timed_out"),

@@ -21,6 +21,9 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_UNACKNOWLEDGED_RECORDS: usize = 50_000;
 /// How long a transaction may stay open beyond its interval.
 const TRANSACTION_MARGIN: Duration = Duration::from_secs(60);
+const DEFAULT_MAX_REQUEST_SIZE: usize = 1 << 20;
+/// The least that a batch with one record takes besides the key, value and headers.
+const BATCH_OVERHEAD_BYTES: usize = 68;
 
 struct SourceTask<'a> {
     context: &'a JobContext,
@@ -28,6 +31,7 @@ struct SourceTask<'a> {
     pipeline: Pipeline,
     tolerance: Tolerance,
     producer: Producer,
+    max_request_size: usize,
     topics: TopicCreation,
     store: OffsetStore,
     guarantee: Guarantee,
@@ -84,6 +88,7 @@ impl<'a> SourceTask<'a> {
         let clients = setup.clients(shared, |defaults| guarantee.client_defaults(context, defaults))?;
         let rules = if shared.settings.config.flag("topic.creation.enable") { TopicCreation::rules(config)? } else { Vec::new() };
         let (pipeline, store) = (Pipeline::new(shared, config)?, setup.offset_store(shared).await?);
+        let max_request_size = clients.producer.get("max.request.size").and_then(|size| size.parse().ok());
         let producer = match guarantee {
             Guarantee::AtLeastOnce(_) => clients.producer.without("transactional.id").producer()?,
             Guarantee::Transactions(_) | Guarantee::ConnectorTransactions => transactional_producer(context, &clients).await?,
@@ -93,8 +98,9 @@ impl<'a> SourceTask<'a> {
             context,
             source,
             pipeline,
-            tolerance: Tolerance::new(config)?,
+            tolerance: Tolerance::new(config, context.metrics.clone())?,
             producer,
+            max_request_size: max_request_size.unwrap_or(DEFAULT_MAX_REQUEST_SIZE),
             topics: TopicCreation::new(clients.admin.admin()?, rules),
             store,
             guarantee,
@@ -151,6 +157,7 @@ impl<'a> SourceTask<'a> {
     }
 
     async fn send(&mut self, records: Vec<Record>, mut offsets: SourceOffsets) -> Result<()> {
+        self.context.metrics.records_read.add(records.len());
         let serialized = self.serialize(records)?;
         let transactional = !matches!(self.guarantee, Guarantee::AtLeastOnce(_));
         if transactional && !self.in_transaction {
@@ -181,6 +188,7 @@ impl<'a> SourceTask<'a> {
                 Err(error) => return Err(error.into()),
             });
         }
+        self.context.metrics.records_written.add(deliveries.iter().flatten().count());
         self.context.track_topics(&topics).await;
         // A transaction's commit fails if any of its records has, so their deliveries need not be kept.
         if transactional {
@@ -198,12 +206,21 @@ impl<'a> SourceTask<'a> {
         let mut serialized = Vec::with_capacity(records.len());
         for record in records {
             let topic = record.topic.clone();
-            serialized.push(match self.pipeline.serialize(record, &mut self.buffer) {
+            serialized.push(match self.pipeline.serialize(record, &mut self.buffer).and_then(|record| self.check_size(record)) {
                 Ok(record) => record,
                 Err(rejection) => self.tolerance.skip(&rejection, format_args!("a record for the topic {topic:?}")).map(|()| None)?,
             });
         }
         Ok(serialized)
+    }
+
+    fn check_size(&self, record: Option<Serialized>) -> Result<Option<Serialized>, Rejection> {
+        let (size, limit) = (record.as_ref().map_or(0, |record| record.payload_bytes() + BATCH_OVERHEAD_BYTES), self.max_request_size);
+        if size <= limit {
+            return Ok(record);
+        }
+        let error = Error::data(format_args!("the record takes at least {size} bytes, but the producer's max.request.size is {limit}"));
+        Err(Rejection { stage: "KAFKA_PRODUCE", class: String::new(), error })
     }
 
     /// Completes the acknowledged batches in order, and waits for others until at most `limit` records are left.
@@ -250,12 +267,17 @@ impl<'a> SourceTask<'a> {
                 Ok(written) => written?,
                 Err(_) => {
                     tracing::warn!("offset_commit_timed_out");
+                    self.context.metrics.commit_failures.add(1);
                     return Ok(());
                 }
             }
         }
         let offsets = std::mem::take(&mut self.offsets);
-        if offsets.is_empty() { Ok(()) } else { self.source.committed(&offsets).await }
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        self.context.metrics.commits.add(1);
+        self.source.committed(&offsets).await
     }
 
     async fn salvage(&mut self) -> Result<()> {

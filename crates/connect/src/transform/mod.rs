@@ -11,6 +11,7 @@ mod structure;
 mod time_format;
 mod timestamp;
 
+pub(crate) use self::time_format::TimeFormat;
 use crate::{Config, Data, Error, Key, Kind, Plugins, Record, Result};
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms";

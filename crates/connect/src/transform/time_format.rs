@@ -5,7 +5,7 @@ use chrono::format::{Parsed, StrftimeItems};
 
 use crate::{Config, Error, Result};
 
-pub(super) struct TimeFormat {
+pub(crate) struct TimeFormat {
     output: String,
     input: String,
 }
@@ -13,7 +13,11 @@ pub(super) struct TimeFormat {
 impl TimeFormat {
     pub(super) fn new(config: &Config, option: &str) -> Result<Self> {
         let invalid = || config.invalid(option, "a date pattern of y, M, d, D, E, a, H, h, m, s, SSS, X, Z, z and quoted text");
-        let (mut format, mut rest) = (Self { output: String::new(), input: String::new() }, config.string(option)?);
+        Self::from_pattern(config.string(option)?).ok_or_else(invalid)
+    }
+
+    pub(crate) fn from_pattern(pattern: &str) -> Option<Self> {
+        let (mut format, mut rest) = (Self { output: String::new(), input: String::new() }, pattern);
         let mut quoted = false;
         while let Some(letter) = rest.chars().next() {
             let count = if rest.starts_with("''") { 2 } else { 1 };
@@ -25,17 +29,17 @@ impl TimeFormat {
                 format.input.push_str(&literal);
             } else {
                 let run = rest.len() - rest.trim_start_matches(letter).len();
-                let (output, input) = translate(letter, run).ok_or_else(invalid)?;
+                let (output, input) = translate(letter, run)?;
                 format.output.push_str(output);
                 format.input.push_str(input);
                 rest = &rest[run - 1..];
             }
             rest = &rest[count * letter.len_utf8()..];
         }
-        if quoted { Err(invalid()) } else { Ok(format) }
+        (!quoted).then_some(format)
     }
 
-    pub(super) fn format(&self, millis: i64) -> Result<String> {
+    pub(crate) fn format(&self, millis: i64) -> Result<String> {
         let time = DateTime::from_timestamp_millis(millis).ok_or_else(|| Error::data("the timestamp is out of range"))?;
         Ok(time.format(&self.output).to_string())
     }

@@ -138,11 +138,16 @@ pub(crate) async fn call(worker: &Worker, request: &str, body: Json) -> (u16, Js
 }
 
 pub(crate) async fn send(worker: &Worker, request: &str, headers: &str, body: &str) -> (u16, Json) {
+    let (status, text) = send_for_text(worker, request, headers, body).await;
+    (status, serde_json::from_str(&text).unwrap_or_default())
+}
+
+pub(crate) async fn send_for_text(worker: &Worker, request: &str, headers: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(worker.url().split_once("://").unwrap().1).await.unwrap();
     stream.write_all(format!("{request} HTTP/1.1\r\nHost: worker\r\nConnection: close\r\n{headers}\r\n{body}").as_bytes()).await.unwrap();
     let mut response = String::new();
     within(stream.read_to_string(&mut response)).await.unwrap();
-    (response[9..12].parse().unwrap(), serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap_or_default())
+    (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
 }
 
 pub(crate) async fn get(worker: &Worker, path: &str) -> Json {

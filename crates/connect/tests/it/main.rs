@@ -2,7 +2,9 @@
 
 mod distributed;
 mod fixture;
+mod metrics;
 mod mirroring;
+mod objects;
 mod plugins;
 mod rest;
 mod standalone;

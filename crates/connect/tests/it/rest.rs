@@ -15,6 +15,7 @@ async fn invalid_connectors_are_refused_with_the_reason() {
         ("connector.class=FileStreamSource topic=t exactly.once.support=required".to_owned(), "exactly.once.source.support=enabled"),
         ("connector.class=LogFileSource topic=t paths=a[".to_owned(), "glob patterns"),
         ("connector.class=MirrorSourceConnector source.cluster.alias=A".to_owned(), "bootstrap.servers is empty"),
+        ("connector.class=MirrorSourceConnector source.cluster.alias=A topics.blacklist=t".to_owned(), "use topics.exclude"),
         (format!("{sink} name=other"), "differs"),
         (format!("{sink} tasks.max=1001"), "from 1 to 1000"),
         (format!("{sink} topics.regex=.*"), "exactly one"),
@@ -56,7 +57,7 @@ async fn basic_authentication_guards_every_route() {
     scene.append("users", "\u{feff}ann=sesame\r\n");
     let worker = scene.standalone("rest.basic.auth.file={dir}/users").await;
     for (credentials, expected) in [("Basic YW5uOnNlc2FtZQ==", 200), ("Basic YW5uOnNlc2Ft", 401), ("Basic YW5uOg==", 401), ("", 401)] {
-        for path in ["/", "/connectors", "/admin/loggers"] {
+        for path in ["/", "/connectors", "/metrics", "/admin/loggers"] {
             assert_eq!(send(&worker, &format!("GET {path}"), &format!("Authorization: {credentials}\r\n"), "").await.0, expected, "{path}");
         }
     }

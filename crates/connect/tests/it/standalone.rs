@@ -79,3 +79,16 @@ async fn a_bad_record_fails_the_sink_until_it_is_sent_to_the_dead_letter_topic()
         ["h=v", "__connect.errors.offset=1", "__connect.errors.stage=VALUE_CONVERTER"].iter().all(|it| headers.contains(&it.to_string()))
     );
 }
+
+#[tokio::test]
+async fn restarts_after_an_oversized_record_do_not_repeat_the_records_before_it() {
+    let scene = Scene::new();
+    let worker = scene.standalone("producer.max.request.size=1000").await;
+    scene.append("in", &format!("first\n{}\nlast\n", "x".repeat(2000)));
+    let source = "name=in connector.class=FileStreamSource file={dir}/in topic={id}";
+    scene.put(&worker, &format!("{source} errors.restart.max.attempts=2 errors.restart.backoff.ms=1")).await;
+    let failed = eventually(async || get(&worker, "/connectors/in/status").await.to_string(), |status| status.contains("is used up")).await;
+    assert!(failed.contains("max.request.size is 1000"), "{failed}");
+    scene.put(&worker, &format!("{source} errors.tolerance=all")).await;
+    assert_eq!(scene.cluster.values(&scene.id, 2).await, ["first", "last"]);
+}

@@ -1,0 +1,73 @@
+//! Finds the options that nothing reads, so that a misspelt or misplaced one is logged.
+
+use super::setup::{DEAD_LETTER_TOPIC, Setup};
+use crate::{Config, Key, Plugins};
+
+const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
+
+/// Whether the runtime, the connector or one of its converters, transforms or predicates reads the option `name`.
+pub(super) fn is_read(setup: &Setup, plugins: &Plugins, name: &str) -> bool {
+    let config = &setup.config;
+    if name == DEAD_LETTER_TOPIC && config.get(name).is_some() {
+        return !setup.plugin.is_source() && config.is("errors.tolerance", "all");
+    }
+    // The mirror connectors open clients of their own.
+    let has_clients = declares(&setup.keys, "source.cluster.alias");
+    let for_client = CLIENTS.iter().filter_map(|client| name.strip_prefix(client)).any(|rest| has_clients || rest.starts_with("override."));
+    let for_transform = aliased(config, "transforms", name).any(|(class, option)| {
+        ["type", "predicate", "negate"].contains(&option) || plugins.transform(class).is_ok_and(|factory| declares(factory.options, option))
+    });
+    let for_predicate = aliased(config, "predicates", name)
+        .any(|(class, option)| option == "type" || plugins.predicate(class).is_ok_and(|factory| declares(factory.options, option)));
+    let in_group = |group: &str| name.starts_with(&format!("topic.creation.{group}."));
+    declares(&setup.keys, name)
+        || is_converter_option(config, plugins, name)
+        || for_client
+        || for_transform
+        || for_predicate
+        || setup.plugin.is_source() && config.list("topic.creation.groups").into_iter().chain(["default"]).any(in_group)
+        || has_clients && (name.starts_with("source.") || name.starts_with("target."))
+}
+
+/// As in Kafka, a converter's options count only together with its class.
+pub(super) fn is_converter_option(config: &Config, plugins: &Plugins, name: &str) -> bool {
+    ["key.converter", "value.converter", "header.converter"].into_iter().any(|converter| {
+        let factory = config.get(converter).and_then(|class| plugins.converter(class).ok());
+        let option = name.strip_prefix(converter).and_then(|rest| rest.strip_prefix('.'));
+        factory.zip(option).is_some_and(|(factory, option)| declares(factory.options, option))
+    })
+}
+
+/// For each alias in the option `list` that `name` belongs to, its class and the rest of the name.
+fn aliased<'a>(config: &'a Config, list: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    config.list(list).into_iter().filter_map(move |alias| {
+        let prefix = format!("{list}.{alias}.");
+        config.get(&format!("{prefix}type")).zip(name.strip_prefix(&prefix))
+    })
+}
+
+fn declares(keys: &[Key], name: &str) -> bool {
+    keys.iter().any(|key| key.name == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelt_and_misplaced_options_are_found() {
+        let read = "connector.class=FileStreamSink file=f consumer.override.fetch.min.bytes=1 value.converter=Json \
+            value.converter.schemas.enable=false transforms=a transforms.a.type=MaskField$Value transforms.a.fields=x \
+            transforms.a.predicate=p predicates=p predicates.p.type=HasHeaderKey predicates.p.name=h";
+        let ignored = "fiel=f consumer.max.poll.records=1 value.converter.schema.enable=false key.converter.schemas.enable=false \
+            transforms.a.replacment=x transforms.unlisted.type=MaskField$Value predicates.p.pattern=x source.x=1 \
+            topic.creation.default.partitions=1 errors.deadletterqueue.topic.name=dead";
+        let pairs = |text: &'static str| text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+        let plugins = Plugins::builtin();
+        let plugin = plugins.connector("FileStreamSink").unwrap().clone();
+        let (keys, raw) = (Setup::keys(&plugin), crate::config::properties(&Vec::from_iter(pairs(read).chain(pairs(ignored)))));
+        let setup = Setup { config: Config::new(raw, &keys), plugin, keys };
+        assert_eq!(pairs(read).find(|(name, _)| !is_read(&setup, &plugins, name)), None);
+        assert_eq!(pairs(ignored).find(|(name, _)| is_read(&setup, &plugins, name)), None);
+    }
+}

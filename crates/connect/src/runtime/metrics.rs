@@ -1,0 +1,113 @@
+//! The worker's metrics, in the Prometheus text format. A worker reports only the jobs that it runs.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use super::{Health, Shared};
+use crate::storage::Job;
+use crate::storage::statuses::State;
+
+/// A name, its help text, and where a job keeps the value. A name that ends in `_total` is a counter, and any other a gauge.
+type Row = (&'static str, &'static str, fn(&JobMetrics) -> &Metric);
+
+const OF_TASKS: &[Row] = &[
+    ("records_read_total", "Records that a source has returned, or that were consumed for a sink.", |job| &job.records_read),
+    ("records_written_total", "Records passed to a source's producer, or accepted by a sink.", |job| &job.records_written),
+    ("records_skipped_total", "Bad records that errors.tolerance=all has skipped.", |job| &job.records_skipped),
+    ("dead_letters_total", "Records passed to the producer of the dead-letter topic.", |job| &job.dead_letters),
+    ("retries_total", "Calls that were retried within errors.retry.timeout.", |job| &job.retries),
+    ("offset_commits_total", "Successful offset commits.", |job| &job.commits),
+    ("offset_commit_failures_total", "Offset commits that failed or timed out without failing the task.", |job| &job.commit_failures),
+    ("sink_lag_records", "Offsets that a sink had yet to consume at its last fetch; 0 for a source.", |job| &job.lag),
+];
+
+#[derive(Default)]
+pub(crate) struct Metrics {
+    pub(super) rebalances: Metric,
+    /// An entry lasts as long as its job is assigned to this worker.
+    jobs: Mutex<BTreeMap<Job, Weak<JobMetrics>>>,
+}
+
+/// The values last across automatic restarts, and start over when the job is moved, reconfigured or restarted manually.
+#[derive(Default)]
+pub(super) struct JobMetrics {
+    pub(super) failures: Metric,
+    pub(super) records_read: Metric,
+    pub(super) records_written: Metric,
+    pub(super) records_skipped: Metric,
+    pub(super) dead_letters: Metric,
+    pub(super) retries: Metric,
+    pub(super) commits: Metric,
+    pub(super) commit_failures: Metric,
+    pub(super) lag: Metric,
+}
+
+#[derive(Default)]
+pub(super) struct Metric(AtomicU64);
+
+/// The `connector` label, and for a task the `task` label.
+struct Labels<'a>(&'a Job);
+
+impl Metrics {
+    pub(super) fn register(&self, job: &Job) -> Arc<JobMetrics> {
+        let (metrics, mut jobs) = (Arc::default(), self.jobs.lock().unwrap_or_else(PoisonError::into_inner));
+        jobs.retain(|_, metrics| metrics.strong_count() > 0);
+        jobs.insert(job.clone(), Arc::downgrade(&metrics));
+        metrics
+    }
+
+    fn running(&self) -> Vec<(Job, Arc<JobMetrics>)> {
+        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        jobs.iter().filter_map(|(job, metrics)| Some((job.clone(), metrics.upgrade()?))).collect()
+    }
+}
+
+impl Metric {
+    pub(super) fn add(&self, amount: usize) {
+        self.0.fetch_add(amount as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+pub(crate) fn render(shared: &Shared) -> String {
+    let (mut text, jobs) = (String::new(), shared.metrics.running());
+    let mut family = |name: &str, help: &str, series: Vec<(String, u64)>| {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let head = writeln!(text, "# HELP milena_connect_{name} {help}\n# TYPE milena_connect_{name} {kind}");
+        let written =
+            head.and_then(|()| series.iter().try_for_each(|(labels, value)| writeln!(text, "milena_connect_{name}{labels} {value}")));
+        written.expect("writing to a string cannot fail");
+    };
+    let single = |value| vec![(String::new(), value)];
+    family("worker_healthy", "1 while /health answers 200.", single((*shared.health.borrow() == Health::Healthy).into()));
+    family("rebalances_total", "Assignments that the worker has received.", single(shared.metrics.rebalances.get()));
+    family("connectors", "Connectors of the whole group.", single(shared.configs.read(|state| state.connectors.len() as u64)));
+    let statuses = shared.local.borrow().clone();
+    let states = statuses
+        .iter()
+        .filter(|(_, status)| status.state != State::Unassigned)
+        .map(|(job, status)| (format!("{{{},state=\"{}\"}}", Labels(job), format!("{:?}", status.state).to_lowercase()), 1));
+    family("state", "1 for the current state of each connector and task on this worker.", states.collect());
+    let series = |job: &Job, metric: &Metric| (format!("{{{}}}", Labels(job)), metric.get());
+    family("failures_total", "Failures of a connector or task.", jobs.iter().map(|(job, own)| series(job, &own.failures)).collect());
+    for (name, help, metric) in OF_TASKS {
+        family(name, help, jobs.iter().filter(|(job, _)| job.task.is_some()).map(|(job, own)| series(job, metric(own))).collect());
+    }
+    text
+}
+
+impl fmt::Display for Labels<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "connector=\"{}\"", self.0.connector.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))?;
+        self.0.task.map_or(Ok(()), |task| write!(f, ",task=\"{task}\""))
+    }
+}

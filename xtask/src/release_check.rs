@@ -44,6 +44,8 @@ pub fn release_check(root: &Path) -> Result<()> {
             let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
             run(root, &root.join("tests/connect/run"), &checks)
         }),
+        ("Connect object sink", |root| run(root, &root.join("tests/connect/run"), &["objects_directory", "objects_s3"])),
+        ("Streams on Kafka and in bounded memory", |root| run(root, &root.join("tests/streams/run"), &["kafka", "memory"])),
         ("Streams under kills", streams_under_kills),
         ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
         ("Java streams group", |root| run(root, &root.join("tests/streams/groups"), &[])),

@@ -363,10 +363,10 @@ public final class Sweep extends Behaviours {
     private void otherGroups() {
         Class<GroupIdNotFoundException> nobody = GroupIdNotFoundException.class;
         TopicPartition partition = new TopicPartition("never-made", 0);
-        notYet("describeShareGroups", nobody, () -> admin.describeShareGroups(Set.of(fresh("share"))).all());
-        notYet("listShareGroupOffsets", null, () -> admin.listShareGroupOffsets(Map.of(fresh("share"), new ListShareGroupOffsetsSpec())).all());
-        notYet("alterShareGroupOffsets", KafkaException.class, () -> admin.alterShareGroupOffsets(fresh("share"), Map.of(partition, 1L)).all());
-        notYet("deleteShareGroupOffsets", nobody, () -> admin.deleteShareGroupOffsets(fresh("share"), Set.of("never-made")).all());
+        call("describeShareGroups", () -> refused(nobody, admin.describeShareGroups(Set.of(fresh("share"))).all()));
+        call("listShareGroupOffsets", () -> get(admin.listShareGroupOffsets(Map.of(fresh("share"), new ListShareGroupOffsetsSpec())).all()));
+        call("alterShareGroupOffsets", () -> refused(KafkaException.class, admin.alterShareGroupOffsets(fresh("share"), Map.of(partition, 1L)).all()));
+        call("deleteShareGroupOffsets", () -> refused(nobody, admin.deleteShareGroupOffsets(fresh("share"), Set.of("never-made")).all()));
         call("deleteShareGroups", () -> refused(nobody, admin.deleteShareGroups(Set.of(fresh("share"))).all()));
         call("describeStreamsGroups", () -> refused(nobody, admin.describeStreamsGroups(Set.of(fresh("streams"))).all()));
         // These go by the keys of ordinary groups.

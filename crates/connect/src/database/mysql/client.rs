@@ -44,11 +44,13 @@ pub(in crate::database) fn error(error: mysql_async::Error) -> Error {
         mysql_async::Error::Server(reported) => match (reported.code, reported.state.get(..2).unwrap_or_default()) {
             // Disk or table full, too many connections, lock timeout, read-only, interrupted, altered during a snapshot, killed.
             (1021 | 1040 | 1114 | 1205 | 1290 | 1317 | 1412 | 1836 | 1927 | 4031, _) | (_, "08" | "40") => Error::retriable(reported),
-            // Truncated, no default, invalid string, failed check.
-            (1265 | 1364 | 1366 | 3819, _) | (_, "22" | "23") => Error::data(reported),
+            // Truncated, no default, invalid string, failed check, text that the column's character set lacks.
+            (1265 | 1364 | 1366 | 3819 | 3854 | 3988, _) | (_, "22" | "23") => Error::data(reported),
             _ => Error::failed(reported),
         },
-        mysql_async::Error::Io(IoError::Io(io)) if !milena_security::tls::is_refusal(io) => Error::retriable(io),
+        mysql_async::Error::Io(IoError::Io(io)) if !milena_security::tls::is_refusal(io) => {
+            Error::retriable(io).context("the database connection failed")
+        }
         mysql_async::Error::Driver(DriverError::ConnectionClosed) => Error::retriable(error),
         _ => Error::failed(error),
     }

@@ -57,7 +57,7 @@ fn a_log_of_a_real_kafka_is_loaded() {
     assert_eq!(with_static.members[0].instance, Some("instance-1".into()));
     assert_eq!(shard.describe(&"modern-group".into()), None, "a KIP-848 group is no classic group");
     let listed: Vec<String> = shard.list(&ListFilter::default()).into_iter().map(|group| group.id.to_string()).collect();
-    assert_eq!(listed, ["classic-group", "modern-group", "static-group", "tx-group"]);
+    assert_eq!(listed, ["classic-group", "modern-group", "share-group", "static-group", "tx-group"]);
 }
 
 #[test]

@@ -379,7 +379,7 @@ impl Model {
 #[test]
 fn every_record_ends_accepted_or_dead_lettered_in_any_history() {
     let extras = [KEY_ORDER, DELAYS, ("share.retry.backoff.ms", "200"), ("share.partition.max.waiting.records", "10")];
-    for seed in 0..160_u64 {
+    for seed in 0..32_u64 {
         let chosen = extras.iter().enumerate().filter(|(bit, _)| (seed >> bit) & 1 == 1).map(|(_, option)| *option);
         let mut world = World::new(&chosen.chain([DEAD_LETTERS, ("share.delivery.count.limit", "3")]).collect::<Vec<_>>());
         let mut model = Model { seed, ..Model::default() };

@@ -19,6 +19,8 @@ use super::history::{Acknowledgement, DEAD_LETTERS, Delivery, JOBS, Job, JobId, 
 use super::session::{Session, Shared};
 
 const DELIVER_AT: &str = "milena.deliver.at";
+/// The scheduler runs the clients and the nodes in turns, so a node's clock may be up to one step ahead.
+const STEP_MAX_MS: i64 = 10;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -244,7 +246,7 @@ impl Worker {
                 continue;
             };
             let (job, queue): (JobId, _) = ((data.partition_index, offset), &mut shared.history.borrow_mut().queue);
-            let latest_clock = shared.os.clock.now().0 + queue.clocks.get(&node).map_or(0, |clock| clock.most_ahead_ms);
+            let latest_clock = shared.os.clock.now().0 + STEP_MAX_MS + queue.clocks.get(&node).map_or(0, |clock| clock.most_ahead_ms);
             queue.deliveries.push(Delivery { group: self.group, job, node, requested, received: shared.now(), latest_clock });
             match self.session.random.below(20) {
                 // Its lock times out.

@@ -153,7 +153,7 @@ impl Coordinator {
         let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..Default::default() };
         let response = Box::pin(self.share_state.requests.produce.call(broker, target.leader, Whole(request))).await;
         let code = response.and_then(|response| Some(response.responses.first()?.partition_responses.first()?.error_code));
-        result_of(code.ok_or(ErrorCode::NetworkException)?)
+        result_of(code.ok_or(ErrorCode::RequestTimedOut)?)
     }
 }
 

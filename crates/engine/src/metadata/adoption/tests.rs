@@ -132,7 +132,7 @@ fn what_a_node_agreed_on_with_itself_is_carried() {
     let adopted = adopted(records).unwrap();
     let image = image(&adopted);
     let levels: Vec<_> = image.features().collect();
-    assert_eq!(levels, [("group.version", 1), (METADATA, 30), ("transaction.version", 2)]);
+    assert_eq!(levels, [("group.version", 1), (METADATA, 30), ("share.version", 1), ("transaction.version", 2)]);
     assert_eq!(image.topic("orders").map(|topic| topic.id), Some(TopicId(ORDERS)));
     assert_eq!(image.topic_configs("orders").map(|settings| settings["retention.ms"].as_str()), Some("-1"));
     assert_eq!(image.configs(&ConfigResource::cluster()).map(|settings| settings.len()), Some(1));

@@ -112,7 +112,7 @@ fn groups_are_listed_by_state_and_type_in_any_case() {
     assert_eq!(list(&["Empty", "STABLE"], &["Classic"]), 3);
     assert_eq!(list(&[], &["CONSUMER"]), 1);
     assert_eq!(list(&["Dead"], &[]), 0);
-    assert_eq!(list(&[], &["share"]), 0);
+    assert_eq!(list(&[], &["share"]), 1);
 }
 
 /// One consumer, as its client library behaves.

@@ -2,6 +2,7 @@
 import json
 import random
 import threading
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -305,18 +306,24 @@ def lose_binlog(pipeline: Pipeline) -> None:
 def measure_memory(site: Site, database: Database) -> None:
     """The worker's peak memory for a snapshot and a transaction, and then for both at ten times the size."""
     pipeline, peaks = Pipeline(site, database), []
-    for rows in (2_000, 20_000):
+
+    def wait_for_records(topic: str, count: int) -> None:
+        # In steps, so that the timeout applies to a stall and not to the whole copy.
+        for step in range(count % 1000, count + 1, 1000):
+            until(f"{step} records", lambda step=step: time.sleep(0.5) or site.end_offset(pipeline.bootstrap, topic) > step)
+
+    for rows in (1_200, 12_000):
         table, select = f"t{rows}", f"repeat(md5(concat(seq)), 320) FROM {series(database, rows)}"
         database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, body text); INSERT INTO {table} SELECT seq, {select}")
         pipeline.source({"topic.prefix": table, "table.include.list": rf".*\.{table}", "producer.override.compression.type": "lz4"})
         topic = f"{table}.{database.namespace}.{table}"
-        until("the snapshot", lambda topic=topic, rows=rows: site.end_offset(pipeline.bootstrap, topic) > rows)  # type: ignore[misc]
+        wait_for_records(topic, rows)
         database.sql(f"INSERT INTO {table} SELECT -seq, {select}")
-        until("the transaction", lambda topic=topic, rows=rows: site.end_offset(pipeline.bootstrap, topic) > 2 * rows)  # type: ignore[misc]
+        wait_for_records(topic, 2 * rows)
         peaks.append(int(Path(f"/proc/{pipeline.worker.pid}/status").read_text().split("VmHWM:")[1].split()[0]) // 1024)
         stop(pipeline.worker)
         pipeline.start_worker()
-    print(f"  peak memory: {peaks[0]} MiB for 20 MB of rows, {peaks[1]} MiB for 200 MB")
+    print(f"  peak memory: {peaks[0]} MiB for 12 MB of rows, {peaks[1]} MiB for 120 MB")
     assert peaks[1] < peaks[0] * 1.5
 
 

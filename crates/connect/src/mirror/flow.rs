@@ -111,9 +111,11 @@ impl Flow {
         // Records of aborted transactions would otherwise become committed ones in the target.
         clients.consumer =
             clients.consumer.set("isolation.level", "read_committed").set("auto.offset.reset", "earliest").set("max.poll.records", "2000");
-        ["", end.prefix()]
+        let clients = ["", end.prefix()]
             .into_iter()
-            .fold(clients, |clients, before| configs.iter().fold(clients, |clients, config| clients.layer(config, before, "")))
+            .fold(clients, |clients, before| configs.iter().fold(clients, |clients, config| clients.layer(config, before, "")));
+        // `admin.timeout.ms` is an option of the connector, not of its admin client.
+        Clients { admin: clients.admin.without("timeout.ms"), ..clients }
     }
 
     /// The interval of the activity whose options start with `name`, unless it is disabled.
@@ -210,6 +212,7 @@ mod tests {
             let (flow, filter) = (Flow::new(&config, &Config::default()).unwrap(), TopicFilter::new(&config, "").unwrap());
             let copies: Vec<_> = topics.iter().filter(|topic| flow.copies(&filter, topic)).map(|topic| flow.remote_name(topic)).collect();
             assert_eq!(copies.join(" "), expected);
+            assert_eq!(flow.clients(End::Source).admin.client_config().unwrap().warnings(), [""; 0]);
             assert_eq!(flow.syncs_topic().unwrap().0.name, "mm2-offset-syncs.B.internal");
         }
     }

@@ -1,6 +1,7 @@
 //! Chooses a tool by the program's name or by the subcommand, and runs it.
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::process::ExitCode;
@@ -26,7 +27,8 @@ pub struct Builtin {
 impl Builtin {
     /// Reports a failed write to standard output as the tools do.
     pub fn report_output_error(&self, error: &std::io::Error) -> ExitCode {
-        eprintln!("milena: {}", Failure::Output(error.kind(), error.to_string()));
+        // Standard error may be closed too.
+        let _ = writeln!(std::io::stderr(), "milena: {}", Failure::Output(error.kind(), error.to_string()));
         ExitCode::from(crate::failure::output_exit_code(error.kind(), self.mode))
     }
 }

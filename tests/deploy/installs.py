@@ -42,8 +42,10 @@ def as_user(user: str | int, group: str | int) -> list[str]:
 
 
 def get(url: str) -> str | None:
+    """Names the host as a browser does that reaches it through a published port."""
+    request = urllib.request.Request(url, headers={"Host": "localhost:8080"})
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as response:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10) as response:
             return response.read().decode()
     except OSError:
         return None

@@ -127,7 +127,7 @@ def ordered_rates(node: Node, tools: Tools, threads: int, arguments: argparse.Na
     tools.configure(group := f"ordered{threads}", {"share.ordering": "key"})
     with ShareWorkers(node.directory, tools.bootstrap, group, TOPIC) as workers:
         workers.add(threads, WORK_MS)
-        wait_for("all consumers", lambda: workers.refresh() and len({it.consumer for it in workers.deliveries.values()}) == threads)
+        wait_for("all consumers", lambda: workers.refresh() and workers.working() == threads)
         # The first interval warms the JVM up.
         start, interval = time.monotonic_ns(), arguments.seconds * 10**9
         time.sleep(arguments.seconds * (arguments.repeat + 1))

@@ -25,6 +25,7 @@ TOPIC, DEAD_LETTERS, GROUP = "jobs", "jobs.dead", "workers"
 PARTITIONS, PROCESSES, THREADS = 2, 4, 5
 KEYS = 300
 RECORDS_PER_SECOND = 300
+BACKLOG = 1000
 WORK_MS = 25
 BACKOFF_MS = 200
 # Confirmed acknowledgements between two kills.
@@ -70,26 +71,28 @@ class Job:
 
 
 class Jobs:
-    """Produces at a steady rate until `finish`."""
+    """Produces at a steady rate until `finish`, but waits for consumers that fall behind."""
 
-    def __init__(self, clients: Clients, seed: int) -> None:
-        self.clients, self.random = clients, random.Random(seed)
+    def __init__(self, clients: Clients, workers: ShareWorkers, seed: int) -> None:
+        self.clients, self.workers, self.random = clients, workers, random.Random(seed)
         self.stored: dict[tuple[int, int], Job] = {}
         self.finishing, self.finished = threading.Event(), False
         clients.spawn(self.run)
 
     def run(self) -> None:
         producer = Producer({**self.clients.options, "enable.idempotence": True, "message.timeout.ms": 0})
-        for number in itertools.count():
-            if self.finishing.wait(1 / RECORDS_PER_SECOND) or self.clients.stopping.is_set():
-                break
+        number = 0
+        while not (self.finishing.wait(1 / RECORDS_PER_SECOND) or self.clients.stopping.is_set()):
+            producer.poll(0)
+            if number > len(self.workers.deliveries) + BACKLOG:
+                continue
+            number += 1
             key = f"key{self.random.randrange(KEYS)}" if self.random.random() < 0.9 else None
             (action,) = self.random.choices(list(ACTIONS), list(ACTIONS.values()))
             now, delay = int(time.time() * 1000), self.random.randrange(100, 3000) if self.random.random() < 0.05 else 0
             header = self.random.choice([("milena.deliver.at", str(now + delay)), ("milena.delay.ms", str(delay))])
             job = Job(key, action, now + delay, f"{action} {number}")
             producer.produce(TOPIC, job.value, key, timestamp=now, headers=[header] if delay else [], on_delivery=partial(self.store, job))
-            producer.poll(0)
         check(producer.flush(RECOVERY_SECONDS) == 0, "the input could not be written")
         self.finished = True
 
@@ -115,7 +118,7 @@ def share_group_under_kills(context: Context) -> None:
     workers = context.enter_context(ShareWorkers(context.directory, cluster.bootstrap, GROUP, TOPIC))
     for _ in range(PROCESSES):
         workers.add(THREADS, WORK_MS)
-    jobs = Jobs(clients, context.arguments.seed)
+    jobs = Jobs(clients, workers, context.arguments.seed)
 
     def wait_for(what: str, condition: Callable[[], bool]) -> None:
         clients.wait_for(lambda: f"{what}, after {workers.confirmed} acknowledgements", condition, RECOVERY_SECONDS)
@@ -123,7 +126,10 @@ def share_group_under_kills(context: Context) -> None:
     def wait_for_progress() -> None:
         target = workers.refresh() + ROUND
         wait_for("progress", lambda: workers.refresh() >= target)
-        wait_for("all consumers to join", lambda: len(tools.describe(GROUP)["members"]) >= PROCESSES * THREADS)
+        wait_for("every consumer to receive a record", lambda: workers.refresh() > 0 and workers.working() == PROCESSES * THREADS)
+        # The group may have caught up meanwhile.
+        target = workers.refresh() + ROUND // 4
+        wait_for("progress", lambda: workers.refresh() >= target)
 
     for victims in VICTIMS:
         wait_for_progress()

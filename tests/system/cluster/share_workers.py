@@ -40,6 +40,7 @@ class ShareWorkers:
         self.events.touch()
         self.processes: list[Worker] = []
         self.deliveries: dict[str, Delivery] = {}
+        self.consumers: set[str] = set()
         self.confirmed = 0
         self.position = 0
 
@@ -54,6 +55,11 @@ class ShareWorkers:
         log = self.events.with_suffix(f".{len(self.processes)}.log")
         self.processes.append(Worker([*self.command, str(threads), str(work_ms), self.events], log))
 
+    def working(self) -> int:
+        """How many consumers of the running processes have received a record."""
+        running = {str(process.process.pid) for process in self.processes}
+        return sum(consumer.split("-")[0] in running for consumer in self.consumers)
+
     def refresh(self) -> int:
         """Reads the new events, and returns the number of confirmed acknowledgements. A consumer must not fail by itself."""
         for process in self.processes:
@@ -66,6 +72,7 @@ class ShareWorkers:
         for event, name, *fields in map(str.split, text.decode().splitlines()):
             if event == "delivered":
                 self.deliveries[name] = Delivery(name.split("/")[0], *map(int, fields))
+                self.consumers.add(self.deliveries[name].consumer)
             elif event == "confirmed":
                 self.deliveries[name].confirmed_at = int(fields[0])
                 self.confirmed += 1

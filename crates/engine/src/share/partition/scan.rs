@@ -111,7 +111,13 @@ impl SharePartition {
                 match state {
                     None => self.admit_new(now, part, record),
                     Some(DeliveryState::Available { count, not_before }) => {
-                        let due = if count == 0 { record.due } else { not_before };
+                        let due = match (count, record.fault) {
+                            (0, _) => record.due,
+                            // The previous leader's clock may have been ahead of this one's.
+                            (_, None) => record.due.max(not_before),
+                            // An invalid delay has been served once and does not start again.
+                            (_, Some(_)) => not_before,
+                        };
                         self.enter(now, part, Ticket { count, key: record.key }, due);
                     }
                     Some(DeliveryState::Archiving { count, cause }) => {

@@ -54,7 +54,10 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     for group in groups {
         match admin.describe_share_group(group).await {
             // Kafka's tool prints this failure, unlike its others, to standard error and exits with 1.
-            Ok(described) if !described.members.is_empty() => return Err(Failure::Setup(format!("Share group '{group}' is not empty."))),
+            Ok(described) if !described.members.is_empty() => {
+                context.note(format!("Share group '{group}' is not empty."));
+                return Err(Failure::Setup("stop the group's members before resetting its offsets".to_owned()));
+            }
             Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) || arguments.all_topics => return Err(error.into()),
             _ => drop(plans.insert(group, plan(arguments, admin, group, context).await?)),
         }

@@ -246,6 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn code_that_is_not_used_leaves_memory_and_the_rest_stays() {
         let kib = |name| {
             let status = std::fs::read_to_string("/proc/self/status").unwrap();

@@ -253,6 +253,7 @@ mod tests {
             Ok(()) => assert!(other.join("here").exists() && !one.join("here").exists()),
             Err(error) => assert_eq!((error.kind(), one.join("here").exists()), (io::ErrorKind::Unsupported, true)),
         }
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
         assert_eq!(exchange(&one, &folder.path().join("none")).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 

@@ -1,6 +1,7 @@
-"""The measurements of `bench` that use the performance tools: the same commands against both brokers, with default options."""
+"""Runs the performance tools against a cluster, and holds the `transactions` and `acls` measurements of `bench`."""
 import argparse
 import contextlib
+import os
 import re
 import socket
 import ssl
@@ -19,12 +20,25 @@ from confluent_kafka import Producer
 from measurements import LONG_SECONDS, cpu_seconds, report, resident_mib
 from network import Loopback
 from nodes import Cluster, Milena, Program
-from support import check
+from support import check, wait_for
 from workload import Clients
 
 RECORD_BYTES = 1024
+# The locale fixes the format of the numbers in the output.
+JAVA = ("java", "-Xmx512m", "-Duser.language=en", "-Duser.country=US")
 JAVA_TOOLS = {"producer-perf": "ProducerPerformance", "consumer-perf": "ConsumerPerformance"}
-SUMMARY = re.compile(r"records/sec \((?P<mib>[\d.]+) MB/sec\).* (?P<p99>\d+) ms 99th")
+SUMMARY = re.compile(r"(?P<records>\d+) .*records/sec \((?P<mib>[\d.]+) MB/sec\).* (?P<p50>\d+) ms 50th.* (?P<p99>\d+) ms 99th")
+PARTITIONS = 6
+# Frees the disk between runs. With a delay of 0, Kafka would poll for deleted logs every millisecond.
+OPTIONS = {"log.segment.delete.delay.ms": "1000", "log.initial.task.delay.ms": "1000"}
+
+
+@dataclass(frozen=True)
+class Produced:
+    mib_per_second: float
+    p50_ms: float
+    p99_ms: float
+    cpu_seconds_per_gb: float
 
 
 @dataclass
@@ -38,11 +52,18 @@ class Target:
     def new_topic(self) -> str:
         """Deletes the previous one, so that the disk holds one run."""
         if self.topics:
-            self.clients.admin.delete_topics([f"perf-{self.topics}"]).popitem()[1].result()
+            self.delete_topic()
         self.topics += 1
-        self.clients.create_topic(f"perf-{self.topics}", 6, len(self.cluster.nodes))
+        self.clients.create_topic(f"perf-{self.topics}", PARTITIONS, len(self.cluster.nodes))
         self.cluster.wait_until_healthy(LONG_SECONDS)
+        os.sync()
         return f"perf-{self.topics}"
+
+    def delete_topic(self) -> None:
+        """Waits until the files are gone, so that deleting them does not slow down the next run."""
+        topic, nodes = f"perf-{self.topics}", self.cluster.running()
+        self.clients.admin.delete_topics([topic])[topic].result()
+        wait_for(f"the deletion of {topic}", lambda: not any(any(node.data.glob(f"{topic}-*")) for node in nodes), LONG_SECONDS)
 
     def cpu_seconds(self) -> float:
         return sum(cpu_seconds(node.process.pid) for node in self.cluster.running())
@@ -52,7 +73,7 @@ class Target:
         if self.arguments.tools == "milena":
             command = [self.arguments.milena, name]
         else:
-            command = ["java", "-Xmx512m", "-cp", launch.java_class_path("kafka-tools"), f"org.apache.kafka.tools.{JAVA_TOOLS[name]}"]
+            command = [*JAVA, "-cp", launch.java_class_path("kafka-tools"), f"org.apache.kafka.tools.{JAVA_TOOLS[name]}"]
         common = ["--bootstrap-server", self.bootstrap, "--command-config", self.cluster.directory / "client.properties"]
         before = self.cpu_seconds()
         command += [*common, "--topic", topic, "--num-records", str(records), *flags]
@@ -60,12 +81,16 @@ class Target:
         check(result.returncode == 0, f"{name} failed: {result.stdout[-1000:]}{result.stderr[-1000:]}")
         return result.stdout.splitlines()[-1], (self.cpu_seconds() - before) / (records * RECORD_BYTES / 1e9)
 
-    def produce(self, topic: str, records: int, *flags: str, rate: int = -1) -> tuple[float, float, float]:
-        """Returns MiB/s, the p99 latency in ms, and CPU seconds per GB."""
-        line, cpu = self.tool("producer-perf", topic, records, "--record-size", str(RECORD_BYTES), "--throughput", str(rate), *flags)
-        summary = SUMMARY.search(line)
-        check(summary and line.startswith(f"{records} "), f"unexpected summary: {line}")
-        return float(summary["mib"]), float(summary["p99"]), cpu
+    def produce(self, topic: str, records: int, *flags: str, rate: int = -1, excluded: int = 0) -> Produced:
+        """The first `excluded` records warm up the client, and count only towards the CPU time."""
+        # With --record-size, the Java producer spends much of its time generating random bytes. Nothing is compressed.
+        payload = self.cluster.directory / "payload"
+        payload.write_text("x" * RECORD_BYTES)
+        flags += ("--payload-file", str(payload), "--throughput", str(rate), "--warmup-records", str(excluded))
+        line, cpu = self.tool("producer-perf", topic, records, *flags)
+        summary = SUMMARY.match(line)
+        check(summary and int(summary["records"]) == records - excluded, f"expected {records - excluded} records in the summary: {line}")
+        return Produced(float(summary["mib"]), float(summary["p50"]), float(summary["p99"]), cpu)
 
     def consume(self, topic: str, records: int) -> tuple[float, float]:
         """Returns MiB/s without the time to join the group, and CPU seconds per GB."""
@@ -73,14 +98,6 @@ class Target:
         fields = line.split(",")
         check(int(fields[4]) >= records, f"unexpected summary: {line}")
         return float(fields[8]), cpu
-
-    def warm_up(self) -> None:
-        seconds = 1 if isinstance(self.cluster.program, Milena) else self.arguments.warm_up
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            topic = self.new_topic()
-            self.produce(topic, 300_000)
-            self.consume(topic, 300_000)
 
 
 def add_tls_listeners(cluster: Cluster) -> str:
@@ -91,7 +108,8 @@ def add_tls_listeners(cluster: Cluster) -> str:
     subprocess.run([*request, *extensions, "-keyout", key, "-out", certificate], check=True, capture_output=True)
     store.write_text(key.read_text() + certificate.read_text())
     trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(certificate)}
-    (cluster.directory / "client.properties").write_text("".join(f"{k}={v}\n" for k, v in (trust | {"security.protocol": "SSL"}).items()))
+    with (cluster.directory / "client.properties").open("a") as properties:
+        properties.writelines(f"{name}={value}\n" for name, value in (trust | {"security.protocol": "SSL"}).items())
     endpoints = []
     for node in cluster.nodes.values():
         endpoints.append(f"{node.host}:{cluster.network.port()}")
@@ -104,10 +122,10 @@ def add_tls_listeners(cluster: Cluster) -> str:
 @contextlib.contextmanager
 def running(program: Program, arguments: argparse.Namespace, nodes: int, tls: bool, options: dict[str, str]) -> Iterator[Target]:
     factors = ("offsets.topic.replication.factor", "transaction.state.log.replication.factor")
-    options = dict.fromkeys(factors, str(nodes)) | {"transaction.state.log.min.isr": "1", "log.segment.delete.delay.ms": "0"} | options
+    options = dict.fromkeys(factors, str(nodes)) | {"transaction.state.log.min.isr": "1"} | OPTIONS | options
     with tempfile.TemporaryDirectory(prefix="milena-bench-") as path, Cluster(program, Path(path), Loopback(), options) as cluster:
         cluster.create_voters(nodes)
-        (cluster.directory / "client.properties").touch()
+        (cluster.directory / "client.properties").write_text("acks=all\n")
         bootstrap = add_tls_listeners(cluster) if tls else cluster.bootstrap
         cluster.format_and_start(LONG_SECONDS)
         with Clients(cluster, {}) as clients:
@@ -116,25 +134,6 @@ def running(program: Program, arguments: argparse.Namespace, nodes: int, tls: bo
 
 def records_per_run(arguments: argparse.Namespace) -> int:
     return int(arguments.gib * (1 << 30)) // RECORD_BYTES
-
-
-def perf(program: Program, arguments: argparse.Namespace) -> None:
-    records = records_per_run(arguments)
-    for nodes in arguments.nodes or (1, 3):
-        for protocol in arguments.protocol or ("plaintext", "tls"):
-            with running(program, arguments, nodes, protocol == "tls", {}) as target:
-                target.warm_up()
-                runs = []
-                for _ in range(arguments.repeat):
-                    topic = target.new_topic()
-                    mib, _, cpu = target.produce(topic, records // nodes)
-                    consumed = target.consume(topic, records // nodes)
-                    runs.append((mib, cpu, *consumed, target.produce(topic, 10_000 * arguments.seconds, rate=10_000)[1]))
-                figures = ("produce, MiB/s", "produce, CPU s per GB", "consume, MiB/s", "consume, CPU s per GB", "p99 at 10 MiB/s, ms")
-                for figure, values in zip(figures, zip(*runs, strict=True), strict=True):
-                    report(program.name, f"{nodes} nodes, {protocol}: {figure}", values)
-                if protocol == "tls" and isinstance(program, Milena):
-                    report(program.name, "KiB per idle TLS connection", [idle_tls_kib(target)])
 
 
 def idle_tls_kib(target: Target, count: int = 2000) -> float:
@@ -165,7 +164,8 @@ def transactions(program: Program, arguments: argparse.Namespace) -> None:
         if isinstance(program, Milena):
             flags, records = ("--transactional-id", "perf", "--transaction-duration-ms", "100"), records_per_run(arguments)
             ratios = [
-                target.produce(target.new_topic(), records, *flags)[0] / target.produce(target.new_topic(), records)[0]
+                target.produce(target.new_topic(), records, *flags).mib_per_second
+                / target.produce(target.new_topic(), records).mib_per_second
                 for _ in range(arguments.repeat)
             ]
             report(program.name, "throughput with a commit every 100 ms / without", ratios)
@@ -186,7 +186,7 @@ def commit_from_many_producers(target: Target, topic: str, seconds: int) -> tupl
             time.sleep(max(0, first + round_number / 10 - time.monotonic()))
             began = time.monotonic()
             producer.begin_transaction()
-            producer.produce(topic, b"x" * 100, partition=number % 6)
+            producer.produce(topic, b"x" * 100, partition=number % PARTITIONS)
             producer.commit_transaction(LONG_SECONDS)
             latencies.append(time.monotonic() - began)
 
@@ -211,6 +211,7 @@ def acls(program: Program, arguments: argparse.Namespace) -> None:
             subprocess.run([*add, "--operation", "All", *topics], check=True, capture_output=True)
         records = records_per_run(arguments)
         ratios = [
-            guarded.produce(guarded.new_topic(), records)[2] / plain.produce(plain.new_topic(), records)[2] for _ in range(arguments.repeat)
+            guarded.produce(guarded.new_topic(), records).cpu_seconds_per_gb / plain.produce(plain.new_topic(), records).cpu_seconds_per_gb
+            for _ in range(arguments.repeat)
         ]
         report(program.name, "produce CPU with 10,000 ACLs / without an authorizer", ratios)

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fjall::compaction::Leveled;
+use fjall::config::{BlockSizePolicy, PartitioningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 use super::Backend;
@@ -21,6 +23,10 @@ use crate::{Error, ErrorKind, Result, lock};
 const BLOCK_CACHE_BYTES: u64 = 16 << 20;
 /// The memtable of each store partition.
 const MEMTABLE_BYTES: u64 = 2 << 20;
+/// A table's index has one whole key for each data block, so larger blocks shrink it.
+const DATA_BLOCK_BYTES: u32 = 16 << 10;
+/// A compaction buffers the index and the filter of the table that it writes.
+const TABLE_BYTES: u64 = 16 << 20;
 /// The smallest limit that fjall accepts. The journal is replayed at startup.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
@@ -148,8 +154,7 @@ impl StateDirectory {
     }
 
     fn keyspace(&self, name: &str) -> Result<Keyspace> {
-        let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
-        self.database.keyspace(name, options).map_err(|error| self.failed(&error))
+        self.database.keyspace(name, keyspace_options).map_err(|error| self.failed(&error))
     }
 
     fn failed(&self, error: &fjall::Error) -> Error {
@@ -170,6 +175,20 @@ impl Drop for Lease {
     fn drop(&mut self) {
         self.set_role(Role::Idle(Instant::now()));
     }
+}
+
+/// By default, fjall keeps the whole index of a table in its upper levels outside the block cache, so memory grows with the store.
+/// Of a partitioned index or filter it keeps only the top level, and reads the rest through the cache.
+///
+/// fjall saves these options when it creates a keyspace, and ignores them for an existing one.
+fn keyspace_options() -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(MEMTABLE_BYTES)
+        .data_block_size_policy(BlockSizePolicy::all(DATA_BLOCK_BYTES))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        // Every read checks the filters of level 0, whose size fjall limits by stalling writes.
+        .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
+        .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
 }
 
 fn create_private(path: &Path) -> std::io::Result<()> {
@@ -212,4 +231,35 @@ fn open_or_rebuild(path: &Path) -> Result<(Database, bool), crate::BoxError> {
     }
     fs::remove_file(&marker)?;
     Ok((open()?, true))
+}
+
+#[cfg(test)]
+mod tests {
+    use fjall::AbstractTree;
+
+    use super::*;
+    use crate::store::Layout;
+
+    #[test]
+    fn tables_keep_little_outside_the_block_cache() {
+        const KEYS: usize = 8000;
+        const KEY_BYTES: usize = 500;
+        let path = tempfile::tempdir().unwrap();
+        let spec = StoreSpec { name: "s".into(), layout: Layout::KeyValue, in_memory: false, changelog: None, emitter: None, cached: true };
+        let directory = StateDirectory::open(path.path().to_owned(), vec![spec]).unwrap();
+        let (keyspace, mut random) = (directory.keyspace("s.0").unwrap(), fastrand::Rng::with_seed(1));
+        let keys = Vec::from_iter((0..KEYS).map(|_| Vec::from_iter((0..KEY_BYTES).map(|_| random.u8(..)))));
+        for keys in keys.chunks(KEYS / 4) {
+            keys.iter().for_each(|key| keyspace.insert(key, "v").unwrap());
+            keyspace.rotate_memtable_and_wait().unwrap();
+        }
+        let check = |stage: &str| {
+            let pinned = keyspace.tree.pinned_block_index_size() + keyspace.tree.pinned_filter_size();
+            assert!(pinned < KEYS * KEY_BYTES / 80, "{pinned} bytes are pinned after {stage}");
+            assert!(keys.iter().all(|key| keyspace.contains_key(key).unwrap()), "a key is missing after {stage}");
+        };
+        check("flushing");
+        keyspace.major_compact().unwrap();
+        check("compacting");
+    }
 }

@@ -133,6 +133,7 @@ class Cluster:
         self.nodes: dict[int, Node] = {}
         self.created: list[Node] = []
         self.quorum_options: dict[str, str] = {}
+        self.format_flags: list[str] = []
 
     def __enter__(self) -> "Cluster":
         return self
@@ -176,7 +177,7 @@ class Cluster:
 
     def format_and_start(self, seconds: float = TIMEOUT_SECONDS) -> None:
         for node in self.nodes.values():
-            node.format(self.id)
+            node.format(self.id, *self.format_flags)
         for node in self.nodes.values():
             node.start()
         self.wait_until_healthy(seconds)

@@ -11,6 +11,7 @@ from pathlib import Path
 from confluent_kafka import KafkaError, TopicPartition
 from support import Context, check
 from transactions import PARTITIONS, Run, Worker
+from workload import Clients
 
 WORDS = [f"word{number}" for number in range(500)]
 INPUT_PARTITIONS = 6
@@ -36,11 +37,9 @@ class Instance(Worker):
 class WordCount(Run):
     """`count` is the sum of the latest counts. With a cache, a count may skip numbers but must still grow."""
 
-    def __init__(self, context: Context, cached: bool) -> None:
+    def __init__(self, context: Context, cached: bool, clients: Clients | None = None, inputs: int = INPUT_PARTITIONS) -> None:
         self.cached = cached
-        super().__init__(context, "unused", "counts")
-        self.source = "lines"
-        self.clients.create_topic(self.source, INPUT_PARTITIONS, 3)
+        super().__init__(context, "lines", "counts", clients, inputs)
 
     def add_instance(self, name: str, *properties: str) -> None:
         log = self.context.directory / f"{name}.log"

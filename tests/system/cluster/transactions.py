@@ -51,18 +51,24 @@ class Worker:
             self.start()
 
 
-class Run:
-    """Three nodes, the two topics, the workers, and the consumer that checks the output."""
+def start_cluster(context: Context) -> Clients:
+    cluster = new_cluster(context)
+    cluster.options = {"transaction.state.log.num.partitions": "6"} | cluster.options
+    cluster.create_voters()
+    cluster.format_and_start()
+    return context.enter_context(Clients(cluster, SHORT_TIMEOUTS))
 
-    def __init__(self, context: Context, source: str, sink: str) -> None:
+
+class Run:
+    """The topics, the workers, and the consumer that checks the output. Starts three nodes unless it is given clients."""
+
+    def __init__(self, context: Context, source: str | None, sink: str, clients: Clients | None = None, inputs: int = PARTITIONS) -> None:
         self.context, self.source, self.sink = context, source, sink
-        self.cluster = new_cluster(context)
-        self.cluster.options = {"transaction.state.log.num.partitions": "6"} | self.cluster.options
-        self.cluster.create_voters()
-        self.cluster.format_and_start()
-        self.clients = context.enter_context(Clients(self.cluster, SHORT_TIMEOUTS))
-        for topic in (source, sink):
-            self.clients.create_topic(topic, PARTITIONS, 3)
+        self.clients = clients or start_cluster(context)
+        self.cluster = self.clients.cluster
+        if source:
+            self.clients.create_topic(source, inputs, 3)
+        self.clients.create_topic(sink, PARTITIONS, 3)
         self.producer = Producer({**self.clients.options, "enable.idempotence": True, "queue.buffering.max.messages": 0})
         self.workers: list[Worker] = []
         # The last value of each key, and the last stable offset up to which each partition has been checked.

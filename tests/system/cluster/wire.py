@@ -1,6 +1,7 @@
 """Requests to one particular node, which a client library does not allow."""
 import io
 import socket
+import ssl
 import struct
 import time
 from dataclasses import dataclass
@@ -8,6 +9,12 @@ from dataclasses import dataclass
 from crc32c import crc32c
 
 Address = tuple[str, int]
+
+
+class TlsAddress(Address):
+    """The address of a listener that `call` connects to with TLS."""
+
+    context: ssl.SSLContext
 
 
 @dataclass(frozen=True)
@@ -50,13 +57,18 @@ def call(address: Address, key: int, version: int, body: bytes, seconds: float =
     """Returns None if the node does not respond."""
     request = struct.pack(">hhih", key, version, 0, -1) + body
     try:
-        with socket.create_connection(address, timeout=seconds) as connection, connection.makefile("rb") as stream:
+        with connect(address, seconds) as connection, connection.makefile("rb") as stream:
             connection.sendall(struct.pack(">i", len(request)) + request)
             size, _correlation_id = struct.unpack(">ii", stream.read(8))
             response = stream.read(size - 4)
             return Reader(response) if len(response) == size - 4 else None
     except (OSError, struct.error):
         return None
+
+
+def connect(address: Address, seconds: float) -> socket.socket:
+    connection = socket.create_connection(address, timeout=seconds)
+    return address.context.wrap_socket(connection, server_hostname=address[0]) if isinstance(address, TlsAddress) else connection
 
 
 def metadata(address: Address) -> Metadata | None:

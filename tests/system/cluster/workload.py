@@ -18,7 +18,7 @@ import logging
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import wire
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
@@ -230,18 +230,23 @@ def committed_offset(cluster: Cluster, group: str, topic: str) -> tuple[int, str
 
 
 def read_all(clients: Clients, topic: str, partitions: int) -> list[Message]:
-    consumer = Consumer({**clients.options, "group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True})
+    return list(scan(clients, topic, partitions))
+
+
+def scan(clients: Clients, topic: str, partitions: int, isolation: str = "read_committed") -> Iterator[Message]:
+    """Yields every record of a topic, with a few MiB of prefetched records in memory."""
+    options = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "isolation.level": isolation}
+    consumer = Consumer(clients.options | options | {"queued.max.messages.kbytes": 4096, "fetch.queue.backoff.ms": 10})
     consumer.assign([TopicPartition(topic, index, -2) for index in range(partitions)])
-    messages, unfinished = [], set(range(partitions))
+    unfinished = set(range(partitions))
     while unfinished:
         message = consumer.poll(TIMEOUT_SECONDS)
         check(message is not None, f"the partitions {unfinished} of {topic} cannot be read to their end")
         if not message.error():
-            messages.append(message)
+            yield message
         elif message.error().code() == KafkaError._PARTITION_EOF:
             unfinished.discard(message.partition())
     consumer.close()
-    return messages
 
 
 class Workload(Clients):

@@ -168,6 +168,14 @@ impl Stream {
         poll_fn(|context| self.poll_readable(context)).await
     }
 
+    /// Waits until bytes, the end or an error have arrived, and consumes nothing. Unlike [`Stream::readable`], it never returns early.
+    pub async fn has_input(&self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.peek(&mut [0]).await.map(drop),
+            Self::Memory(_) => self.readable().await,
+        }
+    }
+
     /// Waits until a write may take something. Of several tasks that wait only the last one is woken.
     pub async fn writable(&self) -> io::Result<()> {
         poll_fn(|context| self.poll_writable(context)).await

@@ -81,7 +81,7 @@ impl Connection {
         let is_watched = *self.facts.listener == broker.config.inter_broker_listener;
         tokio::select! {
             biased;
-            ready = self.stream.readable() => ready?,
+            ready = self.stream.stream.has_input() => ready?,
             _ = scope.stopping(&broker).begun() => return Err(End::Stopping),
             () = silence(&broker, if is_watched { broker.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
         }

@@ -190,3 +190,13 @@ async fn oauth_tokens_are_checked_against_the_current_key_set() {
     log_in_with("EdDSA", "new", &new, "kafka").await.unwrap();
     assert!(log_in_with("EdDSA", "old", &old, "kafka").await.is_err());
 }
+
+/// Controllers keep such a connection to notice when the broker dies. An accepted socket looks readable before it has any input.
+#[tokio::test]
+async fn a_silent_connection_to_the_inter_broker_listener_is_not_a_stalled_login() {
+    let broker = on_loopback("SASL_PLAINTEXT", &[], &[("milena.request.stall.timeout.ms", "50")]).await;
+    let silent = broker.os().net.connect(broker.address()).await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_millis(500), silent.read(&mut [0])).await.is_err(), "it stays open");
+    silent.write_all(&[0]).await.unwrap();
+    assert!(matches!(silent.read(&mut [0]).await, Ok(0) | Err(_)), "the first byte starts the limit");
+}

@@ -32,7 +32,8 @@ const USAGE: &str = "usage: cargo xtask <command>
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   package [--milena FILE]
                       a tarball and a Debian package of a release build, or of FILE
-  release-check       all of the above and what is too long for every commit: 30 kills, 100 power cuts, 1,000 seeds, fuzzing, long benches
+  release-check [PART...]
+                      the long suites, or only the named ones: 100 power cuts, 1,000 seeds, the soak test, fuzzing, benchmarks
   release             the broker as it is handed out: built twice, the second time by what the first one did under load";
 
 fn main() -> ExitCode {
@@ -74,6 +75,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["package"] => package::package(&root, None),
         ["package", "--milena", milena] => package::package(&root, Some(milena)),
         ["release-check"] => release_check::release_check(&root),
+        ["release-check", parts @ ..] => release_check::only(&root, parts),
         ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
         ["bench", rest @ ..] => outside::bench(&root, rest),
         _ => bail!("{USAGE}"),

@@ -1,6 +1,6 @@
-//! `cargo xtask release-check`: what is too long for every commit. Run it before an issue is called resolved; its figures go to docs/measured.md.
+//! `cargo xtask release-check [PART...]`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! Every part is run, also after one has failed: one run should tell everything. Takes about three hours on two cores.
+//! Every part runs even if an earlier one failed.
 
 use std::path::Path;
 use std::time::Instant;
@@ -19,50 +19,66 @@ const FAULT_ROUNDS: &str = "60";
 /// Seeds of the simulation, each a world of its own.
 const SEEDS: &str = "0..1000";
 
+type Part = (&'static str, fn(&Path) -> Result<()>);
+
+const PARTS: &[Part] = &[
+    ("verify", verify::run),
+    ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
+    ("clients", |root| outside::compat(root, &[])),
+    ("kafka-tools", |root| outside::tools(root, &[])),
+    ("own-tools", |root| outside::tools(root, &["--own-tools"])),
+    ("kafka-storage", |root| outside::storage(root, &[])),
+    ("java-logins", outside::security),
+    ("librdkafka", |root| outside::librdkafka(root, &[])),
+    ("client", |root| client(root, &["mixed", "outside"])),
+    ("client-on-kafka", |root| client(root, &["--kafka", "suite", "mixed"])),
+    ("client-failover", |root| {
+        cargo_with(root, ("MILENA_TEST_RECORDS", "5000000"), &["test", "--package", "milena-client", "--test", "it", "failover::"])
+    }),
+    ("client-speed", |root| client(root, &["speed"])),
+    ("power-cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
+    ("cluster", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
+    ("connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
+    ("change-capture", |root| {
+        let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
+        run(root, &root.join("tests/connect/run"), &checks)
+    }),
+    ("object-sink", |root| run(root, &root.join("tests/connect/run"), &["objects_directory", "objects_s3"])),
+    ("streams", |root| run(root, &root.join("tests/streams/run"), &["kafka", "memory"])),
+    ("streams-kills", |root| with_word_count(root, &[])),
+    ("soak", |root| with_word_count(root, &["soak"])),
+    ("streams-recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
+    ("streams-group", |root| run(root, &root.join("tests/streams/groups"), &[])),
+    ("engines", |root| run(root, &root.join("tests/engines/run"), &[])),
+    ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
+    ("debug-simulation", |root| simulate::simulate(root, "20")),
+    ("fuzz", |root| fuzz::fuzz(root, None)),
+    ("release", |root| release::release(root).map(drop)),
+    ("deploy", |root| run(root, &root.join("tests/deploy/run"), &[])),
+    ("library-packages", package::libraries),
+    ("portable", portable),
+    ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
+    ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
+    ("bench-power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
+    ("queue-speed", share_groups_speed),
+    ("million", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
+];
+
 /// Runs every part in turn and ends with the names of those that failed.
 pub fn release_check(root: &Path) -> Result<()> {
-    type Part = (&'static str, fn(&Path) -> Result<()>);
-    let parts: &[Part] = &[
-        ("verify", verify::run),
-        ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
-        ("clients", |root| outside::compat(root, &[])),
-        ("Kafka's tools", |root| outside::tools(root, &[])),
-        ("our tools", |root| outside::tools(root, &["--own-tools"])),
-        ("Kafka's storage", |root| outside::storage(root, &[])),
-        ("Java logins", outside::security),
-        ("librdkafka", |root| outside::librdkafka(root, &[])),
-        ("Rust client", |root| client(root, &["mixed", "outside"])),
-        ("Rust client on Kafka", |root| client(root, &["--kafka", "suite", "mixed"])),
-        ("Rust client through failovers", |root| {
-            cargo_with(root, ("MILENA_TEST_RECORDS", "5000000"), &["test", "--package", "milena-client", "--test", "it", "failover::"])
-        }),
-        ("Rust client speed", |root| client(root, &["speed"])),
-        ("kills and power cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
-        ("cluster faults, transactions and share groups", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
-        ("Connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
-        ("change capture", |root| {
-            let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
-            run(root, &root.join("tests/connect/run"), &checks)
-        }),
-        ("Connect object sink", |root| run(root, &root.join("tests/connect/run"), &["objects_directory", "objects_s3"])),
-        ("Streams on Kafka and in bounded memory", |root| run(root, &root.join("tests/streams/run"), &["kafka", "memory"])),
-        ("Streams under kills", streams_under_kills),
-        ("Streams recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
-        ("Java streams group", |root| run(root, &root.join("tests/streams/groups"), &[])),
-        ("Spark, Flink and Storm", |root| run(root, &root.join("tests/engines/run"), &[])),
-        ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
-        ("debug simulation and injected bugs", |root| simulate::simulate(root, "20")),
-        ("fuzz", |root| fuzz::fuzz(root, None)),
-        ("release", |root| release::release(root).map(drop)),
-        ("packages and deployments", |root| run(root, &root.join("tests/deploy/run"), &[])),
-        ("library packages", package::libraries),
-        ("portable system calls", portable),
-        ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
-        ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
-        ("bench, power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
-        ("share groups speed", share_groups_speed),
-        ("a million a second", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
-    ];
+    run_parts(root, PARTS)
+}
+
+/// Runs only the named parts, in the order given.
+pub fn only(root: &Path, names: &[&str]) -> Result<()> {
+    let find = |name: &&str| {
+        let known = || PARTS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+        PARTS.iter().find(|(part, _)| part == name).copied().with_context(|| format!("no part is called {name}; the parts are {}", known()))
+    };
+    run_parts(root, &names.iter().map(find).collect::<Result<Vec<Part>>>()?)
+}
+
+fn run_parts(root: &Path, parts: &[Part]) -> Result<()> {
     let mut failed = Vec::new();
     for &(name, part) in parts {
         let began = Instant::now();
@@ -78,10 +94,12 @@ pub fn release_check(root: &Path) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
 }
 
-fn streams_under_kills(root: &Path) -> Result<()> {
+/// Runs cluster scenarios that need the Streams example.
+fn with_word_count(root: &Path, scenarios: &[&str]) -> Result<()> {
     cargo(root, &["build", "--release", "--quiet", "--package", "milena-streams", "--example", "word_count"])?;
     let example = target_directory(root).join("release/examples/word_count");
-    outside::cluster(root, &["--word-count", example.to_str().context("the target directory's name is not UTF-8")?])
+    let example = example.to_str().context("the target directory's name is not UTF-8")?;
+    outside::cluster(root, &[&["--word-count", example], scenarios].concat())
 }
 
 /// The fallbacks that other systems use, on Linux.

@@ -353,6 +353,13 @@ impl File {
         }
     }
 
+    /// Starts writeback of the file's dirty pages without waiting for it. The next sync reports any error.
+    pub fn start_write_back(&self) {
+        if let Self::Real(file) = self {
+            crate::sys::start_write_back(file);
+        }
+    }
+
     /// Sees to it that a range is on stable storage after the next sync, whatever became of an earlier one: after a sync that failed the kernel takes
     /// pages for written that the disk never got, shows them to every reader until they leave memory, and no further sync writes them. Nor does the next
     /// sync tell of failures before this. Nobody writes to the file meanwhile, and it is open for reading and writing. What is not in memory is left alone.

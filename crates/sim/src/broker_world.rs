@@ -247,7 +247,10 @@ impl Life<'_> {
             let free = self.world.random.below(100_000);
             self.world.sim.set_free(free);
         }
+        // Partitions bypass the journal always, for a while after a large batch, or never.
+        let bypass_bytes = ["1", "2000", "20000", "2000000000"][usize::try_from(self.world.random.below(4)).unwrap_or(0)];
         let options = [
+            ("milena.journal.bypass.bytes", bypass_bytes),
             ("durability", if self.world.power_safe { "power-safe" } else { "page-cache" }),
             // Small, so that its files are written again and again.
             ("milena.journal.bytes", "8388608"),

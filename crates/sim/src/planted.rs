@@ -97,9 +97,22 @@ impl Bug {
         line("accept-delayed-end-txn", "a delayed v2 EndTxn ends the next transaction", World::Cluster, Planted::AcceptDelayedEndTxn),
     ];
 
+    /// The bugs of partitions that bypass the journal.
+    const BYPASS: [Self; 4] = [
+        left_out("bypass-unsynced", "a segment that bypasses the journal is not fsynced", World::Broker, Operation::Sync, ".log"),
+        line("bypass-unnamed", "its directory entry is not fsynced", World::Broker, Planted::BypassUnnamed),
+        line(
+            "journal-across-gap",
+            "the journal continues after bypassed batches that are not fsynced",
+            World::Cluster,
+            Planted::JournalAcrossGap,
+        ),
+        line("forget-retained", "the batches that bridge the return to the journal are dropped", World::Cluster, Planted::ForgetRetained),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
-        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS].concat()
+        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS].concat()
     }
 
     pub fn named(name: &str) -> Option<Self> {

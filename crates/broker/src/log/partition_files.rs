@@ -12,10 +12,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_engine::log::{AbortedTransaction, Effects, FileKind, FileRead, Found, IndexWrite, Roll, Search, TimeFound, TimeSearch, space};
+use milena_engine::planted::Planted;
 use milena_engine::types::Offset;
 use milena_os::disk::{Disk, File, OpenOptions};
 
@@ -120,6 +121,8 @@ pub struct PartitionFiles {
     named: AtomicBool,
     /// The names in the folder have been synced since it was opened.
     names_synced: AtomicBool,
+    /// The base of the last segment whose directory entry [`PartitionFiles::sync_records`] has made durable.
+    named_to: AtomicI64,
     /// The recovery point of the last life: the next one believes the indexes of closed segments that end here or before.
     believed_to: Offset,
 }
@@ -164,6 +167,7 @@ impl PartitionFiles {
             making: Mutex::new(Names::Ours),
             named: AtomicBool::new(false),
             names_synced: AtomicBool::new(false),
+            named_to: AtomicI64::new(Offset::NONE.get()),
             believed_to: Offset::ZERO,
         }
     }
@@ -464,6 +468,32 @@ impl PartitionFiles {
             self.named.store(true, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// Makes the records of `segments` survive a power failure: fsyncs their `.log` files, and the directory if one of them is new.
+    pub(crate) fn sync_records(&self, segments: impl Iterator<Item = Offset>) -> io::Result<()> {
+        let mut last = Offset::NONE;
+        for segment in segments {
+            last = segment;
+            match self.file(segment, FileKind::Log) {
+                Ok(file) => file.sync_data()?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if last.get() > self.named_to.load(Ordering::Acquire) && !Planted::BypassUnnamed.is_on() {
+            self.sync([])?;
+            self.named_to.fetch_max(last.get(), Ordering::AcqRel);
+        }
+        Ok(())
+    }
+
+    /// Starts writeback of the active segment.
+    pub(crate) fn start_write_back(&self) {
+        let active = self.open().active;
+        if let Ok(file) = self.file(active, FileKind::Log) {
+            file.start_write_back();
+        }
     }
 
     /// The whole file system was synced, and with it `segments`.

@@ -197,6 +197,8 @@ metrics! {
     log_sync_time: Seconds = "milena_log_sync_seconds", kafka "kafka.log:type=LogFlushStats,name=LogFlushRateAndTimeMs";
     /// Bytes that went into the journal, with their padding.
     journal_bytes: Counter = "milena_journal_bytes_total";
+    /// Bytes of `power-safe` partitions that bypassed the journal and were fsynced in their segments.
+    journal_bypassed_bytes: Counter = "milena_journal_bypassed_bytes_total";
     /// How long a write of the journal took.
     journal_write_time: Seconds = "milena_journal_write_seconds";
     /// Bytes in the journal of a directory that are not known to be in synced segments: a start after a power cut would read them.

@@ -291,6 +291,7 @@ impl Server {
         }
         drop(self.metrics);
         self.broker.coordinator.ended().await;
+        self.broker.log_directories.syncs_settled().await;
         // It may be writing the same files of a partition as who closes that.
         self.broker.background.settled().await;
         let is_broker = self.broker.config.roles().broker;

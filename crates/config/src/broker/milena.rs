@@ -19,8 +19,11 @@ options! { MILENA_ROWS:
     /// Which log lines are written: error, warn, info, debug, trace or off; or directives for parts, such as `warn,milena_broker=debug`, where the
     /// level for all others is `info` unless one is named.
     LOG_LEVEL: string "log.level" = "info", NotEmpty, Low, ReadOnly, Works, own;
-    /// Bytes that the journal of one log directory may take, and so the most that a start after a power cut reads of it. Half of it full,
-    /// partitions are synced in the background; wholly full, producers wait for that.
+    /// A `power-safe` partition that receives this many bytes between two commits bypasses the journal and fsyncs its segment, so that the
+    /// data is written once. It returns below three quarters of the value. A good value is what the disk writes in the time of one fsync.
+    JOURNAL_BYPASS_BYTES: int "milena.journal.bypass.bytes" = "131072", AtLeast(1), Low, ReadOnly, Works, own;
+    /// Bytes that the journal of one log directory may take, and so the most that a start after a power cut reads of it. At a quarter,
+    /// partitions are fsynced in the background; when it is full, producers wait for that.
     JOURNAL_BYTES: long "milena.journal.bytes" = "536870912", AtLeast(8_388_608), Medium, ReadOnly, Works, own;
     /// Where Prometheus metrics (`/metrics`) and liveness (`/health`) are served, as host:port. Port 0 takes any free port, which the log
     /// names, so that several brokers on one machine never collide; empty switches the listener off.

@@ -2,7 +2,8 @@
 //!
 //! A batch of a `power-safe` partition goes to its segment, as any other, and into the journal, which is written by one
 //! data-synchronous write at a time for all that came meanwhile. The partition's durable end follows the journal. Segments are synced later, in
-//! the background; what a file of the journal holds may be overwritten once every partition in it is synced that far.
+//! the background; what a file of the journal holds may be overwritten once every partition in it is synced that far. A busy partition bypasses the
+//! journal and fsyncs its segment instead (`route`).
 //!
 //! ```text
 //! appended ──▶ frame 7 ─ frame 8 ─ … ─▶ file full ──▶ its partitions are synced ──▶ file free ──▶ written again
@@ -16,10 +17,11 @@
 //!
 //! Not here: writing and reading files (`broker/journal`); the metadata log, which syncs itself.
 //!
-//! Source: DESIGN §4. Reading order: `frame`, `space`, `fences`.
+//! Source: DESIGN §4. Reading order: `frame`, `space`, `fences`, `route`.
 
 pub mod fences;
 pub mod frame;
+pub mod route;
 pub mod space;
 
 pub use frame::{Frame, FrameError, Key};

@@ -196,6 +196,11 @@ impl Space {
         half_full && self.free.is_empty() && !self.crowded && self.bytes().saturating_add(size) <= self.limit
     }
 
+    /// Bytes that can be written before another file is needed.
+    pub fn room(&self) -> u64 {
+        self.current.iter().chain(&self.free).map(|file| file.size.saturating_sub(file.next())).sum()
+    }
+
     /// Bytes in files that are not free: what a start after a power loss would read.
     pub fn held_bytes(&self) -> u64 {
         self.current.iter().chain(&self.full).map(|file| file.used).sum()

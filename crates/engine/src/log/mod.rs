@@ -304,6 +304,20 @@ impl Log {
         self.on_synced_to(up_to, self.indexed);
     }
 
+    /// The `.log` files hold everything below `up_to` durably. Indexes were not fsynced, so the recovery point stays.
+    pub fn on_records_synced(&mut self, up_to: Offset) {
+        self.on_synced_to(up_to, self.recovery_point);
+    }
+
+    /// Bases of the segments with written records that are not fsynced.
+    pub fn segments_with_unsynced_records(&self) -> Vec<Offset> {
+        if self.synced >= self.end {
+            return Vec::new();
+        }
+        let bases = self.segments.iter().skip(self.segment_of(self.synced)).map(|segment| segment.base);
+        bases.take_while(|base| *base < self.end).collect()
+    }
+
     fn on_synced_to(&mut self, up_to: Offset, recovery_point: Offset) {
         let up_to = up_to.min(self.end);
         self.synced = self.synced.max(up_to);

@@ -25,6 +25,8 @@ pub(super) struct Plan {
     pub(super) index_bytes: u64,
     /// A small interval trims the metadata log, so lagging nodes need a snapshot.
     snapshot_bytes: u64,
+    /// Small values make partitions bypass the journal always, or switch back and forth.
+    bypass_bytes: u64,
 }
 
 /// The durability setting, and which faults stay within its promise.
@@ -66,12 +68,14 @@ impl Plan {
             fault_interval: ms(pick(&[800, 2000, 4000])),
             index_bytes: pick(&[96, 240, 1 << 20]),
             snapshot_bytes: pick(&[1000, 1 << 20]),
+            bypass_bytes: pick(&[1, 600, 1200, 2400, 1 << 17]),
         }
     }
 
     pub(super) fn cluster(&self) -> ClusterBuilder {
         let options = [
             ("durability", if self.mode == Mode::PowerSafe { "power-safe" } else { "page-cache" }),
+            ("milena.journal.bypass.bytes", &self.bypass_bytes.to_string()),
             ("min.insync.replicas", "2"),
             ("broker.heartbeat.interval.ms", "500"),
             ("broker.session.timeout.ms", &self.session_timeout_ms.to_string()),

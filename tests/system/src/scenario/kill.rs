@@ -27,6 +27,9 @@ const BYTES_PER_SECOND: u64 = 100_000_000;
 const PARTITIONS: i32 = 8;
 /// An idempotent producer may have so many batches under way; the broker remembers as many.
 const IN_FLIGHT: usize = 5;
+/// With bursts, the first `BURST` of every `BURST_PERIOD` batches are sent together.
+const BURST: u64 = 5;
+const BURST_PERIOD: u64 = 10;
 const RECORDS: usize = 64;
 const VALUE_SIZE: usize = 1000;
 
@@ -80,7 +83,8 @@ fn produce_until_killed(server: &mut Server, topic: &str, moment: Duration, walk
         let writers: Vec<_> = (0..PARTITIONS)
             .map(|partition| {
                 let (killed, warming) = (&killed, warming.clone());
-                let pressure = Pressure { topic, partition, bytes_per_second: BYTES_PER_SECOND / PARTITIONS.unsigned_abs() as u64 };
+                let pressure =
+                    Pressure { topic, partition, bytes_per_second: BYTES_PER_SECOND / PARTITIONS.unsigned_abs() as u64, bursts: false };
                 scope.spawn(move || Writing::until_the_end(address, pressure, warming, killed))
             })
             .collect();
@@ -104,6 +108,8 @@ pub(super) struct Pressure<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: i32,
     pub(super) bytes_per_second: u64,
+    /// Alternates between pipelined and single batches, so that the partition leaves the journal and returns to it.
+    pub(super) bursts: bool,
 }
 
 /// What one connection sent to its partition.
@@ -128,9 +134,10 @@ impl Writing {
         let mut template = Template::new(RECORDS, VALUE_SIZE, producer);
         let mut acks = connection.twin()?;
         let (under_way, to_be_acknowledged) = sync_channel(IN_FLIGHT);
+        let (notify, acks_seen) = channel();
         let (sent, acknowledged) = thread::scope(|scope| {
-            let receiver = scope.spawn(move || receive_all(&mut acks, &to_be_acknowledged, warming));
-            let sent = send_all(&mut connection, pressure, &mut template, under_way);
+            let receiver = scope.spawn(move || receive_all(&mut acks, &to_be_acknowledged, &notify, warming));
+            let sent = send_all(&mut connection, pressure, &mut template, under_way, &acks_seen);
             receiver.join().map(|acknowledged| (sent, acknowledged))
         })
         .map_err(|_| anyhow::anyhow!("the receiver of acknowledgements panicked"))?;
@@ -185,12 +192,26 @@ fn base_offset(serial: u64) -> i64 {
 }
 
 /// Sends batch after batch; gives how many sendings were begun when the connection broke.
-fn send_all(connection: &mut Connection, pressure: Pressure<'_>, template: &mut Template, under_way: SyncSender<()>) -> u64 {
-    let Pressure { topic, partition, bytes_per_second } = pressure;
+fn send_all(
+    connection: &mut Connection,
+    pressure: Pressure<'_>,
+    template: &mut Template,
+    under_way: SyncSender<()>,
+    acks: &Receiver<()>,
+) -> u64 {
+    let Pressure { topic, partition, bytes_per_second, bursts } = pressure;
     let producer = template.producer();
     let pause = Duration::from_nanos(template.size() as u64 * 1_000_000_000 / bytes_per_second);
     let began = Instant::now();
+    let mut acknowledged = 0;
     for serial in 0_u64.. {
+        let in_burst = bursts && (1..BURST).contains(&(serial % BURST_PERIOD));
+        if !in_burst {
+            thread::sleep((pause * u32::try_from(serial).unwrap_or(u32::MAX)).saturating_sub(began.elapsed()));
+            while bursts && acknowledged < serial && acks.recv().is_ok() {
+                acknowledged += 1;
+            }
+        }
         // Full while five are under way; the receiver drops its end when the connection breaks.
         if under_way.send(()).is_err() {
             return serial;
@@ -199,14 +220,17 @@ fn send_all(connection: &mut Connection, pressure: Pressure<'_>, template: &mut 
         if connection.send_produce(topic, partition, template.sealed(serial, sequence)).is_err() {
             return serial + 1;
         }
-        let due = pause * u32::try_from(serial + 1).unwrap_or(u32::MAX);
-        thread::sleep(due.saturating_sub(began.elapsed()));
     }
     unreachable!("the numbers do not end")
 }
 
 /// Receives acknowledgements until the connection breaks, and drops `warming` with the first; gives their offsets and how it broke.
-fn receive_all(connection: &mut Connection, under_way: &Receiver<()>, warming: Sender<()>) -> (Vec<i64>, anyhow::Error) {
+fn receive_all(
+    connection: &mut Connection,
+    under_way: &Receiver<()>,
+    notify: &Sender<()>,
+    warming: Sender<()>,
+) -> (Vec<i64>, anyhow::Error) {
     let mut offsets = Vec::new();
     let mut warming = Some(warming);
     loop {
@@ -215,6 +239,8 @@ fn receive_all(connection: &mut Connection, under_way: &Receiver<()>, warming: S
             Err(end) => return (offsets, end),
         }
         drop(warming.take());
+        // The sender may have ended.
+        let _ = notify.send(());
         if under_way.recv().is_err() {
             return (offsets, anyhow::anyhow!("the sender ended"));
         }

@@ -2,13 +2,13 @@
 //!
 //! Milena's own promise, with `durability=power-safe`; on Apache Kafka these tests lose what they must not.
 //!
-//! At work until the power goes: producers with five batches under way each, every other one idempotent; idempotent ones with one batch
+//! At work until the power goes: producers with one to five batches under way each, every other one idempotent; idempotent ones with one batch
 //! each into topics that are compacted, deleted from, or both; a walker that writes and commits group offsets; somebody who makes topics, writes into
 //! them and deletes them. Two log directories, each with its journal, which is so small that it is written over and over; segments are small too.
 //!
 //! By chance a round ends with a power cut, mostly in the middle of a sync, or with kill -9 alone, after which nothing has become safe; the
 //! start after it is itself cut off or killed; and after the look at it the broker is told to stop, and the power goes meanwhile or right behind.
-//! By turns the file system takes direct writes, and refuses them.
+//! By turns the file system takes direct writes, and refuses them. Busy partitions bypass the journal, with a threshold that varies between starts.
 //!
 //! Held after every start:
 //! 1. what `kill` holds: acknowledged batches at their offsets, dense, byte for byte, idempotent producers go on as if nothing had been, the group's offset;
@@ -40,6 +40,10 @@ const PARTITIONS: i32 = 4;
 const BYTES_PER_SECOND: u64 = 5_000_000;
 /// Topics of so many rounds are looked at after every start.
 const REMEMBERED: usize = 3;
+/// The thresholds of successive starts. With 64 KB batches, partitions switch back and forth, never bypass the journal, or always do.
+const BYPASS_BYTES: [u32; 4] = [120_000, 2_000_000_000, 120_000, 1];
+const EXTRA_CUTS: u32 = 20;
+const LOG_SWITCHES: &str = "log.level=warn,milena_broker::journal=info,milena_broker::partition::durable=debug\n";
 
 /// Journal and segments come round several times in a round, and so do checkpoints.
 pub(super) const SMALL: &str = "log.level=warn,milena_broker::journal=info\nmilena.journal.bytes=8388608\nlog.segment.bytes=1048576\n\
@@ -85,6 +89,7 @@ struct House<'a> {
     random: Random,
     cuts: u32,
     kills: u32,
+    starts: usize,
     acknowledged: usize,
     loads: VecDeque<(String, Load)>,
     keyed: Vec<compaction::Partition>,
@@ -101,6 +106,7 @@ impl<'a> House<'a> {
             random: Random::new(setting.seed),
             cuts: 0,
             kills: 0,
+            starts: 0,
             acknowledged: 0,
             loads: VecDeque::new(),
             keyed: vec![],
@@ -115,7 +121,8 @@ impl<'a> House<'a> {
         self.keyed = compaction::create(server.address)?;
         for round in 0.. {
             server = self.round(server, round).with_context(|| format!("round {round}, {} cuts, {} kills", self.cuts, self.kills))?;
-            if self.cuts >= self.setting.cuts {
+            // On a busy machine, a few short rounds may end before any partition has returned to the journal.
+            if self.cuts >= self.setting.cuts && (server.count("path=Journal")? > 0 || self.cuts >= self.setting.cuts + EXTRA_CUTS) {
                 break;
             }
         }
@@ -125,6 +132,9 @@ impl<'a> House<'a> {
             "# {} cuts, {} kills, {} batches acknowledged; {forgotten}; partitions mended from a journal: {mended}",
             self.cuts, self.kills, self.acknowledged
         );
+        let (left, returned) = (server.count("path=Segment")?, server.count("path=Journal")?);
+        println!("# partitions left the journal {left} times and returned {returned} times");
+        ensure!(left > 0 && returned > 0, "no partition switched between the journal and its segment: it shows nothing");
         ensure!(mended > 0, "no partition needed a journal: it shows nothing");
         // Beneath an ext4 nearly all that is forgotten was still in the kernel's memory, where nobody counts it.
         let has_forgotten = self.volume.is_ext4() || (forgotten.bytes > 0 && forgotten.names > 0);
@@ -168,7 +178,13 @@ impl<'a> House<'a> {
     fn told(&mut self) -> Result<(SocketAddr, String)> {
         self.volume.disk.refuse_direct(self.random.one_in(3));
         let address = free_address()?;
-        let more = format!("{}{SMALL}durability={}\n", compaction::RESTLESS, self.setting.durability);
+        let bypass = BYPASS_BYTES[self.starts % BYPASS_BYTES.len()];
+        self.starts += 1;
+        let more = format!(
+            "{}{SMALL}durability={}\nmilena.journal.bypass.bytes={bypass}\n{LOG_SWITCHES}",
+            compaction::RESTLESS,
+            self.setting.durability
+        );
         let directories = format!("{0}/a,{0}/b", self.volume.path().display());
         Ok((address, properties(address, Path::new(&directories), &more)))
     }
@@ -233,7 +249,7 @@ impl<'a> House<'a> {
             let (warming, warm) = std::sync::mpsc::channel();
             let writers: Vec<_> = (0..PARTITIONS)
                 .map(|partition| {
-                    let pressure = Pressure { topic, partition, bytes_per_second: BYTES_PER_SECOND };
+                    let pressure = Pressure { topic, partition, bytes_per_second: BYTES_PER_SECOND, bursts: true };
                     let warming = warming.clone();
                     scope.spawn(move || Writing::until_the_end(address, pressure, warming, killed))
                 })

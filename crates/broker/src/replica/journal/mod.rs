@@ -11,6 +11,7 @@
 //!   [`FRAME_MAX`]: many connections stage far more together than one does.
 //! - When a quarter of the journal is full, the partitions in it are synced in the background and their files are written again. Only if that
 //!   is too slow the thread does it itself, and everybody waits.
+//! - A busy partition bypasses the journal and is fsynced by a second thread (`bypass`).
 //! - A file is made, zeroed and synced before it is needed, slowly: a write into it then changes no metadata of the file system.
 //! - A write that fails takes the directory offline, or the broker down where there is no other; nothing is tried again, because nobody knows
 //!   what the disk has.
@@ -24,6 +25,7 @@
 //!
 //! Invariants: J1 to J4 of `engine/journal`.
 
+mod bypass;
 mod fence;
 mod found;
 #[cfg(test)]
@@ -33,9 +35,10 @@ mod writing;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+use milena_config::broker::JOURNAL_BYPASS_BYTES;
 use milena_engine::journal::fences::Fences;
 use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
 use milena_engine::log::Log;
@@ -54,6 +57,7 @@ use crate::replica::partition::syncing::sync_all_written;
 use crate::replica::partition::{OutOfService, Partition};
 use crate::runtime::admission::{Admission, Charge};
 use crate::runtime::io_tracker::Calls;
+use bypass::Bypass;
 use found::{Found, Replayed};
 use writing::{EndsInFailure, Writer};
 
@@ -190,6 +194,9 @@ pub struct Journal {
     /// Of the directory.
     calls: Arc<Calls>,
     worker: Worker,
+    bypass: Bypass,
+    /// `milena.journal.bypass.bytes`.
+    bypass_bytes: AtomicUsize,
     /// What the worker is handed: [`Journal::write_staged`].
     write_staged: OnceLock<Repeated>,
     staging: Mutex<Staging>,
@@ -249,6 +256,8 @@ impl Journal {
             id,
             calls,
             worker: os.worker("journal", 4)?,
+            bypass: Bypass::new(os, limit / 2)?,
+            bypass_bytes: AtomicUsize::new(usize::MAX),
             write_staged: OnceLock::new(),
             staging: Mutex::new(Staging {
                 staged: Staged::new(),
@@ -282,6 +291,8 @@ impl Journal {
     pub(crate) fn belongs_to(self: &Arc<Self>, broker: &Arc<Replicas>) -> io::Result<()> {
         self.broker.get_or_init(|| Arc::downgrade(broker));
         self.admission.get_or_init(|| Arc::clone(&broker.admission));
+        self.bypass_bytes.store(broker.config.settings.get(JOURNAL_BYPASS_BYTES).unsigned_abs() as usize, Ordering::Relaxed);
+        self.bypass.belongs_to(self);
         let journal = Arc::downgrade(self);
         self.write_staged.get_or_init(|| Repeated::new(move || journal.upgrade().iter().for_each(|journal| journal.write_staged())));
         let event = broker.os.event()?.map(Arc::new);
@@ -385,18 +396,23 @@ impl Journal {
         (space.held_bytes(), space.bytes())
     }
 
-    /// Whether what is staged is below its limit.
+    /// The load from which a partition bypasses the journal.
+    pub(crate) fn bypass_bytes(&self) -> usize {
+        self.bypass_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether what is staged, and what waits for an fsync, is below its limit.
     pub(crate) fn has_room(&self) -> bool {
-        !self.over.load(Ordering::Acquire)
+        !self.over.load(Ordering::Acquire) && !self.bypass.is_full()
     }
 
     /// Returns when what is staged is below its limit. Costs a load where it is.
     pub(crate) async fn room(&self) {
-        while self.over.load(Ordering::Acquire) {
+        while !self.has_room() {
             let freed = self.room.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
-            if self.over.load(Ordering::Acquire) {
+            if !self.has_room() {
                 freed.await;
             }
         }
@@ -458,7 +474,7 @@ impl Journal {
         file.allocate(size)?;
         drop(under_way);
         let zeros = vec![0; ZEROS];
-        let mut at = 0;
+        let (mut at, room) = (0, lock(&self.space).room());
         while at < size {
             let piece = zeros.len().min(usize::try_from(size - at).unwrap_or(usize::MAX));
             let began = self.clock.monotonic();
@@ -468,7 +484,11 @@ impl Journal {
                 // All at once they would stand before every acknowledgement for a tenth of a second, and more.
                 file.write_back(at, piece as u64)?;
                 drop(under_way);
-                pause(PAUSES * (self.clock.monotonic() - began));
+                // The file is to be ready when half of the remaining space is used. Otherwise appends would wait for all the rest.
+                let used = room.saturating_sub(lock(&self.space).room());
+                if at.saturating_mul(room) >= used.saturating_mul(2 * size) {
+                    pause(PAUSES * (self.clock.monotonic() - began));
+                }
             }
             at += piece as u64;
         }
@@ -496,13 +516,9 @@ impl Journal {
             else {
                 return;
             };
-            let done = match (needs_file, tight) {
-                (true, false) => journal.make_file(size, 0),
-                // The checkpoint waits for it.
-                (true, true) => journal.make_wanted_file(size, 0),
-                (false, _) => Ok(()),
-            };
-            let done = done.and_then(|()| if tight { journal.checkpoint() } else { Ok(()) });
+            // The checkpoint comes first: a file that it frees saves zeroing a new one.
+            let done = if tight { journal.checkpoint() } else { Ok(()) };
+            let done = done.and_then(|()| if needs_file { journal.make_file(size, 0) } else { Ok(()) });
             journal.helped.store(false, Ordering::Release);
             if let Err(error) = done {
                 journal.fail(&error, &[]);
@@ -523,6 +539,7 @@ impl Journal {
         let unsafe_yet = |(key, end)| find(key).filter(|partition| !is_safe(partition, end));
         let partitions: Vec<Arc<Partition>> = owed.into_iter().filter_map(unsafe_yet).collect();
         sync_all_written(&broker, &partitions, &self.directory)?;
+        self.sync_bypassed(&broker)?;
         // A recovery reads what the journal holds then, and little more.
         broker.write_checkpoints_in(&self.directory)?;
         // Files that are full since then are looked at with what was found out: some may be free already.
@@ -561,6 +578,7 @@ impl Journal {
             staging.full.clear();
         }
         self.give_room();
+        self.close_bypass();
     }
 
     fn fail(&self, error: &io::Error, touched: &[Touched]) {

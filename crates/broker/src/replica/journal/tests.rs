@@ -18,7 +18,7 @@ const BATCHES: usize = 40;
 async fn what_is_staged_is_charged_and_written_in_frames() {
     // In a simulated world who stages writes, too.
     let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
-    let options = [("durability", "power-safe"), ("log.dirs", &folder.path().to_string_lossy())];
+    let options = [("milena.journal.bypass.bytes", "2000000000"), ("log.dirs", &folder.path().to_string_lossy())];
     let (server, partition) = with_orders(&os, &options).await;
     let broker = server.broker();
     let site = partition.site();

@@ -322,6 +322,13 @@ impl LogDirectories {
         self.online().filter_map(|directory| directory.journal.as_ref()).try_for_each(|journal| journal.remove())
     }
 
+    /// Waits for the fsyncs of partitions that bypass a journal.
+    pub(crate) async fn syncs_settled(&self) {
+        for journal in self.online().filter_map(|directory| directory.journal.as_ref()) {
+            journal.syncs_settled().await;
+        }
+    }
+
     /// Whether every journal takes more. Costs a load each.
     pub(crate) fn have_room(&self) -> bool {
         self.journals().all(|journal| journal.has_room())

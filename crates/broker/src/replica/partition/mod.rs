@@ -13,10 +13,11 @@
 //! Where it lies may change while it is served (`moving`): who appends has the turn, who changes files otherwise holds [`Partition::stay`],
 //! readers plan anew where files were taken.
 //!
-//! Reading order: this file, `turn`, `read`, `role`, `leading`, `following`, `truncating`, `transactions`, `committed`, `syncing`, `moving`,
+//! Reading order: this file, `turn`, `durable`, `read`, `role`, `leading`, `following`, `truncating`, `transactions`, `committed`, `syncing`, `moving`,
 //! `table`, `figures`.
 
 pub(crate) mod committed;
+mod durable;
 pub mod figures;
 pub(crate) mod following;
 mod leading;
@@ -85,6 +86,9 @@ pub struct Partition {
     high_watermark: AtomicI64,
     log_end: AtomicI64,
     log_start: AtomicI64,
+    durable_end: AtomicI64,
+    /// Whether appends go to the journal.
+    routing: Mutex<durable::Routing>,
     /// 0: in service; else the number of an `OutOfService`.
     out_of_service: AtomicU8,
     /// Where the last compaction ended; -1: there was none.
@@ -272,6 +276,8 @@ impl Partition {
             high_watermark: AtomicI64::new(high_watermark.get()),
             log_end: AtomicI64::new(end.get()),
             log_start: AtomicI64::new(start.get()),
+            durable_end: AtomicI64::new(end.get()),
+            routing: Mutex::default(),
             out_of_service: AtomicU8::new(0),
             cleaned_to: AtomicI64::new(cleaned_to.unwrap_or(Offset::NONE).get()),
             checkpointed: AtomicI64::new(checkpointed.get()),
@@ -463,6 +469,7 @@ impl Partition {
         woken.extend(awaits_flush.take_if(|_| log.acknowledgeable() == log.reserved_end()));
         self.high_watermark.store(replica.high_watermark().get(), Ordering::Release);
         self.log_end.store(log.end().get(), Ordering::Release);
+        self.durable_end.store(log.durable_end().get(), Ordering::Release);
     }
 
     /// Whether everything below `end` is in synced segments, or is not this partition's any more.

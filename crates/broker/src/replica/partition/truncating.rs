@@ -60,7 +60,7 @@ impl Partition {
 impl Truncating<'_> {
     pub(crate) fn close(&self, broker: &Replicas) {
         let partition = self.partition;
-        let _no_fsync_in_flight = partition.syncing();
+        let _no_fsync_in_flight = (partition.syncing(), partition.flushing.lock().unwrap_or_else(PoisonError::into_inner));
         *partition.resume() = self.earlier_resume.clone();
         partition.truncated.store(true, Ordering::Release);
         let mut woken = Vec::new();

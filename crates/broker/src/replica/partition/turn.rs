@@ -327,7 +327,13 @@ impl Partition {
     }
 
     /// Counts what was written. Returns what queued meanwhile, for which the turn is kept; `None`: it is free, or another's.
-    fn count(&self, broker: &Replicas, written: Written, effects: &mut Effects, woken: &mut Vec<Waiter>) -> io::Result<Option<Queue>> {
+    fn count(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        written: Written,
+        effects: &mut Effects,
+        woken: &mut Vec<Waiter>,
+    ) -> io::Result<Option<Queue>> {
         {
             let mut state = self.lock().map_err(io::Error::other)?;
             // Indexed before the log end passes their markers, so that every fsync that covers a marker covers its entry.
@@ -346,6 +352,10 @@ impl Partition {
                 state.log.on_records_flushed(written.up_to);
             }
             self.on_ends(&mut state, woken);
+            // Only now, because the fsync covers what is below the log end.
+            if written.bypassed > 0 {
+                self.site().journal.iter().for_each(|journal| journal.request_sync(self, written.bypassed));
+            }
             // What is to be written yet is written first: who has the turn next may take the files elsewhere.
             if effects.index.is_empty() {
                 return Ok(state.turn.next(woken));
@@ -408,9 +418,11 @@ struct Written {
     up_to: Offset,
     /// It is to be synced before it counts.
     sync: bool,
+    /// Bytes that bypassed the journal and need an fsync to become durable.
+    bypassed: usize,
 }
 
-/// Writes batches to their segments, and hands them to the journal where the partition has one.
+/// Writes batches to their segments, and routes them to the journal or past it where the partition has one.
 fn write<'a>(
     broker: &Replicas,
     partition: &Arc<Partition>,
@@ -418,12 +430,12 @@ fn write<'a>(
 ) -> io::Result<Written> {
     let site = partition.site();
     let appending = broker.appends.begin(&partition.append_count);
-    let written = write_runs(&site, batches.clone())?;
+    let mut written = write_runs(&site, batches.clone())?;
     drop(appending);
     if let Some(journal) = &site.journal {
         let unjournaled_end = Offset(partition.unjournaled_end.load(Ordering::Acquire));
         let batches = batches.filter(move |(place, _)| place.counts_at > unjournaled_end);
-        journal.submit(partition, batches.map(|(place, bytes)| (place.counts_at, bytes)));
+        written.bypassed = partition.route(broker, journal, batches.map(|(place, bytes)| (place.counts_at, bytes)));
     }
     Ok(written)
 }
@@ -431,7 +443,7 @@ fn write<'a>(
 /// Writes batches to their places, contiguous ones together.
 fn write_runs<'a>(at: &Site, batches: impl Iterator<Item = (&'a Place, &'a [u8])>) -> io::Result<Written> {
     let mut run = Run::default();
-    let mut written = Written { up_to: Offset::ZERO, sync: false };
+    let mut written = Written { up_to: Offset::ZERO, sync: false, bypassed: 0 };
     for (place, bytes) in batches {
         if !run.takes(place) {
             run.write(at)?;
@@ -443,7 +455,7 @@ fn write_runs<'a>(at: &Site, batches: impl Iterator<Item = (&'a Place, &'a [u8])
             at.files.note_epochs();
         }
         run.push(place, bytes);
-        written = Written { up_to: place.counts_at, sync: written.sync || place.sync };
+        written = Written { up_to: place.counts_at, sync: written.sync || place.sync, bypassed: 0 };
     }
     run.write(at)?;
     Ok(written)

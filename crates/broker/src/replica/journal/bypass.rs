@@ -1,0 +1,233 @@
+//! Fsyncs the segments of partitions that bypass the journal (`engine/journal/route`), on one thread per log directory.
+//!
+//! A round starts writeback for every waiting partition and then fsyncs them in turn, so the disk has work while each fsync waits for
+//! its flush. Only `.log` files are fsynced. Indexes and resume points follow in a checkpoint, which bounds recovery time.
+//!
+//! The thread also starts writeback of journaled data, so that checkpoints find little to write and do not delay the journal.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use milena_engine::journal::Key;
+use milena_os::Os;
+use milena_os::thread::{Repeated, Worker};
+
+use super::{EndsInFailure, Journal, lock};
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::syncing::sync_all_written;
+
+/// Producers are not read while more than this many bytes wait for the next round.
+const WAITING_MAX: usize = 16 * 1024 * 1024;
+/// With this many partitions in a round, only their current load keeps them out of the journal.
+const CROWD: usize = 32;
+
+#[derive(Debug, Default)]
+struct Round {
+    to_sync: Vec<Arc<Partition>>,
+    to_write_back: Vec<Arc<Partition>>,
+    /// Bytes that were appended to `to_sync`.
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    next: Round,
+    /// The previous round, kept for its capacity.
+    spare: Round,
+    running: bool,
+    closed: bool,
+}
+
+/// What has bypassed the journal since the last checkpoint.
+#[derive(Debug, Default)]
+struct Uncheckpointed {
+    partitions: BTreeSet<Key>,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Bypass {
+    worker: Worker,
+    job: OnceLock<Repeated>,
+    queue: Mutex<Queue>,
+    uncheckpointed: Mutex<Uncheckpointed>,
+    /// A checkpoint follows after this many bytes.
+    checkpoint_bytes: u64,
+    /// The queue has work and the thread is idle.
+    due: AtomicBool,
+    crowded: AtomicBool,
+    full: AtomicBool,
+}
+
+impl Bypass {
+    pub(super) fn new(os: &Os, checkpoint_bytes: u64) -> io::Result<Self> {
+        Ok(Self {
+            worker: os.worker("segment-sync", 4)?,
+            job: OnceLock::new(),
+            queue: Mutex::default(),
+            uncheckpointed: Mutex::default(),
+            checkpoint_bytes,
+            due: AtomicBool::new(false),
+            crowded: AtomicBool::new(false),
+            full: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn belongs_to(&self, journal: &Arc<Journal>) {
+        let journal = Arc::downgrade(journal);
+        self.job.get_or_init(|| Repeated::new(move || journal.upgrade().iter().for_each(|journal| journal.sync_rounds())));
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.full.load(Ordering::Acquire)
+    }
+
+    /// Wakes the thread if it has work.
+    pub(super) fn start_due(&self) {
+        if !self.due.load(Ordering::Acquire) {
+            return;
+        }
+        {
+            let mut queue = lock(&self.queue);
+            self.due.store(false, Ordering::Release);
+            if mem::replace(&mut queue.running, true) {
+                return;
+            }
+        }
+        // At most one job is queued, so the worker refuses only after it has stopped.
+        if self.job.get().is_none_or(|job| self.worker.try_repeat(job).is_err()) {
+            lock(&self.queue).running = false;
+        }
+    }
+
+    fn enqueue(&self, add: impl FnOnce(&mut Round)) {
+        let mut queue = lock(&self.queue);
+        if queue.closed {
+            return;
+        }
+        add(&mut queue.next);
+        self.full.store(queue.next.bytes > WAITING_MAX, Ordering::Release);
+        if queue.next.to_sync.len() >= CROWD {
+            self.crowded.store(true, Ordering::Relaxed);
+        }
+        if !queue.running {
+            self.due.store(true, Ordering::Release);
+        }
+    }
+
+    /// Exchanges an emptied round for the next one. `None` ends the job.
+    fn next_round(&self, done: Option<Round>) -> Option<Round> {
+        let mut queue = lock(&self.queue);
+        if let Some(done) = done {
+            queue.spare = done;
+        }
+        self.crowded.store(queue.next.to_sync.len() >= CROWD, Ordering::Relaxed);
+        self.full.store(false, Ordering::Release);
+        queue.running = !(queue.next.to_sync.is_empty() && queue.next.to_write_back.is_empty());
+        queue.running.then(|| {
+            let spare = mem::take(&mut queue.spare);
+            mem::replace(&mut queue.next, spare)
+        })
+    }
+}
+
+impl Journal {
+    /// Whether many partitions wait for an fsync.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.bypass.crowded.load(Ordering::Relaxed)
+    }
+
+    /// Queues an fsync for `bytes` that bypassed the journal and are below the log end. The caller then calls [`Journal::write_due`].
+    pub(crate) fn request_sync(&self, partition: &Arc<Partition>, bytes: usize) {
+        self.bypass.enqueue(|round| {
+            round.bytes += bytes;
+            if !round.to_sync.iter().any(|queued| Arc::ptr_eq(queued, partition)) {
+                round.to_sync.push(Arc::clone(partition));
+            }
+        });
+    }
+
+    /// Queues writeback of the active segment. The caller then calls [`Journal::write_due`].
+    pub(crate) fn request_write_back(&self, partition: &Arc<Partition>) {
+        self.bypass.enqueue(|round| round.to_write_back.push(Arc::clone(partition)));
+    }
+
+    /// Waits for the queued fsyncs. One that ran beside the shutdown could consume a write error that the shutdown must see.
+    pub(crate) async fn syncs_settled(&self) {
+        let _ = self.bypass.worker.run(|| ()).await;
+    }
+
+    /// Drops what is queued and accepts nothing more. The thread may hang, and producers for other directories must not wait for it.
+    pub(super) fn close_bypass(&self) {
+        {
+            let mut queue = lock(&self.bypass.queue);
+            (queue.closed, queue.next) = (true, Round::default());
+            self.bypass.full.store(false, Ordering::Release);
+        }
+        self.room.notify_waiters();
+    }
+
+    fn sync_rounds(&self) {
+        let _ends = EndsInFailure(self);
+        let (mut done, mut woken) = (None, Vec::new());
+        while let Some(mut round) = self.bypass.next_round(done) {
+            if round.bytes > WAITING_MAX {
+                self.room.notify_waiters();
+            }
+            let Some(broker) = self.broker() else { return };
+            // A move fsyncs everything, and later appends are queued in the destination.
+            round.to_sync.retain(|partition| partition.lies_in(&self.directory));
+            for partition in round.to_sync.iter().skip(1).chain(&round.to_write_back) {
+                let _under_way = self.calls.begin();
+                partition.start_write_back(&self.directory);
+            }
+            for partition in &round.to_sync {
+                if let Err(error) = partition.sync_records(&broker, &self.directory, &mut woken) {
+                    broker.on_directory_error(&self.directory, &format_args!("{}-{}: {error}", partition.topic, partition.index));
+                }
+                broker.waiters.wake(&woken);
+                woken.clear();
+            }
+            self.checkpoint_by_volume(&broker, &round);
+            round.to_sync.clear();
+            round.to_write_back.clear();
+            done = Some(Round { bytes: 0, ..round });
+        }
+    }
+
+    /// Recovery reads everything above the last resume point, so a checkpoint follows each `checkpoint_bytes`.
+    fn checkpoint_by_volume(&self, broker: &Arc<Replicas>, round: &Round) {
+        {
+            let mut pending = lock(&self.bypass.uncheckpointed);
+            pending.partitions.extend(round.to_sync.iter().map(|partition| Key { topic: partition.topic_id, partition: partition.index }));
+            pending.bytes += round.bytes as u64;
+            if pending.bytes < self.bypass.checkpoint_bytes || broker.stopping.has_begun() {
+                return;
+            }
+            pending.bytes = 0;
+        }
+        let directory = self.directory.clone();
+        // If the queue is full, the next checkpoint covers these partitions.
+        broker.run_in_background(move |broker| {
+            let journal = broker.log_directories.journal(&directory);
+            if let Some(journal) = journal.filter(|_| !broker.log_directories.is_offline(&directory) && !broker.stopping.has_begun())
+                && let Err(error) = journal.sync_bypassed(broker).and_then(|()| broker.write_checkpoints_in(&directory))
+            {
+                journal.fail(&error, &[]);
+            }
+        });
+    }
+
+    /// Fsyncs all files of the partitions that have bypassed the journal since the last call, and takes their resume points.
+    pub(super) fn sync_bypassed(&self, broker: &Replicas) -> io::Result<()> {
+        let keys = mem::take(&mut lock(&self.bypass.uncheckpointed).partitions);
+        let hosted = broker.partitions.hosted();
+        let partitions = keys.iter().filter_map(|key| hosted.by_id(key.topic)?.partition(key.partition));
+        let partitions: Vec<Arc<Partition>> = partitions.filter(|partition| partition.lies_in(&self.directory)).map(Arc::clone).collect();
+        sync_all_written(broker, &partitions, &self.directory)
+    }
+}

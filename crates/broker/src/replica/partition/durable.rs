@@ -1,0 +1,220 @@
+//! Makes the appends of a `power-safe` partition durable, through the journal or by an fsync of the segment.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+use milena_engine::journal::route::{self, Conditions, Route};
+use milena_engine::types::{Offset, Waiter};
+
+use super::{OutOfService, Partition};
+use crate::replica::Replicas;
+use crate::replica::journal::Journal;
+use crate::runtime::io_tracker::UnderWay;
+
+/// Writeback of a segment starts after this many journaled bytes.
+const WRITE_BACK_BYTES: usize = 512 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    route: Route,
+    /// Bytes journaled since writeback was last started.
+    dirty: usize,
+}
+
+impl Partition {
+    fn routing(&self) -> MutexGuard<'_, Routing> {
+        self.routing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Submits written batches to the journal, or returns their size if they need an fsync instead. The caller holds the append turn.
+    pub(super) fn route<'a>(
+        self: &Arc<Self>,
+        broker: &Replicas,
+        journal: &Arc<Journal>,
+        batches: impl Iterator<Item = (Offset, &'a [u8])> + Clone,
+    ) -> usize {
+        let bytes = batches.clone().map(|(_, batch)| batch.len()).sum();
+        if bytes == 0 {
+            return 0;
+        }
+        let mut routing = self.routing();
+        let conditions = Conditions {
+            threshold: journal.bypass_bytes(),
+            durable: Offset(self.durable_end.load(Ordering::Acquire)),
+            crowded: journal.is_crowded(),
+        };
+        let was_bypassing = routing.route.is_bypassing();
+        let path = routing.route.choose(batches.clone(), conditions);
+        if was_bypassing != routing.route.is_bypassing() {
+            let retained = routing.route.retained().count();
+            tracing::debug!(topic = %self.topic, partition = self.index.get(), ?path, retained, "append_path_changed");
+        }
+        if path == route::Path::Segment {
+            broker.metrics.journal_bypassed_bytes.add(bytes as u64);
+            routing.dirty = 0;
+            return bytes;
+        }
+        if routing.route.retained().next().is_some() {
+            journal.submit(self, routing.route.retained());
+        }
+        routing.route.drop_retained();
+        journal.submit(self, batches);
+        routing.dirty += bytes;
+        if routing.dirty >= WRITE_BACK_BYTES {
+            routing.dirty = 0;
+            journal.request_write_back(self);
+        }
+        0
+    }
+
+    /// Starts writeback of the active segment if it is in `directory`. An error is left for the next fsync to report.
+    pub(crate) fn start_write_back(&self, directory: &Path) {
+        let site = self.site();
+        if site.files.directory() == directory && !self.is_out_of_service() {
+            site.files.start_write_back();
+        }
+    }
+
+    /// Fsyncs the `.log` files up to the log end if they are in `directory`, and adds the waiters that this releases to `woken`.
+    ///
+    /// It does not hold [`Partition::stay`]: continuous fsyncs would starve a move, and a move into a hung directory would block this
+    /// directory's only fsync thread. A move fsyncs everything itself, so the result is ignored if one completes meanwhile.
+    pub(crate) fn sync_records(&self, broker: &Replicas, directory: &Path, woken: &mut Vec<Waiter>) -> io::Result<()> {
+        let site = self.site.load_full();
+        if self.is_out_of_service() || site.files.directory() != directory {
+            return Ok(());
+        }
+        let has_moved = || !Arc::ptr_eq(&site, &self.site());
+        // The kernel reports a write error to only one of two concurrent fsyncs; see `sync_segments`.
+        let flushing = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let Ok((end, segments)) = self.look(|log, _| (log.end(), log.segments_with_unsynced_records())) else { return Ok(()) };
+        if !segments.is_empty() {
+            let began = broker.monotonic();
+            let under_way = broker.log_directories.calls(directory).map(|calls| calls.begin());
+            match site.files.sync_records(segments.into_iter().inspect(|_| under_way.iter().for_each(UnderWay::again))) {
+                Ok(()) => broker.metrics.log_sync_time.observe(broker.monotonic() - began),
+                Err(_) if has_moved() => return Ok(()),
+                Err(error) => {
+                    self.take_out_of_service(OutOfService::Failed, woken);
+                    return self.unless_deleted(Err(error));
+                }
+            }
+        }
+        drop(flushing);
+        // Even if another fsync came first: a checkpoint does not release waiters.
+        if let Ok(mut state) = self.lock()
+            && !has_moved()
+        {
+            state.log.on_records_synced(end);
+            self.on_ends(&mut state, woken);
+        }
+        self.routing().route.on_synced(Offset(self.durable_end.load(Ordering::Acquire)));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use milena_engine::log::FileKind;
+    use milena_os::Os;
+    use milena_os::disk::sim::Crash;
+
+    use super::*;
+    use crate::replica::partition::tests::{append, first, start, with_orders};
+    use crate::replica::partition::turn::Turns;
+
+    const LARGE: usize = 200_000;
+
+    fn write(broker: &crate::api::context::Broker, partition: &Arc<Partition>, length: usize) {
+        let mut turns = Turns::of_client(broker);
+        append(broker, partition, Waiter(u64::MAX), length, &mut turns);
+        turns.perform(&[], broker);
+    }
+
+    #[tokio::test]
+    async fn records_of_both_paths_survive_a_power_failure() {
+        let os = Os::in_memory();
+        let (server, partition) = with_orders(&os, &[]).await;
+        let broker = server.broker();
+        for length in [5, LARGE, 5, 5, 5, 5, 5] {
+            write(broker, &partition, length);
+        }
+        assert_eq!(partition.high_watermark(), Offset(7));
+        assert!(broker.metrics.journal_bypassed_bytes.get() > LARGE as u64 && broker.metrics.journal_bytes.get() < LARGE as u64);
+        assert!(!partition.routing().route.is_bypassing());
+        let disk = os.sim_disk().expect("simulated").fork();
+        disk.crash(Crash::Power);
+        let restarted = start(&Os { disk: milena_os::disk::Disk::Sim(disk), ..Os::in_memory() }, &[]).await;
+        assert_eq!(first(restarted.broker(), "orders").high_watermark(), Offset(7));
+        for server in [server, restarted] {
+            server.shutdown(Duration::from_secs(10)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_fsync_acknowledges_nothing() {
+        let os = Os::in_memory();
+        let (server, partition) = with_orders(&os, &[]).await;
+        write(server.broker(), &partition, 5);
+        os.sim_disk().expect("simulated").fail_write_back(&partition.site().files.folder().join(FileKind::Log.name(Offset::ZERO)));
+        write(server.broker(), &partition, LARGE);
+        assert_eq!((partition.high_watermark(), partition.out_of_service()), (Offset(1), Some(OutOfService::Failed)));
+    }
+
+    /// A producer with `acks=1` does not wait for the disk, so the broker has to stop reading from it.
+    #[tokio::test]
+    async fn a_slow_fsync_holds_producers_back() {
+        let (os, directory) = (Os::real(), tempfile::tempdir().expect("a temporary directory"));
+        let (server, partition) = with_orders(&os, &[("log.dirs", &directory.path().to_string_lossy())]).await;
+        let broker = server.broker();
+        let mut batches = 0;
+        {
+            let _stalled = partition.flushing.lock().expect("not poisoned");
+            while broker.log_directories.have_room() {
+                write(broker, &partition, 1 << 20);
+                batches += 1;
+                assert!(batches <= 34, "one round in progress and one waiting");
+            }
+            assert_eq!(partition.high_watermark(), Offset::ZERO);
+        }
+        broker.log_directories.room().await;
+        broker.log_directories.syncs_settled().await;
+        assert_eq!(partition.high_watermark(), Offset(batches));
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+
+    /// The fsync makes the journal's entries redundant, but gives recovery no later place to start.
+    #[tokio::test]
+    async fn a_journal_checkpoint_includes_partitions_that_bypassed_it() {
+        let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
+        write(server.broker(), &partition, 5);
+        write(server.broker(), &partition, LARGE);
+        partition.site().journal.as_ref().expect("power-safe").checkpoint().expect("a sound disk");
+        assert_eq!(partition.checkpointed(), Offset(2));
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+
+    #[tokio::test]
+    async fn an_fsync_does_not_wait_for_a_move() {
+        let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
+        let moving = Arc::new(crate::replica::partition::moving::Moving::new("/elsewhere/copy".into()));
+        partition.alone(&moving, || write(server.broker(), &partition, LARGE)).expect("nobody stays");
+        assert_eq!(partition.high_watermark(), Offset(1));
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_bounds_recovery() {
+        let (server, partition) = with_orders(&Os::in_memory(), &[("milena.journal.bytes", "8388608")]).await;
+        for _ in 0..5 {
+            assert_eq!(partition.checkpointed() > Offset::ZERO, partition.log_end() >= Offset(4));
+            write(server.broker(), &partition, 1 << 20);
+        }
+        assert_eq!(partition.resume().as_ref().map(|point| point.offset), Some(Offset(4)));
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+}

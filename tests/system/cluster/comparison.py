@@ -121,6 +121,9 @@ def run(target: Target, flags: tuple[str, ...]) -> dict[str, float]:
 
     measured = arguments.rate * arguments.latency_seconds
     fixed = target.produce(topic, measured + measured * 2 // 3, *flags, rate=arguments.rate, excluded=measured * 2 // 3)
+    wanted = arguments.rate * RECORD_BYTES / (1 << 20)
+    if fixed.mib_per_second < 0.9 * wanted:
+        print(f"warning: the fixed-rate run reached {fixed.mib_per_second:.1f} of {wanted:.1f} MiB/s, so its latency includes a backlog")
     return {
         "produce_mib_s": full.mib_per_second,
         "full_speed_p99_ms": full.p99_ms,

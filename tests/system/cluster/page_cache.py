@@ -27,7 +27,7 @@ def memory_bytes(*names: str) -> int:
 
 @contextlib.contextmanager
 def limited_to(gib: float | None) -> Iterator[Callable[[], None]]:
-    """Yields a function that fails if the limit has not held until now. None means no limit."""
+    """Yields a function that fails if the process that occupies the memory has exited. None means no limit."""
     if gib is None:
         yield lambda: None
         return

@@ -24,8 +24,8 @@ from collections.abc import Callable
 import fixture
 import transactions
 import workload
-from confluent_kafka import KafkaError, KafkaException, Producer
-from confluent_kafka.admin import NewTopic
+from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic, OffsetSpec
 from resources import Limit, Usage
 from secured import SecuredCluster
 from streams import WORDS, WordCount
@@ -60,6 +60,8 @@ OPTIONS = fixture.OPTIONS | {
     "log.retention.check.interval.ms": "2000",
     "log.segment.delete.delay.ms": "1000",
     "log.cleaner.backoff.ms": "5000",
+    # So that partitions switch between the journal and their segments under this light load.
+    "milena.journal.bypass.bytes": "1000",
 }
 CLIENT_OPTIONS = {"reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 5000}
 APPLICATION = "word-count"
@@ -211,6 +213,8 @@ class Load:
         self.verify_numbers()
         self.verify_ledger()
         self.verify_counts()
+        (earliest,) = self.clients.admin.list_offsets({TopicPartition(EXPIRING, 0): OffsetSpec.earliest()}).values()
+        check(earliest.result(TIMEOUT_SECONDS).offset > 0, f"retention has deleted nothing of {EXPIRING}")
         for topic in (TOPIC, LEDGER, self.counts.source, self.counts.sink):
             self.cluster.check_replicas_identical(topic)
         print("  replicas: identical")

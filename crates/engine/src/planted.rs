@@ -50,10 +50,6 @@ pub enum Planted {
     SkipMarkersAfterLoad,
     /// A v2 EndTxn of the previous epoch ends the ongoing transaction (T4).
     AcceptDelayedEndTxn,
-    /// A partition returns to the journal before its bypassed batches are fsynced (J2).
-    JournalAcrossGap,
-    /// A partition returns to the journal without the batches that it retained (J2).
-    ForgetRetained,
     /// The fsync of a segment that bypasses the journal leaves out its directory entry.
     BypassUnnamed,
 }

@@ -98,16 +98,9 @@ impl Bug {
     ];
 
     /// The bugs of partitions that bypass the journal.
-    const BYPASS: [Self; 4] = [
+    const BYPASS: [Self; 2] = [
         left_out("bypass-unsynced", "a segment that bypasses the journal is not fsynced", World::Broker, Operation::Sync, ".log"),
         line("bypass-unnamed", "its directory entry is not fsynced", World::Broker, Planted::BypassUnnamed),
-        line(
-            "journal-across-gap",
-            "the journal continues after bypassed batches that are not fsynced",
-            World::Cluster,
-            Planted::JournalAcrossGap,
-        ),
-        line("forget-retained", "the batches that bridge the return to the journal are dropped", World::Cluster, Planted::ForgetRetained),
     ];
 
     /// The bugs of every world.

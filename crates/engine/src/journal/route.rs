@@ -11,7 +11,6 @@
 
 use std::ops::Range;
 
-use crate::planted::Planted;
 use crate::types::Offset;
 
 /// One commit counts for at most this multiple of the threshold, so that a burst is forgotten after two small commits.
@@ -62,7 +61,7 @@ impl Route {
         let (end, length) = batches.clone().fold((self.gap_end, 0), |(_, length), (end, batch)| (end, length + batch.len()));
         assert!(end >= self.gap_end, "J2: appends are routed in offset order");
         let is_busy = self.is_busy(length, conditions);
-        if !is_busy && (self.gap_end <= conditions.durable || Planted::JournalAcrossGap.is_on()) {
+        if !is_busy && self.gap_end <= conditions.durable {
             self.bypassing = false;
             return Path::Journal;
         }
@@ -98,7 +97,7 @@ impl Route {
 
     /// The batches between the durable end and the append that returns to the journal. Call [`Route::drop_retained`] once they are journaled.
     pub fn retained(&self) -> impl Iterator<Item = (Offset, &[u8])> + Clone {
-        let needed = self.batches.iter().filter(|(end, _)| *end > self.durable && !Planted::ForgetRetained.is_on());
+        let needed = self.batches.iter().filter(|(end, _)| *end > self.durable);
         needed.filter_map(|(end, range)| Some((*end, self.bytes.get(range.clone())?)))
     }
 

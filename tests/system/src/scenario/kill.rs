@@ -208,7 +208,8 @@ fn send_all(
         let in_burst = bursts && (1..BURST).contains(&(serial % BURST_PERIOD));
         if !in_burst {
             thread::sleep((pause * u32::try_from(serial).unwrap_or(u32::MAX)).saturating_sub(began.elapsed()));
-            while bursts && acknowledged < serial && acks.recv().is_ok() {
+            // In every other period one batch stays in flight, so that the next arrives during its fsync.
+            while bursts && acknowledged + serial / BURST_PERIOD % 2 < serial && acks.recv().is_ok() {
                 acknowledged += 1;
             }
         }

@@ -133,7 +133,8 @@ impl<'a> House<'a> {
             self.cuts, self.kills, self.acknowledged
         );
         let (left, returned) = (server.count("path=Segment")?, server.count("path=Journal")?);
-        println!("# partitions left the journal {left} times and returned {returned} times");
+        let bridged = returned - server.count("path=Journal retained=0")?;
+        println!("# partitions left the journal {left} times and returned {returned} times, {bridged} of them with retained batches");
         ensure!(left > 0 && returned > 0, "no partition switched between the journal and its segment: it shows nothing");
         ensure!(mended > 0, "no partition needed a journal: it shows nothing");
         // Beneath an ext4 nearly all that is forgotten was still in the kernel's memory, where nobody counts it.

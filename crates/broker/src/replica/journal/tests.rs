@@ -8,7 +8,7 @@ use milena_engine::journal::fences::Fences;
 
 use super::*;
 use crate::replica::partition::committed::Uncommitted;
-use crate::replica::partition::tests::{append, with_orders};
+use crate::replica::partition::tests::{append, first, start, with_orders};
 use crate::replica::partition::turn::Turns;
 
 const BATCHES: usize = 40;
@@ -205,4 +205,35 @@ async fn a_panic_over_what_is_durable_ends_the_journal() {
     let told = catch_unwind(AssertUnwindSafe(|| journal.tell(&mut Told::default())));
     assert!(told.is_err() && lock(&journal.staging).failed);
     drop(stands_still);
+}
+
+/// The test takes the place of the fsync thread, so that a batch arrives between each fsync and its completion.
+#[tokio::test]
+async fn a_batch_that_arrives_during_the_last_fsync_is_journaled() {
+    let os = Os::in_memory();
+    let (server, partition) = with_orders(&os, &[]).await;
+    let (broker, site) = (server.broker(), partition.site());
+    site.journal.as_ref().expect("power-safe").close_bypass();
+    let write = |length| {
+        let mut turns = Turns::of_client(broker);
+        append(broker, &partition, Waiter(u64::MAX), length, &mut turns);
+        turns.perform(&[], broker);
+    };
+    write(200_000);
+    for end in 1..=3 {
+        site.files.sync_records([Offset::ZERO].into_iter()).expect("a sound disk");
+        write(5000);
+        assert_eq!(broker.metrics.journal_bytes.get(), 0);
+        partition.on_durable(Offset(end), &mut Vec::new());
+    }
+    write(5000);
+    assert_eq!(partition.high_watermark(), Offset(5));
+    assert!(broker.metrics.journal_bytes.get() > 10_000, "the last two batches");
+    let disk = os.sim_disk().expect("simulated").fork();
+    disk.crash(milena_os::disk::sim::Crash::Power);
+    let restarted = start(&Os { disk: Disk::Sim(disk), ..Os::in_memory() }, &[]).await;
+    assert_eq!(first(restarted.broker(), "orders").high_watermark(), Offset(5));
+    for server in [server, restarted] {
+        server.shutdown(Duration::from_secs(10)).await;
+    }
 }

@@ -13,7 +13,7 @@ VERDICT_COLOURS = {"better": "#1a7f37", "worse": "#cf222e"}
 TEXT, MUTED = "#1f2328", "#59636e"
 BAR_HEIGHT = 0.36
 # Ratios closer to 1 are shown as a tie.
-TIE = 1.05
+TIE = 1.1
 STYLE = {
     "svg.fonttype": "none",
     "svg.hashsalt": "milena",
@@ -57,6 +57,8 @@ def draw(results: Results, title: str, panels: dict[str, str], higher_is_better:
             medians = draw_bars(axes, results, configuration, figure, position)
             if len(medians) == len(BROKERS):
                 text, colour = verdict(medians["Milena"], medians["Kafka"], higher_is_better)
+                if figure == "fixed_rate_p99_ms" and not reached_rate(results, configuration):
+                    text, colour = "rate not\nreached", MUTED
                 axes.text(axes.get_xlim()[1], position, text, color=colour, ha="right", va="center", fontsize=9)
     all_axes[0].set_yticks(range(len(configurations)), ["\n".join(str(it).rsplit(", ", 1)) for it in configurations])
     all_axes[0].set_ylim(len(configurations) - 0.5, -0.5)
@@ -83,11 +85,17 @@ def draw_bars(axes: Axes, results: Results, configuration: Configuration, figure
     return {broker: row.median(figure) for broker, row in rows.items()}
 
 
+def reached_rate(results: Results, configuration: Configuration) -> bool:
+    """If a broker fell behind, its latency measures a backlog and cannot be compared."""
+    wanted = results.settings.fixed_records_per_second * results.settings.record_bytes / (1 << 20)
+    return all(row.median("fixed_rate_achieved_mib_s") >= 0.9 * wanted for row in results.rows if row.configuration == configuration)
+
+
 def verdict(milena: float, kafka: float, higher_is_better: bool) -> tuple[str, str]:
     """The text and its colour. A win and a loss of the same size show the same factor."""
     low, high = sorted((milena, kafka))
     if high <= low * TIE:
-        return "within 5%", MUTED
+        return "within 10%", MUTED
     word = "better" if (milena > kafka) == higher_is_better else "worse"
     factor = f"{high / low:.1f}× " if low else ""
     return f"Milena\n{factor}{word}", VERDICT_COLOURS[word]

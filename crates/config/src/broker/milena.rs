@@ -3,8 +3,8 @@
 use crate::option::options;
 
 options! { MILENA_ROWS:
-    /// What an acknowledgement with acks=all promises: `power-safe`, that every in-sync replica has the batch on stable storage, by way of a
-    /// journal; `page-cache`, as with Kafka, that every in-sync replica has written it, and a power cut on all of them may lose it.
+    /// What an acknowledgement with acks=all promises: `power-safe`, that every in-sync replica has the batch on stable storage;
+    /// `page-cache`, as with Kafka, that every in-sync replica has written it, and a power cut on all of them may lose it.
     DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, ReadOnly, Works, own;
     /// Which compressed batches are decompressed to validate their records: `all`, as in Kafka; `sampled`, those in the first 100 produce
     /// requests of a connection and in every 16th after that, or all of them once a batch was refused or corrected; or `none`. Other batches

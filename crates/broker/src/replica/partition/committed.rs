@@ -1,6 +1,6 @@
 //! Waiting until what partitions have at this moment is committed.
 //!
-//! A producer with acks=1 has its answer when its records are in the leader's segment; they count once the journal has them too, a moment later.
+//! A producer with acks=1 has its answer when its records are in the leader's segment; they count once they are durable, a moment later.
 //! On a single Kafka broker both are one moment: who asks there for the end of a log after such an answer finds it behind his records, and so he
 //! does here.
 //!

@@ -48,6 +48,15 @@ pub(crate) fn built(root: &Path, package: &str) -> Result<PathBuf> {
     Ok(target_directory(root).join("release").join(package))
 }
 
+/// Builds `milena-bench` and the Streams examples in release mode, and returns the profile's directory.
+///
+/// Both depend on the broker. Separate commands would select different features and compile it twice.
+pub(crate) fn optimized_helpers(root: &Path) -> Result<PathBuf> {
+    let targets = ["--bin=milena-bench", "--example=word_count", "--example=windowed_join"];
+    cargo(root, &[&["build", "--release", "--quiet", "--package=milena-bench", "--package=milena-streams"], &targets[..]].concat())?;
+    Ok(target_directory(root).join("release"))
+}
+
 /// Where cargo puts what it builds.
 pub(crate) fn target_directory(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)

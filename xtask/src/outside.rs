@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::command::{built, cargo, run, target_directory};
+use crate::command::{built, cargo, optimized_helpers, run, target_directory};
 
 /// Real clients: `tests/compat/run`.
 pub fn compat(root: &Path, words: &[&str]) -> Result<()> {
@@ -54,14 +54,14 @@ pub fn cluster(root: &Path, words: &[&str]) -> Result<()> {
 
 /// Measures a three-node cluster and Apache Kafka.
 pub fn cluster_bench(root: &Path, words: &[&str]) -> Result<()> {
-    let generator = built(root, "milena-bench")?;
+    let generator = optimized_helpers(root)?.join("milena-bench");
     let generator = generator.to_str().context("the target directory's name is not UTF-8")?;
     judge(root, &root.join("tests/system/cluster/bench"), &[&["--generator", generator], words].concat())
 }
 
 /// What it costs beside a bare loop: the crate `bench`.
 pub fn bench(root: &Path, words: &[&str]) -> Result<()> {
-    let program = built(root, "milena-bench")?;
+    let program = optimized_helpers(root)?.join("milena-bench");
     if !words.contains(&"million") || words.contains(&"--client") {
         return judge(root, &program, words);
     }

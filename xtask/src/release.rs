@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::command::{built, cargo_with, run, run_with, target_directory};
+use crate::command::{cargo_with, optimized_helpers, run, run_with, target_directory};
 
 /// Where it is built, in the target directory.
 const RELEASED: &str = "released";
@@ -43,7 +43,7 @@ pub fn release(root: &Path) -> Result<PathBuf> {
     std::fs::create_dir_all(&counts)?;
 
     let counting = build(root, &host, &target.join("counting"), &format!("-Cprofile-generate={}", counts.display()))?;
-    let bench = built(root, "milena-bench")?;
+    let bench = optimized_helpers(root)?.join("milena-bench");
     let program = counting.to_str().context("the target directory's name is not UTF-8")?;
     let files = counts.join("%p.profraw").display().to_string();
     for load in LOADS {

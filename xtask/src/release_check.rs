@@ -1,13 +1,14 @@
 //! `cargo xtask release-check [PART...]`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! Every part runs even if an earlier one failed.
+//! Every part runs even if an earlier one failed. Parts that need an optimized broker use the binary of the part `release`, so that the
+//! shipped binary is the tested one. The others use the debug build, which has more assertions.
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{built, cargo, cargo_with, run, target_directory};
+use crate::command::{cargo, cargo_with, optimized_helpers, run, run_with, target_directory};
 use crate::{fuzz, outside, package, release, simulate, verify};
 
 /// Kills of the real process at random moments.
@@ -24,43 +25,47 @@ type Part = (&'static str, fn(&Path) -> Result<()>);
 const PARTS: &[Part] = &[
     ("verify", verify::run),
     ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
-    ("clients", |root| outside::compat(root, &[])),
-    ("kafka-tools", |root| outside::tools(root, &[])),
-    ("own-tools", |root| outside::tools(root, &["--own-tools"])),
-    ("kafka-storage", |root| outside::storage(root, &[])),
-    ("java-logins", outside::security),
-    ("librdkafka", |root| outside::librdkafka(root, &[])),
+    ("release", |root| release::release(root).map(drop)),
+    ("clients", |root| with_release(root, outside::compat, &[])),
+    ("kafka-tools", |root| with_release(root, outside::tools, &[])),
+    ("own-tools", |root| with_release(root, outside::tools, &["--own-tools"])),
+    ("kafka-storage", |root| with_release(root, outside::storage, &[])),
+    ("java-logins", |root| run(root, &root.join("tests/compat/security.py"), &[text(&release::last(root)?)?])),
+    ("librdkafka", |root| with_release(root, outside::librdkafka, &[])),
     ("client", |root| client(root, &["mixed", "outside"])),
     ("client-on-kafka", |root| client(root, &["--kafka", "suite", "mixed"])),
     ("client-failover", |root| {
         cargo_with(root, ("MILENA_TEST_RECORDS", "5000000"), &["test", "--package", "milena-client", "--test", "it", "failover::"])
     }),
-    ("client-speed", |root| client(root, &["speed"])),
-    ("power-cuts", |root| outside::system(root, &["--kills", KILLS, "--cuts", CUTS])),
-    ("cluster", |root| outside::cluster(root, &["--rounds", FAULT_ROUNDS])),
+    ("client-speed", |root| with_release(root, client, &["speed"])),
+    ("power-cuts", |root| with_release(root, outside::system, &["--kills", KILLS, "--cuts", CUTS])),
+    ("cluster", |root| with_release(root, outside::cluster, &["--rounds", FAULT_ROUNDS])),
     ("connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
     ("change-capture", |root| {
         let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
         run(root, &root.join("tests/connect/run"), &checks)
     }),
     ("object-sink", |root| run(root, &root.join("tests/connect/run"), &["objects_directory", "objects_s3"])),
-    ("streams", |root| run(root, &root.join("tests/streams/run"), &["kafka", "memory"])),
+    ("streams", |root| {
+        let examples = optimized_helpers(root)?.join("examples");
+        run(root, &root.join("tests/streams/run"), &["--examples", text(&examples)?, "kafka", "memory"])
+    }),
     ("streams-kills", |root| with_word_count(root, &[])),
     ("soak", |root| with_word_count(root, &["soak"])),
     ("streams-recordings", |root| run(root, &root.join("tests/streams/record"), &["--check"])),
     ("streams-group", |root| run(root, &root.join("tests/streams/groups"), &[])),
     ("engines", |root| run(root, &root.join("tests/engines/run"), &[])),
-    ("simulation", |root| run(root, &built(root, "milena-sim")?, &["--seeds", SEEDS])),
+    ("simulation", |root| simulate::single_node_seeds(root, SEEDS)),
     ("debug-simulation", |root| simulate::simulate(root, "20")),
     ("fuzz", |root| fuzz::fuzz(root, None)),
-    ("release", |root| release::release(root).map(drop)),
-    ("deploy", |root| run(root, &root.join("tests/deploy/run"), &[])),
+    ("deploy", |root| with_release(root, |root, words| run(root, &root.join("tests/deploy/run"), words), &[])),
+    ("cargo-install", cargo_install),
     ("library-packages", package::libraries),
     ("portable", portable),
     ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
     ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
     ("bench-power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
-    ("queue-speed", share_groups_speed),
+    ("queue-speed", |root| with_release(root, |root, words| run(root, &root.join("tests/system/cluster/queue_bench"), words), &[])),
     ("million", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
 ];
 
@@ -94,12 +99,24 @@ fn run_parts(root: &Path, parts: &[Part]) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
 }
 
+/// Runs a suite on the binary that `cargo xtask release` built last.
+fn with_release(root: &Path, suite: fn(&Path, &[&str]) -> Result<()>, words: &[&str]) -> Result<()> {
+    suite(root, &[&["--milena", text(&release::last(root)?)?], words].concat())
+}
+
 /// Runs cluster scenarios that need the Streams example.
 fn with_word_count(root: &Path, scenarios: &[&str]) -> Result<()> {
-    cargo(root, &["build", "--release", "--quiet", "--package", "milena-streams", "--example", "word_count"])?;
-    let example = target_directory(root).join("release/examples/word_count");
-    let example = example.to_str().context("the target directory's name is not UTF-8")?;
-    outside::cluster(root, &[&["--word-count", example], scenarios].concat())
+    let example = optimized_helpers(root)?.join("examples/word_count");
+    with_release(root, outside::cluster, &[&["--word-count", text(&example)?], scenarios].concat())
+}
+
+/// Checks that the committed files suffice for `cargo install --git`. The debug profile reuses the compiled dependencies.
+fn cargo_install(root: &Path) -> Result<()> {
+    let (source, target) = (format!("--git=file://{}", text(root)?), target_directory(root));
+    let prefix = target.join("installed");
+    let directories = ["--target-dir", text(&target)?, "--root", text(&prefix)?];
+    cargo(root, &[&["install", "--quiet", "--locked", "--debug", "--force", &source, "milena"], &directories[..]].concat())?;
+    run_with(root, ("MILENA", text(&prefix.join("bin/milena"))?), &root.join("examples/pipe-a-file"), &[])
 }
 
 /// The fallbacks that other systems use, on Linux.
@@ -109,22 +126,14 @@ fn portable(root: &Path) -> Result<()> {
     outside::system(root, &["--milena", &milena.display().to_string(), "--kills", "5", "--cuts", "5"])
 }
 
-fn share_groups_speed(root: &Path) -> Result<()> {
-    let milena = release::last(root)?;
-    run(
-        root,
-        &root.join("tests/system/cluster/queue_bench"),
-        &["--milena", milena.to_str().context("the target directory's name is not UTF-8")?],
-    )
-}
-
 fn client(root: &Path, words: &[&str]) -> Result<()> {
     run(root, &root.join("tests/client/run"), words)
 }
 
-/// What is handed out is what is measured.
 fn bench(root: &Path, words: &[&str]) -> Result<()> {
-    let milena = release::last(root)?;
-    let milena = milena.to_str().context("the target directory's name is not UTF-8")?;
-    outside::bench(root, &[&["--milena", milena], words].concat())
+    with_release(root, outside::bench, words)
+}
+
+fn text(path: &Path) -> Result<&str> {
+    path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))
 }

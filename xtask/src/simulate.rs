@@ -32,6 +32,12 @@ pub fn quick(root: &Path) -> Result<()> {
     run_cluster_seeds(root, 12, "2")
 }
 
+/// Runs a range of seeds in the single-node worlds.
+pub(crate) fn single_node_seeds(root: &Path, seeds: &str) -> Result<()> {
+    verify::build(root)?;
+    run(root, &simulator(root), &["--jobs", JOBS, "--seeds", seeds])
+}
+
 /// Checks that the simulation detects every injected bug.
 fn injected_bugs(root: &Path) -> Result<()> {
     cargo(root, &["build", "--quiet", "--package", "milena-sim", "--features", "planted"])?;

@@ -139,12 +139,30 @@ pub(crate) struct PendingFetch {
 /// What the fetch requests of a thread use again.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
-    #[expect(clippy::vec_box, reason = "a request goes into a ring and back, and is large")]
-    idle: Vec<Box<PendingFetch>>,
+    /// A delayed fetch can finish on another thread than it began on, so a thread may get more than it takes.
+    idle: Spare<Box<PendingFetch>>,
     topic: TopicKey,
     response: FetchResponse,
     topics: Spare<FetchableTopicResponse>,
     got_data: Vec<bool>,
+}
+
+impl Scratch {
+    /// Keeps a finished request's allocations for reuse, within the limits.
+    fn recycle(&mut self, mut pending: Box<PendingFetch>) {
+        pending.clear();
+        if pending.items.capacity() > KEEP_PARTITIONS {
+            *self = Self::default();
+        } else {
+            self.idle.give(pending);
+        }
+    }
+}
+
+impl Roomy for PendingFetch {
+    fn room(&self) -> usize {
+        size_of::<Self>() + self.items.capacity() * size_of::<Item>()
+    }
 }
 
 impl Roomy for FetchableTopicResponse {
@@ -187,7 +205,7 @@ pub(crate) fn begin(
     let request = FetchRequestView::decode(&mut limits::cursor(broker, body), reply.version)?;
     let is_follower = replica_id(&request) >= 0 && caller.allows(broker, peer, Operation::ClusterAction, Resource::CLUSTER);
     let quota_limit = if is_follower { RECORDS_MAX } else { caller.meters().fetch_limit(broker).min(RECORDS_MAX) };
-    let mut pending = scratch.idle.pop().unwrap_or_default();
+    let mut pending = scratch.idle.take();
     pending.clear();
     let now = reply.began;
     pending.reply = Some(reply);
@@ -654,12 +672,7 @@ pub(crate) fn finish(
         topic.partitions.clear();
         scratch.topics.give(topic);
     }
-    pending.clear();
-    if pending.items.capacity() > KEEP_PARTITIONS {
-        *scratch = Scratch::default();
-    } else {
-        scratch.idle.push(pending);
-    }
+    scratch.recycle(pending);
     encoded
 }
 
@@ -831,5 +844,16 @@ mod tests {
         assert_eq!(partition.high_watermark(), Offset(1));
         assert!(park(&mut PendingFetch { items: vec![item], ..PendingFetch::default() }, Waiter(u64::MAX)));
         server.shutdown(Duration::from_secs(10)).await;
+    }
+
+    #[test]
+    fn fetches_that_began_on_other_threads_do_not_accumulate() {
+        let mut scratch = Scratch::default();
+        for _ in 0..10_000 {
+            scratch.recycle(Box::new(PendingFetch { items: Vec::with_capacity(8), ..PendingFetch::default() }));
+        }
+        let kept = std::iter::repeat_with(|| scratch.idle.take()).take_while(|pending| pending.items.capacity() > 0);
+        let bytes: usize = kept.map(|pending| pending.room()).sum();
+        assert!((1..=crate::api::spare::KEEP_BYTES).contains(&bytes), "{bytes} bytes are kept");
     }
 }

@@ -33,7 +33,8 @@ from support import TIMEOUT_SECONDS, Context, check
 from transactions import RECOVERY_SECONDS, Run
 from workload import PROTOCOLS, TOPIC, Clients, Group, NumberProducer, check_record, scan
 
-CYCLE_SECONDS = 360
+# A node's bounded pools and buffers fill during its first seven minutes, so a stretch must be much longer to show a leak.
+CYCLE_SECONDS = 1200
 # The fraction of a cycle in which another rolling restart may begin.
 RESTART_FRACTION = 1 / 6
 SAMPLE_SECONDS = 2

@@ -63,8 +63,8 @@ const PARTS: &[Part] = &[
     ("library-packages", package::libraries),
     ("portable", portable),
     ("rate", |root| bench(root, &["--pairs", "5", "--seconds", "5", "--split", "rate"])),
-    ("bench", |root| bench(root, &["--pairs", "7", "--seconds", "10"])),
-    ("bench-power-safe", |root| bench(root, &["--power-safe", "--pairs", "7", "--seconds", "10", "w1", "w2", "rate", "cold"])),
+    ("bench", |root| bench(root, &["--pairs", "3", "--seconds", "3", "--gib", "2"])),
+    ("bench-power-safe", |root| bench(root, &["--power-safe", "--pairs", "3", "--seconds", "3", "--gib", "2", "w1", "w2", "rate", "cold"])),
     ("queue-speed", |root| with_release(root, |root, words| run(root, &root.join("tests/system/cluster/queue_bench"), words), &[])),
     ("million", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
 ];

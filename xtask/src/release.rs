@@ -24,12 +24,25 @@ const LOADS: [&str; 2] = [
 
 /// The one that was built last.
 ///
-/// Errors: there is none.
+/// Errors: there is none, or a source file has changed since it was built.
 pub fn last(root: &Path) -> Result<PathBuf> {
     let (host, _) = compiler(root)?;
     let milena = lies_in(&target_directory(root).join(RELEASED), &host);
     ensure!(milena.exists(), "{}: build it with `cargo xtask release`", milena.display());
+    ensure_current(&milena)?;
     Ok(milena)
+}
+
+/// Compares the binary's age with that of the sources in cargo's dep-info file.
+fn ensure_current(binary: &Path) -> Result<()> {
+    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified());
+    let built = modified(binary)?;
+    let dep_info = std::fs::read_to_string(binary.with_extension("d"))?.replace("\\ ", "\0");
+    for source in dep_info.split_whitespace().skip(1).map(|word| word.replace('\0', " ")) {
+        let is_unchanged = modified(Path::new(&source)).is_ok_and(|time| time <= built);
+        ensure!(is_unchanged, "{source} has changed since the release binary was built; run `cargo xtask release`");
+    }
+    Ok(())
 }
 
 /// Builds it and gives where it lies.

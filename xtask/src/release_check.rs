@@ -1,7 +1,7 @@
 //! `cargo xtask release-check [PART...]`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! Every part runs even if an earlier one failed. Parts that need an optimized broker use the binary of the part `release`, so that the
-//! shipped binary is the tested one. The others use the debug build, which has more assertions.
+//! Every part runs even if an earlier one failed. Parts that call `with_release` or `release::last` test the shipped binary, which the
+//! part `release` builds. The other suites build a debug broker.
 
 use std::path::Path;
 use std::time::Instant;

@@ -19,7 +19,7 @@ from dataclasses import astuple, dataclass
 from pathlib import Path
 
 # The fraction of a stretch that is ignored, and the fraction that each window covers.
-WARM_UP, WINDOW = 0.2, 0.3
+WARM_UP, WINDOW = 0.5, 0.1
 SEGMENT_FILE = re.compile(r"/\d{20}\.(log|index|timeindex|txnindex)$")
 
 

@@ -39,10 +39,10 @@ CYCLE_SECONDS = 1200
 RESTART_FRACTION = 1 / 6
 SAMPLE_SECONDS = 2
 # In shorter cycles, the warm-up of a process cannot be distinguished from a leak.
-SHORTEST_JUDGED_CYCLE_SECONDS = 240
+SHORTEST_JUDGED_CYCLE_SECONDS = 1020
 
 # Restarts move the active controller and the clients' connections, so a node's levels differ between stretches.
-NODE_LIMITS = [Limit("memory_mib", 2, 8), Limit("segment_fds", 20, 30), Limit("other_fds", 5, 25)]
+NODE_LIMITS = [Limit("memory_mib", 1, 4), Limit("segment_fds", 20, 30), Limit("other_fds", 5, 25)]
 # The memtables of the state store take about 7 MiB, and fill during the first minutes.
 STREAMS_LIMITS = [Limit("memory_mib", 4, 10), Limit("other_fds", 5, 10)]
 HARNESS_LIMITS = [Limit("memory_mib", 50, 200)]

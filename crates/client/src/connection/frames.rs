@@ -2,6 +2,8 @@
 //!
 //! Budget: a frame is read into the buffer that its records are later served from; only its first 16 KiB may be copied.
 
+use std::collections::VecDeque;
+
 use bytes::{Buf, Bytes, BytesMut};
 use milena_security::tls::is_refusal;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -10,18 +12,22 @@ use crate::{Error, ErrorKind, Result};
 
 /// The read size between frames. One read usually gets all the small responses that have arrived.
 const CHUNK: usize = 16 << 10;
+/// The number of large frames kept for reuse: a consumer buffers two responses per node, and the application holds records of a third.
+const KEPT_FRAMES: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Frames {
     buffer: BytesMut,
-    /// A frame above `CHUNK` and its size. It has its own allocation, which is freed with the last record in it.
-    large: Option<(Vec<u8>, usize)>,
+    /// A frame above `CHUNK` and its size. It has its own allocation.
+    large: Option<(BytesMut, usize)>,
+    /// The latest large frames, until a small one arrives. Reusing their memory avoids a page fault for every 4 KiB received.
+    kept: VecDeque<Bytes>,
     limit: usize,
 }
 
 impl Frames {
     pub(super) fn new(limit: usize) -> Self {
-        Self { buffer: BytesMut::new(), large: None, limit }
+        Self { buffer: BytesMut::new(), large: None, kept: VecDeque::new(), limit }
     }
 
     /// The next frame, without its size prefix. Cancel-safe.
@@ -55,21 +61,40 @@ impl Frames {
 
     fn take(&mut self) -> Result<Option<Bytes>> {
         if self.large.is_some() {
-            return Ok(self.large.take_if(|(frame, size)| frame.len() == *size).map(|(frame, _)| frame.into()));
+            let frame = self.large.take_if(|(frame, size)| frame.len() == *size).map(|(frame, _)| frame.freeze());
+            self.kept.extend(frame.clone());
+            return Ok(frame);
         }
         let Some(prefix) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let size = self.check_size(*prefix)?;
         if self.buffer.len() - 4 >= size {
+            self.kept.clear();
             self.buffer.advance(4);
             return Ok(Some(self.buffer.split_to(size).freeze()));
         }
         if size > CHUNK {
-            let mut frame = Vec::with_capacity(size);
+            let mut frame = self.allocate(size);
             frame.extend_from_slice(&self.buffer[4..]);
             self.buffer.clear();
             self.large = Some((frame, size));
         }
         Ok(None)
+    }
+
+    /// An empty buffer for `size` bytes. It is at most twice that large, because any record of the frame keeps all of it allocated.
+    fn allocate(&mut self, size: usize) -> BytesMut {
+        while let Some(unused) = self.kept.iter().position(Bytes::is_unique).and_then(|index| self.kept.remove(index)) {
+            let mut buffer = BytesMut::from(unused);
+            if buffer.capacity() >= size && buffer.capacity() / 2 <= size {
+                buffer.clear();
+                return buffer;
+            }
+        }
+        if self.kept.len() == KEPT_FRAMES {
+            self.kept.pop_front();
+        }
+        // The headroom lets the buffer take a slightly larger response later.
+        BytesMut::with_capacity(size + size / 8)
     }
 
     fn check_size(&self, prefix: [u8; 4]) -> Result<usize> {
@@ -106,6 +131,42 @@ mod tests {
             }
             assert_eq!(frames.read(&mut reader).await.unwrap_err().kind(), ErrorKind::Connection);
         }
+    }
+
+    async fn receive(frames: &mut Frames, size: usize, byte: u8) -> Bytes {
+        let stream = [&(size as u32).to_be_bytes()[..], &vec![byte; size]].concat();
+        frames.read(&mut &stream[..]).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_buffer_is_reused_only_after_its_last_record_is_dropped() {
+        let mut frames = Frames::new(1 << 20);
+        let record = receive(&mut frames, 8 * CHUNK, 1).await.slice(..10);
+        let second = receive(&mut frames, 8 * CHUNK, 2).await;
+        assert_eq!(record, [1; 10][..]);
+        let address = record.as_ptr();
+        drop(record);
+        let third = receive(&mut frames, 7 * CHUNK, 3).await;
+        assert_eq!(third.as_ptr(), address);
+        assert_eq!(second, vec![2; 8 * CHUNK]);
+        assert_eq!(third, vec![3; 7 * CHUNK]);
+        frames.kept.clear();
+        assert_eq!(BytesMut::from(third).capacity(), 9 * CHUNK, "the allocator, not the pool, reused the address");
+    }
+
+    #[tokio::test]
+    async fn kept_memory_is_bounded_and_released_by_a_small_frame() {
+        let mut frames = Frames::new(1 << 20);
+        let mut held = Vec::new();
+        for _ in 0..2 * KEPT_FRAMES {
+            held.push(receive(&mut frames, 32 * CHUNK, 1).await);
+        }
+        assert_eq!(held.iter().filter(|frame| !frame.is_unique()).count(), KEPT_FRAMES);
+        drop(held);
+        let smaller = receive(&mut frames, 4 * CHUNK, 2).await;
+        assert_eq!(frames.kept.len(), 1);
+        receive(&mut frames, 4, 3).await;
+        assert!(smaller.try_into_mut().unwrap().capacity() <= 8 * CHUNK);
     }
 
     #[tokio::test]

@@ -49,6 +49,10 @@ def format_node(node: Path, port: int) -> None:
         "controller.quorum.voters": f"1@{controller}",
         "log.dirs": str(node / "data"),
         "offsets.topic.replication.factor": "1",
+        "transaction.state.log.replication.factor": "1",
+        "transaction.state.log.min.isr": "1",
+        "share.coordinator.state.topic.replication.factor": "1",
+        "share.coordinator.state.topic.min.isr": "1",
         "group.initial.rebalance.delay.ms": "0",
     }
     node.mkdir(parents=True)

@@ -151,7 +151,7 @@ def kafka(folder: Path) -> Iterator[str]:
     node, port = folder / "1", broker.free_port()
     reference_kafka.format_node(node, port)
     with open(node / "server.properties", "a") as properties:
-        properties.write("offsets.topic.num.partitions=2\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n")
+        properties.write("offsets.topic.num.partitions=2\n")
     script = [sys.executable, reference_kafka.__file__]
     subprocess.run([*script, "restart", folder, "1"], check=True)
     try:

@@ -123,7 +123,9 @@ fn cargo_install(root: &Path) -> Result<()> {
 fn portable(root: &Path) -> Result<()> {
     cargo(root, &["test", "--quiet", "--package", "milena-os", "--package", "milena", "--features", "milena/portable"])?;
     let milena = target_directory(root).join("debug/milena");
-    outside::system(root, &["--milena", &milena.display().to_string(), "--kills", "5", "--cuts", "5"])
+    // These scenarios need Linux's non-blocking reads and ext4's error counters; see "Other systems" in docs/manual/installing.md.
+    let linux_only = ["--except", "reads_hang", "--except", "failed_write_back"];
+    outside::system(root, &[&["--milena", text(&milena)?, "--kills", "5", "--cuts", "5"], &linux_only[..]].concat())
 }
 
 fn client(root: &Path, words: &[&str]) -> Result<()> {

@@ -1,4 +1,5 @@
 //! The system tests: `cargo run -p milena-system -- --milena FILE [--kills N] [--cuts N] [--durability D] [--lie NAME] [--seed S] [NAME...]`.
+//! `--except NAME` leaves a scenario out, and may be repeated.
 //!
 //! Each scenario starts the real binary in a directory of its own, does something rough to it, and looks at what is left.
 //! Prints `ok NAME`, `FAIL NAME: why` or `skip NAME: why`, then the counts.
@@ -18,6 +19,7 @@ use scenario::{Outcome, SCENARIOS, Setting};
 struct Asked {
     setting: Setting,
     names: Vec<String>,
+    excluded: Vec<String>,
 }
 
 fn asked() -> Result<Asked> {
@@ -28,6 +30,7 @@ fn asked() -> Result<Asked> {
     let mut durability = "power-safe".to_owned();
     let mut seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.subsec_nanos().into();
     let mut names = Vec::new();
+    let mut excluded = Vec::new();
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{argument} wants a value"));
@@ -38,12 +41,20 @@ fn asked() -> Result<Asked> {
             "--durability" => durability = value()?,
             "--lie" => lie = Some(value()?),
             "--seed" => seed = value()?.parse()?,
-            name if SCENARIOS.iter().any(|(known, _)| *known == name) => names.push(argument),
+            "--except" => match value()? {
+                name if is_scenario(&name) => excluded.push(name),
+                name => bail!("--except {name}: unknown scenario; the scenarios are: {}", known_names()),
+            },
+            name if is_scenario(name) => names.push(argument),
             _ => bail!("{argument} is no option and no scenario; the scenarios are: {}", known_names()),
         }
     }
     let program = program.context("--milena FILE is wanted: the binary to start")?;
-    Ok(Asked { setting: Setting { program, kills, cuts, durability, lie, seed }, names })
+    Ok(Asked { setting: Setting { program, kills, cuts, durability, lie, seed }, names, excluded })
+}
+
+fn is_scenario(name: &str) -> bool {
+    SCENARIOS.iter().any(|(known, _)| *known == name)
 }
 
 fn known_names() -> String {
@@ -58,7 +69,7 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode> {
-    let Asked { setting, names } = asked()?;
+    let Asked { setting, names, excluded } = asked()?;
     println!("# seed {}", setting.seed);
     let (mut passed, mut failed, mut skipped) = (0, 0, 0);
     for (name, scenario) in SCENARIOS {
@@ -66,7 +77,9 @@ fn run() -> Result<ExitCode> {
             continue;
         }
         let began = Instant::now();
-        match scenario(&setting) {
+        let is_excluded = excluded.iter().any(|unwanted| unwanted == name);
+        let outcome = if is_excluded { Ok(Outcome::Skipped("excluded by --except".to_owned())) } else { scenario(&setting) };
+        match outcome {
             Ok(Outcome::Held) => {
                 passed += 1;
                 println!("ok {name} ({:.1} s)", began.elapsed().as_secs_f64());

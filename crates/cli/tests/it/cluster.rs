@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a test outside the process uses real sockets, files and time")]
 use std::io::{BufRead, BufReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use super::{milena, text};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running `milena cluster up`. Killing it also ends its nodes.
+/// A running `milena cluster up`. On Linux, killing it also ends its nodes.
 struct Up {
     child: Child,
     bootstrap: String,
@@ -95,10 +95,14 @@ fn cluster_is_reused_and_survives_a_killed_node() {
     signal("KILL", up.message("Node 2:").split([' ', ',']).skip_while(|word| *word != "process").nth(1).unwrap());
     up.message("Node 2 exited");
     wait_until(|| matches!(up.status(), (Some(1), status) if status.contains("Active controller") && status.contains("broker 2 is down")));
+    assert_eq!(up.interrupt(), Some(0));
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 fn nodes_do_not_outlive_a_killed_supervisor() {
+    use std::net::TcpStream;
+
     let directory = tempfile::tempdir().unwrap();
     let up = Up::start(&["--nodes", "1", directory.path().to_str().unwrap()]);
     let address = up.bootstrap.clone();

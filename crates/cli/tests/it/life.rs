@@ -219,6 +219,7 @@ fn a_logger_name_selects_the_events_of_its_module() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 #[allow(clippy::disallowed_methods, reason = "reads the state of a real process")]
 fn transparent_huge_pages_are_disabled() {
     let directory = tempfile::tempdir().unwrap();

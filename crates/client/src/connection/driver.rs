@@ -127,6 +127,8 @@ impl Driver {
                 frame = frames.read(&mut reader) => queues.on_frame(frame?)?,
                 ready = renewal.next() => ready?.into_iter().for_each(|outgoing| push(queues, timer.as_mut(), outgoing)),
                 () = &mut timer => {
+                    // The timer fires by the last request's deadline, so an idle connection keeps no buffers beyond that.
+                    frames.release();
                     queues.end_throttle().into_iter().filter_map(|held| renewal.admit(held)).for_each(|outgoing| queues.push(outgoing));
                     timer.as_mut().reset(queues.next_deadline(idle_at)?);
                 }

@@ -18,9 +18,9 @@ const KEPT_FRAMES: usize = 3;
 #[derive(Debug)]
 pub(super) struct Frames {
     buffer: BytesMut,
-    /// A frame above `CHUNK` and its size. It has its own allocation.
+    /// A frame above `CHUNK` and its size. It shares its buffer with no other frame.
     large: Option<(BytesMut, usize)>,
-    /// The latest large frames, until a small one arrives. Reusing their memory avoids a page fault for every 4 KiB received.
+    /// The latest large frames. Reusing their memory avoids a page fault for every 4 KiB received.
     kept: VecDeque<Bytes>,
     limit: usize,
 }
@@ -59,6 +59,11 @@ impl Frames {
         }
     }
 
+    /// Stops keeping buffers for reuse. Each is freed with its last record.
+    pub(super) fn release(&mut self) {
+        self.kept.clear();
+    }
+
     fn take(&mut self) -> Result<Option<Bytes>> {
         if self.large.is_some() {
             let frame = self.large.take_if(|(frame, size)| frame.len() == *size).map(|(frame, _)| frame.freeze());
@@ -68,7 +73,7 @@ impl Frames {
         let Some(prefix) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let size = self.check_size(*prefix)?;
         if self.buffer.len() - 4 >= size {
-            self.kept.clear();
+            self.release();
             self.buffer.advance(4);
             return Ok(Some(self.buffer.split_to(size).freeze()));
         }
@@ -81,7 +86,7 @@ impl Frames {
         Ok(None)
     }
 
-    /// An empty buffer for `size` bytes. It is at most twice that large, because any record of the frame keeps all of it allocated.
+    /// An empty buffer for `size` bytes. Its capacity is at most twice `size`, because any record of the frame keeps all of it allocated.
     fn allocate(&mut self, size: usize) -> BytesMut {
         while let Some(unused) = self.kept.iter().position(Bytes::is_unique).and_then(|index| self.kept.remove(index)) {
             let mut buffer = BytesMut::from(unused);
@@ -150,8 +155,15 @@ mod tests {
         assert_eq!(third.as_ptr(), address);
         assert_eq!(second, vec![2; 8 * CHUNK]);
         assert_eq!(third, vec![3; 7 * CHUNK]);
-        frames.kept.clear();
-        assert_eq!(BytesMut::from(third).capacity(), 9 * CHUNK, "the allocator, not the pool, reused the address");
+        frames.release();
+        assert_eq!(BytesMut::from(third).capacity(), 9 * CHUNK, "expected the kept buffer, not a new allocation at the same address");
+    }
+
+    #[tokio::test]
+    async fn a_buffer_that_is_too_small_is_not_reused() {
+        let mut frames = Frames::new(1 << 20);
+        receive(&mut frames, 8 * CHUNK, 1).await;
+        assert!(frames.allocate(10 * CHUNK).capacity() >= 10 * CHUNK);
     }
 
     #[tokio::test]

@@ -11,7 +11,7 @@ use super::{milena, text};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running `milena cluster up`. On Linux, killing it also ends its nodes.
+/// A running `milena cluster up`. Killing it also ends its nodes, except in the portable build.
 struct Up {
     child: Child,
     bootstrap: String,

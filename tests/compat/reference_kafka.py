@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a single-node Apache Kafka and its tools from the Maven jars, for adopt.py and dump_log.py.
+"""Runs a single-node Apache Kafka and its tools from the Maven jars.
 
     reference_kafka.py start FOLDER --port PORT     format and start a node whose files are in FOLDER/1
     reference_kafka.py restart FOLDER 1             start it again

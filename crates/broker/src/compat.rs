@@ -1,4 +1,4 @@
-//! The public module paths, which are independent of the internal layers. Code inside this crate imports from the layers.
+//! The public module paths and field accesses, which are independent of the internal layers. Code inside this crate imports from the layers.
 
 pub use crate::api::reply;
 pub use crate::cluster::{forward, producer_ids};
@@ -40,4 +40,78 @@ pub mod partition {
 pub mod telemetry {
     pub use crate::api::client_telemetry::{TakeError, Telemetry};
     pub use crate::observability::pushed::Pushed;
+}
+
+/// Lets other crates reach the state of every layer from a `Broker`, as in `broker.config`, and pass a `&Broker` for a `&Replicas`.
+mod deref_chain {
+    use std::ops::Deref;
+    use std::sync::Arc;
+
+    use milena_engine::metadata::Image;
+    use milena_engine::types::{Monotonic, Now};
+
+    use crate::api::context::Broker;
+    use crate::cluster::NodeContext;
+    use crate::maintenance::Maintenance;
+    use crate::replica::Replicas;
+
+    impl Deref for Broker {
+        type Target = Maintenance;
+
+        fn deref(&self) -> &Maintenance {
+            &self.maintenance
+        }
+    }
+
+    impl Deref for Maintenance {
+        type Target = Replicas;
+
+        fn deref(&self) -> &Replicas {
+            &self.replicas
+        }
+    }
+
+    impl Deref for Replicas {
+        type Target = NodeContext;
+
+        fn deref(&self) -> &NodeContext {
+            &self.node
+        }
+    }
+
+    // Paths such as `Broker::now` do not resolve through `Deref`.
+    impl Broker {
+        /// See [`NodeContext::now`].
+        pub fn now(&self) -> Now {
+            self.node.now()
+        }
+
+        /// See [`NodeContext::monotonic`].
+        pub fn monotonic(&self) -> Monotonic {
+            self.node.monotonic()
+        }
+
+        /// See [`NodeContext::image`].
+        pub fn image(&self) -> Arc<Image> {
+            self.node.image()
+        }
+    }
+
+    // Paths such as `Replicas::now` do not resolve through `Deref`.
+    impl Replicas {
+        /// See [`NodeContext::now`].
+        pub fn now(&self) -> Now {
+            self.node.now()
+        }
+
+        /// See [`NodeContext::monotonic`].
+        pub fn monotonic(&self) -> Monotonic {
+            self.node.monotonic()
+        }
+
+        /// See [`NodeContext::image`].
+        pub fn image(&self) -> Arc<Image> {
+            self.node.image()
+        }
+    }
 }

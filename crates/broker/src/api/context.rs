@@ -7,23 +7,28 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use milena_engine::metadata::Image;
 use milena_engine::replica::fetch_session::FetchSessions;
-use milena_engine::types::{Monotonic, Now};
+use milena_engine::types::Now;
 
 use super::access::Access;
 pub(crate) use super::access::Caller;
 use super::client_telemetry::Telemetry;
 use super::quotas::Quotas;
 use super::refused_batches::RefusedBatches;
+use crate::cluster::NodeContext;
 use crate::cluster::forward::Patience;
 use crate::coordinator::Coordinator;
 use crate::maintenance::Maintenance;
 use crate::observability::loggers::Loggers;
+use crate::replica::Replicas;
 
-/// One running broker. Dereferences to the state of the lower layers: [`Maintenance`], then [`Replicas`](crate::Replicas).
+/// One running broker: the state of the request handlers, and a handle to that of each lower layer.
+///
+/// Outside this crate, the public fields of [`Maintenance`], [`Replicas`] and [`NodeContext`] are reachable through `Deref`.
 #[derive(Debug)]
 pub struct Broker {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) replicas: Arc<Replicas>,
     pub(crate) maintenance: Arc<Maintenance>,
     pub loggers: Loggers,
     pub fetch_sessions: Mutex<FetchSessions>,
@@ -33,32 +38,6 @@ pub struct Broker {
     pub(crate) quotas: Quotas,
     /// The groups that this broker coordinates.
     pub coordinator: Coordinator,
-}
-
-impl Deref for Broker {
-    type Target = Maintenance;
-
-    fn deref(&self) -> &Maintenance {
-        &self.maintenance
-    }
-}
-
-// Paths such as `Broker::now` do not resolve through `Deref`.
-impl Broker {
-    /// Reads both clocks.
-    pub fn now(&self) -> Now {
-        self.replicas.now()
-    }
-
-    /// Reads the monotonic clock.
-    pub fn monotonic(&self) -> Monotonic {
-        self.replicas.monotonic()
-    }
-
-    /// The committed metadata.
-    pub fn image(&self) -> Arc<Image> {
-        self.replicas.image()
-    }
 }
 
 /// Who is connected, and where they came in.

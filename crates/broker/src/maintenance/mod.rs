@@ -5,29 +5,22 @@ pub mod hosting;
 pub mod mover;
 pub mod retention;
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use self::cleaner::Cleaner;
 use self::hosting::Hosting;
 use self::mover::Mover;
 use self::retention::Housekeeping;
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
-/// The state of a broker's background work. Dereferences to the [`Replicas`] that it maintains.
+/// The state of a broker's background work on its [`Replicas`].
 #[derive(Debug)]
 pub struct Maintenance {
+    pub(crate) node: Arc<NodeContext>,
     pub(crate) replicas: Arc<Replicas>,
     pub housekeeping: Housekeeping,
     pub cleaner: Cleaner,
     pub mover: Mover,
     pub(crate) hosting: Hosting,
-}
-
-impl Deref for Maintenance {
-    type Target = Replicas;
-
-    fn deref(&self) -> &Replicas {
-        &self.replicas
-    }
 }

@@ -15,11 +15,7 @@ pub(crate) mod throttles;
 
 use std::sync::Arc;
 
-use milena_config::BrokerConfig;
 use milena_engine::journal::Key;
-use milena_engine::metadata::Image;
-use milena_engine::types::{Monotonic, Now, Timestamp};
-use milena_os::Os;
 
 use self::append_watchdog::Appends;
 use self::cold_reads::ColdReads;
@@ -28,32 +24,19 @@ use self::events::Events;
 use self::log_dirs::LogDirectories;
 use self::partition::table::Table;
 use self::throttles::Throttles;
-use crate::cluster::Cluster;
-use crate::observability::metrics::Metrics;
-use crate::runtime::admission::Admission;
+use crate::cluster::NodeContext;
 use crate::runtime::background::Background;
 use crate::runtime::dirty_flag::DirtyFlag;
-use crate::runtime::options::Options;
-use crate::runtime::shutdown::Stopping;
 use crate::runtime::waiters::Waiters;
 
 /// The part of a broker that stores and serves partitions.
 #[derive(Debug)]
 pub struct Replicas {
-    /// The configuration at startup.
-    pub config: Arc<BrokerConfig>,
-    /// The configuration including dynamic changes.
-    pub options: Options,
-    pub os: Os,
     pub partitions: Table,
     pub log_directories: LogDirectories,
     pub cold_reads: ColdReads,
     pub waiters: Arc<Waiters>,
-    pub admission: Arc<Admission>,
-    pub metrics: Arc<Metrics>,
-    pub stopping: Stopping,
-    /// This broker's identity, the committed metadata and the connection to the controller.
-    pub cluster: Cluster,
+    pub(crate) node: Arc<NodeContext>,
     pub(crate) appends: Appends,
     /// The thread that runs retention and journal checkpoints.
     pub(crate) background: Arc<Background>,
@@ -67,22 +50,6 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Both clocks, read once an event.
-    pub fn now(&self) -> Now {
-        let (wall, monotonic) = self.os.clock.now();
-        Now { wall: Timestamp(wall), monotonic: Monotonic(monotonic) }
-    }
-
-    /// The monotonic half of [`Replicas::now`].
-    pub fn monotonic(&self) -> Monotonic {
-        Monotonic(self.os.clock.monotonic())
-    }
-
-    /// The metadata as it is committed; take one image a request.
-    pub fn image(&self) -> Arc<Image> {
-        self.cluster.image()
-    }
-
     /// Voids what any journal holds of `keys`. A partition may have entries in every log directory that it has moved through.
     pub(crate) fn fence_journals(&self, keys: &[Key]) -> std::io::Result<()> {
         self.in_each_directory(|| self.log_directories.fence_journals(keys))

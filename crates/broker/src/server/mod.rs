@@ -33,7 +33,7 @@ use crate::api::client_telemetry::Telemetry;
 use crate::api::context::Broker;
 use crate::api::quotas::Quotas;
 use crate::api::refused_batches::RefusedBatches;
-use crate::cluster::{Cluster, RegisterError};
+use crate::cluster::{Cluster, NodeContext, RegisterError};
 use crate::controller;
 use crate::coordinator::Coordinator;
 use crate::maintenance::Maintenance;
@@ -43,7 +43,6 @@ use crate::maintenance::mover::{self, Mover};
 use crate::maintenance::retention::{self, Housekeeping};
 use crate::network::listener::{Census, listen};
 use crate::observability::loggers::Loggers;
-use crate::observability::metrics::Metrics;
 use crate::observability::metrics_listener::{self, Exposed, Health, MetricsListenerError};
 use crate::replica::Replicas;
 use crate::replica::append_watchdog::Appends;
@@ -55,9 +54,8 @@ use crate::replica::partition::table::Table;
 use crate::replica::throttles::Throttles;
 use crate::replication;
 use crate::runtime::admission::Admission;
-use crate::runtime::options::Options;
 use crate::runtime::security::Security;
-use crate::runtime::shutdown::{Stop, Stopping};
+use crate::runtime::shutdown::Stop;
 use crate::runtime::waiters::Waiters;
 use crate::server::controller_listeners::ControllerListeners;
 use crate::server::membership::Membership;
@@ -366,7 +364,9 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         ColdReads::start(&os, &log_directories).map_err(|error| StartError::Failed(format!("a thread for cold reads: {error}")))?;
     let housekeeping = Housekeeping::start(&os).map_err(|error| StartError::Failed(format!("the housekeeping thread: {error}")))?;
     let cleaner = Cleaner::default();
+    let node = Arc::new(NodeContext::new(Arc::clone(&config), os, cluster, Admission::new(memory)));
     let replicas = Arc::new(Replicas {
+        node: Arc::clone(&node),
         partitions: Table::default(),
         log_directories,
         cold_reads,
@@ -378,16 +378,19 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         throttles: Throttles::default(),
         selects_replicas: config.replication().rack_aware_selector,
         waiters: Arc::new(Waiters::default()),
-        admission: Arc::new(Admission::new(memory)),
-        metrics: Arc::new(Metrics::default()),
-        stopping: Stopping::default(),
-        options: Options::new(Arc::clone(&config)),
-        config: Arc::clone(&config),
-        cluster,
-        os,
+    });
+    let maintenance = Arc::new(Maintenance {
+        node: Arc::clone(&node),
+        replicas: Arc::clone(&replicas),
+        housekeeping,
+        cleaner,
+        mover: Mover::default(),
+        hosting: Hosting::default(),
     });
     Ok(Broker {
-        maintenance: Arc::new(Maintenance { replicas, housekeeping, cleaner, mover: Mover::default(), hosting: Hosting::default() }),
+        node,
+        replicas,
+        maintenance,
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),

@@ -1,0 +1,61 @@
+//! The process-wide state that the layers above `cluster` share.
+
+use std::sync::Arc;
+
+use milena_config::BrokerConfig;
+use milena_engine::metadata::Image;
+use milena_engine::types::{Monotonic, Now, Timestamp};
+use milena_os::Os;
+
+use super::Cluster;
+use crate::observability::metrics::Metrics;
+use crate::runtime::admission::Admission;
+use crate::runtime::options::Options;
+use crate::runtime::shutdown::Stopping;
+
+/// A node's configuration, operating system, metrics, shutdown signal and cluster membership. It holds no partition state.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct NodeContext {
+    /// The configuration at startup.
+    pub config: Arc<BrokerConfig>,
+    /// The configuration including dynamic changes.
+    pub options: Options,
+    pub os: Os,
+    /// The memory budget for requests.
+    pub admission: Arc<Admission>,
+    pub metrics: Arc<Metrics>,
+    pub stopping: Stopping,
+    /// This node's identity, the committed metadata and the connection to the controller.
+    pub cluster: Cluster,
+}
+
+impl NodeContext {
+    pub(crate) fn new(config: Arc<BrokerConfig>, os: Os, cluster: Cluster, admission: Admission) -> Self {
+        Self {
+            options: Options::new(Arc::clone(&config)),
+            config,
+            os,
+            admission: Arc::new(admission),
+            metrics: Arc::default(),
+            stopping: Stopping::default(),
+            cluster,
+        }
+    }
+
+    /// Reads both clocks. Call it once per event.
+    pub fn now(&self) -> Now {
+        let (wall, monotonic) = self.os.clock.now();
+        Now { wall: Timestamp(wall), monotonic: Monotonic(monotonic) }
+    }
+
+    /// Reads the monotonic clock.
+    pub fn monotonic(&self) -> Monotonic {
+        Monotonic(self.os.clock.monotonic())
+    }
+
+    /// The committed metadata. Take one image per request, so that the response is consistent.
+    pub fn image(&self) -> Arc<Image> {
+        self.cluster.image()
+    }
+}

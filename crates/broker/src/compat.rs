@@ -43,6 +43,9 @@ pub mod telemetry {
 }
 
 /// Lets other crates reach the state of every layer from a `Broker`, as in `broker.config`, and pass a `&Broker` for a `&Replicas`.
+///
+/// The unit-test build omits this module, so it fails to compile if code inside this crate relies on it.
+#[cfg(not(test))]
 mod deref_chain {
     use std::ops::Deref;
     use std::sync::Arc;

@@ -27,6 +27,7 @@ use milena_protocol::enums::AclResourceType;
 use self::denials::Denials;
 use super::context::{Broker, Context, Principal};
 use super::quotas::Meters;
+use crate::cluster::NodeContext;
 use crate::replica::partition::table::HostedTopic;
 use crate::runtime::refusal::Refusal;
 
@@ -55,7 +56,7 @@ impl Access {
 /// A1. Once true, it stays true.
 fn are_acls_loaded(broker: &Broker) -> bool {
     let is_loaded = &broker.access.is_loaded;
-    if !is_loaded.load(Ordering::Acquire) && broker.cluster.has_caught_up() {
+    if !is_loaded.load(Ordering::Acquire) && broker.node.cluster.has_caught_up() {
         is_loaded.store(true, Ordering::Release);
     }
     is_loaded.load(Ordering::Acquire)
@@ -129,7 +130,7 @@ impl Caller {
         if self.subject(broker, peer).is_none() {
             return true;
         }
-        let Err(place) = self.grants(broker).topics.binary_search(&(operation, topic.id)) else { return true };
+        let Err(place) = self.grants(&broker.node).topics.binary_search(&(operation, topic.id)) else { return true };
         let is_allowed = self.allows(broker, peer, operation, Resource::topic(&topic.name));
         if is_allowed && self.grants.topics.len() < GRANTS_MAX {
             self.grants.topics.insert(place, (operation, topic.id));
@@ -139,7 +140,7 @@ impl Caller {
 
     /// Whether it may write with this transactional id. Remembers the last one that was allowed.
     pub(super) fn allows_transactional_id(&mut self, broker: &Broker, peer: &SocketAddr, id: &str) -> bool {
-        if self.subject(broker, peer).is_none() || self.grants(broker).transactional_id.as_deref() == Some(id) {
+        if self.subject(broker, peer).is_none() || self.grants(&broker.node).transactional_id.as_deref() == Some(id) {
             return true;
         }
         let is_allowed = self.allows(broker, peer, Operation::Write, Resource::transactional_id(id));
@@ -148,8 +149,8 @@ impl Caller {
     }
 
     /// The generation is read before the image, so a grant is never filed under a later generation than its image's (A2).
-    fn grants(&mut self, broker: &Broker) -> &Grants {
-        let generation = broker.cluster.published.generation();
+    fn grants(&mut self, node: &NodeContext) -> &Grants {
+        let generation = node.cluster.published.generation();
         if self.grants.generation != generation {
             self.grants.generation = generation;
             self.grants.topics.clear();
@@ -159,7 +160,8 @@ impl Caller {
     }
 
     fn is_allowed(&self, broker: &Broker, peer: &SocketAddr, operation: Operation, resource: Resource<'_>) -> bool {
-        self.subject(broker, peer).is_none_or(|subject| are_acls_loaded(broker) && subject.may(broker.image().acls(), operation, resource))
+        self.subject(broker, peer)
+            .is_none_or(|subject| are_acls_loaded(broker) && subject.may(broker.node.image().acls(), operation, resource))
     }
 
     /// `None` if it may do everything.
@@ -204,7 +206,7 @@ impl Context<'_> {
 
     /// Write on any topic, or IdempotentWrite on the cluster (KIP-679).
     pub(super) fn authorize_idempotence(&self) -> Result<(), Refusal> {
-        let may_write = |subject: &Subject| subject.may_on_any(self.broker.image().acls(), Operation::Write, AclResourceType::Topic);
+        let may_write = |subject: &Subject| subject.may_on_any(self.node.image().acls(), Operation::Write, AclResourceType::Topic);
         if self.subject().is_none_or(may_write) { Ok(()) } else { self.authorize(Operation::IdempotentWrite, Resource::CLUSTER) }
     }
 

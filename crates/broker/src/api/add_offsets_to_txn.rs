@@ -29,7 +29,7 @@ async fn add(context: &Context<'_>, request: AddOffsetsToTxnRequest) -> ErrorCod
         return refusal.error;
     }
     find_coordinator::create_if_missing(context, OFFSETS_TOPIC).await;
-    let Some(index) = context.broker.image().topic(OFFSETS_TOPIC).map(|topic| partition_of(topic, &request.group_id)) else {
+    let Some(index) = context.node.image().topic(OFFSETS_TOPIC).map(|topic| partition_of(topic, &request.group_id)) else {
         return ErrorCode::CoordinatorNotAvailable;
     };
     let enlistment = Enlistment {
@@ -38,5 +38,5 @@ async fn add(context: &Context<'_>, request: AddOffsetsToTxnRequest) -> ErrorCod
         partitions: Partitions::from([(OFFSETS_TOPIC.into(), [index].into())]),
         verify_only: false,
     };
-    context.broker.coordinator.enlist(context.broker, enlistment).await.code(OFFSETS_TOPIC, index)
+    context.broker.coordinator.enlist(context.replicas, enlistment).await.code(OFFSETS_TOPIC, index)
 }

@@ -80,7 +80,7 @@ async fn enlist(context: &Context<'_>, transaction: AddPartitionsToTxnTransactio
     }
     let producer = Identity::from_wire(producer_id, producer_epoch);
     let enlistment = Enlistment { id: transactional_id.clone(), producer, partitions, verify_only };
-    let enlisted = context.broker.coordinator.enlist(context.broker, enlistment).await;
+    let enlisted = context.broker.coordinator.enlist(context.replicas, enlistment).await;
     let topic_results = topics.into_iter().map(|topic| {
         let results = topic.partitions.iter().map(|index| {
             let code = fenced_as(enlisted.code(&topic.name, PartitionIndex(*index)), context.version >= 2);

@@ -40,11 +40,11 @@ async fn add(context: &Context<'_>, request: &AddRaftVoterRequest) -> Result<Add
         return Ok(response);
     }
     let invalid = |message: String| (ErrorCode::InvalidRequest, message);
-    let own = context.broker.config.controller_listener();
+    let own = context.node.config.controller_listener();
     let name = &own.ok_or_else(|| invalid("this node has no controller listener, so its quorum cannot grow".to_owned()))?.name;
     let listener = request.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name));
     let listener = listener.ok_or_else(|| invalid(format!("the new voter needs a listener named {name}")))?;
     let endpoint = VoterEndpoint { listener: name.clone(), address: Address { host: listener.host.clone(), port: listener.port } };
-    let added = context.broker.cluster.controller.add_voter(id, request.voter_directory_id.0, endpoint, timeout).await;
+    let added = context.node.cluster.controller.add_voter(id, request.voter_directory_id.0, endpoint, timeout).await;
     added.map(|()| AddRaftVoterResponse { error_message: None, ..AddRaftVoterResponse::default() }).map_err(|error| failure(&error))
 }

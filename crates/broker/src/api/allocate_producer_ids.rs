@@ -13,7 +13,7 @@ use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AllocateProducerIdsRequest) -> AllocateProducerIdsResponse {
-    let allocated = context.broker.cluster.forward.allocate_locally(BrokerId(request.broker_id), request.broker_epoch).await;
+    let allocated = context.node.cluster.forward.allocate_locally(BrokerId(request.broker_id), request.broker_epoch).await;
     match allocated.map_err(Refusal::from).and_then(|block| Ok(block?)) {
         Ok(block) => AllocateProducerIdsResponse {
             producer_id_start: block.first.get(),

@@ -18,6 +18,6 @@ use crate::cluster::ControllerRequest;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: AlterPartitionRequest) -> AlterPartitionResponse {
-    let served = request.serve(&context.broker.cluster.controller, context.version).await;
+    let served = request.serve(&context.node.cluster.controller, context.version).await;
     served.unwrap_or_else(|error| AlterPartitionResponse { error_code: Refusal::from(error).error.code(), ..Default::default() })
 }

@@ -52,29 +52,29 @@ pub(super) async fn handle(context: &Context<'_>, request: AlterReplicaLogDirsRe
 }
 
 async fn place(context: &Context<'_>, directory: &Path, topic: &str, index: PartitionIndex) -> ErrorCode {
-    let broker = context.broker;
+    let maintenance = &context.broker.maintenance;
     if future_name(topic, index, [0; 16]).is_none() {
         return ErrorCode::InvalidTopicException;
     }
     // By the very name that DescribeLogDirs tells, however `log.dirs` has it: Kafka knows none with a slash behind.
-    let is_named = |path: &&Path| broker.os.disk.absolute(path).as_os_str() == directory.as_os_str();
-    let Some(directory) = broker.log_directories.paths().find(is_named) else {
+    let is_named = |path: &&Path| maintenance.node.os.disk.absolute(path).as_os_str() == directory.as_os_str();
+    let Some(directory) = maintenance.replicas.log_directories.paths().find(is_named) else {
         return ErrorCode::LogDirNotFound;
     };
-    if broker.log_directories.is_cordoned(directory) {
+    if maintenance.replicas.log_directories.is_cordoned(directory) {
         return ErrorCode::InvalidReplicaAssignment;
     }
-    if broker.log_directories.is_offline(directory) {
+    if maintenance.replicas.log_directories.is_offline(directory) {
         return ErrorCode::KafkaStorageError;
     }
-    let hosted = broker.partitions.hosted();
+    let hosted = maintenance.replicas.partitions.hosted();
     let found = hosted.by_name(topic).map(|topic| topic.find(index));
     if matches!(found, Some(Err(NotHere::Elsewhere))) {
         return ErrorCode::ReplicaNotAvailable;
     }
     let found = found.and_then(Result::ok).cloned();
     let Some(partition) = found.filter(|partition| partition.out_of_service() != Some(OutOfService::Deleted)) else {
-        if !broker.log_directories.prefer(topic, index, directory) {
+        if !maintenance.replicas.log_directories.prefer(topic, index, directory) {
             tracing::warn!(topic, partition = index.get(), "directory_not_remembered");
         }
         return ErrorCode::UnknownTopicOrPartition;
@@ -82,7 +82,7 @@ async fn place(context: &Context<'_>, directory: &Path, topic: &str, index: Part
     if partition.is_out_of_service() {
         return ErrorCode::KafkaStorageError;
     }
-    match Mover::place(broker, &partition, directory).await {
+    match Mover::place(maintenance, &partition, directory).await {
         Ok(()) => ErrorCode::None,
         Err(error) => {
             tracing::error!(topic, partition = index.get(), directory = %directory.display(), %error, "move_not_begun");

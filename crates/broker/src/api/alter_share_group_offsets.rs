@@ -33,7 +33,7 @@ async fn alter(context: &Context<'_>, request: AlterShareGroupOffsetsRequest) ->
     if request.group_id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidGroupId));
     }
-    let (image, group) = (context.broker.image(), GroupId::from(request.group_id));
+    let (image, group) = (context.node.image(), GroupId::from(request.group_id));
     let (mut results, mut topics, mut starts) = (Vec::new(), Topics::new(), BTreeMap::new());
     for asked in request.topics {
         let is_allowed = context.allows(Operation::Read, Resource::topic(&asked.topic_name));

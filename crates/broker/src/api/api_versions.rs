@@ -29,7 +29,7 @@ pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) 
         unknown_version().encode(encoder, low)?;
         return Ok(());
     }
-    let request = ApiVersionsRequest::decode(&mut limits::cursor(context.broker, body), context.version)?;
+    let request = ApiVersionsRequest::decode(&mut limits::cursor(context.node, body), context.version)?;
     let response = if context.version >= 3 && !is_well_formed(&request) {
         ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code(), ..ApiVersionsResponse::default() }
     } else {
@@ -37,7 +37,7 @@ pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) 
             // The first word stands; a client that asks again is the same.
             let _ = context.facts.software.set((request.client_software_name, request.client_software_version));
         }
-        everything(&context.broker.image(), context.version, context.listener_kind())
+        everything(&context.node.image(), context.version, context.listener_kind())
     };
     response.encode(encoder, context.version)?;
     Ok(())

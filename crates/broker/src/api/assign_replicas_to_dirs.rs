@@ -24,7 +24,7 @@ pub(super) async fn handle(context: &Context<'_>, request: AssignReplicasToDirsR
         }
     }
     let ask = AssignDirectories { broker: BrokerId(request.broker_id), replicas };
-    let assigned = context.broker.cluster.forward.assign_locally(request.broker_epoch, ask).await;
+    let assigned = context.node.cluster.forward.assign_locally(request.broker_epoch, ask).await;
     let mut results = match assigned.map_err(Refusal::from).and_then(|results| Ok(results?)) {
         Ok(results) => results.into_iter(),
         Err(refusal) => return AssignReplicasToDirsResponse { error_code: refusal.error.code(), ..Default::default() },

@@ -49,5 +49,5 @@ async fn heartbeat(context: &Context<'_>, request: BrokerHeartbeatRequest) -> Re
         cordoned_directories: request.cordoned_log_dirs.iter().flatten().map(|id| DirectoryId(id.0)).collect(),
         positions: positions::decode(&request.unknown_tagged_fields).ok_or(Refusal::of(ErrorCode::InvalidRequest))?,
     };
-    Ok(context.broker.cluster.forward.heartbeat(ask).await??)
+    Ok(context.node.cluster.forward.heartbeat(ask).await??)
 }

@@ -40,7 +40,7 @@ pub(super) async fn handle(context: &Context<'_>, request: BrokerRegistrationReq
 }
 
 async fn register(context: &Context<'_>, request: BrokerRegistrationRequest) -> Result<i64, Refusal> {
-    let (cluster, id) = (&context.broker.cluster, BrokerId(request.broker_id));
+    let (cluster, id) = (&context.node.cluster, BrokerId(request.broker_id));
     if request.cluster_id != cluster.id {
         let why = format!("the broker belongs to cluster {:.64}, and this is cluster {}", request.cluster_id, cluster.id);
         return Err(Refusal::because(ErrorCode::InconsistentClusterId, &why));

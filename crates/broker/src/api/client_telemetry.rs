@@ -58,7 +58,7 @@ pub enum TakeError {
 impl Telemetry {
     /// What the client is to push. `instance` zero: one is drawn.
     pub fn ask(&self, context: &RequestInfo<'_>, instance: InstanceId) -> (InstanceId, Result<Asked, TooEarly>) {
-        let instance = if instance == InstanceId::default() { context.broker.os.entropy.uuid() } else { instance };
+        let instance = if instance == InstanceId::default() { context.broker.node.os.entropy.uuid() } else { instance };
         let asked = self.asked(context, instance);
         let allowed = self.clients().on_get(context.now().monotonic, instance, &asked);
         (instance, allowed.map(|()| asked))
@@ -69,9 +69,9 @@ impl Telemetry {
     pub fn take(&self, context: &RequestInfo<'_>, push: Push, codec: Option<Codec>, metrics: &[u8]) -> Result<(), TakeError> {
         let now = context.now().monotonic;
         let asked = self.asked(context, push.instance);
-        let limit = context.broker.config.telemetry_max_bytes;
+        let limit = context.broker.node.config.telemetry_max_bytes;
         self.clients().on_push(now, push, &asked, limit)?;
-        let metrics_of_broker = &context.broker.metrics;
+        let metrics_of_broker = &context.broker.node.metrics;
         let shown = &metrics_of_broker.client_metrics;
         if push.terminating {
             shown.forget(push.instance);
@@ -88,7 +88,7 @@ impl Telemetry {
     }
 
     fn asked(&self, context: &RequestInfo<'_>, instance: InstanceId) -> Asked {
-        let subscriptions = self.of_image(&context.broker.image());
+        let subscriptions = self.of_image(&context.broker.node.image());
         let (software_name, software_version) = context.facts.software.get().cloned().unwrap_or_default();
         let client = Client {
             instance,

@@ -20,7 +20,7 @@ type Outcome = Result<(), Refusal>;
 
 /// Returns one outcome per resource, in the order asked. All changes are of the kind that `context`'s request makes.
 pub(super) async fn alter(context: &Context<'_>, mut ask: AlterConfigs) -> Vec<Outcome> {
-    let cluster = &context.broker.cluster;
+    let cluster = &context.node.cluster;
     let own = ConfigResource::broker(cluster.node);
     let refused = match ask.resources.iter().enumerate().find(|(_, (resource, _))| *resource == own) {
         Some((place, (_, change))) => check_own(context, change).await.err().map(|refusal| (place, refusal)),
@@ -38,8 +38,8 @@ pub(super) async fn alter(context: &Context<'_>, mut ask: AlterConfigs) -> Vec<O
 
 /// A change of TLS or SASL options is tried out, so that one which would not load is never stored.
 async fn check_own(context: &Context<'_>, change: &ConfigChange) -> Outcome {
-    let cluster = &context.broker.cluster;
-    let old = context.broker.image().configs(&ConfigResource::broker(cluster.node)).cloned().unwrap_or_default();
+    let cluster = &context.node.cluster;
+    let old = context.node.image().configs(&ConfigResource::broker(cluster.node)).cloned().unwrap_or_default();
     let (touches_security, new) = match change {
         ConfigChange::Replace(settings) => {
             let new: Overrides = settings.iter().cloned().collect();

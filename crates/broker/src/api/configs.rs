@@ -70,14 +70,14 @@ pub(super) fn resource(context: &Context<'_>, kind: i8, name: &str) -> Result<Co
         // However the number was written, the settings are found under one name.
         return Ok(ConfigResource::broker(match name.parse() {
             Ok(id) if context.listener_kind() == ListenerKind::Controller => BrokerId(id),
-            _ => check_is_this_broker(context, name).map(|()| context.broker.cluster.node)?,
+            _ => check_is_this_broker(context, name).map(|()| context.node.id())?,
         }));
     }
     Ok(ConfigResource { kind, name: name.to_owned() })
 }
 
 pub(super) fn check_is_this_broker(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
-    let me = context.broker.config.node_id;
+    let me = context.node.config.node_id;
     match name.parse::<i32>() {
         Ok(id) if id == me => Ok(()),
         Ok(id) => Err(invalid(format!("this is broker {me}; send requests about broker {id} to that broker"))),

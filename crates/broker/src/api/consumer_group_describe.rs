@@ -41,7 +41,7 @@ pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupDescribe
             described = repeats.take(members.max(1)).and(described);
         }
         let mut group = match described {
-            Ok(description) => known(&context.broker.image(), description),
+            Ok(description) => known(&context.node.image(), description),
             Err(refusal) => {
                 DescribedGroup { error_code: refusal.error.code(), error_message: refusal.message, ..DescribedGroup::default() }
             }
@@ -54,14 +54,14 @@ pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupDescribe
 }
 
 async fn describe(context: &Context<'_>, group_id: &str) -> Result<ConsumerDescription, Refusal> {
-    if !consumer_group_heartbeat::is_served(context.broker) {
+    if !consumer_group_heartbeat::is_served(context.node) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
     context.authorize(Operation::Describe, Resource::group(group_id))?;
-    let shard = context.broker.coordinator.shard(context.broker, group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, group_id)?;
     let id = GroupId::from(group_id);
     let description = shard.read(|machine| machine.describe_consumer(&id)).await??;
-    let image = context.broker.image();
+    let image = context.node.image();
     let assigned: BTreeSet<&TopicId> =
         description.members.iter().flat_map(|member| member.assigned.keys().chain(member.target.keys())).collect();
     for topic in assigned.into_iter().filter_map(|id| image.topic_by_id(*id)) {

@@ -28,7 +28,8 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::access::{Operation, Resource};
 use super::as_java::{hyphenated, java_address};
-use crate::api::context::{Broker, Context};
+use crate::api::context::Context;
+use crate::cluster::NodeContext;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
@@ -43,14 +44,14 @@ pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupHeartbea
 }
 
 /// Whether groups of the consumer protocol are served.
-pub(super) fn is_served(broker: &Broker) -> bool {
-    let is_on = broker.config.groups.rebalance_protocols.iter().any(|name| name == "consumer");
-    is_on && broker.image().feature_level("group.version") >= 1
+pub(super) fn is_served(node: &NodeContext) -> bool {
+    let is_on = node.config.groups.rebalance_protocols.iter().any(|name| name == "consumer");
+    is_on && node.image().feature_level("group.version") >= 1
 }
 
 async fn heartbeat(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> Result<Beat, Refusal> {
     let broker = context.broker;
-    if !is_served(broker) {
+    if !is_served(&broker.node) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
     context.authorize(Operation::Read, Resource::group(&request.group_id))?;
@@ -58,8 +59,8 @@ async fn heartbeat(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest
         context.authorize(Operation::Describe, Resource::topic(topic))?;
     }
     let makes_id = context.version == 0 && request.member_epoch == 0 && request.member_id.is_empty();
-    let member = if makes_id { hyphenated(broker.os.entropy.uuid()) } else { request.member_id };
-    let shard = broker.coordinator.shard(broker, &request.group_id)?;
+    let member = if makes_id { hyphenated(broker.node.os.entropy.uuid()) } else { request.member_id };
+    let shard = broker.coordinator.shard(&broker.node, &request.group_id)?;
     let ask = |waiter: Waiter| {
         let heartbeat = ConsumerHeartbeat {
             waiter,
@@ -82,7 +83,7 @@ async fn heartbeat(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest
             None => Request::ConsumerHeartbeat(heartbeat),
         }
     };
-    match shard.ask(broker, ask).await? {
+    match shard.ask(&broker.replicas, ask).await? {
         Reply::ConsumerHeartbeat(result) => Ok(result?),
         other => unreachable!("a heartbeat is answered as one, not by {other:?}"),
     }

@@ -98,6 +98,8 @@ impl fmt::Display for Principal {
 pub(crate) struct Context<'a> {
     pub(crate) request: RequestInfo<'a>,
     pub(crate) caller: &'a Caller,
+    pub(crate) node: &'a NodeContext,
+    pub(crate) replicas: &'a Replicas,
 }
 
 impl<'a> Deref for Context<'a> {
@@ -108,7 +110,11 @@ impl<'a> Deref for Context<'a> {
     }
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    pub(crate) fn new(request: RequestInfo<'a>, caller: &'a Caller) -> Self {
+        Self { request, caller, node: &request.broker.node, replicas: &request.broker.replicas }
+    }
+
     pub(crate) fn principal(&self) -> &Principal {
         self.caller.principal()
     }
@@ -128,12 +134,12 @@ pub struct RequestInfo<'a> {
 impl RequestInfo<'_> {
     pub(crate) fn listener_kind(&self) -> ListenerKind {
         let is_controller =
-            self.broker.config.listeners.iter().any(|listener| listener.controller && *listener.name == *self.facts.listener);
+            self.broker.node.config.listeners.iter().any(|listener| listener.controller && *listener.name == *self.facts.listener);
         if is_controller { ListenerKind::Controller } else { ListenerKind::Broker }
     }
 
     pub fn now(&self) -> Now {
-        self.broker.now()
+        self.broker.node.now()
     }
 
     /// Until when the client waits for something that others do; `timeout_ms` of its request, from now.

@@ -59,7 +59,7 @@ async fn create(
         Route::Local(forward) => forward,
     };
     let renewers = request.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name)).collect();
-    let id = Uuid(context.broker.os.entropy.uuid()).to_string();
+    let id = Uuid(context.node.os.entropy.uuid()).to_string();
     let create = TokenRequest::Create { id, owner, requester, renewers, max_lifetime_ms: request.max_lifetime_ms };
     let token = delegation_tokens::decide(forward, create).await?;
     Ok(CreateDelegationTokenResponse {

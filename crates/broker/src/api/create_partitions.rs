@@ -51,7 +51,7 @@ async fn grow(context: &Context<'_>, mut request: CreatePartitionsRequest) -> Cr
         Route::Answered(response) => return response,
         Route::Local(forward) => forward,
     };
-    let (before, mut quota) = (context.broker.image(), context.mutations(3, request.validate_only));
+    let (before, mut quota) = (context.node.image(), context.mutations(3, request.validate_only));
     let added = |topic: &CreatePartitionsTopic| {
         let known = before.topic(&topic.name);
         known.map_or(0, |known| usize::try_from(topic.count).unwrap_or(0).saturating_sub(known.partitions.size()))

@@ -71,7 +71,7 @@ async fn create(context: &Context<'_>, mut request: CreateTopicsRequest) -> Crea
     let mut topics: Vec<_> = match made {
         Ok(results) => {
             let asked: BTreeMap<&str, &CreatableTopic> = request.topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
-            let levels = context.broker.options.levels();
+            let levels = context.node.options.levels();
             results.into_iter().map(|result| told(context, result, &asked, &levels)).collect()
         }
         Err(error) => {
@@ -85,9 +85,9 @@ async fn create(context: &Context<'_>, mut request: CreateTopicsRequest) -> Crea
 
 fn new_partitions(context: &Context<'_>, topic: &CreatableTopic) -> usize {
     match topic.num_partitions {
-        _ if context.broker.image().topic(&topic.name).is_some() => 0,
+        _ if context.node.image().topic(&topic.name).is_some() => 0,
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
-        -1 => usize::try_from(context.broker.config.topics.num_partitions).unwrap_or(0),
+        -1 => usize::try_from(context.node.config.topics.num_partitions).unwrap_or(0),
         count => usize::try_from(count).unwrap_or(0),
     }
 }
@@ -95,17 +95,16 @@ fn new_partitions(context: &Context<'_>, topic: &CreatableTopic) -> usize {
 /// Creates topics that a client needs and that do not exist yet, on the client's behalf. Returns why each could not be created; one that
 /// another request created meanwhile is no failure. Internal topics are created on the broker's own behalf, regardless of ACLs and quotas.
 pub(super) async fn on_first_use(context: &Context<'_>, names: &[&str]) -> BTreeMap<String, Refusal> {
-    create_missing(context, names.iter().map(|name| context.broker.cluster.topic_on_first_use(name)).collect()).await
+    create_missing(context, names.iter().map(|name| context.node.cluster.topic_on_first_use(name)).collect()).await
 }
 
 /// As [`on_first_use`], with the given partition counts and settings.
 pub(super) async fn create_missing(context: &Context<'_>, topics: Vec<CreateTopic>) -> BTreeMap<String, Refusal> {
-    let timeout_ms = if context.broker.cluster.is_lone() { FIRST_USE_WAIT_MS } else { FIRST_USE_CLUSTER_WAIT_MS };
+    let timeout_ms = if context.node.cluster.is_lone() { FIRST_USE_WAIT_MS } else { FIRST_USE_CLUSTER_WAIT_MS };
     let node = Caller::node();
     let caller = if topics.iter().all(|topic| is_internal(&topic.name)) { &node } else { context.caller };
     let request = CreateTopicsRequest { topics: topics.into_iter().map(to_wire).collect(), timeout_ms, ..CreateTopicsRequest::default() };
-    let response =
-        handle(&Context { request: RequestInfo { version: CreateTopicsRequest::HIGHEST, ..context.request }, caller }, request).await;
+    let response = handle(&Context::new(RequestInfo { version: CreateTopicsRequest::HIGHEST, ..context.request }, caller), request).await;
     let failures = response.topics.into_iter().filter_map(|topic| match ErrorCode::from_i16(topic.error_code) {
         Some(ErrorCode::None) => {
             tracing::info!(topic = topic.name, "topic_created_on_first_use");

@@ -19,12 +19,12 @@ pub(super) fn key<'a>(context: &Context<'a>) -> Result<&'a TokenKey, ErrorCode> 
     if context.principal().token_authenticated || *context.principal() == Principal::ANONYMOUS {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    context.broker.cluster.security.token_key().ok_or(ErrorCode::DelegationTokenAuthDisabled)
+    context.node.cluster.security.token_key().ok_or(ErrorCode::DelegationTokenAuthDisabled)
 }
 
 /// The id of the token whose HMAC is `hmac`.
 pub(super) fn find(context: &Context<'_>, hmac: &[u8]) -> Result<String, ErrorCode> {
-    let (key, image) = (key(context)?, context.broker.image());
+    let (key, image) = (key(context)?, context.node.image());
     let token = image.delegation_tokens().find(|token| key.is_hmac_of(&token.id, hmac));
     token.map(|token| token.id.clone()).ok_or(ErrorCode::DelegationTokenNotFound)
 }

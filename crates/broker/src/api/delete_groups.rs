@@ -35,9 +35,9 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteGroupsRequest) 
 async fn delete(context: &Context<'_>, group_id: &str) -> Result<(), Refusal> {
     context.authorize(Operation::Delete, Resource::group(group_id))?;
     super::share_groups::delete_all_state(context, group_id).await?;
-    let shard = context.broker.coordinator.shard(context.broker, group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, group_id)?;
     let ask = |waiter: Waiter| Request::DeleteGroup(DeleteGroup { waiter, group: GroupId::from(group_id) });
-    match shard.ask(context.broker, ask).await? {
+    match shard.ask(context.replicas, ask).await? {
         Reply::DeleteGroup(result) => Ok(result?),
         other => unreachable!("a deletion is answered as one, not by {other:?}"),
     }

@@ -36,7 +36,7 @@ const FOLLOWER_POLL: Duration = Duration::from_millis(20);
 pub(super) async fn handle(context: &Context<'_>, mut request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let deadline = context.now().monotonic + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut response = DeleteRecordsResponse { topics: take_denied(context, &mut request), ..DeleteRecordsResponse::default() };
-    uncommitted(context, &request).committed(context.broker).await;
+    uncommitted(context, &request).committed(context.replicas).await;
     let mut moves = false;
     for topic in request.topics {
         let mut result = DeleteRecordsTopicResult { name: topic.name, ..DeleteRecordsTopicResult::default() };
@@ -48,8 +48,8 @@ pub(super) async fn handle(context: &Context<'_>, mut request: DeleteRecordsRequ
         response.topics.push(result);
     }
     if moves {
-        let moved = move_log_starts(context.broker).await.is_ok();
-        let hosted = context.broker.partitions.hosted();
+        let moved = move_log_starts(&context.broker.maintenance).await.is_ok();
+        let hosted = context.replicas.partitions.hosted();
         for topic in &mut response.topics {
             let hosted = hosted.by_name(&topic.name);
             let fails =
@@ -91,27 +91,27 @@ async fn await_followers(
     deadline: Monotonic,
 ) -> Result<(), Refusal> {
     loop {
-        let followers = context.broker.partitions.hosted().by_name(topic).ok_or(NotHere::Unknown)?.led(index)?.followers();
-        let image = context.broker.image();
+        let followers = context.replicas.partitions.hosted().by_name(topic).ok_or(NotHere::Unknown)?.led(index)?.followers();
+        let image = context.node.image();
         if followers.iter().all(|follower| follower.log_start >= start || !image.is_live(follower.replica)) {
             return Ok(());
         }
         if context.now().monotonic >= deadline {
             return Err(Refusal::of(ErrorCode::RequestTimedOut));
         }
-        context.broker.os.clock.sleep(FOLLOWER_POLL).await;
+        context.node.os.clock.sleep(FOLLOWER_POLL).await;
     }
 }
 
 fn uncommitted(context: &Context<'_>, request: &DeleteRecordsRequest) -> Uncommitted {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let named = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(|asked| (&topic.name, asked.partition_index)));
     Uncommitted::of(named.filter_map(|(topic, index)| hosted.by_name(topic)?.partition(PartitionIndex(index))))
 }
 
 /// Refusals come in Kafka's order: unknown partition, what the topic forbids, what the log says.
 fn delete(context: &Context<'_>, topic: &str, index: PartitionIndex, up_to: UpTo) -> Result<StartMoves, Refusal> {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
     if topic.internal {
         return Err(Refusal::of(ErrorCode::InvalidTopicException));

@@ -32,7 +32,7 @@ async fn delete(context: &Context<'_>, request: DeleteShareGroupOffsetsRequest) 
     if request.group_id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidGroupId));
     }
-    let (image, group) = (context.broker.image(), GroupId::from(request.group_id));
+    let (image, group) = (context.node.image(), GroupId::from(request.group_id));
     let resolve = |name: &str| -> Result<TopicId, Refusal> {
         context.authorize(Operation::Read, Resource::topic(name))?;
         Ok(image.topic(name).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?.id)

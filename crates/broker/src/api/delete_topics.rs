@@ -30,7 +30,7 @@ use crate::controller::ControllerError;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, mut request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-    let (image, may_delete_all) = (context.broker.image(), context.allows_silently(Operation::Delete, Resource::CLUSTER));
+    let (image, may_delete_all) = (context.node.image(), context.allows_silently(Operation::Delete, Resource::CLUSTER));
     let denied = take_refused(&mut request, |asked| if may_delete_all { Ok(()) } else { authorize(context, &image, asked) });
     let is_empty = request.topics.is_empty() && request.topic_names.is_empty();
     let mut response = if is_empty { DeleteTopicsResponse::default() } else { delete_within_quota(context, request).await };
@@ -77,7 +77,7 @@ async fn delete_within_quota(context: &Context<'_>, mut request: DeleteTopicsReq
         Route::Answered(response) => return response,
         Route::Local(forward) => forward,
     };
-    let (before, mut quota) = (context.broker.image(), context.mutations(5, false));
+    let (before, mut quota) = (context.node.image(), context.mutations(5, false));
     let partitions = |topic: &TopicRef| find(&before, topic).map_or(0, |known| known.partitions.size());
     let throttled = take_refused(&mut request, |topic| quota.admit(partitions(topic)));
     let mut responses = delete(context, forward, request, patience).await;

@@ -39,7 +39,7 @@ fn describe(context: &Context<'_>, request: DescribeAclsRequest) -> Result<Vec<D
         ..DeleteAclsFilter::default()
     });
     filter.validate()?;
-    let image = context.broker.image();
+    let image = context.node.image();
     let found: Vec<&Acl> = image.acls().matching(&filter).into_iter().map(|(_, acl)| &**acl).collect();
     let patterns =
         found.chunk_by(|a, b| (a.resource_type, &a.resource_name, a.pattern_type) == (b.resource_type, &b.resource_name, b.pattern_type));

@@ -44,7 +44,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClientQuotasR
             };
         }
     };
-    let image = context.broker.image();
+    let image = context.node.image();
     let matching = image.all_client_quotas().filter(|(entity, _)| matches(&filter, request.strict, entity));
     let entries = matching.map(|(entity, quotas)| to_wire(entity, quotas)).collect();
     DescribeClientQuotasResponse { error_message: None, entries: Some(entries), ..DescribeClientQuotasResponse::default() }

@@ -37,7 +37,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
     {
         return refused(refusal.error, &refusal.message.unwrap_or_default());
     }
-    let cluster = &context.broker.cluster;
+    let cluster = &context.node.cluster;
     let (controller, brokers) = match (request.endpoint_type, context.listener_kind()) {
         (BROKERS, ListenerKind::Broker) => {
             let image = cluster.image();
@@ -66,7 +66,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
 }
 
 fn controllers(context: &Context<'_>) -> Vec<DescribeClusterBroker> {
-    let (cluster, local) = (&context.broker.cluster, context.facts.local);
+    let (cluster, local) = (&context.node.cluster, context.facts.local);
     let voters = cluster.controller.voters().into_iter().filter_map(|(id, address)| {
         let (host, port) = match address.filter(|address| !address.host.is_empty()) {
             Some(address) => (address.host, address.port),
@@ -80,7 +80,7 @@ fn controllers(context: &Context<'_>) -> Vec<DescribeClusterBroker> {
 
 fn brokers(context: &Context<'_>, image: &Image, fenced_too: bool) -> Vec<DescribeClusterBroker> {
     let shown = image.brokers().filter(|broker| fenced_too || image.is_live(broker.id)).filter_map(|broker| {
-        let (host, port) = context.broker.cluster.endpoint_of(broker, &context.facts.listener, context.facts.local.ip())?;
+        let (host, port) = context.node.cluster.endpoint_of(broker, &context.facts.listener, context.facts.local.ip())?;
         Some(DescribeClusterBroker {
             broker_id: broker.id.get(),
             host,

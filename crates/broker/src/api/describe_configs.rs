@@ -40,7 +40,7 @@ struct Wanted {
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let wanted = Wanted { synonyms: request.include_synonyms, documentation: request.include_documentation };
-    let mut budget = Some(limits::budget(context.broker));
+    let mut budget = Some(limits::budget(context.node));
     let results = each_once(request.resources).into_iter().map(|asked| describe(context, asked, wanted, &mut budget));
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
@@ -103,7 +103,7 @@ fn entries(context: &Context<'_>, kind: i8, name: &str) -> Result<Vec<Entry>, Re
         return Ok(broker.loggers.describe());
     }
     let kind = ConfigKind::from_number(kind).ok_or_else(|| invalid(format!("Unsupported resource type: {kind}")))?;
-    let image = broker.image();
+    let image = broker.node.image();
     let resource = ConfigResource { kind, name: name.to_owned() };
     let overrides = image.configs(&resource).map(|stored| stored.as_ref().clone()).unwrap_or_default();
     Ok(match kind {
@@ -112,15 +112,15 @@ fn entries(context: &Context<'_>, kind: i8, name: &str) -> Result<Vec<Entry>, Re
             if image.topic(name).is_none() {
                 return Err(Refusal::of(ErrorCode::UnknownTopicOrPartition));
             }
-            describe::topic(&overrides, &broker.options.levels())
+            describe::topic(&overrides, &broker.node.options.levels())
         }
-        ConfigKind::Broker if name.is_empty() => describe::cluster(&broker.options.levels()),
+        ConfigKind::Broker if name.is_empty() => describe::cluster(&broker.node.options.levels()),
         ConfigKind::Broker => {
             check_is_this_broker(context, name)?;
-            describe::broker(&broker.options.levels())
+            describe::broker(&broker.node.options.levels())
         }
         ConfigKind::Group if name.is_empty() => return Err(invalid("a group resource needs a name")),
-        ConfigKind::Group => describe::group(&overrides, &broker.options.levels()),
+        ConfigKind::Group => describe::group(&overrides, &broker.node.options.levels()),
         ConfigKind::ClientMetrics if name.is_empty() => return Err(invalid("a client metrics resource needs a name")),
         ConfigKind::ClientMetrics => describe::client_metrics(&overrides),
     })

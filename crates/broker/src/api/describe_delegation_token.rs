@@ -29,7 +29,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeDelegationTok
     let text = |owner: DescribeDelegationTokenOwner| format!("{}:{}", owner.principal_type, owner.principal_name);
     let owners: Option<BTreeSet<String>> = request.owners.map(|owners| owners.into_iter().map(text).collect());
     let is_wanted = |token: &&DelegationToken| owners.as_ref().is_none_or(|owners| token.principals().any(|it| owners.contains(it)));
-    let (caller, image) = (context.principal().to_string(), context.broker.image());
+    let (caller, image) = (context.principal().to_string(), context.node.image());
     let is_visible = |token: &&DelegationToken| {
         token.principals().any(|principal| principal == caller)
             || context.allows_silently(Operation::Describe, Resource::token(&token.id))

@@ -49,7 +49,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeGroupsRequest
 
 async fn describe(context: &Context<'_>, group_id: &str) -> Result<Result<Description, String>, Refusal> {
     context.authorize(Operation::Describe, Resource::group(group_id))?;
-    let shard = context.broker.coordinator.shard(context.broker, group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, group_id)?;
     let id = GroupId::from(group_id);
     let look = |machine: &GroupShard| {
         let why = || if machine.has_group(&id) { "is not a classic group" } else { "not found" };

@@ -37,23 +37,23 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeLogDirsReques
         }
         asked
     });
-    let results = context.broker.log_directories.paths().map(|path| described(context, path, &asked)).collect();
+    let results = context.replicas.log_directories.paths().map(|path| described(context, path, &asked)).collect();
     DescribeLogDirsResponse { results, ..DescribeLogDirsResponse::default() }
 }
 
 fn described(context: &Context<'_>, path: &Path, asked: &Asked<'_>) -> DescribeLogDirsResult {
-    let log_dir = context.broker.os.disk.absolute(path).display().to_string();
-    if context.broker.log_directories.is_offline(path) {
+    let log_dir = context.node.os.disk.absolute(path).display().to_string();
+    if context.replicas.log_directories.is_offline(path) {
         let error_code = ErrorCode::KafkaStorageError.code();
         return DescribeLogDirsResult { error_code, log_dir, total_bytes: -1, usable_bytes: -1, ..DescribeLogDirsResult::default() };
     }
-    let disk = &context.broker.os.disk;
+    let disk = &context.node.os.disk;
     let wanted = |topic: &str, index: i32| {
         let of_topic = |asked: &BTreeMap<&str, BTreeSet<i32>>| asked.get(topic).is_some_and(|indexes| indexes.contains(&index));
         asked.as_ref().is_none_or(of_topic)
     };
     let mut topics = Vec::new();
-    for topic in context.broker.partitions.hosted().topics() {
+    for topic in context.replicas.partitions.hosted().topics() {
         let mut partitions = Vec::new();
         for partition in topic.partitions().filter(|partition| wanted(&topic.name, partition.index.get())) {
             let here = partition.placed().into_iter().filter(|placed| placed.folder.parent() == Some(path));
@@ -76,7 +76,7 @@ fn described(context: &Context<'_>, path: &Path, asked: &Asked<'_>) -> DescribeL
         topics,
         total_bytes: bytes(disk.total_bytes(path)),
         usable_bytes: bytes(disk.free_bytes(path)),
-        is_cordoned: context.broker.log_directories.is_cordoned(path),
+        is_cordoned: context.replicas.log_directories.is_cordoned(path),
         ..DescribeLogDirsResult::default()
     }
 }

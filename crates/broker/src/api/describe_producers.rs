@@ -39,7 +39,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeProducersRequ
 }
 
 fn producers(context: &Context<'_>, topic: &str, index: PartitionIndex) -> Result<Vec<ProducerState>, Refusal> {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let partition = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?.find(index)?;
     Ok(partition.look(|log, _| log.producers().iter().map(|(id, producer)| state(id, producer)).collect())?)
 }

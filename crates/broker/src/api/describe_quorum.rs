@@ -34,7 +34,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeQuorumRequest
     if !alone {
         return DescribeQuorumResponse { topics: request.topics.into_iter().map(unknown_topic).collect(), ..response };
     }
-    match forward(context, &request, context.broker.config.connections.request_timeout, is_not_leader).await {
+    match forward(context, &request, context.node.config.connections.request_timeout, is_not_leader).await {
         Ok(Some(response)) => response,
         Ok(None) => {
             let (partition, nodes) = metadata_log(context);
@@ -64,7 +64,7 @@ fn refused(partition_index: i32, error: ErrorCode, message: &str) -> PartitionDa
 }
 
 fn metadata_log(context: &Context<'_>) -> (PartitionData, Vec<Node>) {
-    let cluster = &context.broker.cluster;
+    let cluster = &context.node.cluster;
     let Some(quorum) = cluster.controller.describe() else {
         return (refused(0, ErrorCode::NotLeaderOrFollower, "this node is not the leader of the metadata quorum"), vec![]);
     };
@@ -95,9 +95,9 @@ fn node(context: &Context<'_>, voter: &Replica) -> Node {
     // Only a sole voter that listens on every interface has no endpoint. It is where the client reached it.
     let here = || {
         Some(listener(
-            &context.broker.config.controller_listener()?.name,
+            &context.node.config.controller_listener()?.name,
             context.facts.local.ip().to_canonical().to_string(),
-            context.broker.config.controller_listener()?.port,
+            context.node.config.controller_listener()?.port,
         ))
     };
     Node { node_id: voter.id.get(), listeners: known.or_else(here).into_iter().collect(), ..Node::default() }

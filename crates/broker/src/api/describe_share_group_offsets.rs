@@ -46,10 +46,11 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeShareGroupOff
 async fn describe(context: &Context<'_>, asked: DescribeShareGroupOffsetsRequestGroup) -> Result<Vec<TopicResult>, Refusal> {
     require_feature(context)?;
     context.authorize(Operation::Describe, Resource::group(&asked.group_id))?;
-    let (broker, group) = (context.broker, GroupId::from(asked.group_id));
-    let shard = broker.coordinator.shard(broker, group.as_str())?;
+    let broker = context.broker;
+    let group = GroupId::from(asked.group_id);
+    let shard = broker.coordinator.shard(&broker.node, group.as_str())?;
     let initialized = shard.read(|machine| machine.share_group(&group).map(|group| group.initialized().clone())).await?.unwrap_or_default();
-    let (image, mut topics) = (broker.image(), BTreeMap::<String, BTreeSet<PartitionIndex>>::new());
+    let (image, mut topics) = (broker.node.image(), BTreeMap::<String, BTreeSet<PartitionIndex>>::new());
     match asked.topics {
         Some(named) => {
             named.into_iter().for_each(|it| topics.entry(it.topic_name).or_default().extend(it.partitions.into_iter().map(PartitionIndex)));
@@ -80,7 +81,7 @@ type Found = Result<Option<(Summary, Option<Offset>)>, Refusal>;
 
 async fn summaries(broker: &Broker, group: &GroupId, topic: &Topic, indexes: Vec<PartitionIndex>) -> BTreeMap<PartitionIndex, Found> {
     let summaries = indexes.iter().map(|index| async {
-        broker.coordinator.call_share_summary(broker, &ShareKey { group: group.clone(), topic: topic.id, partition: *index }).await
+        broker.coordinator.call_share_summary(&broker.node, &ShareKey { group: group.clone(), topic: topic.id, partition: *index }).await
     });
     let (summaries, ends) = (join_all(summaries).await, high_watermarks(broker, topic, &indexes).await);
     let found = |(index, summary): (PartitionIndex, Result<Option<Summary>, ErrorCode>)| {
@@ -92,7 +93,7 @@ async fn summaries(broker: &Broker, group: &GroupId, topic: &Topic, indexes: Vec
 async fn high_watermarks(broker: &Broker, topic: &Topic, indexes: &[PartitionIndex]) -> BTreeMap<PartitionIndex, Offset> {
     let (mut ends, mut by_leader) = (BTreeMap::new(), BTreeMap::<BrokerId, Vec<ListOffsetsPartition>>::new());
     for index in indexes {
-        let local = broker.partitions.hosted().by_id(topic.id).and_then(|hosted| Some(hosted.led(*index).ok()?.high_watermark()));
+        let local = broker.replicas.partitions.hosted().by_id(topic.id).and_then(|hosted| Some(hosted.led(*index).ok()?.high_watermark()));
         if let Some(end) = local {
             ends.insert(*index, end);
         } else if let Some(leader) = topic.partitions.get(index).and_then(|partition| partition.leader) {
@@ -105,7 +106,7 @@ async fn high_watermarks(broker: &Broker, topic: &Topic, indexes: &[PartitionInd
     }
     let responses = by_leader.into_iter().map(|(leader, partitions)| {
         let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions, ..Default::default() }];
-        broker.coordinator.list_offsets_at(broker, leader, ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
+        broker.coordinator.list_offsets_at(&broker.node, leader, ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
     });
     let found = join_all(responses).await.into_iter().flatten().flat_map(|response| response.topics).flat_map(|topic| topic.partitions);
     ends.extend(found.filter(|found| found.error_code == 0).map(|found| (PartitionIndex(found.partition_index), Offset(found.offset))));

@@ -30,7 +30,7 @@ use super::operations;
 use crate::api::context::Context;
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let image = context.broker.cluster.image();
+    let image = context.node.cluster.image();
     let asked: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
     let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
     if let Some((topic, index)) = cursor
@@ -40,7 +40,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeTopicPartitio
         return DescribeTopicPartitionsResponse { topics, ..DescribeTopicPartitionsResponse::default() };
     }
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).max(1);
-    let room = limit.min(context.broker.config.topics.max_request_partition_size_limit);
+    let room = limit.min(context.node.config.topics.max_request_partition_size_limit);
     let mut page = Page { context, image: &image, room, response: DescribeTopicPartitionsResponse::default() };
     let (first, index) = cursor.unwrap_or(("", 0));
     let from = |name: &str| if name == first { PartitionIndex(index) } else { PartitionIndex(0) };
@@ -148,7 +148,7 @@ impl Page<'_> {
 
     fn is_reachable(&self, broker: BrokerId) -> bool {
         let facts = self.context.facts;
-        let cluster = &self.context.broker.cluster;
+        let cluster = &self.context.node.cluster;
         self.image.broker(broker).is_some_and(|broker| cluster.endpoint_of(broker, &facts.listener, facts.local.ip()).is_some())
     }
 }

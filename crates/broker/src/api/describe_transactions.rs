@@ -38,7 +38,7 @@ async fn find(context: &Context<'_>, id: &str) -> Result<Transaction, Refusal> {
     if id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidRequest));
     }
-    let shard = context.broker.coordinator.transaction_shard(context.broker, id)?;
+    let shard = context.broker.coordinator.transaction_shard(context.node, id)?;
     shard.read(|machine| machine.get(id).cloned()).await?.ok_or(Refusal::of(ErrorCode::TransactionalIdNotFound))
 }
 

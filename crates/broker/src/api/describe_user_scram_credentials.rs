@@ -18,7 +18,7 @@ use milena_protocol::messages::describe_user_scram_credentials_response::{
 use crate::api::context::Context;
 
 pub(super) async fn handle(context: &Context<'_>, request: DescribeUserScramCredentialsRequest) -> DescribeUserScramCredentialsResponse {
-    let image = context.broker.image();
+    let image = context.node.image();
     let mut is_repeated: BTreeMap<String, bool> = BTreeMap::new();
     for user in request.users.into_iter().flatten() {
         is_repeated.entry(user.name).and_modify(|repeated| *repeated = true).or_default();

@@ -31,7 +31,7 @@ pub(super) async fn handle(context: &Context<'_>, request: EndTxnRequest) -> End
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
         "" => Err(ErrorCode::InvalidRequest),
-        id => context.broker.coordinator.transact(context.broker, id, operation).await,
+        id => context.broker.coordinator.transact(context.replicas, id, operation).await,
     };
     match ended {
         Ok(next) if context.version >= 5 => {

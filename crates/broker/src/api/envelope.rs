@@ -29,7 +29,7 @@ pub(super) async fn handle(context: &Context<'_>, request: EnvelopeRequest) -> E
         Ok(response) => EnvelopeResponse {
             response_data: Some(response.into()),
             error_code: ErrorCode::None.code(),
-            unknown_tagged_fields: extension(context.broker.image().offset().get().to_be_bytes().to_vec()),
+            unknown_tagged_fields: extension(context.node.image().offset().get().to_be_bytes().to_vec()),
         },
         Err(error) => EnvelopeResponse { error_code: error.code(), ..EnvelopeResponse::default() },
     }
@@ -37,7 +37,7 @@ pub(super) async fn handle(context: &Context<'_>, request: EnvelopeRequest) -> E
 
 /// Returns the response with its header.
 async fn run(context: &Context<'_>, envelope: &EnvelopeRequest) -> Result<Vec<u8>, ErrorCode> {
-    if context.broker.cluster.link.locate() != Location::Local {
+    if context.node.cluster.link.locate() != Location::Local {
         return Err(ErrorCode::NotController);
     }
     let mut caller = match &envelope.request_principal {
@@ -52,7 +52,7 @@ async fn run(context: &Context<'_>, envelope: &EnvelopeRequest) -> Result<Vec<u8
     let facts = Facts { peer: SocketAddr::new(client, 0), ..context.facts.clone() };
     let client_id = header.client_id.as_deref().unwrap_or_default();
     caller.begin_request(context.broker, client_id);
-    let inner = Context { request: RequestInfo { broker: context.broker, facts: &facts, client_id, version }, caller: &caller };
+    let inner = Context::new(RequestInfo { broker: context.broker, facts: &facts, client_id, version }, &caller);
     let mut response = Encoder::new();
     let response_header = ResponseHeader { correlation_id: header.correlation_id, ..ResponseHeader::default() };
     response_header.encode(&mut response, response_header_version(key, version)).map_err(|_| ErrorCode::UnknownServerError)?;
@@ -68,13 +68,13 @@ fn split<'a>(context: &Context<'_>, frame: &'a [u8]) -> Result<(ApiKey, RequestH
     if !(lowest..=highest).contains(&version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let mut cursor = limits::cursor(context.broker, frame);
+    let mut cursor = limits::cursor(context.node, frame);
     let header = RequestHeader::decode(&mut cursor, request_header_version(key, version)).map_err(|_| ErrorCode::InvalidRequest)?;
     Ok((key, header, cursor.rest()))
 }
 
 fn principal(context: &Context<'_>, serialized: &[u8]) -> Result<Principal, ErrorCode> {
-    let mut cursor = limits::cursor(context.broker, serialized);
+    let mut cursor = limits::cursor(context.node, serialized);
     let data = DefaultPrincipalData::decode_framed(&mut cursor).map_err(|_| ErrorCode::PrincipalDeserializationFailure)?;
     Ok(Principal { kind: data.r#type.into(), token_authenticated: data.token_authenticated, ..Principal::user(data.name) })
 }

@@ -52,6 +52,7 @@ use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
+use crate::replica::Replicas;
 use crate::replica::cold_reads::Searching;
 use crate::replica::partition::read::{Ask, Read, WakeOn};
 use crate::replica::partition::table::{Hosted, HostedTopic};
@@ -202,7 +203,7 @@ pub(crate) fn begin(
     Request { reply, body, by, peer }: Request<'_>,
     scratch: &mut Scratch,
 ) -> Result<Box<PendingFetch>, DecodeError> {
-    let request = FetchRequestView::decode(&mut limits::cursor(broker, body), reply.version)?;
+    let request = FetchRequestView::decode(&mut limits::cursor(&broker.node, body), reply.version)?;
     let is_follower = replica_id(&request) >= 0 && caller.allows(broker, peer, Operation::ClusterAction, Resource::CLUSTER);
     let quota_limit = if is_follower { RECORDS_MAX } else { caller.meters().fetch_limit(broker).min(RECORDS_MAX) };
     let mut pending = scratch.idle.take();
@@ -210,10 +211,10 @@ pub(crate) fn begin(
     let now = reply.began;
     pending.reply = Some(reply);
     pending.isolation = Some(isolation(&request));
-    pending.max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch.max_bytes as u64).min(quota_limit);
+    pending.max_bytes = u64::try_from(request.max_bytes).unwrap_or(0).min(broker.node.config.fetch.max_bytes as u64).min(quota_limit);
     pending.min_bytes = u64::try_from(request.min_bytes).unwrap_or(0).min(pending.max_bytes);
     pending.deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let is_foreign = is_follower && request.cluster_id.is_some_and(|id| id != broker.cluster.id);
+    let is_foreign = is_follower && request.cluster_id.is_some_and(|id| id != broker.node.cluster.id);
     let opening = if is_foreign {
         Err(ErrorCode::InconsistentClusterId)
     } else {
@@ -236,21 +237,21 @@ pub(crate) fn begin(
     }
     if pending.items.len() > KEEP_PARTITIONS {
         let bytes = pending.items.len() * (size_of::<Item>() + size_of::<PartitionData>());
-        pending.charge = Some(broker.admission.enter(bytes));
+        pending.charge = Some(broker.node.admission.enter(bytes));
     }
     if is_follower {
         let id = BrokerId(replica_id(&request));
-        pending.follower = Some(Follower { id, serves_consumers: broker.selects_replicas });
-        replicas::note_progress(broker, now, id, &request, &pending.items);
+        pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas });
+        replicas::note_progress(&broker.replicas, now, id, &request, &pending.items);
     } else if replica_id(&request) >= 0 {
         pending.items.iter_mut().for_each(|item| item.place = Err(ErrorCode::TopicAuthorizationFailed));
     } else {
         deny_unreadable(broker, caller, peer, &mut pending);
-        if broker.selects_replicas && !request.rack_id.is_empty() {
-            replicas::prefer_rack(broker, request.rack_id, &mut pending.items);
+        if broker.replicas.selects_replicas && !request.rack_id.is_empty() {
+            replicas::prefer_rack(&broker.node, request.rack_id, &mut pending.items);
         }
     }
-    look_again(broker, &mut pending, by);
+    look_again(&broker.replicas, &mut pending, by);
     Ok(pending)
 }
 
@@ -303,7 +304,7 @@ fn open_session(
 ) -> Result<Opening, SessionError> {
     let mut fresh = [0; 4];
     if request.session_epoch == 0 {
-        broker.os.entropy.fill(&mut fresh);
+        broker.node.os.entropy.fill(&mut fresh);
     }
     let ask = SessionAsk {
         id: SessionId(request.session_id),
@@ -335,7 +336,7 @@ fn list(
     opening: Opening,
     key: &mut TopicKey,
 ) -> Result<(), ErrorCode> {
-    let finder = Finder { table: broker.partitions.hosted(), by_id: version >= 13 };
+    let finder = Finder { table: broker.replicas.partitions.hosted(), by_id: version >= 13 };
     match opening {
         Opening::Sessionless => list_asked(&mut pending.items, request, &finder, key),
         Opening::New(mut session) | Opening::Continued(mut session) => {
@@ -451,12 +452,12 @@ impl Finder {
 /// waited for; else it is parked.
 ///
 /// Returns whether it is settled.
-pub(crate) fn look_again(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
+pub(crate) fn look_again(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool {
     loop {
-        let enough = read_all(broker, pending, by);
+        let enough = read_all(replicas, pending, by);
         // Who holds the last of the memory for requests must not do so for as long as the client likes.
-        let holds_up = pending.charge.is_some() && broker.admission.is_used_up() && !pending.cold;
-        if enough || holds_up || broker.now().monotonic >= pending.deadline() {
+        let holds_up = pending.charge.is_some() && replicas.node.admission.is_used_up() && !pending.cold;
+        if enough || holds_up || replicas.node.now().monotonic >= pending.deadline() {
             unpark(pending, by);
             pending.settled = true;
             return true;
@@ -469,7 +470,7 @@ pub(crate) fn look_again(broker: &Broker, pending: &mut PendingFetch, by: Waiter
 }
 
 /// Whether what was found must be answered at once.
-fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
+fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool {
     let isolation = pending.isolation.unwrap_or(Isolation::ReadUncommitted);
     let mut left = pending.max_bytes;
     let mut total = 0_u64;
@@ -480,14 +481,14 @@ fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
     let mut throttled = 0;
     pending.cold = false;
     for (nth, item) in pending.items.iter_mut().enumerate() {
-        let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| broker.allowance(Side::Leader, from, to.id));
+        let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| replicas.allowance(Side::Leader, from, to.id));
         let is_withheld = item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
         let max_bytes = if is_withheld { 0 } else { u64::try_from(item.want.max_bytes).unwrap_or(0).min(left) };
         let ask = Ask { isolation, want: item.want, max_bytes, one_at_least: total == 0 && !is_withheld };
         item.throttled = allowance.is_some();
         if item.throttled || !item.stands(ask) {
             item.unpark(by);
-            item.look(broker, ask, needs_leader);
+            item.look(replicas, ask, needs_leader);
         }
         match &mut item.found {
             Found::Read(read) => {
@@ -496,7 +497,7 @@ fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
                     pending.follower.is_some_and(|it| it.serves_consumers && known().is_some_and(|known| known < read.view.high_watermark));
                 at_once |= item.preferred.is_some();
                 throttled += if item.throttled { read.bytes() } else { 0 };
-                borrow_descriptor(broker, read, &mut descriptors);
+                borrow_descriptor(replicas, read, &mut descriptors);
                 let bytes = read.bytes();
                 total += bytes;
                 left = left.saturating_sub(bytes);
@@ -507,7 +508,7 @@ fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
         }
     }
     if pending.cold {
-        begin_searches(broker, &mut pending.items, by);
+        begin_searches(replicas, &mut pending.items, by);
     }
     // Who is content with no bytes waits for nobody to write, but gets what there is.
     at_once || (total >= pending.min_bytes && (total > 0 || !pending.cold))
@@ -515,9 +516,9 @@ fn read_all(broker: &Broker, pending: &mut PendingFetch, by: Waiter) -> bool {
 
 /// A reply holds its files until its client has read it. Where the partition does not keep one open, or may give it up (a closed segment's), that takes a
 /// descriptor; without one the records are left to a later request. `held`: counts those of this reply.
-fn borrow_descriptor(broker: &Broker, read: &mut Read, held: &mut usize) {
+fn borrow_descriptor(replicas: &Replicas, read: &mut Read, held: &mut usize) {
     let Some(slice) = read.slice.as_mut().filter(|slice| read.at_once || slice.is_only_user()) else { return };
-    slice.descriptor = slice.descriptor.take().or_else(|| broker.log_directories.open_files().lend_to_reply(*held));
+    slice.descriptor = slice.descriptor.take().or_else(|| replicas.log_directories.open_files().lend_to_reply(*held));
     match slice.descriptor {
         Some(_) => *held += 1,
         None => (read.slice, read.at_once) = (None, false),
@@ -525,13 +526,13 @@ fn borrow_descriptor(broker: &Broker, read: &mut Read, held: &mut usize) {
 }
 
 /// Has what is cold read elsewhere. One search at least is under way afterwards, and wakes `by`.
-fn begin_searches(broker: &Broker, items: &mut [Item], by: Waiter) {
+fn begin_searches(replicas: &Replicas, items: &mut [Item], by: Waiter) {
     let mut under_way = items.iter().filter(|item| item.cold.is_some()).count();
     for item in items {
         if under_way < SEARCHES_MAX
             && let (None, Ok(partition), Found::Read(Read { cold: Some(search), .. })) = (&item.cold, &item.place, &item.found)
         {
-            item.cold = Some(broker.cold_reads.search(&broker.waiters, partition, **search, by));
+            item.cold = Some(replicas.cold_reads.search(&replicas.waiters, partition, **search, by));
             under_way += 1;
         }
     }
@@ -539,7 +540,7 @@ fn begin_searches(broker: &Broker, items: &mut [Item], by: Waiter) {
 
 impl Item {
     /// Reads anew. What is cold is to be read elsewhere first; until that is done there is nothing.
-    fn look(&mut self, broker: &Broker, ask: Ask, needs_leader: bool) {
+    fn look(&mut self, replicas: &Replicas, ask: Ask, needs_leader: bool) {
         let partition = match &self.place {
             Ok(partition) if partition.is_leader() || partition.out_of_service() == Some(OutOfService::Failed) => partition,
             Ok(partition) if !needs_leader && partition.following().is_some() => partition,
@@ -556,7 +557,7 @@ impl Item {
         let at_end =
             matches!(&self.found, Found::Read(read) if read.slice.is_none() && read.view.end(ask.isolation) == self.want.fetch_offset);
         let was_cold = self.cold.take().is_some();
-        let read = if was_cold { partition.read(broker, ask) } else { partition.read_warm(broker, ask) };
+        let read = if was_cold { partition.read(replicas, ask) } else { partition.read_warm(replicas, ask) };
         self.found = match read {
             // A follower that lags has not diverged from what the consumer read at the leader.
             Ok(read) if read.diverging.is_some() && !partition.is_leader() => Found::Refused(ErrorCode::OffsetOutOfRange),
@@ -627,7 +628,7 @@ pub(crate) fn apply_quotas(broker: &Broker, caller: &mut Caller, pending: &mut P
         return caller.meters().exempt();
     }
     let bytes = || pending.items.iter().map(|item| if let Found::Read(read) = &item.found { read.bytes() } else { 0 }).sum();
-    let delay = caller.meters().admit_fetch(broker, bytes).err();
+    let delay = caller.meters().admit_fetch(&broker.node, bytes).err();
     pending.is_over_quota = delay.is_some();
     pending.throttle_time_ms = caller.meters().throttle(broker, delay.unwrap_or_default());
 }
@@ -649,7 +650,7 @@ pub(crate) fn finish(
     scratch.response.session_id = 0;
     scratch.response.throttle_time_ms = pending.throttle_time_ms;
     if !pending.is_over_quota {
-        count(broker, &pending);
+        count(&broker.replicas, &pending);
         fill(&mut pending, scratch, output);
     } else if let Some(session) = pending.session.take_if(|session| !session.is_incremental()) {
         // A session begins with a response that has every partition. The client opens a new one.
@@ -660,7 +661,7 @@ pub(crate) fn finish(
     }
     scratch.response.node_endpoints.clear();
     if reply.version >= 16 {
-        replicas::add_leader_hints(broker, facts, &mut scratch.response);
+        replicas::add_leader_hints(&broker.node, facts, &mut scratch.response);
     }
     if let Some(session) = pending.session.take() {
         let mut sessions = broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner);
@@ -676,28 +677,28 @@ pub(crate) fn finish(
     encoded
 }
 
-fn count(broker: &Broker, pending: &PendingFetch) {
+fn count(replicas: &Replicas, pending: &PendingFetch) {
     if let Some(error) = pending.error {
-        broker.metrics.errors.count(error);
+        replicas.node.metrics.errors.count(error);
     }
     for item in &pending.items {
         match &item.found {
             Found::Read(read) => {
                 let bytes = read.bytes();
                 if item.throttled {
-                    broker.throttles.charge(Side::Leader, bytes);
+                    replicas.throttles.charge(Side::Leader, bytes);
                 }
                 if bytes > 0 && pending.follower.is_some() {
-                    broker.metrics.replication_sent_bytes.add(bytes);
+                    replicas.node.metrics.replication_sent_bytes.add(bytes);
                 } else if bytes > 0
                     && let Ok(partition) = &item.place
                 {
-                    broker.metrics.fetch_bytes.add(bytes);
+                    replicas.node.metrics.fetch_bytes.add(bytes);
                     partition.note_sent(bytes);
                 }
             }
-            Found::Refused(error) => broker.metrics.errors.count(*error),
-            Found::NotYet => broker.metrics.errors.count(ErrorCode::UnknownServerError),
+            Found::Refused(error) => replicas.node.metrics.errors.count(*error),
+            Found::NotYet => replicas.node.metrics.errors.count(ErrorCode::UnknownServerError),
         }
     }
 }
@@ -830,7 +831,7 @@ mod tests {
             named: None,
             index: PartitionIndex(0),
             want,
-            found: Found::Read(partition.read(broker, ask).expect("an empty log")),
+            found: Found::Read(partition.read(&broker.replicas, ask).expect("an empty log")),
             place: Ok(Arc::clone(&partition)),
             hosted: None,
             parked: false,
@@ -838,9 +839,9 @@ mod tests {
             preferred: None,
             throttled: false,
         };
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
         assert_eq!(partition.high_watermark(), Offset(1));
         assert!(park(&mut PendingFetch { items: vec![item], ..PendingFetch::default() }, Waiter(u64::MAX)));
         server.shutdown(Duration::from_secs(10)).await;

@@ -61,7 +61,7 @@ pub(super) async fn handle(context: &Context<'_>, request: FindCoordinatorReques
 
 /// Creates a coordinator's topic. A failure is logged, and the topic stays missing.
 pub(super) async fn create_if_missing(context: &Context<'_>, name: &str) {
-    if context.broker.image().topic(name).is_none() {
+    if context.node.image().topic(name).is_none() {
         for (topic, refusal) in create_topics::on_first_use(context, &[name]).await {
             tracing::warn!(topic, error = refusal.message, "topic_not_created");
         }
@@ -101,16 +101,16 @@ fn is_share_key(key: &str) -> bool {
 }
 
 async fn find_in(context: &Context<'_>, topic: &str, key: &str) -> Result<Coordinator, ErrorCode> {
-    let image = context.broker.image();
+    let image = context.node.image();
     // Its shards come while the image is being published, and who is sent here asks at once.
-    context.broker.cluster.published.reached(image.offset()).await;
+    context.node.cluster.published.reached(image.offset()).await;
     leader(context, &image, topic, key).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
 fn leader(context: &Context<'_>, image: &Image, topic: &str, key: &str) -> Option<Coordinator> {
     let topic = image.topic(topic)?;
     let leader = topic.partitions.get(&partition_of(topic, key))?.leader?;
-    let (host, port) = context.broker.cluster.endpoint_of(image.broker(leader)?, &context.facts.listener, context.facts.local.ip())?;
+    let (host, port) = context.node.cluster.endpoint_of(image.broker(leader)?, &context.facts.listener, context.facts.local.ip())?;
     let error_message = Some(String::new());
     Some(Coordinator { node_id: leader.get(), host, port: i32::from(port), error_message, ..Coordinator::default() })
 }

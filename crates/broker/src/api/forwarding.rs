@@ -44,10 +44,10 @@ impl<'a, Response> Route<'a, Response> {
 
 /// `Patience::Endless` waits for a remote controller for `request.timeout.ms`.
 pub(super) async fn route<'a, R: Request>(context: &Context<'a>, request: &R, patience: Patience) -> Route<'a, R::Response> {
-    let cluster = &context.broker.cluster;
+    let cluster = &context.node.cluster;
     let deadline = match patience {
         Patience::Until(deadline) => deadline + RESPONSE_MARGIN,
-        Patience::Endless => context.broker.monotonic() + context.broker.config.connections.request_timeout,
+        Patience::Endless => context.node.monotonic() + context.node.config.connections.request_timeout,
     };
     loop {
         let location = cluster.link.locate();
@@ -63,7 +63,7 @@ pub(super) async fn route<'a, R: Request>(context: &Context<'a>, request: &R, pa
             Err(ControllerError::Unwritable) => return Route::Local(Err(ControllerError::Unwritable)),
             Err(ControllerError::NotController | ControllerError::Unknown | ControllerError::TimedOut) => {}
         }
-        if context.broker.monotonic() >= deadline || context.broker.stopping.has_begun() {
+        if context.node.monotonic() >= deadline || context.node.stopping.has_begun() {
             return Route::Local(Err(ControllerError::TimedOut));
         }
         cluster.link.pause(&location, RETRY_PAUSE).await;
@@ -77,15 +77,15 @@ async fn attempt<R: Request>(
     deadline: Monotonic,
 ) -> Result<R::Response, ControllerError> {
     let Location::Remote(controller) = location else { return Err(ControllerError::NotController) };
-    let broker = context.broker;
+    let node = context.node;
     let header = Header { version: context.version, correlation_id: 0, client_id: Bytes::copy_from_slice(context.client_id) };
     let envelope = seal(context, &header, request).map_err(|_| ControllerError::Unwritable)?;
-    let response = broker.cluster.link.call(controller, &envelope, 0, deadline - broker.monotonic()).await?;
+    let response = node.cluster.link.call(controller, &envelope, 0, deadline - node.monotonic()).await?;
     let (answer, offset) = open::<R>(&response, &header)?;
     tokio::select! {
         biased;
-        () = broker.cluster.published.reached(offset) => {}
-        () = broker.os.clock.sleep((deadline - broker.monotonic()).min(IMAGE_WAIT_MAX)) => {}
+        () = node.cluster.published.reached(offset) => {}
+        () = node.os.clock.sleep((deadline - node.monotonic()).min(IMAGE_WAIT_MAX)) => {}
     }
     Ok(answer)
 }

@@ -34,7 +34,7 @@ pub(super) async fn handle(context: &Context<'_>, request: GetTelemetrySubscript
         subscription_id: asked.subscription_id,
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: i32::try_from(asked.interval.as_millis()).unwrap_or(i32::MAX),
-        telemetry_max_bytes: i32::try_from(context.broker.config.telemetry_max_bytes).unwrap_or(i32::MAX),
+        telemetry_max_bytes: i32::try_from(context.node.config.telemetry_max_bytes).unwrap_or(i32::MAX),
         delta_temporality: true,
         requested_metrics: asked.metrics,
         ..GetTelemetrySubscriptionsResponse::default()

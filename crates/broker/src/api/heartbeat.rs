@@ -36,7 +36,7 @@ async fn heartbeat(context: &Context<'_>, request: HeartbeatRequest) -> Result<(
     if request.group_id.is_empty() {
         return Err(HeartbeatError::EmptyGroupId.into());
     }
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
     let ask = |waiter: Waiter| {
         Request::Heartbeat(Heartbeat {
             waiter,
@@ -46,7 +46,7 @@ async fn heartbeat(context: &Context<'_>, request: HeartbeatRequest) -> Result<(
             instance: request.group_instance_id.map(InstanceId::from),
         })
     };
-    match shard.ask(context.broker, ask).await {
+    match shard.ask(context.replicas, ask).await {
         Ok(Reply::Heartbeat(result)) => Ok(result?),
         Err(CoordinatorError::Loading) => Ok(()),
         Err(error) => Err(error.into()),

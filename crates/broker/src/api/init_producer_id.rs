@@ -45,12 +45,12 @@ async fn init(context: &Context<'_>, request: &InitProducerIdRequest) -> Result<
         return Err(ErrorCode::InvalidRequest);
     }
     match request.transactional_id.as_deref() {
-        None => Ok(Identity { id: fresh_producer_id(context.broker).await?, epoch: ProducerEpoch(0) }),
+        None => Ok(Identity { id: fresh_producer_id(context.node).await?, epoch: ProducerEpoch(0) }),
         Some("") => Err(ErrorCode::InvalidRequest),
         Some(id) => {
             let current = (request.producer_id != -1).then(|| Identity::from_wire(request.producer_id, request.producer_epoch));
             let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, current };
-            context.broker.coordinator.transact(context.broker, id, operation).await
+            context.broker.coordinator.transact(context.replicas, id, operation).await
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) async fn handle(context: &Context<'_>, request: JoinGroupRequest) -> 
         Ok(Ok(joined)) => {
             // Of a generation's members the leader alone is told the others.
             if !joined.members.is_empty() {
-                context.broker.metrics.group_generations.increment();
+                context.node.metrics.group_generations.increment();
             }
             return entered(joined);
         }
@@ -55,8 +55,8 @@ async fn join(context: &Context<'_>, request: JoinGroupRequest) -> Result<Result
     if request.group_id.is_empty() {
         return Ok(Err(JoinError::EmptyGroupId));
     }
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
-    let fresh = hyphenated(context.broker.os.entropy.uuid());
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
+    let fresh = hyphenated(context.node.os.entropy.uuid());
     let ask = |waiter: Waiter| {
         Request::Join(Join {
             waiter,
@@ -78,7 +78,7 @@ async fn join(context: &Context<'_>, request: JoinGroupRequest) -> Result<Result
             can_skip_assignment: context.version >= 9,
         })
     };
-    match shard.ask(context.broker, ask).await? {
+    match shard.ask(context.replicas, ask).await? {
         Reply::Join(result) => Ok(result),
         other => unreachable!("a join is answered as one, not by {other:?}"),
     }

@@ -31,7 +31,7 @@ async fn leave(context: &Context<'_>, request: LeaveGroupRequest) -> Result<Vec<
     if request.group_id.is_empty() {
         return Err(LeaveError::EmptyGroupId.into());
     }
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
     let members = if context.version <= 2 {
         vec![Leaver { member: MemberId::from_wire(&request.member_id), instance: None }]
     } else {
@@ -42,7 +42,7 @@ async fn leave(context: &Context<'_>, request: LeaveGroupRequest) -> Result<Vec<
         request.members.into_iter().map(leaver).collect()
     };
     let ask = |waiter: Waiter| Request::Leave(Leave { waiter, group: GroupId::from(request.group_id), members });
-    match shard.ask(context.broker, ask).await? {
+    match shard.ask(context.replicas, ask).await? {
         Reply::Leave(result) => Ok(result?),
         other => unreachable!("a leave is answered as one, not by {other:?}"),
     }

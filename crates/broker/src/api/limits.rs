@@ -5,7 +5,7 @@
 
 use milena_protocol::{Budget, Cursor};
 
-use super::context::Broker;
+use crate::cluster::NodeContext;
 
 /// Even a broker with little request memory accepts 131,072 elements.
 const BUDGET_MIN: usize = 128 << 20;
@@ -14,10 +14,10 @@ const BUDGET_MAX: usize = 1 << 30;
 /// Memory that the decoded request may take beyond its wire size. This also covers unknown tagged fields, which handlers ignore.
 const DECODED_MAX: usize = 64 << 20;
 
-pub(super) fn cursor<'a>(broker: &Broker, body: &'a [u8]) -> Cursor<'a> {
-    Cursor::new(body).with_memory(body.len().saturating_add(DECODED_MAX)).with_budget(budget(broker))
+pub(super) fn cursor<'a>(node: &NodeContext, body: &'a [u8]) -> Cursor<'a> {
+    Cursor::new(body).with_memory(body.len().saturating_add(DECODED_MAX)).with_budget(budget(node))
 }
 
-pub(super) fn budget(broker: &Broker) -> Budget {
-    Budget::new(usize::try_from(broker.admission.total()).unwrap_or(BUDGET_MAX).clamp(BUDGET_MIN, BUDGET_MAX))
+pub(super) fn budget(node: &NodeContext) -> Budget {
+    Budget::new(usize::try_from(node.admission.total()).unwrap_or(BUDGET_MAX).clamp(BUDGET_MIN, BUDGET_MAX))
 }

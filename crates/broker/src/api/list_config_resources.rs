@@ -32,7 +32,7 @@ pub(super) async fn handle(context: &Context<'_>, request: ListConfigResourcesRe
         let error_code = ErrorCode::UnsupportedVersion.code();
         return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };
     }
-    let image = context.broker.image();
+    let image = context.node.image();
     let listed = kinds.into_iter().flat_map(|kind| {
         let names = names(&image, kind).into_iter();
         names.map(move |resource_name| ConfigResource { resource_name, resource_type: kind, ..ConfigResource::default() })

@@ -50,7 +50,7 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
         _ => Isolation::ReadUncommitted,
     };
     let mut response = ListOffsetsResponse { topics: take_denied(context, &mut request), ..ListOffsetsResponse::default() };
-    uncommitted(context, &mut request, isolation).committed(context.broker).await;
+    uncommitted(context, &mut request, isolation).committed(context.replicas).await;
     let twice = named_twice(&request);
     for topic in &request.topics {
         let mut answer = ListOffsetsTopicResponse { name: topic.name.clone(), ..ListOffsetsTopicResponse::default() };
@@ -83,7 +83,7 @@ fn take_denied(context: &Context<'_>, request: &mut ListOffsetsRequest) -> Vec<L
 /// Partitions whose latest records matter to the answer. From here on the largest timestamp is asked for by what it is at this moment: what is written
 /// while that is waited for may be later, and is not to be waited for in turn.
 fn uncommitted(context: &Context<'_>, request: &mut ListOffsetsRequest, isolation: Isolation) -> Uncommitted {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let mut uncommitted = Uncommitted::default();
     for topic in &mut request.topics {
         for asked in &mut topic.partitions {
@@ -128,7 +128,7 @@ async fn find(
     replica_id: i32,
     isolation: Isolation,
 ) -> Result<Found, Refusal> {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
     let index = PartitionIndex(asked.partition_index);
     let partition = if replica_id == DEBUGGING_TOOL { topic.find(index) } else { topic.led(index) }?;
@@ -172,15 +172,15 @@ fn end(partition: &Partition, offset: Offset) -> Result<Found, Refusal> {
 }
 
 async fn by_largest_time(context: &Context<'_>, partition: &Arc<Partition>, isolation: Isolation) -> Result<Found, Refusal> {
-    let Some(largest) = partition.largest_timestamp(context.broker).await? else { return Ok(Found::NOTHING) };
+    let Some(largest) = partition.largest_timestamp(context.replicas).await? else { return Ok(Found::NOTHING) };
     let mut uncommitted = Uncommitted::default();
     uncommitted.add(partition, largest.offset.plus(1));
-    uncommitted.committed(context.broker).await;
+    uncommitted.committed(context.replicas).await;
     by_time(context, partition, largest.timestamp, isolation).await
 }
 
 async fn by_time(context: &Context<'_>, partition: &Arc<Partition>, target: Timestamp, isolation: Isolation) -> Result<Found, Refusal> {
-    let Some(record) = partition.find_time(context.broker, target, isolation).await? else { return Ok(Found::NOTHING) };
+    let Some(record) = partition.find_time(context.replicas, target, isolation).await? else { return Ok(Found::NOTHING) };
     Ok(Found { timestamp: record.timestamp, ..end(partition, record.offset)? })
 }
 
@@ -220,15 +220,15 @@ mod tests {
         let broker = server.broker();
         let mut client = Client::connect(&os.net, server.addresses()[0]).await.expect("connects");
         client.call(&requests::produce("orders", batches::of_values(0, &[b"early"])), 9).await.expect("answered");
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
         let asked = ListOffsetsPartition { partition_index: 0, timestamp: LARGEST_TIMESTAMP, ..ListOffsetsPartition::default() };
         let topic = ListOffsetsTopic { name: "orders".to_owned(), partitions: vec![asked], ..ListOffsetsTopic::default() };
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
         let mut answer = Box::pin(client.call(&request, 7));
         let early = tokio::time::timeout(Duration::from_millis(50), &mut answer).await;
         assert!(early.is_err(), "{early:?}");
-        turns.perform(&[], broker);
+        turns.perform(&[], &broker.replicas);
         let found = &answer.await.expect("answered").topics[0].partitions[0];
         assert_eq!((found.offset, found.timestamp), (1, 1));
         server.shutdown(Duration::from_secs(10)).await;

@@ -32,7 +32,7 @@ pub(super) async fn handle(context: &Context<'_>, request: ListPartitionReassign
             return ListPartitionReassignmentsResponse { error_code: error.code(), error_message: message, ..Default::default() };
         }
     }
-    let image = context.broker.image();
+    let image = context.node.image();
     let topics = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, None)).collect(),
         Some(asked) => {

@@ -36,7 +36,7 @@ use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: MetadataRequest) -> MetadataResponse {
-    let cluster = &context.broker.cluster;
+    let cluster = &context.node.cluster;
     let before = cluster.image();
     let refused = match &request.topics {
         Some(topics) if may_create(context, &request) => create_missing(context, &before, topics).await,
@@ -55,7 +55,7 @@ pub(super) async fn handle(context: &Context<'_>, request: MetadataRequest) -> M
 }
 
 fn may_create(context: &Context<'_>, request: &MetadataRequest) -> bool {
-    context.broker.config.topics.auto_create_enable && request.allow_auto_topic_creation
+    context.node.config.topics.auto_create_enable && request.allow_auto_topic_creation
 }
 
 /// Makes the named topics that are missing. Returns why those were not made that could not be; one that others make meanwhile is no fault.
@@ -103,11 +103,11 @@ impl View<'_> {
     }
 
     fn endpoint(&self, broker: &Broker) -> Option<(String, u16)> {
-        self.context.broker.cluster.endpoint_of(broker, &self.context.facts.listener, self.context.facts.local.ip())
+        self.context.node.cluster.endpoint_of(broker, &self.context.facts.listener, self.context.facts.local.ip())
     }
 
     fn controller(&self) -> BrokerId {
-        let me = self.context.broker.cluster.node;
+        let me = self.context.node.id();
         let live = |id: BrokerId| self.image.is_live(id);
         let any = || self.image.brokers().map(|broker| broker.id).find(|id| live(*id));
         if live(me) { me } else { any().unwrap_or(BrokerId(-1)) }

@@ -285,7 +285,7 @@ macro_rules! single {
             permission: permission!($kind $details),
             serve: Some(|context, body, encoder| {
                 Box::pin(async move {
-                    let request = <$request>::decode(&mut limits::cursor(context.broker, body), context.version)?;
+                    let request = <$request>::decode(&mut limits::cursor(context.node, body), context.version)?;
                     let response = context.timed(pin!(guarded!(context, $module, request, $kind $details))).await;
                     single!(@throttle context, response $(, $exempt)?).encode(encoder, context.version)?;
                     Ok(())

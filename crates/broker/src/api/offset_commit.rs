@@ -32,7 +32,7 @@ use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let image = context.broker.image();
+    let image = context.node.image();
     // Every partition as it will be answered; those without an error yet are the ones that are asked for, in the same order.
     let (mut topics, mut asked) = (Vec::new(), Asked::default());
     let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
@@ -125,7 +125,7 @@ fn has(topic: &Topic, index: PartitionIndex) -> bool {
 
 /// One code for each of `asked`.
 async fn commit(context: &Context<'_>, request: &OffsetCommitRequest, asked: Vec<CommitPartition>) -> Result<Vec<i16>, Refusal> {
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
     let ask = |waiter: Waiter| {
         Request::CommitOffsets(CommitOffsets {
             waiter,
@@ -138,10 +138,10 @@ async fn commit(context: &Context<'_>, request: &OffsetCommitRequest, asked: Vec
             partitions: asked,
         })
     };
-    match shard.ask(context.broker, ask).await? {
+    match shard.ask(context.replicas, ask).await? {
         Reply::CommitOffsets(Ok(results)) => {
             let committed = results.iter().filter(|result| result.is_ok()).count();
-            context.broker.metrics.offset_commits.add(u64::try_from(committed).unwrap_or(0));
+            context.node.metrics.offset_commits.add(u64::try_from(committed).unwrap_or(0));
             Ok(results.into_iter().map(|result| result.err().map_or(0, |error| Refusal::from(error).error.code())).collect())
         }
         Reply::CommitOffsets(Err(error)) => Err(Refusal::of_commit(error, context.version)),

@@ -34,8 +34,8 @@ async fn delete(context: &Context<'_>, request: OffsetDeleteRequest) -> Result<V
     if request.group_id.is_empty() {
         return Err(Refusal::of(ErrorCode::InvalidGroupId));
     }
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
-    let image = context.broker.image();
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
+    let image = context.node.image();
     // Every partition as it will be answered; those without an error yet are the ones that are asked for, in the same order.
     // A partition that is named again is asked for once, and answered again.
     let (mut topics, mut partitions, mut places, mut seen) = (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
@@ -61,7 +61,7 @@ async fn delete(context: &Context<'_>, request: OffsetDeleteRequest) -> Result<V
         topics.push(answered);
     }
     let ask = |waiter: Waiter| Request::DeleteOffsets(DeleteOffsets { waiter, group: GroupId::from(request.group_id), partitions });
-    let results = match shard.ask(context.broker, ask).await? {
+    let results = match shard.ask(context.replicas, ask).await? {
         Reply::DeleteOffsets(result) => result?,
         other => unreachable!("a deletion of offsets is answered as one, not by {other:?}"),
     };

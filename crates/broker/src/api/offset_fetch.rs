@@ -92,7 +92,7 @@ async fn one_of_many(
     stability: Stability,
     repeats: &mut Repeats,
 ) -> OffsetFetchResponseGroup {
-    let image = context.broker.image();
+    let image = context.node.image();
     let wanted = asked.topics.map(|topics| {
         let known = |topic: milena_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics| {
             if context.version < 10 {
@@ -138,8 +138,8 @@ async fn fetch(
         topic.error = context.authorize(Operation::Describe, Resource::topic(&topic.name)).err().map(|refusal| refusal.error);
     }
     let is_named = wanted.is_some();
-    let shard = context.broker.coordinator.shard(context.broker, group)?;
-    let image = context.broker.image();
+    let shard = context.broker.coordinator.shard(context.node, group)?;
+    let image = context.node.image();
     let group = GroupId::from(group);
     // Sorted before the shard's lock is taken: under it each partition is looked at once, and only what is there is copied.
     let asked = wanted.map(|wanted| distinct(&wanted, repeats).map(|distinct| (wanted, distinct))).transpose()?;

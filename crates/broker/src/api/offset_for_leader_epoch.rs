@@ -47,7 +47,7 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetForLeaderEpochR
 }
 
 fn find(context: &Context<'_>, topic: &str, asked: &OffsetForLeaderPartition) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
-    let hosted = context.broker.partitions.hosted();
+    let hosted = context.replicas.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
     let partition = topic.led(PartitionIndex(asked.partition))?;
     let (view, found) = partition.look(|log, view| (view, log.end_offset_for(LeaderEpoch(asked.leader_epoch))))?;

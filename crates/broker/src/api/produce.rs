@@ -55,6 +55,7 @@ use super::refused_batches::RefusedBatches;
 use super::spare::{KEEP_BYTES, Roomy, Spare};
 use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
+use crate::cluster::NodeContext;
 use crate::observability::metrics::Metrics;
 use crate::replica::partition::role::{Tenure, Unacknowledged};
 use crate::replica::partition::table::HostedTopic;
@@ -282,15 +283,15 @@ pub(crate) fn begin(
     turns: &mut Turns,
 ) -> Result<Box<PendingProduce>, DecodeError> {
     let mut pending = scratch.idle.take();
-    let transactional_id = read(&mut pending, broker, &request)?;
+    let transactional_id = read(&mut pending, &broker.node, &request)?;
     let is_id_denied = transactional_id.is_some_and(|id| !caller.allows_transactional_id(broker, request.peer, id));
-    let delay = caller.meters().charge(broker, QuotaKind::Produce, request.frame.len());
+    let delay = caller.meters().charge(&broker.node, QuotaKind::Produce, request.frame.len());
     pending.throttle_time_ms = caller.meters().throttle(broker, delay);
     let version = request.reply.version;
     let Request { now, frame, at, by, admin, number, peer, verified, .. } = request;
     scratch.validation.begin(frame.len());
     let PendingProduce { topics, items, names, acks, transactional, .. } = &mut *pending;
-    let hosted = broker.partitions.hosted();
+    let hosted = broker.replicas.partitions.hosted();
     for topic in topics.iter() {
         let there = if version >= 13 { hosted.by_id(topic.id) } else { hosted.by_name(&names[topic.name.clone()]) };
         let name = (version < 13).then(|| &names[topic.name.clone()]);
@@ -299,7 +300,7 @@ pub(crate) fn begin(
         for item in &mut items[topic.items.clone()] {
             let bytes = item.records.clone().map(|records| (&mut frame[records.clone()], at + records.start..at + records.end));
             let number = if scratch.validation.misdescribed { 0 } else { number };
-            let check_compressed_records = broker.config.log.compressed_records_check.looks_into(number);
+            let check_compressed_records = broker.node.config.log.compressed_records_check.looks_into(number);
             let ask = Ask {
                 now,
                 version,
@@ -308,7 +309,7 @@ pub(crate) fn begin(
                 admin,
                 by,
                 check_compressed_records,
-                metrics: &broker.metrics,
+                metrics: &broker.node.metrics,
                 peer,
                 refused: &broker.refused_batches,
             };
@@ -318,8 +319,8 @@ pub(crate) fn begin(
                 Err(mut refusal) => {
                     refusal.records.truncate(scratch.validation.faults_left);
                     scratch.validation.faults_left -= refusal.records.len();
-                    broker.metrics.produce_refused.increment();
-                    broker.metrics.errors.count(refusal.error);
+                    broker.node.metrics.produce_refused.increment();
+                    broker.node.metrics.errors.count(refusal.error);
                     Outcome::Refused(refusal)
                 }
             };
@@ -351,10 +352,10 @@ fn denial(
 }
 
 /// Takes the request apart: names, ids, and where the records lie. Returns the transactional id.
-fn read<'a>(pending: &mut PendingProduce, broker: &Broker, request: &'a Request<'_>) -> Result<Option<&'a str>, DecodeError> {
+fn read<'a>(pending: &mut PendingProduce, node: &NodeContext, request: &'a Request<'_>) -> Result<Option<&'a str>, DecodeError> {
     let frame = &request.frame[..];
     let body = &frame[request.body..];
-    let view = ProduceRequestView::decode(&mut limits::cursor(broker, body), request.reply.version)?;
+    let view = ProduceRequestView::decode(&mut limits::cursor(node, body), request.reply.version)?;
     pending.reply = Some(request.reply);
     pending.acks = view.acks;
     pending.transactional = view.transactional_id.is_some();
@@ -375,7 +376,7 @@ fn read<'a>(pending: &mut PendingProduce, broker: &Broker, request: &'a Request<
         pending.topics.push(Topic { id: TopicId(topic.topic_id.0), name, items: first..pending.items.len() });
     }
     let bytes = pending.room() + pending.answer_room();
-    pending.charge = (bytes > KEEP_BYTES).then(|| broker.admission.enter(bytes));
+    pending.charge = (bytes > KEEP_BYTES).then(|| node.admission.enter(bytes));
     Ok(view.transactional_id)
 }
 
@@ -518,7 +519,7 @@ pub(crate) enum NoReply {
 
 /// Answers in the request's order.
 pub(crate) fn finish(
-    broker: &Broker,
+    node: &NodeContext,
     facts: &Facts,
     mut pending: Box<PendingProduce>,
     scratch: &mut Scratch,
@@ -530,9 +531,9 @@ pub(crate) fn finish(
         scratch.rest(pending);
         return if failed { Err(NoReply::OnlyClosingTells) } else { Ok(()) };
     }
-    fill(&broker.metrics, &mut pending, scratch);
+    fill(&node.metrics, &mut pending, scratch);
     scratch.response.throttle_time_ms = pending.throttle_time_ms;
-    let hinted = reply.version >= 10 && add_leader_hints(broker, facts, &mut scratch.response);
+    let hinted = reply.version >= 10 && add_leader_hints(node, facts, &mut scratch.response);
     let encoder = output.begin_frame(reply.correlation_id, wire::response_header_version(ApiKey::Produce, reply.version));
     let encoded = scratch.response.encode(encoder, reply.version);
     output.end_frame();
@@ -551,10 +552,10 @@ fn reached(partition: &Partition, acks: i16, tenure: Tenure, counts_at: Offset) 
 }
 
 /// Returns whether it added any.
-fn add_leader_hints(broker: &Broker, facts: &Facts, response: &mut ProduceResponse) -> bool {
+fn add_leader_hints(node: &NodeContext, facts: &Facts, response: &mut ProduceResponse) -> bool {
     for topic in &mut response.responses {
         for result in topic.partition_responses.iter_mut().filter(|result| LeaderHint::accompanies(result.error_code)) {
-            let image = broker.image();
+            let image = node.image();
             let published = image.topic_by_id(TopicId(topic.topic_id.0)).or_else(|| image.topic(&topic.name));
             let hint = published.and_then(|published| LeaderHint::of(&image, published, result.index, facts));
             let Some(LeaderHint { leader, epoch, host, port, rack }) = hint else { continue };

@@ -23,8 +23,9 @@ pub(super) async fn forward<R: Request>(
     timeout: Duration,
     is_not_leader: fn(&R::Response) -> bool,
 ) -> Result<Option<R::Response>, Failure> {
-    let (broker, cluster) = (context.broker, &context.broker.cluster);
-    let deadline = broker.monotonic() + timeout;
+    let node = context.node;
+    let cluster = &context.node.cluster;
+    let deadline = node.monotonic() + timeout;
     loop {
         let leader = cluster.controller.active().borrow().clone();
         if context.listener_kind() == ListenerKind::Controller || leader.as_ref().is_some_and(|leader| leader.node == cluster.node) {
@@ -32,22 +33,22 @@ pub(super) async fn forward<R: Request>(
         }
         if let Some(address) = leader.and_then(|leader| leader.address) {
             let mut peer = Peer::new(cluster.security.to_controllers(), address, &format!("broker-{}", cluster.node));
-            match peer.call(request, context.version, (deadline - broker.monotonic()) + RESPONSE_MARGIN).await {
+            match peer.call(request, context.version, (deadline - node.monotonic()) + RESPONSE_MARGIN).await {
                 Ok(response) if !is_not_leader(&response) => return Ok(Some(response)),
                 Ok(_) | Err(PeerError::Connect(_)) => {}
                 Err(error) => return Err((ErrorCode::RequestTimedOut, format!("no response from the active controller: {error}"))),
             }
         }
-        if broker.monotonic() >= deadline {
+        if node.monotonic() >= deadline {
             return Err((ErrorCode::RequestTimedOut, "the metadata quorum has no reachable leader".to_owned()));
         }
-        broker.os.clock.sleep(RETRY_PAUSE).await;
+        node.os.clock.sleep(RETRY_PAUSE).await;
     }
 }
 
 /// Checks the cluster id and the voter id of a voter change, and returns the latter.
 pub(super) fn check_voter(context: &Context<'_>, cluster_id: Option<&str>, voter_id: i32) -> Result<u64, Failure> {
-    let own = &context.broker.cluster.id;
+    let own = &context.node.cluster.id;
     if let Some(other) = cluster_id.filter(|id| id != own) {
         return Err((ErrorCode::InconsistentClusterId, format!("the request is for cluster {other}, but this is cluster {own}")));
     }

@@ -25,6 +25,7 @@ use milena_protocol::ErrorCode;
 use self::buckets::{Buckets, Owner};
 use super::access::{Operation, Resource};
 use super::context::{Broker, Context};
+use crate::cluster::NodeContext;
 use crate::runtime::refusal::Refusal;
 
 /// Request time is counted in microseconds.
@@ -59,17 +60,17 @@ impl Quotas {
 
 /// Waits until the connection rate of `address` allows a new connection. Returns `false` if that takes too long, and it is to be closed.
 pub(crate) async fn admit_connection(broker: &Broker, address: IpAddr) -> bool {
-    let Some(limit) = quota::connection_limit(&broker.image(), address) else { return true };
-    let meter = broker.quotas.meter(broker.monotonic(), QuotaKind::Connection, "", Owner::Address(address.to_canonical()), limit);
-    let admitted = meter.with(broker, |bucket, now| {
+    let Some(limit) = quota::connection_limit(&broker.node.image(), address) else { return true };
+    let meter = broker.quotas.meter(broker.node.monotonic(), QuotaKind::Connection, "", Owner::Address(address.to_canonical()), limit);
+    let admitted = meter.with(&broker.node, |bucket, now| {
         // A connection that is closed is not charged.
         let delay = bucket.clone().charge(now, 1.0);
         (delay <= CONNECTION_DELAY_MAX).then(|| bucket.charge(now, 1.0))
     });
     // One that is refused is held too, which slows down a client that reconnects in a loop.
     let delay = admitted.unwrap_or(CONNECTION_DELAY_MAX);
-    if !observed(broker, QuotaKind::Connection, delay).is_zero() {
-        broker.os.clock.sleep(delay).await;
+    if !observed(&broker.node, QuotaKind::Connection, delay).is_zero() {
+        broker.node.os.clock.sleep(delay).await;
     }
     admitted.is_some()
 }
@@ -82,15 +83,15 @@ struct Meter {
 }
 
 impl Meter {
-    fn with<T>(&self, broker: &Broker, use_bucket: impl FnOnce(&mut Bucket, Monotonic) -> T) -> T {
-        let now = broker.monotonic();
+    fn with<T>(&self, node: &NodeContext, use_bucket: impl FnOnce(&mut Bucket, Monotonic) -> T) -> T {
+        let now = node.monotonic();
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         bucket.set_rate(now, self.per_second);
         use_bucket(&mut bucket, now)
     }
 
-    fn charge(&self, broker: &Broker, amount: f64) -> Duration {
-        self.with(broker, |bucket, now| {
+    fn charge(&self, node: &NodeContext, amount: f64) -> Duration {
+        self.with(node, |bucket, now| {
             bucket.limit_debt(DEBT_MAX);
             bucket.charge(now, amount)
         })
@@ -117,17 +118,17 @@ pub(crate) struct Meters {
 
 impl Meters {
     pub(super) fn select(&mut self, broker: &Broker, user: &str, client_id: &[u8]) {
-        let generation = broker.cluster.published.generation();
+        let generation = broker.node.cluster.published.generation();
         if generation == self.generation && self.client_id.as_deref().is_none_or(|known| known == client_id) {
             return;
         }
-        let image = broker.image();
+        let image = broker.node.image();
         self.generation = generation;
         self.client_id = image.has_client_quotas().then(|| client_id.into());
         self.meters = CLIENT_KINDS.map(|kind| {
             let client_id = String::from_utf8_lossy(self.client_id.as_deref()?);
             let (limit, sharing) = quota::client_limit(&image, kind, user, &client_id)?;
-            Some(broker.quotas.meter(broker.monotonic(), kind, user, Owner::client(sharing, user, &client_id), limit))
+            Some(broker.quotas.meter(broker.node.monotonic(), kind, user, Owner::client(sharing, user, &client_id), limit))
         });
     }
 
@@ -142,14 +143,14 @@ impl Meters {
     }
 
     /// Starts to measure request time, if that is limited.
-    pub(crate) fn start_timer(&self, broker: &Broker) -> Option<Monotonic> {
-        self.of(QuotaKind::RequestTime).map(|_| broker.monotonic())
+    pub(crate) fn start_timer(&self, node: &NodeContext) -> Option<Monotonic> {
+        self.of(QuotaKind::RequestTime).map(|_| node.monotonic())
     }
 
     /// The time is charged with the next response.
-    pub(crate) fn stop_timer(&mut self, broker: &Broker, started: Option<Monotonic>) {
+    pub(crate) fn stop_timer(&mut self, node: &NodeContext, started: Option<Monotonic>) {
         if let Some(started) = started {
-            self.busy += broker.monotonic() - started;
+            self.busy += node.monotonic() - started;
         }
     }
 
@@ -159,9 +160,9 @@ impl Meters {
     }
 
     /// Charges for work that is done, and returns the delay that this quota demands.
-    pub(super) fn charge(&self, broker: &Broker, kind: QuotaKind, amount: usize) -> Duration {
+    pub(super) fn charge(&self, node: &NodeContext, kind: QuotaKind, amount: usize) -> Duration {
         let Some(meter) = self.of(kind) else { return Duration::ZERO };
-        observed(broker, kind, meter.charge(broker, amount as f64))
+        observed(node, kind, meter.charge(node, amount as f64))
     }
 
     /// The most bytes of records in one Fetch response: the burst. A lower limit would waste more of the quota on the partial
@@ -174,16 +175,16 @@ impl Meters {
     /// case, so that other consumers of the same quota cannot starve it.
     ///
     /// Errors: the delay after which they may be sent; nothing is charged.
-    pub(super) fn admit_fetch(&mut self, broker: &Broker, bytes: impl FnOnce() -> u64) -> Result<(), Duration> {
+    pub(super) fn admit_fetch(&mut self, node: &NodeContext, bytes: impl FnOnce() -> u64) -> Result<(), Duration> {
         let has_waited = std::mem::take(&mut self.has_waited);
         let Some(meter) = self.of(QuotaKind::Fetch) else { return Ok(()) };
-        let delay = if has_waited { Duration::ZERO } else { meter.with(broker, |bucket, now| bucket.charge(now, 0.0)) };
+        let delay = if has_waited { Duration::ZERO } else { meter.with(node, |bucket, now| bucket.charge(now, 0.0)) };
         if delay.is_zero() {
-            meter.charge(broker, bytes() as f64);
+            meter.charge(node, bytes() as f64);
             return Ok(());
         }
         self.has_waited = true;
-        Err(observed(broker, QuotaKind::Fetch, delay))
+        Err(observed(node, QuotaKind::Fetch, delay))
     }
 
     /// Ends a request: charges its time, and mutes the connection for the longer of that delay and `other`. Returns `throttle_time_ms`.
@@ -191,14 +192,14 @@ impl Meters {
         let busy = std::mem::take(&mut self.busy);
         let is_exempt = std::mem::take(&mut self.is_exempt);
         let delay = self.of(QuotaKind::RequestTime).filter(|_| !is_exempt).map_or(other, |meter| {
-            let delay = meter.charge(broker, busy.as_secs_f64() * 1e6);
+            let delay = meter.charge(&broker.node, busy.as_secs_f64() * 1e6);
             // A thread that was descheduled must not silence a client until its session expires.
-            observed(broker, QuotaKind::RequestTime, delay.min(broker.quotas.config.window)).max(other)
+            observed(&broker.node, QuotaKind::RequestTime, delay.min(broker.quotas.config.window)).max(other)
         });
         if delay.is_zero() {
             return 0;
         }
-        self.muted_until = self.muted_until.max(Some(broker.monotonic() + delay));
+        self.muted_until = self.muted_until.max(Some(broker.node.monotonic() + delay));
         millis(delay)
     }
 
@@ -214,9 +215,9 @@ impl Context<'_> {
             return handler.await;
         }
         let poll = |waker: &mut std::task::Context<'_>| {
-            let started = self.broker.monotonic();
+            let started = self.node.monotonic();
             let polled = handler.as_mut().poll(waker);
-            self.caller.lock_meters().stop_timer(self.broker, Some(started));
+            self.caller.lock_meters().stop_timer(self.node, Some(started));
             polled
         };
         std::future::poll_fn(poll).await
@@ -243,14 +244,14 @@ impl Context<'_> {
     /// The controller mutation quota for one request. Versions before `refuses_from` cannot be refused, and are only throttled.
     pub(super) fn mutations(&self, refuses_from: i16, validate_only: bool) -> Mutations<'_> {
         let meter = self.caller.lock_meters().of(QuotaKind::Mutation).filter(|_| !validate_only).cloned();
-        Mutations { broker: self.broker, meter, may_refuse: self.version >= refuses_from, reserved: 0 }
+        Mutations { node: self.node, meter, may_refuse: self.version >= refuses_from, reserved: 0 }
     }
 }
 
 /// Admits the topics of one request while the quota is not in debt (KIP-599). Each is charged at once, so that concurrent requests see it,
 /// and refunded if it fails.
 pub(super) struct Mutations<'a> {
-    broker: &'a Broker,
+    node: &'a NodeContext,
     meter: Option<Meter>,
     may_refuse: bool,
     reserved: usize,
@@ -262,7 +263,7 @@ impl Mutations<'_> {
         let Some(meter) = self.meter.as_ref().filter(|_| partitions > 0) else { return Ok(()) };
         let (partitions, may_refuse) = (partitions.min(RESERVATION_MAX), self.may_refuse);
         let reserve = |bucket: &mut Bucket, now| (!may_refuse || bucket.balance(now) >= 0.0).then(|| bucket.charge(now, partitions as f64));
-        if meter.with(self.broker, reserve).is_none() {
+        if meter.with(self.node, reserve).is_none() {
             let why = "controller_mutation_rate is exceeded; retry after the throttle time";
             return Err(Refusal::because(ErrorCode::ThrottlingQuotaExceeded, &why));
         }
@@ -275,13 +276,13 @@ impl Mutations<'_> {
     pub(super) fn settle(self, changed: Option<usize>) -> i32 {
         let Some(meter) = &self.meter else { return 0 };
         let correction = changed.map_or(0.0, |changed| changed as f64 - self.reserved as f64);
-        millis(observed(self.broker, QuotaKind::Mutation, meter.with(self.broker, |bucket, now| bucket.charge(now, correction))))
+        millis(observed(self.node, QuotaKind::Mutation, meter.with(self.node, |bucket, now| bucket.charge(now, correction))))
     }
 }
 
-fn observed(broker: &Broker, kind: QuotaKind, delay: Duration) -> Duration {
+fn observed(node: &NodeContext, kind: QuotaKind, delay: Duration) -> Duration {
     if !delay.is_zero() {
-        broker.metrics.quota_throttle_time.of(kind).observe(delay);
+        node.metrics.quota_throttle_time.of(kind).observe(delay);
     }
     delay
 }

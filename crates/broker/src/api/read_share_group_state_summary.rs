@@ -11,7 +11,7 @@ use milena_protocol::messages::read_share_group_state_summary_response::{
 use super::share_state::state_api;
 
 state_api!(ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse { ReadStateSummaryResult }, |context, key, asked| {
-    let summary = context.broker.coordinator.serve_share_summary(context.broker, &key?).await?;
+    let summary = context.broker.coordinator.serve_share_summary(context.node, &key?).await?;
     Ok(summary.map_or(PartitionResult { start_offset: -1, ..Default::default() }, |summary| PartitionResult {
         state_epoch: summary.state_epoch,
         leader_epoch: summary.leader_epoch.get(),

@@ -27,9 +27,9 @@ pub(super) async fn handle(context: &Context<'_>, request: RemoveRaftVoterReques
 async fn remove(context: &Context<'_>, request: &RemoveRaftVoterRequest) -> Result<RemoveRaftVoterResponse, Failure> {
     let id = check_voter(context, request.cluster_id.as_deref(), request.voter_id)?;
     let is_not_leader = |response: &RemoveRaftVoterResponse| response.error_code == ErrorCode::NotLeaderOrFollower.code();
-    if let Some(response) = forward(context, request, context.broker.config.connections.request_timeout, is_not_leader).await? {
+    if let Some(response) = forward(context, request, context.node.config.connections.request_timeout, is_not_leader).await? {
         return Ok(response);
     }
-    let removed = context.broker.cluster.controller.remove_voter(id, request.voter_directory_id.0).await;
+    let removed = context.node.cluster.controller.remove_voter(id, request.voter_directory_id.0).await;
     removed.map(|()| RemoveRaftVoterResponse { error_message: None, ..RemoveRaftVoterResponse::default() }).map_err(|error| failure(&error))
 }

@@ -15,6 +15,7 @@ use milena_protocol::Encoder;
 
 use crate::api::context::Broker;
 use crate::log::FileSlice;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::tls::CHUNK_BYTES;
 use crate::runtime::transport::Transport;
@@ -138,6 +139,10 @@ impl Output {
     /// client's slowness is waited out here, so who does not read its replies is not read from either. Dropped before its end, it is gone on with by the
     /// next call: no byte is sent twice.
     pub async fn send_piece(&mut self, stream: &Stream, broker: &Broker) -> io::Result<()> {
+        self.send_plaintext_piece(stream, &broker.replicas).await
+    }
+
+    async fn send_plaintext_piece(&mut self, stream: &Stream, replicas: &Replicas) -> io::Result<()> {
         let next = self.encoder.splices.get(self.sent_splices);
         let until = next.map_or(self.encoder.buf.len(), |splice| splice.at);
         let bytes = &self.encoder.buf[..until];
@@ -150,10 +155,10 @@ impl Output {
         let Promised { slice, end, fresh, truncatable } = self.slices.get_mut(splice.token as usize).expect("tokens come from add_slice");
         let piece = (*end - slice.position).min(PIECE_MAX);
         if !*fresh {
-            broker.cold_reads.warm(slice, piece).await.inspect_err(|error| broker.on_send_error(slice, error))?;
+            replicas.cold_reads.warm(slice, piece).await.inspect_err(|error| replicas.on_send_error(slice, error))?;
         }
         let until = slice.position + piece;
-        stream.send_file(&slice.file, &mut slice.position, until).await.inspect_err(|error| broker.on_send_error(slice, error))?;
+        stream.send_file(&slice.file, &mut slice.position, until).await.inspect_err(|error| replicas.on_send_error(slice, error))?;
         check_whole(truncatable.as_deref())?;
         if until == *end {
             self.sent_splices += 1;
@@ -178,9 +183,9 @@ impl Output {
     }
 
     /// As [`Output::send_piece`] on a connection that may have TLS. With TLS, file bytes are read and encrypted chunk by chunk.
-    pub(crate) async fn send_piece_on(&mut self, transport: &mut Transport, broker: &Broker) -> io::Result<()> {
+    pub(crate) async fn send_piece_on(&mut self, transport: &mut Transport, replicas: &Replicas) -> io::Result<()> {
         let Transport { stream, tls } = transport;
-        let Some(tls) = tls else { return self.send_piece(stream, broker).await };
+        let Some(tls) = tls else { return self.send_plaintext_piece(stream, replicas).await };
         let next = self.encoder.splices.get(self.sent_splices);
         let until = next.map_or(self.encoder.buf.len(), |splice| splice.at);
         while self.sent < until {
@@ -197,12 +202,12 @@ impl Output {
         let Promised { slice, end, fresh, truncatable } = self.slices.get_mut(splice.token as usize).expect("tokens come from add_slice");
         let until = (*end).min(slice.position + PIECE_MAX);
         if !*fresh {
-            broker.cold_reads.warm(slice, until - slice.position).await.inspect_err(|error| broker.on_send_error(slice, error))?;
+            replicas.cold_reads.warm(slice, until - slice.position).await.inspect_err(|error| replicas.on_send_error(slice, error))?;
         }
         while slice.position < until {
             tls.make_room(stream).await?;
             let read = tls.encrypt_file(&slice.file, slice.position, until - slice.position, || check_whole(truncatable.as_deref()));
-            slice.position += read.inspect_err(|error| broker.on_send_error(slice, error))?;
+            slice.position += read.inspect_err(|error| replicas.on_send_error(slice, error))?;
         }
         self.sent_splices += usize::from(until == *end);
         Ok(())

@@ -30,7 +30,8 @@ pub(super) async fn handle(context: &Context<'_>, request: ShareAcknowledgeReque
 }
 
 async fn serve(context: &Context<'_>, request: &ShareAcknowledgeRequest) -> Result<ShareAcknowledgeResponse, Refusal> {
-    let (broker, epoch) = (context.broker, request.share_session_epoch);
+    let broker = context.broker;
+    let epoch = request.share_session_epoch;
     let id = session_id(context, request.group_id.as_deref(), request.member_id.as_deref())?;
     if epoch == OPENING_EPOCH {
         return Err(Refusal::of(ErrorCode::InvalidShareSessionEpoch));
@@ -43,11 +44,11 @@ async fn serve(context: &Context<'_>, request: &ShareAcknowledgeRequest) -> Resu
             return Err(too_many_partitions());
         }
     }
-    let session = broker.coordinator.queues.sessions.enter(broker, context.facts.connection(), &id, epoch).map_err(Refusal::of)?;
+    let session = broker.coordinator.queues.sessions.enter(&broker.node, context.facts.connection(), &id, epoch).map_err(Refusal::of)?;
     let named: Vec<_> = batches.keys().copied().collect();
     let acknowledged = acknowledge(context, &id, request.is_renew_ack, batches).await;
     if epoch == CLOSING_EPOCH {
-        session.release(broker, &id.member);
+        session.release(&broker.node, &id.member);
     }
     let mut response = ShareAcknowledgeResponse { acquisition_lock_timeout_ms: lock_timeout_ms(context, &id), ..Default::default() };
     for of_topic in named.chunk_by(|a, b| a.0 == b.0) {

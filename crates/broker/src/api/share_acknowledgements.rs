@@ -59,7 +59,7 @@ pub(super) async fn acknowledge(
     may_renew: bool,
     batches: BTreeMap<TopicPartition, Vec<Batch<'_>>>,
 ) -> Acknowledged {
-    let image = context.broker.image();
+    let image = context.node.image();
     let begin = |partition, batches: &[Batch<'_>]| {
         check_access(context, &image, partition).map_err(Refusal::of)?;
         apply(context, id, partition, &parse(batches, may_renew)?)
@@ -68,7 +68,7 @@ pub(super) async fn acknowledge(
     let begun: Vec<_> = with_batches.map(|(partition, batches)| (partition, begin(partition, &batches))).collect();
     let finished = begun.into_iter().map(|(partition, begun)| async move {
         let result = match begun {
-            Ok((queue, Some(write))) => queue.wait_written(context.broker, write).await.map(|()| Some(queue)).map_err(Refusal::of),
+            Ok((queue, Some(write))) => queue.wait_written(context.node, write).await.map(|()| Some(queue)).map_err(Refusal::of),
             Ok((_, None)) => Ok(None),
             Err(refusal) => Err(refusal),
         };
@@ -78,13 +78,13 @@ pub(super) async fn acknowledge(
 }
 
 pub(super) fn lock_timeout_ms(context: &Context<'_>, id: &SessionId) -> i32 {
-    i32::try_from(share_config(context.broker, &id.group).lock_duration.as_millis()).unwrap_or(i32::MAX)
+    i32::try_from(share_config(context.node, &id.group).lock_duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// Where the leader is, if one of `codes` says that it is elsewhere.
 pub(super) fn leader_hint(context: &Context<'_>, (topic, index): TopicPartition, codes: &[i16]) -> Option<LeaderHint> {
     codes.iter().find(|code| LeaderHint::accompanies(**code))?;
-    let image = context.broker.image();
+    let image = context.node.image();
     LeaderHint::of(&image, image.topic_by_id(topic)?, index.get(), context.facts)
 }
 
@@ -97,8 +97,8 @@ fn apply(
     let broker = context.broker;
     // A queue that is not active has no locks.
     let not_locked = AcknowledgeError::NotLocked { offset: all[0].span.first };
-    let queue = broker.coordinator.queues.find(broker, &id.key(partition)).map_err(Refusal::of)?.ok_or(not_locked)?;
-    let write = queue.update(broker, |machine, now| machine.acknowledge(now, &id.member, all)).map_err(|_| not_locked)??;
+    let queue = broker.coordinator.queues.find(&broker.replicas, &id.key(partition)).map_err(Refusal::of)?.ok_or(not_locked)?;
+    let write = queue.update(&broker.node, |machine, now| machine.acknowledge(now, &id.member, all)).map_err(|_| not_locked)??;
     Ok((queue, write))
 }
 

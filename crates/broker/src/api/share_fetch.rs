@@ -44,17 +44,18 @@ pub(super) async fn handle(context: &Context<'_>, request: ShareFetchRequest) ->
     let result = serve(context, &request).await;
     let (error_code, error_message) = to_wire(&result);
     if error_code == ErrorCode::ShareSessionLimitReached.code() {
-        context.broker.os.clock.sleep(max_wait(&request).min(SESSION_LIMIT_DELAY)).await;
+        context.node.os.clock.sleep(max_wait(&request).min(SESSION_LIMIT_DELAY)).await;
     }
     ShareFetchResponse { error_code, error_message, ..result.unwrap_or_default() }
 }
 
 async fn serve(context: &Context<'_>, request: &ShareFetchRequest) -> Result<ShareFetchResponse, Refusal> {
-    let (broker, epoch) = (context.broker, request.share_session_epoch);
+    let broker = context.broker;
+    let epoch = request.share_session_epoch;
     let id = session_id(context, request.group_id.as_deref(), request.member_id.as_deref())?;
     let (batches, limits) = (validate(request)?, limits(context, request));
     let named: BTreeSet<_> = batches.keys().copied().collect();
-    let session = broker.coordinator.queues.sessions.enter(broker, context.facts.connection(), &id, epoch).map_err(Refusal::of)?;
+    let session = broker.coordinator.queues.sessions.enter(&broker.node, context.facts.connection(), &id, epoch).map_err(Refusal::of)?;
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id.0), PartitionIndex(*index))));
     let forgotten: BTreeSet<_> = forgotten.take(PARTITIONS_MAX).collect();
@@ -65,7 +66,7 @@ async fn serve(context: &Context<'_>, request: &ShareFetchRequest) -> Result<Sha
     let acknowledged = acknowledge(context, &id, request.is_renew_ack, batches).await;
     let mut fetched: Fetched = named.iter().map(|partition| (*partition, PartitionData::default())).collect();
     if epoch == CLOSING_EPOCH {
-        session.release(broker, &id.member);
+        session.release(&broker.node, &id.member);
     } else if !request.is_renew_ack {
         fetched.append(&mut acquire(context, request, (&id, &session), &acknowledged, limits).await);
     }
@@ -102,9 +103,9 @@ fn limits(context: &Context<'_>, request: &ShareFetchRequest) -> Limits {
     let broker = context.broker;
     let quota = usize::try_from(context.caller.lock_meters().fetch_limit(broker)).unwrap_or(usize::MAX);
     Limits {
-        deadline: broker.monotonic() + max_wait(request),
+        deadline: broker.node.monotonic() + max_wait(request),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
-        max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch.max_bytes).min(quota),
+        max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(broker.node.config.fetch.max_bytes).min(quota),
         max_records: request.max_records.into(),
     }
 }
@@ -117,9 +118,11 @@ async fn acquire(
     acknowledged: &Acknowledged,
     mut limits: Limits,
 ) -> Fetched {
-    let (broker, image) = (context.broker, context.broker.image());
+    let broker = context.broker;
+    let image = context.node.image();
     let limit = if request.share_acquire_mode == 1 { RecordLimit::Exact } else { RecordLimit::WholeBatches };
-    let mut attached = session.attach((broker, &broker.coordinator.queues), id, |partition| check_access(context, &image, partition));
+    let mut attached =
+        session.attach(&broker.replicas, &broker.coordinator.queues, id, |partition| check_access(context, &image, partition));
     // Each request begins with another partition, so that a busy one does not starve the others.
     let first = usize::try_from(request.share_session_epoch).unwrap_or(0) % attached.len().max(1);
     attached.rotate_left(first);
@@ -137,11 +140,11 @@ async fn acquire(
         }
     }
     if !fetched.is_empty() || acknowledged.values().any(Result::is_err) {
-        limits.deadline = broker.monotonic();
+        limits.deadline = broker.node.monotonic();
     }
-    fetch::fetch(broker, &mut parts, limits).await;
+    fetch::fetch(&broker.replicas, &mut parts, limits).await;
     if session.has_ended() {
-        parts.iter_mut().for_each(|part| part.fail(broker, ErrorCode::NotLeaderOrFollower));
+        parts.iter_mut().for_each(|part| part.fail(&broker.node, ErrorCode::NotLeaderOrFollower));
     }
     for (partition, part) in partitions.into_iter().zip(parts) {
         if let Some(code) = part.error {
@@ -183,7 +186,7 @@ fn respond(context: &Context<'_>, fetched: Fetched, acknowledged: &Acknowledged)
             _ => response.responses.push(ShareFetchableTopicResponse { topic_id, partitions: vec![data], ..Default::default() }),
         }
     }
-    context.broker.metrics.fetch_bytes.add(bytes as u64);
-    let delay = context.caller.lock_meters().charge(context.broker, QuotaKind::Fetch, bytes);
+    context.node.metrics.fetch_bytes.add(bytes as u64);
+    let delay = context.caller.lock_meters().charge(context.node, QuotaKind::Fetch, bytes);
     ShareFetchResponse { throttle_time_ms: i32::try_from(delay.as_millis()).unwrap_or(i32::MAX), ..response }
 }

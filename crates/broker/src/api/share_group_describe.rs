@@ -42,9 +42,9 @@ pub(super) async fn handle(context: &Context<'_>, request: ShareGroupDescribeReq
 async fn describe(context: &Context<'_>, group_id: &str) -> Result<DescribedGroup, Refusal> {
     require_feature(context)?;
     context.authorize(Operation::Describe, Resource::group(group_id))?;
-    let (shard, id) = (context.broker.coordinator.shard(context.broker, group_id)?, GroupId::from(group_id));
+    let (shard, id) = (context.broker.coordinator.shard(context.node, group_id)?, GroupId::from(group_id));
     let group: ShareGroup = shard.read(|machine| machine.share_group(&id).cloned()).await??;
-    let image = context.broker.image();
+    let image = context.node.image();
     let assigned: BTreeSet<_> = group.members().values().flat_map(|member| member.assigned.keys()).collect();
     for topic in assigned.into_iter().filter_map(|id| image.topic_by_id(*id)) {
         context.authorize(Operation::Describe, Resource::topic(&topic.name))?;

@@ -19,7 +19,7 @@ use crate::runtime::refusal::Refusal;
 pub(super) type Failures = BTreeMap<TopicPartition, ErrorCode>;
 
 pub(super) fn require_feature(context: &Context<'_>) -> Result<(), Refusal> {
-    if context.broker.image().feature_level("share.version") >= 1 {
+    if context.node.image().feature_level("share.version") >= 1 {
         return Ok(());
     }
     let why = "share groups are disabled; enable them with `kafka-features upgrade --feature share.version=1`";
@@ -27,8 +27,8 @@ pub(super) fn require_feature(context: &Context<'_>) -> Result<(), Refusal> {
 }
 
 pub(super) async fn ask(context: &Context<'_>, group: &GroupId, operation: ShareOperation) -> Result<ShareReply, Refusal> {
-    let shard = context.broker.coordinator.shard(context.broker, group.as_str())?;
-    match shard.ask(context.broker, |waiter| Request::Share(ShareRequest { waiter, group: group.clone(), operation })).await? {
+    let shard = context.broker.coordinator.shard(context.node, group.as_str())?;
+    match shard.ask(context.replicas, |waiter| Request::Share(ShareRequest { waiter, group: group.clone(), operation })).await? {
         Reply::Share(result) => Ok(result?),
         other => unreachable!("a share request is answered as one, not by {other:?}"),
     }
@@ -47,7 +47,7 @@ pub(super) async fn perform(
     }
     let broker = context.broker;
     create_if_missing(context, SHARE_STATE_TOPIC).await;
-    let (image, mut calls) = (broker.image(), Vec::new());
+    let (image, mut calls) = (broker.node.image(), Vec::new());
     for (topic, index) in work.initialize.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index))) {
         let start = starts.get(&(topic, index)).copied().unwrap_or(Offset::NONE);
         calls.push(((topic, index), Operation::Initialize { state_epoch: work.state_epoch, start }));
@@ -57,7 +57,7 @@ pub(super) async fn perform(
     }
     let results = calls.into_iter().map(|((topic, partition), operation)| async move {
         let key = ShareKey { group: group.clone(), topic, partition };
-        Some(((topic, partition), broker.coordinator.call_share_state(broker, &key, &operation).await.err()?))
+        Some(((topic, partition), broker.coordinator.call_share_state(&broker.replicas, &key, &operation).await.err()?))
     });
     let failures: Failures = join_all(results).await.into_iter().flatten().collect();
     for (topic, index) in failures.keys() {

@@ -15,7 +15,7 @@ pub(super) fn key(group: &GroupId, topic: Uuid, partition: i32) -> Result<ShareK
 }
 
 pub(super) async fn serve(context: &Context<'_>, key: Result<ShareKey, ErrorCode>, operation: Operation) -> Result<Stored, ErrorCode> {
-    context.broker.coordinator.serve_share_state(context.broker, key?, operation).await
+    context.broker.coordinator.serve_share_state(context.replicas, key?, operation).await
 }
 
 /// Defines `handle` and the response to a denied request. `$body` gives one partition's `PartitionResult` or error; all partitions are

@@ -45,9 +45,9 @@ pub(super) async fn handle(context: &Context<'_>, request: StreamsGroupDescribeR
 }
 
 async fn describe(context: &Context<'_>, group_id: &str) -> Result<Description, Refusal> {
-    check_enabled(context.broker)?;
+    check_enabled(context.node)?;
     context.authorize(Operation::Describe, Resource::group(group_id))?;
-    let (shard, id) = (context.broker.coordinator.shard(context.broker, group_id)?, GroupId::from(group_id));
+    let (shard, id) = (context.broker.coordinator.shard(context.node, group_id)?, GroupId::from(group_id));
     let description = shard.read(|machine| machine.describe_streams(&id)).await??;
     authorize_topics(context, &description.topology)?;
     Ok(description)

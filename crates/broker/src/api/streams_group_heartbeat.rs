@@ -33,7 +33,8 @@ use milena_protocol::messages::streams_group_heartbeat_response::{self as respon
 use super::access::{Operation, Resource};
 use super::as_java::java_address;
 use super::create_topics;
-use crate::api::context::{Broker, Context};
+use crate::api::context::Context;
+use crate::cluster::NodeContext;
 use crate::runtime::refusal::Refusal;
 
 /// The most failed topic creations that a status describes.
@@ -50,10 +51,10 @@ pub(super) async fn handle(context: &Context<'_>, request: StreamsGroupHeartbeat
 }
 
 /// Errors: streams groups are disabled.
-pub(super) fn check_enabled(broker: &Broker) -> Result<(), Refusal> {
-    let reason = if !broker.config.groups.rebalance_protocols.iter().any(|name| name == "streams") {
+pub(super) fn check_enabled(node: &NodeContext) -> Result<(), Refusal> {
+    let reason = if !node.config.groups.rebalance_protocols.iter().any(|name| name == "streams") {
         "streams groups are disabled: add `streams` to group.coordinator.rebalance.protocols"
-    } else if broker.image().feature_level("streams.version") < 1 {
+    } else if node.image().feature_level("streams.version") < 1 {
         "streams groups are disabled: upgrade the feature streams.version to 1"
     } else {
         return Ok(());
@@ -67,13 +68,13 @@ pub(super) fn authorize_topics(context: &Context<'_>, topology: &Topology) -> Re
 
 async fn heartbeat(context: &Context<'_>, request: StreamsGroupHeartbeatRequest) -> Result<Response, Refusal> {
     let broker = context.broker;
-    check_enabled(broker)?;
+    check_enabled(&broker.node)?;
     context.authorize(Operation::Read, Resource::group(&request.group_id))?;
     check_supported(&request)?;
     let heartbeat = from_wire(context, request);
     heartbeat.topology.iter().try_for_each(|topology| authorize_topics(context, topology))?;
-    let shard = broker.coordinator.shard(broker, heartbeat.group.as_str())?;
-    let mut response = match shard.ask(broker, |waiter| Request::StreamsHeartbeat(Heartbeat { waiter, ..heartbeat })).await? {
+    let shard = broker.coordinator.shard(&broker.node, heartbeat.group.as_str())?;
+    let mut response = match shard.ask(&broker.replicas, |waiter| Request::StreamsHeartbeat(Heartbeat { waiter, ..heartbeat })).await? {
         Reply::StreamsHeartbeat(result) => result?,
         other => unreachable!("unexpected reply to a heartbeat: {other:?}"),
     };

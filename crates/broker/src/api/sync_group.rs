@@ -41,7 +41,7 @@ async fn sync(context: &Context<'_>, request: SyncGroupRequest) -> Result<Synced
     if request.group_id.is_empty() {
         return Err(SyncError::EmptyGroupId.into());
     }
-    let shard = context.broker.coordinator.shard(context.broker, &request.group_id)?;
+    let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
     let ask = |waiter: Waiter| {
         Request::Sync(Sync {
             waiter,
@@ -54,7 +54,7 @@ async fn sync(context: &Context<'_>, request: SyncGroupRequest) -> Result<Synced
             assignments: request.assignments.into_iter().map(|share| (MemberId::from(share.member_id), share.assignment)).collect(),
         })
     };
-    match shard.ask(context.broker, ask).await? {
+    match shard.ask(context.replicas, ask).await? {
         Reply::Sync(result) => Ok(result?),
         other => unreachable!("a sync is answered as one, not by {other:?}"),
     }

@@ -52,7 +52,7 @@ fn check_topic(
     topic: &TxnOffsetCommitRequestTopic,
     offsets: &mut Vec<CommitPartition>,
 ) -> TxnOffsetCommitResponseTopic {
-    let image = context.broker.image();
+    let image = context.node.image();
     let denial = denial.or_else(|| Some(context.authorize(Operation::Read, Resource::topic(&topic.name)).err()?.error));
     let (known, name) = (image.topic(&topic.name).filter(|_| denial.is_none()), TopicName::from(&*topic.name));
     let partitions = topic.partitions.iter().map(|partition| {
@@ -79,7 +79,7 @@ async fn commit(
     partitions: Vec<CommitPartition>,
 ) -> Result<Vec<ErrorCode>, Refusal> {
     let broker = context.broker;
-    let shard = broker.coordinator.shard(broker, &request.group_id)?;
+    let shard = broker.coordinator.shard(&broker.node, &request.group_id)?;
     let producer = Identity::from_wire(request.producer_id, request.producer_epoch);
     let verification = verify(context, &request.transactional_id, producer, &shard.partition).await?;
     let offsets = CommitOffsets {
@@ -92,9 +92,9 @@ async fn commit(
         retention: None,
         partitions,
     };
-    match shard.commit_in_transaction(broker, (producer, verification), offsets).await? {
+    match shard.commit_in_transaction(&broker.replicas, (producer, verification), offsets).await? {
         Reply::CommitOffsets(Ok(results)) => {
-            broker.metrics.offset_commits.add(results.iter().filter(|result| result.is_ok()).count() as u64);
+            broker.node.metrics.offset_commits.add(results.iter().filter(|result| result.is_ok()).count() as u64);
             Ok(results.into_iter().map(|result| result.err().map_or(ErrorCode::None, |error| Refusal::from(error).error)).collect())
         }
         Reply::CommitOffsets(Err(CommitError::StaleEpoch { .. })) => Err(Refusal::of(ErrorCode::IllegalGeneration)),
@@ -108,12 +108,12 @@ async fn verify(context: &Context<'_>, id: &str, producer: Identity, partition: 
     let broker = context.broker;
     let protocol = if context.version >= 5 { Protocol::V2 } else { Protocol::V1 };
     let Some(guard) = partition.verification_guard(producer) else { return Ok(Verification::None) };
-    if !verification::is_enabled(broker, protocol) {
+    if !verification::is_enabled(&broker.node, protocol) {
         return Ok(Verification::Disabled);
     }
     let partitions = Partitions::from([(OFFSETS_TOPIC.into(), [partition.index].into())]);
     let enlistment = Enlistment { id: id.to_owned(), producer, partitions, verify_only: protocol == Protocol::V1 };
-    match broker.coordinator.verify(broker, enlistment, guard.coordinator_epoch()).await.code(OFFSETS_TOPIC, partition.index) {
+    match broker.coordinator.verify(&broker.replicas, enlistment, guard.coordinator_epoch()).await.code(OFFSETS_TOPIC, partition.index) {
         ErrorCode::None => Ok(Verification::Confirmed(guard)),
         code if is_temporary(code) => Err(Refusal::of(ErrorCode::CoordinatorLoadInProgress)),
         code => Err(Refusal::of(of_verification(code, context.version >= 4))),

@@ -20,7 +20,7 @@ use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
-    let patience = context.patience(i32::try_from(context.broker.config.connections.request_timeout.as_millis()).unwrap_or(i32::MAX));
+    let patience = context.patience(i32::try_from(context.node.config.connections.request_timeout.as_millis()).unwrap_or(i32::MAX));
     let forward = match forwarding::route(context, &request, patience).await {
         Route::Answered(response) => return response,
         Route::Local(forward) => forward,

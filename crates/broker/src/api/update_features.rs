@@ -36,7 +36,7 @@ pub(super) async fn handle(context: &Context<'_>, request: UpdateFeaturesRequest
     let ask = UpdateFeatures {
         updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
-        controller: context.broker.cluster.node,
+        controller: context.node.id(),
     };
     let refused = match async { forward?.update_features(ask, patience).await }.await {
         Ok(Ok(())) => None,

@@ -46,7 +46,7 @@ pub(super) async fn handle(context: &Context<'_>, request: WriteTxnMarkersReques
     }
     let mut codes = Vec::with_capacity(targets.len());
     for targets in targets.chunks(APPENDS_MAX) {
-        codes.extend(wait_for_markers(context.broker, append(context.broker, targets)).await);
+        codes.extend(wait_for_markers(context.replicas, append(context.broker, targets)).await);
     }
     let mut codes = codes.into_iter();
     let markers = request.markers.into_iter().map(|marker| result_of(marker, &mut codes)).collect();
@@ -54,7 +54,7 @@ pub(super) async fn handle(context: &Context<'_>, request: WriteTxnMarkersReques
 }
 
 fn append(broker: &Broker, targets: &[Target<'_>]) -> Vec<Result<AppendedMarker, Refusal>> {
-    let mut turns = Turns::of(broker);
+    let mut turns = Turns::of(&broker.replicas);
     let append_one = |&(marker, topic, index): &Target<'_>| {
         if marker.producer_id < 0 || marker.producer_epoch < 0 {
             return Err(Refusal::of(ErrorCode::InvalidRequest));
@@ -65,10 +65,10 @@ fn append(broker: &Broker, targets: &[Target<'_>]) -> Vec<Result<AppendedMarker,
             protocol: if marker.transaction_version >= 2 { Protocol::V2 } else { Protocol::V1 },
             coordinator_epoch: marker.coordinator_epoch,
         };
-        broker.coordinator.append_marker(broker, marker, (topic, index), &mut turns)
+        broker.coordinator.append_marker(&broker.replicas, marker, (topic, index), &mut turns)
     };
     let appended = targets.iter().map(append_one).collect();
-    turns.perform(&[], broker);
+    turns.perform(&[], &broker.replicas);
     appended
 }
 

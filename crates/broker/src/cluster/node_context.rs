@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_config::BrokerConfig;
 use milena_engine::metadata::Image;
-use milena_engine::types::{Monotonic, Now, Timestamp};
+use milena_engine::types::{BrokerId, Monotonic, Now, Timestamp};
 use milena_os::Os;
 
 use super::Cluster;
@@ -41,6 +41,10 @@ impl NodeContext {
             stopping: Stopping::default(),
             cluster,
         }
+    }
+
+    pub(crate) fn id(&self) -> BrokerId {
+        self.cluster.node
     }
 
     /// Reads both clocks. Call it once per event.

@@ -11,7 +11,7 @@ use milena_client::wire::Request;
 use milena_engine::types::BrokerId;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::replica::Replicas;
+use crate::cluster::NodeContext;
 use crate::runtime::peer::Peer;
 
 /// Connections to each broker. With one, a request that waits for a slow partition would hold up all others.
@@ -35,7 +35,7 @@ pub(super) trait Call: Debug + Send + Sized {
         true
     }
 
-    fn timeout(broker: &Replicas) -> Duration;
+    fn timeout(node: &NodeContext) -> Duration;
     fn request(calls: Vec<Self>) -> Self::Request;
     /// In the order of the calls.
     fn results(response: <Self::Request as Request>::Response) -> Vec<Self::Result>;
@@ -69,7 +69,7 @@ impl<C: Call> Default for Batcher<C> {
 
 impl<C: Call> Batcher<C> {
     /// Makes one attempt. `None` means that there is no response, and the outcome is unknown.
-    pub(super) async fn call(&self, broker: &Replicas, to: BrokerId, call: C) -> Option<C::Result> {
+    pub(super) async fn call(&self, node: &NodeContext, to: BrokerId, call: C) -> Option<C::Result> {
         let lane = Arc::clone(self.lanes.lock().unwrap_or_else(PoisonError::into_inner).entry(to).or_insert_with(Lane::new));
         let (sender, mut result) = oneshot::channel();
         let ticket = {
@@ -81,7 +81,7 @@ impl<C: Call> Batcher<C> {
             tokio::select! {
                 biased;
                 result = &mut result => return result.ok(),
-                _connection = lane.connections.acquire() => lane.send_up_to(broker, to, ticket).await,
+                _connection = lane.connections.acquire() => lane.send_up_to(node, to, ticket).await,
             }
         }
         result.await.ok()
@@ -95,7 +95,7 @@ impl<C: Call> Lane<C> {
     }
 
     /// Sends the oldest calls, unless another task has already taken that of `ticket`.
-    async fn send_up_to(&self, broker: &Replicas, to: BrokerId, ticket: usize) {
+    async fn send_up_to(&self, node: &NodeContext, to: BrokerId, ticket: usize) {
         let (idle, (calls, senders)): (_, (Vec<_>, Vec<_>)) = {
             let mut state = self.lock();
             if state.taken >= ticket {
@@ -106,14 +106,14 @@ impl<C: Call> Lane<C> {
             state.taken += count;
             (state.idle.pop(), state.queue.drain(..count).unzip())
         };
-        let Some(address) = broker.cluster.peer_address(&broker.image(), to) else { return };
+        let Some(address) = node.cluster.peer_address(&node.image(), to) else { return };
         let idle = idle.filter(|peer| *peer.address() == address);
-        let mut peer = idle.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, C::CLIENT_ID));
+        let mut peer = idle.unwrap_or_else(|| Peer::new(node.cluster.security.to_brokers(), address, C::CLIENT_ID));
         let request = C::request(calls);
         let response = tokio::select! {
             biased;
-            response = peer.call(&request, C::VERSION, C::timeout(broker)) => response,
-            () = fenced(broker, to) => return,
+            response = peer.call(&request, C::VERSION, C::timeout(node)) => response,
+            () = fenced(node, to) => return,
         };
         match response {
             Ok(response) => {
@@ -135,10 +135,10 @@ impl<C: Call> Lane<C> {
 }
 
 /// Returns once the metadata shows that `id` leads nothing any more.
-async fn fenced(broker: &Replicas, id: BrokerId) {
+async fn fenced(node: &NodeContext, id: BrokerId) {
     loop {
-        broker.os.clock.sleep(LIVENESS_CHECK).await;
-        if broker.image().broker(id).is_none_or(|registered| registered.fenced) {
+        node.os.clock.sleep(LIVENESS_CHECK).await;
+        if node.image().broker(id).is_none_or(|registered| registered.fenced) {
             return;
         }
     }

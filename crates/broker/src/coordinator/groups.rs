@@ -8,6 +8,7 @@ use milena_protocol::{DecodeError, EncodeError, Encoder};
 
 use super::machine::{EventNames, Machine};
 use super::{OFFSETS_TOPIC, Shard, options};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 impl Shard<GroupShard> {
@@ -43,28 +44,28 @@ impl Machine for GroupShard {
     type Decision = Decision;
     type Effect = std::convert::Infallible;
 
-    fn new(broker: &Replicas) -> Self {
-        Self::new(options(&broker.options.config()))
+    fn new(node: &NodeContext) -> Self {
+        Self::new(options(&node.options.config()))
     }
 
-    fn codec(broker: &Replicas) -> Codec {
+    fn codec(node: &NodeContext) -> Codec {
         // The option was validated when it was read.
-        Codec::from_attributes(i16::from(broker.config.groups.offsets.compression_codec)).unwrap_or(Codec::None)
+        Codec::from_attributes(i16::from(node.config.groups.offsets.compression_codec)).unwrap_or(Codec::None)
     }
 
-    fn load_buffer_bytes(broker: &Replicas) -> u64 {
-        broker.config.groups.offsets.load_buffer_bytes as u64
+    fn load_buffer_bytes(node: &NodeContext) -> u64 {
+        node.config.groups.offsets.load_buffer_bytes as u64
     }
 
-    fn activate(&mut self, broker: &Replicas, now: Now) -> Decision {
-        self.see(broker.image());
-        self.set_options(options(&broker.options.config()));
+    fn activate(&mut self, node: &NodeContext, now: Now) -> Decision {
+        self.see(node.image());
+        self.set_options(options(&node.options.config()));
         self.activate(now)
     }
 
     /// Drops topics that were deleted while no coordinator was there to remove their offsets.
-    fn reconcile(&self, broker: &Replicas) -> Option<Request> {
-        let image = broker.image();
+    fn reconcile(&self, node: &NodeContext) -> Option<Request> {
+        let image = node.image();
         let is_gone = |topic: &DroppedTopic| match topic.id {
             // Committed before Kafka recorded IDs, or in a transaction.
             TopicId::NONE => image.topic(topic.name.as_str()).is_none(),
@@ -74,8 +75,8 @@ impl Machine for GroupShard {
         (!gone.is_empty()).then_some(Request::DropTopics(gone))
     }
 
-    fn decide(&mut self, broker: &Replicas, now: Now, request: Request) -> Decision {
-        self.see(broker.image());
+    fn decide(&mut self, replicas: &Replicas, now: Now, request: Request) -> Decision {
+        self.see(replicas.node.image());
         self.decide(now, request)
     }
 
@@ -83,8 +84,8 @@ impl Machine for GroupShard {
         self.next_deadline()
     }
 
-    fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Decision {
-        self.see(broker.image());
+    fn on_deadline(&mut self, node: &NodeContext, now: Now) -> Decision {
+        self.see(node.image());
         self.on_deadline(now)
     }
 
@@ -96,9 +97,9 @@ impl Machine for GroupShard {
         Vec::new()
     }
 
-    fn apply(&mut self, broker: &Replicas, decision: Decision) -> Vec<(Waiter, Reply)> {
+    fn apply(&mut self, node: &NodeContext, decision: Decision) -> Vec<(Waiter, Reply)> {
         decision.records.into_iter().for_each(|record| self.replay(record, Written::Plainly));
-        decision.rebalances.iter().for_each(|cause| broker.metrics.group_rebalances.count(*cause));
+        decision.rebalances.iter().for_each(|cause| node.metrics.group_rebalances.count(*cause));
         decision.replies
     }
 

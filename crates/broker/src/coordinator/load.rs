@@ -11,6 +11,7 @@ use milena_engine::types::{Offset, ProducerId};
 use milena_protocol::batch::{self, ControlType};
 
 use super::machine::Machine;
+use crate::cluster::NodeContext;
 use crate::log::FileSlice;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
@@ -37,42 +38,42 @@ pub(super) enum LoadError {
 }
 
 /// An active machine without state, if the partition has no records.
-pub(super) fn of_nothing<M: Machine>(broker: &Replicas, partition: &Partition) -> Option<Loaded<M>> {
+pub(super) fn of_nothing<M: Machine>(node: &NodeContext, partition: &Partition) -> Option<Loaded<M>> {
     // A fetcher may have reserved offsets that it has yet to write.
     let view = partition.look(|log, view| (view.log_start == log.reserved_end()).then_some(view)).ok()??;
-    let mut machine = M::new(broker);
-    let decision = machine.activate(broker, broker.now());
+    let mut machine = M::new(node);
+    let decision = machine.activate(node, node.now());
     assert!(M::records(&decision).is_empty(), "an empty shard has nothing to record");
     Some(Loaded { machine, end: view.log_end })
 }
 
 /// Reads the partition from its start to its end, in pieces of [`Machine::load_buffer_bytes`].
-pub(super) async fn load<M: Machine>(broker: &Replicas, partition: &Arc<Partition>) -> Result<Loaded<M>, LoadError> {
-    let started = broker.now().monotonic;
-    let mut machine = M::new(broker);
+pub(super) async fn load<M: Machine>(replicas: &Replicas, partition: &Arc<Partition>) -> Result<Loaded<M>, LoadError> {
+    let started = replicas.node.now().monotonic;
+    let mut machine = M::new(&replicas.node);
     let view = partition.view().map_err(|error| LoadError::Read(error.into()))?;
     let (mut from, end) = (view.log_start, view.high_watermark);
     let mut bytes = Vec::new();
     while from < end {
-        let Some(slice) = read::<M>(broker, partition, from)? else { break };
+        let Some(slice) = read::<M>(replicas, partition, from)? else { break };
         partition.site().files.read(&slice, &mut bytes)?;
         from = replay(&mut machine, &bytes, from)?;
         // Others of this worker thread have waited long enough.
         tokio::task::yield_now().await;
     }
-    let took = broker.now().monotonic - started;
+    let took = replicas.node.now().monotonic - started;
     tracing::debug!(partition = partition.index.get(), end = end.get(), took_ms = took.as_millis(), "{}", M::EVENTS.loaded);
     Ok(Loaded { machine, end: from.max(end) })
 }
 
-fn read<M: Machine>(broker: &Replicas, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
+fn read<M: Machine>(replicas: &Replicas, partition: &Partition, from: Offset) -> Result<Option<FileSlice>, LoadError> {
     let ask = Ask {
         isolation: Isolation::ReadUncommitted,
         want: Want { fetch_offset: from, max_bytes: i32::MAX, current_leader_epoch: -1, last_fetched_epoch: -1 },
-        max_bytes: M::load_buffer_bytes(broker),
+        max_bytes: M::load_buffer_bytes(&replicas.node),
         one_at_least: true,
     };
-    Ok(partition.read(broker, ask).map_err(LoadError::Read)?.slice)
+    Ok(partition.read(replicas, ask).map_err(LoadError::Read)?.slice)
 }
 
 /// Replays whole batches; returns one past the last.

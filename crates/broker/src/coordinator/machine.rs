@@ -7,6 +7,7 @@ use milena_engine::types::{Monotonic, Now, ProducerId, Waiter};
 use milena_protocol::batch::Codec;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 /// The names of the log events about one kind of shard.
@@ -34,24 +35,24 @@ pub(crate) trait Machine: Debug + Send + Sized + 'static {
     type Effect: Debug + Send;
 
     /// The state of an empty partition.
-    fn new(broker: &Replicas) -> Self;
+    fn new(node: &NodeContext) -> Self;
     /// The compression of the batches it writes.
-    fn codec(broker: &Replicas) -> Codec;
+    fn codec(node: &NodeContext) -> Codec;
     /// How many bytes of its log are read at once while it loads.
-    fn load_buffer_bytes(broker: &Replicas) -> u64;
+    fn load_buffer_bytes(node: &NodeContext) -> u64;
     /// Called once, after every stored record has been replayed.
-    fn activate(&mut self, broker: &Replicas, now: Now) -> Self::Decision;
+    fn activate(&mut self, node: &NodeContext, now: Now) -> Self::Decision;
     /// A request that brings a loaded machine in line with the current metadata.
-    fn reconcile(&self, broker: &Replicas) -> Option<Self::Request>;
+    fn reconcile(&self, node: &NodeContext) -> Option<Self::Request>;
 
-    fn decide(&mut self, broker: &Replicas, now: Now, request: Self::Request) -> Self::Decision;
+    fn decide(&mut self, replicas: &Replicas, now: Now, request: Self::Request) -> Self::Decision;
     fn next_deadline(&self) -> Option<Monotonic>;
-    fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Self::Decision;
+    fn on_deadline(&mut self, node: &NodeContext, now: Now) -> Self::Decision;
 
     fn records(decision: &Self::Decision) -> &[Self::Record];
     fn take_effects(decision: &mut Self::Decision) -> Vec<Self::Effect>;
     /// Replays a decision whose records were appended, and returns its replies.
-    fn apply(&mut self, broker: &Replicas, decision: Self::Decision) -> Vec<(Waiter, Self::Reply)>;
+    fn apply(&mut self, node: &NodeContext, decision: Self::Decision) -> Vec<(Waiter, Self::Reply)>;
     /// Undoes the soft state of a decision that could not be appended, and returns the waiters that fail with it.
     fn take_back(&mut self, now: Now, decision: Self::Decision) -> Vec<Waiter>;
 

@@ -22,6 +22,7 @@ use super::batcher::Call;
 use super::outbox::Committed;
 use super::shard::one_writer;
 use super::{Coordinator, OFFSETS_TOPIC};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::role::Tenure;
@@ -66,7 +67,7 @@ impl Coordinator {
         self.transactions.outbox.take().await.into_iter().map(Delivery)
     }
 
-    pub(crate) async fn deliver(&self, broker: &Replicas, Delivery(committed): Delivery) {
+    pub(crate) async fn deliver(&self, replicas: &Replicas, Delivery(committed): Delivery) {
         let Committed { effect: Markers { id, producer, outcome, protocol, mut partitions }, partition, coordinator_epoch, lease } =
             committed;
         let marker = Marker { producer, outcome, protocol, coordinator_epoch: coordinator_epoch.get() };
@@ -75,28 +76,28 @@ impl Coordinator {
             if !lease.is_valid() {
                 return;
             }
-            let error = self.attempt(broker, marker, &mut partitions).await;
+            let error = self.attempt(replicas, marker, &mut partitions).await;
             let Some(topic) = partitions.keys().next() else { break };
             if attempt == WARN_AFTER_ATTEMPTS {
                 let error = error.map_or("no leader or no response", ErrorCode::name);
                 tracing::warn!(transactional_id = ?id, producer_id = producer.id.get(), %topic, error, "transaction_markers_delayed");
             }
-            broker.os.clock.sleep(backoff).await;
+            replicas.node.os.clock.sleep(backoff).await;
             backoff = LAST_BACKOFF.min(backoff * 2);
         }
         match outcome {
-            Outcome::Commit => broker.metrics.transactions_committed.increment(),
-            Outcome::Abort => broker.metrics.transactions_aborted.increment(),
+            Outcome::Commit => replicas.node.metrics.transactions_committed.increment(),
+            Outcome::Abort => replicas.node.metrics.transactions_aborted.increment(),
         }
         if let Ok(shard) = self.transactions.get(partition) {
-            shard.submit(broker, &lease, Request::MarkersWritten { id });
+            shard.submit(replicas, &lease, Request::MarkersWritten { id });
         }
     }
 
     /// Sends the marker to the current leaders, and removes the partitions that need it no more. Returns an error of the others.
-    async fn attempt(&self, broker: &Replicas, marker: Marker, remaining: &mut Partitions) -> Option<ErrorCode> {
+    async fn attempt(&self, replicas: &Replicas, marker: Marker, remaining: &mut Partitions) -> Option<ErrorCode> {
         let mut by_leader: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
-        let image = broker.image();
+        let image = replicas.node.image();
         for (topic, indexes) in remaining.iter_mut() {
             indexes.retain(|index| {
                 let Some(partition) = image.partition(topic, *index) else { return false };
@@ -107,7 +108,7 @@ impl Coordinator {
             });
         }
         drop(image);
-        let results = join_all(by_leader.into_iter().map(|(leader, partitions)| self.write_at(broker, leader, marker, partitions))).await;
+        let results = join_all(by_leader.into_iter().map(|(leader, partitions)| self.write_at(replicas, leader, marker, partitions))).await;
         let mut failure = None;
         for (topic, index, code) in results.into_iter().flatten() {
             // With a later producer epoch, the partition has already ended this transaction.
@@ -121,30 +122,30 @@ impl Coordinator {
         failure
     }
 
-    async fn write_at(&self, broker: &Replicas, leader: BrokerId, marker: Marker, partitions: Partitions) -> Vec<Written> {
-        if leader != broker.cluster.node {
-            return self.marker_requests.call(broker, leader, RemoteMarker { marker, partitions }).await.unwrap_or_default();
+    async fn write_at(&self, replicas: &Replicas, leader: BrokerId, marker: Marker, partitions: Partitions) -> Vec<Written> {
+        if leader != replicas.node.id() {
+            return self.marker_requests.call(&replicas.node, leader, RemoteMarker { marker, partitions }).await.unwrap_or_default();
         }
         let all = || partitions.iter().flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic, *index)));
-        let mut turns = Turns::of(broker);
-        let appended: Vec<_> = all().map(|(topic, index)| self.append_marker(broker, marker, (topic, index), &mut turns)).collect();
-        turns.perform(&[], broker);
+        let mut turns = Turns::of(replicas);
+        let appended: Vec<_> = all().map(|(topic, index)| self.append_marker(replicas, marker, (topic, index), &mut turns)).collect();
+        turns.perform(&[], replicas);
         drop(turns);
-        let codes = wait_for_markers(broker, appended).await;
+        let codes = wait_for_markers(replicas, appended).await;
         all().zip(codes).map(|((topic, index), code)| (Arc::clone(topic), index, code)).collect()
     }
 
     /// Appends a marker to a partition that this broker leads. The caller performs `turns` before it awaits anything.
     pub(crate) fn append_marker(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         marker: Marker,
         (topic, index): (&str, PartitionIndex),
         turns: &mut Turns,
     ) -> Result<AppendedMarker, Refusal> {
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         let hosted = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
-        let now = broker.now();
+        let now = replicas.node.now();
         let incoming = IncomingMarker {
             marker: EndTxnMarker {
                 committed: marker.outcome == Outcome::Commit,
@@ -160,7 +161,7 @@ impl Coordinator {
         let partition = hosted.led(index)?;
         if topic == OFFSETS_TOPIC {
             let shard = self.groups.get(index)?;
-            let end = shard.append_marker(broker, incoming, turns)?;
+            let end = shard.append_marker(&replicas.node, incoming, turns)?;
             return Ok(AppendedMarker { partition: Arc::clone(&shard.partition), tenure: shard.tenure, end });
         }
         // Read before the append, so that any later loss of leadership is noticed.
@@ -170,13 +171,13 @@ impl Coordinator {
 }
 
 /// Waits until the markers are committed, and returns the result of each.
-pub(crate) async fn wait_for_markers(broker: &Replicas, appended: Vec<Result<AppendedMarker, Refusal>>) -> Vec<ErrorCode> {
-    let deadline = broker.monotonic() + COMMIT_TIMEOUT;
+pub(crate) async fn wait_for_markers(replicas: &Replicas, appended: Vec<Result<AppendedMarker, Refusal>>) -> Vec<ErrorCode> {
+    let deadline = replicas.node.monotonic() + COMMIT_TIMEOUT;
     let mut codes = Vec::with_capacity(appended.len());
     for appended in appended {
         codes.push(match appended {
             Err(refusal) => refusal.error,
-            Ok(AppendedMarker { partition, tenure, end }) => match partition.wait_committed(broker, (tenure, end), deadline).await {
+            Ok(AppendedMarker { partition, tenure, end }) => match partition.wait_committed(replicas, (tenure, end), deadline).await {
                 Ok(true) => ErrorCode::None,
                 Ok(false) => ErrorCode::RequestTimedOut,
                 Err(why) => why.into(),
@@ -199,7 +200,7 @@ impl Call for RemoteMarker {
     const VERSION: i16 = 2;
 
     /// Longer than the leader's wait, so that a slow marker is not overtaken by its retry.
-    fn timeout(_: &Replicas) -> Duration {
+    fn timeout(_: &NodeContext) -> Duration {
         COMMIT_TIMEOUT + Duration::from_secs(5)
     }
 

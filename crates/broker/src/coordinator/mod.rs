@@ -43,6 +43,7 @@ pub(crate) use shard::Shard;
 
 use self::batcher::Batcher;
 use self::shards::Shards;
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 /// The topic that holds the state of groups.
@@ -80,8 +81,8 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// The shard of a group, if it is here.
-    pub(crate) fn shard(&self, broker: &Replicas, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
-        self.groups.find(broker, group)
+    pub(crate) fn shard(&self, node: &NodeContext, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
+        self.groups.find(node, group)
     }
 
     /// Every shard that is here, by partition.
@@ -91,15 +92,15 @@ impl Coordinator {
 
     /// Follows one published change, after the partitions have: shards come and go with their partitions, deleted topics lose
     /// what was committed for them, and options that changed (the broker's have been published before) count from now on.
-    pub(crate) fn follow(&self, broker: &Arc<Replicas>, image: &Image, delta: &Delta, options_changed: bool) {
+    pub(crate) fn follow(&self, replicas: &Arc<Replicas>, image: &Image, delta: &Delta, options_changed: bool) {
         if options_changed {
-            let options = options(&broker.options.config());
+            let options = options(&replicas.node.options.config());
             self.shards().iter().for_each(|shard| _ = shard.with_machine(|machine| machine.set_options(options.clone())));
         }
         let has_shards = |name: &str| name == OFFSETS_TOPIC || name == TRANSACTIONS_TOPIC || name == SHARE_STATE_TOPIC;
         let touched = delta.topics.keys().any(|id| image.topic_by_id(*id).is_some_and(|topic| has_shards(&topic.name)));
         if touched || delta.removed.values().any(|topic| has_shards(&topic.name)) {
-            self.follow_partitions(broker);
+            self.follow_partitions(replicas);
         }
         let dropped: Vec<DroppedTopic> =
             delta.removed.iter().map(|(id, topic)| DroppedTopic { name: TopicName::from(&*topic.name), id: *id }).collect();
@@ -113,10 +114,10 @@ impl Coordinator {
     }
 
     /// Starts and retires shards after leadership or the partition table has changed.
-    pub(crate) fn follow_partitions(&self, broker: &Arc<Replicas>) {
-        self.groups.follow_partitions(broker);
-        self.transactions.follow_partitions(broker);
-        self.share_state.shards.follow_partitions(broker);
+    pub(crate) fn follow_partitions(&self, replicas: &Arc<Replicas>) {
+        self.groups.follow_partitions(replicas);
+        self.transactions.follow_partitions(replicas);
+        self.share_state.shards.follow_partitions(replicas);
     }
 
     /// Partitions went out of service: their groups are not here any more.

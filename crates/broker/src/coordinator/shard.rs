@@ -25,6 +25,7 @@ use tokio::sync::{Notify, oneshot};
 use super::machine::Machine;
 use super::outbox::{Committed, Lease, LeaseHolder, Outbox};
 use super::{CoordinatorError, load};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::partition::role::Tenure;
 use crate::replica::partition::transactions::Origin;
@@ -156,22 +157,23 @@ enum Next {
 
 impl<M: Machine> Shard<M> {
     /// A partition without records needs no loading: who has just made the topic is served at once.
-    pub(super) fn new(broker: &Replicas, partition: Arc<Partition>, tenure: Tenure, outbox: Arc<Outbox<M>>) -> Self {
+    pub(super) fn new(replicas: &Replicas, partition: Arc<Partition>, tenure: Tenure, outbox: Arc<Outbox<M>>) -> Self {
         let signal = Arc::new(Signal::default());
-        let loaded = load::of_nothing(broker, &partition);
+        let loaded = load::of_nothing(&replicas.node, &partition);
         // The previous leader may have acknowledged anything in the log, so loading waits until all of it is committed here.
         let inherited = partition.look(|log, _| log.reserved_end()).unwrap_or_default();
-        let stage = loaded
-            .map_or(Stage::Loading { at_least: inherited, failed: false }, |loaded| Stage::Active(Box::new(Active::new(loaded, broker))));
+        let stage = loaded.map_or(Stage::Loading { at_least: inherited, failed: false }, |loaded| {
+            Stage::Active(Box::new(Active::new(loaded, &replicas.node)))
+        });
         Self {
-            registration: broker.waiters.register(Arc::clone(&signal)),
+            registration: replicas.waiters.register(Arc::clone(&signal)),
             coordinator_epoch: partition.leader_epoch(),
             partition,
             tenure,
             outbox,
             submitted: Notify::new(),
-            commit_timeout: broker.config.groups.offsets.commit_timeout,
-            clock: broker.os.clock.clone(),
+            commit_timeout: replicas.node.config.groups.offsets.commit_timeout,
+            clock: replicas.node.os.clock.clone(),
             signal,
             stage: Mutex::new(stage),
             notices: Mutex::default(),
@@ -183,8 +185,8 @@ impl<M: Machine> Shard<M> {
     /// Asks the machine and waits for the answer, and for what it rests on to be committed (B1).
     ///
     /// Errors: the shard is loading, or was lost while the answer was awaited, or what was decided cannot be recorded.
-    pub(crate) async fn ask(&self, broker: &Replicas, request: impl FnOnce(Waiter) -> M::Request) -> Result<M::Reply, CoordinatorError> {
-        let answer = self.begin(broker, request)?;
+    pub(crate) async fn ask(&self, replicas: &Replicas, request: impl FnOnce(Waiter) -> M::Request) -> Result<M::Reply, CoordinatorError> {
+        let answer = self.begin(replicas, request)?;
         answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
     }
 
@@ -219,19 +221,19 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Decides a request that has no reply, unless the machine that issued `lease` is gone.
-    pub(super) fn submit(&self, broker: &Replicas, lease: &Lease, request: M::Request) {
-        let now = broker.now();
-        let mut turns = Turns::of(broker);
+    pub(super) fn submit(&self, replicas: &Replicas, lease: &Lease, request: M::Request) {
+        let now = replicas.node.now();
+        let mut turns = Turns::of(replicas);
         {
             let mut stage = self.lock();
             let Some(active) = stage.active().ok().filter(|active| active.lease.has_issued(lease)) else { return };
-            let decision = active.machine.decide(broker, now, request);
-            match self.perform(active, broker, now, decision, &mut turns) {
+            let decision = active.machine.decide(replicas, now, request);
+            match self.perform(active, replicas, now, decision, &mut turns) {
                 Ok(()) => active.wake_task_if_too_late(&self.signal),
                 Err(refused) => self.lose(&mut stage, &refused),
             }
         }
-        turns.perform(&[], broker);
+        turns.perform(&[], replicas);
         self.release();
         self.submitted.notify_waiters();
     }
@@ -245,11 +247,11 @@ impl<M: Machine> Shard<M> {
     /// Decides, appends, replays; everything up to the wait.
     fn begin(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         request: impl FnOnce(Waiter) -> M::Request,
     ) -> Result<oneshot::Receiver<Answer<M>>, CoordinatorError> {
-        let now = broker.now();
-        let mut turns = Turns::of(broker);
+        let now = replicas.node.now();
+        let mut turns = Turns::of(replicas);
         let answer = {
             let mut stage = self.lock();
             let active = stage.active()?;
@@ -257,54 +259,54 @@ impl<M: Machine> Shard<M> {
             active.waiters += 1;
             let waiter = Waiter(active.waiters);
             active.waiting.insert(waiter, sender);
-            let decision = active.machine.decide(broker, now, request(waiter));
-            let performed = self.perform(active, broker, now, decision, &mut turns);
+            let decision = active.machine.decide(replicas, now, request(waiter));
+            let performed = self.perform(active, replicas, now, decision, &mut turns);
             // Often it is what the request itself has armed; if there is more, it is the task's.
-            let performed = performed.and_then(|()| self.do_what_is_due(active, broker, now, &mut turns));
+            let performed = performed.and_then(|()| self.do_what_is_due(active, replicas, now, &mut turns));
             match performed {
                 Ok(()) => active.wake_task_if_too_late(&self.signal),
                 Err(refused) => self.lose(&mut stage, &refused),
             }
             answer
         };
-        turns.perform(&[], broker);
+        turns.perform(&[], replicas);
         self.release();
         Ok(answer)
     }
 
     /// The shard's own task, until the broker stops or the shard retires. Nobody else loads it, so a panic costs the machine and not the task (B3).
-    pub(super) async fn run(self: Arc<Self>, broker: Arc<Replicas>) {
-        while caught(self.serve(&broker)).await.is_none() {
+    pub(super) async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
+        while caught(self.serve(&replicas)).await.is_none() {
             tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), "{}", M::EVENTS.panicked);
             self.lock().load_anew();
             // What is recorded may lead there each time.
             tokio::select! {
                 biased;
-                _ = broker.stopping.begun() => return,
-                () = broker.os.clock.sleep(PANIC_PAUSE) => {}
+                _ = replicas.node.stopping.begun() => return,
+                () = replicas.node.os.clock.sleep(PANIC_PAUSE) => {}
             }
         }
     }
 
-    async fn serve(&self, broker: &Replicas) {
+    async fn serve(&self, replicas: &Replicas) {
         loop {
             match self.next() {
                 Next::End => return,
-                Next::Load => self.load(broker).await,
+                Next::Load => self.load(replicas).await,
                 Next::Sleep(deadline) => {
                     let due = async {
                         match deadline {
-                            Some(at) => broker.os.clock.sleep_until(at.0).await,
+                            Some(at) => replicas.node.os.clock.sleep_until(at.0).await,
                             None => std::future::pending().await,
                         }
                     };
                     tokio::select! {
                         biased;
-                        _ = broker.stopping.begun() => return,
+                        _ = replicas.node.stopping.begun() => return,
                         () = self.signal.raised() => {}
                         () = due => {}
                     }
-                    self.look(broker);
+                    self.look(replicas);
                     // Where much is due, it is due again at once: others of this worker thread come between.
                     tokio::task::yield_now().await;
                 }
@@ -323,35 +325,35 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    async fn load(&self, broker: &Replicas) {
-        if !self.lost_is_committed(broker).await {
+    async fn load(&self, replicas: &Replicas) {
+        if !self.lost_is_committed(&replicas.node).await {
             return;
         }
-        match load::load::<M>(broker, &self.partition).await {
+        match load::load::<M>(replicas, &self.partition).await {
             Ok(loaded) => {
-                let now = broker.now();
-                let mut turns = Turns::of(broker);
-                self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(loaded.machine.reconcile(broker));
+                let now = replicas.node.now();
+                let mut turns = Turns::of(replicas);
+                self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(loaded.machine.reconcile(&replicas.node));
                 {
                     let mut stage = self.lock();
                     if matches!(*stage, Stage::Retired) {
                         return;
                     }
-                    let mut active = Box::new(Active::new(loaded, broker));
-                    let decision = active.machine.activate(broker, now);
-                    let performed = self.perform(&mut active, broker, now, decision, &mut turns);
+                    let mut active = Box::new(Active::new(loaded, &replicas.node));
+                    let decision = active.machine.activate(&replicas.node, now);
+                    let performed = self.perform(&mut active, replicas, now, decision, &mut turns);
                     *stage = Stage::Active(active);
                     if let Err(refused) = performed {
                         self.lose(&mut stage, &refused);
                     }
                 }
-                turns.perform(&[], broker);
-                self.look(broker);
+                turns.perform(&[], replicas);
+                self.look(replicas);
             }
             Err(error) => {
                 tracing::error!(topic = %self.partition.topic, partition = self.partition.index.get(), %error, "{}", M::EVENTS.not_loaded);
                 if let load::LoadError::File(error) = &error {
-                    broker.on_disk_error(&self.partition, error);
+                    replicas.on_disk_error(&self.partition, error);
                 }
                 if let Stage::Loading { failed, .. } = &mut *self.lock() {
                     *failed = true;
@@ -359,7 +361,7 @@ impl<M: Machine> Shard<M> {
                 // Whatever is wrong with the log, trying again at once would not mend it; its reload raises the signal.
                 tokio::select! {
                     biased;
-                    _ = broker.stopping.begun() => self.retire(),
+                    _ = replicas.node.stopping.begun() => self.retire(),
                     () = self.signal.raised() => {}
                 }
                 self.lock().load_anew();
@@ -369,7 +371,7 @@ impl<M: Machine> Shard<M> {
 
     /// Waits until all that a lost machine had appended is committed: replayed up to the high watermark of this moment, a machine would
     /// never learn of what is committed a moment later. False: there is nothing to load any more.
-    async fn lost_is_committed(&self, broker: &Replicas) -> bool {
+    async fn lost_is_committed(&self, node: &NodeContext) -> bool {
         loop {
             let at_least = match *self.lock() {
                 Stage::Loading { at_least, .. } => at_least,
@@ -384,7 +386,7 @@ impl<M: Machine> Shard<M> {
             if self.partition.park_reader(committed, self.registration.waiter()) {
                 tokio::select! {
                     biased;
-                    _ = broker.stopping.begun() => self.retire(),
+                    _ = node.stopping.begun() => self.retire(),
                     () = self.signal.raised() => {}
                 }
             }
@@ -393,9 +395,9 @@ impl<M: Machine> Shard<M> {
 
     /// Does one thing that is due, decides the queued notices, and lets out what is committed. What else is due falls due at once
     /// again: others get the lock between.
-    fn look(&self, broker: &Replicas) {
-        let now = broker.now();
-        let mut turns = Turns::of(broker);
+    fn look(&self, replicas: &Replicas) {
+        let now = replicas.node.now();
+        let mut turns = Turns::of(replicas);
         {
             let mut stage = self.lock();
             let Ok(active) = stage.active() else { return };
@@ -406,24 +408,24 @@ impl<M: Machine> Shard<M> {
             );
             let notices = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
             let told = notices.into_iter().try_for_each(|notice| {
-                let decision = active.machine.decide(broker, now, notice);
-                self.perform(active, broker, now, decision, &mut turns)
+                let decision = active.machine.decide(replicas, now, notice);
+                self.perform(active, replicas, now, decision, &mut turns)
             });
-            if let Err(refused) = told.and_then(|()| self.do_what_is_due(active, broker, now, &mut turns)) {
+            if let Err(refused) = told.and_then(|()| self.do_what_is_due(active, replicas, now, &mut turns)) {
                 self.lose(&mut stage, &refused);
             }
         }
-        turns.perform(&[], broker);
+        turns.perform(&[], replicas);
         self.release();
     }
 
     /// One event, if one is due: a shard where much falls due at once must not keep whoever came by.
-    fn do_what_is_due(&self, active: &mut Active<M>, broker: &Replicas, now: Now, turns: &mut Turns) -> Result<(), Refused> {
+    fn do_what_is_due(&self, active: &mut Active<M>, replicas: &Replicas, now: Now, turns: &mut Turns) -> Result<(), Refused> {
         if active.machine.next_deadline().is_none_or(|at| at > now.monotonic) {
             return Ok(());
         }
-        let decision = active.machine.on_deadline(broker, now);
-        self.perform(active, broker, now, decision, turns)
+        let decision = active.machine.on_deadline(&replicas.node, now);
+        self.perform(active, replicas, now, decision, turns)
     }
 
     /// Appends and replays what was decided, and queues the answers behind it.
@@ -432,14 +434,14 @@ impl<M: Machine> Shard<M> {
     fn perform(
         &self,
         active: &mut Active<M>,
-        broker: &Replicas,
+        replicas: &Replicas,
         now: Now,
         mut decision: M::Decision,
         turns: &mut Turns,
     ) -> Result<(), Refused> {
         let records = M::records(&decision);
         if !records.is_empty()
-            && let Err(refused) = self.append(active, broker, now, records, turns)
+            && let Err(refused) = self.append(active, replicas, now, records, turns)
         {
             let Some(why) = refused.of_the_decision_alone() else { return Err(refused) };
             tracing::debug!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "{}", M::EVENTS.decision_refused);
@@ -451,7 +453,7 @@ impl<M: Machine> Shard<M> {
         }
         let end = active.end;
         active.effects.extend(M::take_effects(&mut decision).into_iter().map(|effect| (end, effect)));
-        for (waiter, reply) in active.machine.apply(broker, decision) {
+        for (waiter, reply) in active.machine.apply(&replicas.node, decision) {
             if let Some(sender) = active.waiting.remove(&waiter) {
                 self.hold(active, Leaving::Answer(sender, reply));
             }
@@ -465,20 +467,27 @@ impl<M: Machine> Shard<M> {
     }
 
     /// One batch for one decision: it is stored whole or not at all.
-    fn append(&self, active: &mut Active<M>, broker: &Replicas, now: Now, records: &[M::Record], turns: &mut Turns) -> Result<(), Refused> {
+    fn append(
+        &self,
+        active: &mut Active<M>,
+        replicas: &Replicas,
+        now: Now,
+        records: &[M::Record],
+        turns: &mut Turns,
+    ) -> Result<(), Refused> {
         let writer = Writer { batch: active.batch, verification: Verification::None };
-        self.append_as(active, broker, now, (records, writer), turns)
+        self.append_as(active, replicas, now, (records, writer), turns)
     }
 
     fn append_as(
         &self,
         active: &mut Active<M>,
-        broker: &Replicas,
+        replicas: &Replicas,
         now: Now,
         (records, writer): (&[M::Record], Writer),
         turns: &mut Turns,
     ) -> Result<(), Refused> {
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         let config = hosted.by_name(&self.partition.topic).map(|topic| topic.config());
         let config = config.ok_or(LeaderAppendError::Append(OutOfService::Deleted.into()))?;
         let mut batch = active.encode(now, records, writer.batch, usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX))?;
@@ -570,8 +579,8 @@ impl<M: Machine> Stage<M> {
 }
 
 impl<M: Machine> Active<M> {
-    fn new(loaded: load::Loaded<M>, broker: &Replicas) -> Self {
-        let codec = M::codec(broker);
+    fn new(loaded: load::Loaded<M>, node: &NodeContext) -> Self {
+        let codec = M::codec(node);
         Self {
             machine: loaded.machine,
             end: loaded.end,

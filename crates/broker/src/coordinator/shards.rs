@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::machine::Machine;
 use super::outbox::Outbox;
 use super::{CoordinatorError, Shard, partition_of};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 #[derive(Debug)]
@@ -27,8 +28,8 @@ impl<M: Machine> Default for Shards<M> {
 
 impl<M: Machine> Shards<M> {
     /// The shard that `key` hashes to, if it is on this broker.
-    pub(super) fn find(&self, broker: &Replicas, key: &str) -> Result<Arc<Shard<M>>, CoordinatorError> {
-        let index = partition_of(broker.image().topic(M::TOPIC).ok_or(CoordinatorError::NotCoordinator)?, key);
+    pub(super) fn find(&self, node: &NodeContext, key: &str) -> Result<Arc<Shard<M>>, CoordinatorError> {
+        let index = partition_of(node.image().topic(M::TOPIC).ok_or(CoordinatorError::NotCoordinator)?, key);
         self.get(index)
     }
 
@@ -43,16 +44,16 @@ impl<M: Machine> Shards<M> {
     }
 
     /// Starts a shard for each partition that this broker has begun to lead, and retires those of the others.
-    pub(super) fn follow_partitions(&self, broker: &Arc<Replicas>) {
+    pub(super) fn follow_partitions(&self, replicas: &Arc<Replicas>) {
         let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         let mut before = std::mem::take(&mut *shards);
         let partitions = hosted.by_name(M::TOPIC).into_iter().flat_map(|topic| topic.partitions());
         for partition in partitions.filter(|partition| !partition.is_out_of_service()) {
             let Some(tenure) = partition.tenure() else { continue };
             let is_current = before.get(&partition.index).is_some_and(|it| Arc::ptr_eq(&it.partition, partition) && it.tenure == tenure);
             let kept = if is_current { before.remove(&partition.index) } else { None };
-            let start = || self.start(broker, Shard::new(broker, Arc::clone(partition), tenure, Arc::clone(&self.outbox)));
+            let start = || self.start(replicas, Shard::new(replicas, Arc::clone(partition), tenure, Arc::clone(&self.outbox)));
             shards.insert(partition.index, kept.unwrap_or_else(start));
         }
         before.values().for_each(|shard| shard.retire());
@@ -66,12 +67,12 @@ impl<M: Machine> Shards<M> {
         }
     }
 
-    fn start(&self, broker: &Arc<Replicas>, shard: Shard<M>) -> Arc<Shard<M>> {
+    fn start(&self, replicas: &Arc<Replicas>, shard: Shard<M>) -> Arc<Shard<M>> {
         let shard = Arc::new(shard);
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         // Collects the tasks of retired shards.
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(Arc::clone(&shard).run(Arc::clone(broker)));
+        tasks.spawn(Arc::clone(&shard).run(Arc::clone(replicas)));
         shard
     }
 

@@ -16,6 +16,7 @@ use self::machine::{StateMachine, StateRequest};
 use super::shards::Shards;
 use super::transactions::{code_of, duration};
 use super::{Coordinator, SHARE_STATE_TOPIC, Shard, partition_of};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::runtime::waiters::Signal;
 
@@ -39,44 +40,44 @@ impl ShareState {
 impl Coordinator {
     /// Performs `operation` at the share coordinator of `key`, wherever it is. While there is none, it is repeated for
     /// `share.coordinator.write.timeout.ms`.
-    pub(crate) async fn call_share_state(&self, broker: &Replicas, key: &ShareKey, operation: &Operation) -> Result<Stored, ErrorCode> {
-        retry(broker, || async {
-            match coordinator_of(broker, key)? {
-                id if id == broker.cluster.node => self.serve_share_state(broker, key.clone(), operation.clone()).await,
-                id => Box::pin(self.share_state.requests.call(broker, id, key.clone(), operation.clone())).await,
+    pub(crate) async fn call_share_state(&self, replicas: &Replicas, key: &ShareKey, operation: &Operation) -> Result<Stored, ErrorCode> {
+        retry(&replicas.node, || async {
+            match coordinator_of(&replicas.node, key)? {
+                id if id == replicas.node.id() => self.serve_share_state(replicas, key.clone(), operation.clone()).await,
+                id => Box::pin(self.share_state.requests.call(&replicas.node, id, key.clone(), operation.clone())).await,
             }
         })
         .await
     }
 
     /// As [`Coordinator::call_share_state`]. `None` if the share partition has no state.
-    pub(crate) async fn call_share_summary(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
-        if broker.image().topic(SHARE_STATE_TOPIC).is_none() {
+    pub(crate) async fn call_share_summary(&self, node: &NodeContext, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
+        if node.image().topic(SHARE_STATE_TOPIC).is_none() {
             return Ok(None);
         }
-        retry(broker, || async {
-            match coordinator_of(broker, key)? {
-                id if id == broker.cluster.node => self.serve_share_summary(broker, key).await,
-                id => Box::pin(self.share_state.requests.summary(broker, id, key.clone())).await,
+        retry(node, || async {
+            match coordinator_of(node, key)? {
+                id if id == node.id() => self.serve_share_summary(node, key).await,
+                id => Box::pin(self.share_state.requests.summary(node, id, key.clone())).await,
             }
         })
         .await
     }
 
     /// Performs `operation` as the share coordinator, and waits until the result is committed.
-    pub(crate) async fn serve_share_state(&self, broker: &Replicas, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
-        let shard = self.share_shard(broker, &key)?;
+    pub(crate) async fn serve_share_state(&self, replicas: &Replicas, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
+        let shard = self.share_shard(&replicas.node, &key)?;
         self.share_state.written.raise();
         let request = |waiter| StateRequest::Operation(Request { waiter, key, operation });
-        shard.ask(broker, request).await.map_err(code_of)?.map_err(|error| match error {
+        shard.ask(replicas, request).await.map_err(code_of)?.map_err(|error| match error {
             StateError::Uninitialized => ErrorCode::InvalidRequest,
             StateError::FencedStateEpoch { .. } => ErrorCode::FencedStateEpoch,
             StateError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
         })
     }
 
-    pub(crate) async fn serve_share_summary(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
-        self.share_shard(broker, key)?.read(|machine| machine.state.summary(key)).await.map_err(code_of)
+    pub(crate) async fn serve_share_summary(&self, node: &NodeContext, key: &ShareKey) -> Result<Option<Summary>, ErrorCode> {
+        self.share_shard(node, key)?.read(|machine| machine.state.summary(key)).await.map_err(code_of)
     }
 
     /// Up to `limit` of the share partitions that this broker coordinates, and how many there are. May show uncommitted state.
@@ -92,36 +93,36 @@ impl Coordinator {
         (summaries, total)
     }
 
-    fn share_shard(&self, broker: &Replicas, key: &ShareKey) -> Result<Arc<Shard<StateMachine>>, ErrorCode> {
-        let shard = self.share_state.shards.find(broker, &key.to_string()).map_err(code_of)?;
-        let exists = broker.image().topic_by_id(key.topic).is_some_and(|topic| topic.partitions.contains_key(&key.partition));
+    fn share_shard(&self, node: &NodeContext, key: &ShareKey) -> Result<Arc<Shard<StateMachine>>, ErrorCode> {
+        let shard = self.share_state.shards.find(node, &key.to_string()).map_err(code_of)?;
+        let exists = node.image().topic_by_id(key.topic).is_some_and(|topic| topic.partitions.contains_key(&key.partition));
         if exists { Ok(shard) } else { Err(ErrorCode::UnknownTopicOrPartition) }
     }
 }
 
-pub(super) fn write_timeout(broker: &Replicas) -> Duration {
-    duration(broker, options::SHARE_COORDINATOR_WRITE_TIMEOUT_MS)
+pub(super) fn write_timeout(node: &NodeContext) -> Duration {
+    duration(node, options::SHARE_COORDINATOR_WRITE_TIMEOUT_MS)
 }
 
-fn coordinator_of(broker: &Replicas, key: &ShareKey) -> Result<BrokerId, ErrorCode> {
-    let image = broker.image();
+fn coordinator_of(node: &NodeContext, key: &ShareKey) -> Result<BrokerId, ErrorCode> {
+    let image = node.image();
     let partition = image.topic(SHARE_STATE_TOPIC).and_then(|topic| topic.partitions.get(&partition_of(topic, &key.to_string())));
     partition.and_then(|partition| partition.leader).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-async fn retry<T, F: Future<Output = Result<T, ErrorCode>>>(broker: &Replicas, attempt: impl Fn() -> F) -> Result<T, ErrorCode> {
+async fn retry<T, F: Future<Output = Result<T, ErrorCode>>>(node: &NodeContext, attempt: impl Fn() -> F) -> Result<T, ErrorCode> {
     // The coordinator's metadata may lack a partition that has just been created.
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition};
-    let (deadline, mut backoff) = (broker.monotonic() + write_timeout(broker), FIRST_BACKOFF);
+    let (deadline, mut backoff) = (node.monotonic() + write_timeout(node), FIRST_BACKOFF);
     loop {
         match attempt().await {
             Err(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator | UnknownTopicOrPartition) => {}
             result => return result,
         }
-        if broker.monotonic() + backoff > deadline {
+        if node.monotonic() + backoff > deadline {
             return Err(CoordinatorNotAvailable);
         }
-        broker.os.clock.sleep(backoff).await;
+        node.os.clock.sleep(backoff).await;
         backoff = LAST_BACKOFF.min(backoff * 2);
     }
 }

@@ -10,7 +10,7 @@ use milena_protocol::batch::validate::Checked;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 
 use super::*;
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
 use crate::cluster::forward::Patience;
 use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
@@ -24,20 +24,20 @@ async fn started(os: &Os) -> Server {
     properties.set("metrics.listener", "");
     properties.set("offsets.topic.num.partitions", "3");
     let server = server::start(BrokerConfig::load(&properties).expect("valid").config, os.clone()).await.expect("starts");
-    let cluster = &server.broker().cluster;
+    let cluster = &server.broker().node.cluster;
     let topics = vec![cluster.topic_on_first_use(OFFSETS_TOPIC), cluster.topic_on_first_use("orders")];
     cluster.forward.create_topics(topics, false, Patience::Endless).await.expect("answered");
     server
 }
 
-fn orders(broker: &Broker) -> TopicId {
-    broker.image().topic("orders").expect("made").id
+fn orders(node: &NodeContext) -> TopicId {
+    node.image().topic("orders").expect("made").id
 }
 
-fn commit(broker: &Broker, offset: i64) -> impl use<> + FnOnce(Waiter) -> Request {
+fn commit(node: &NodeContext, offset: i64) -> impl use<> + FnOnce(Waiter) -> Request {
     let partition = CommitPartition {
         topic: "orders".into(),
-        topic_id: orders(broker),
+        topic_id: orders(node),
         partition: PartitionIndex(0),
         offset: Offset(offset),
         leader_epoch: LeaderEpoch::NONE,
@@ -69,17 +69,17 @@ async fn committed(shard: &Shard) -> Result<Option<i64>, CoordinatorError> {
 async fn a_machine_in_doubt_is_loaded_anew_from_what_is_recorded() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("a new topic is served at once");
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("a new topic is served at once");
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     assert_eq!(committed(&shard).await, Ok(Some(5)));
-    let (panicking, panicking_broker) = (Arc::clone(&shard), Arc::clone(broker));
-    let asked = tokio::spawn(async move { panicking.ask(&panicking_broker, |_| panic!("over the machine")).await });
+    let (panicking, panicking_replicas) = (Arc::clone(&shard), Arc::clone(&broker.replicas));
+    let asked = tokio::spawn(async move { panicking.ask(&panicking_replicas, |_| panic!("over the machine")).await });
     assert!(asked.await.is_err(), "a panic ends who met it");
     while committed(&shard).await == Err(CoordinatorError::Loading) {
         tokio::task::yield_now().await;
     }
     assert_eq!(committed(&shard).await, Ok(Some(5)), "loaded anew");
-    assert_eq!(shard.ask(broker, commit(broker, 7)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 7)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -89,8 +89,8 @@ async fn a_shard_whose_task_panics_is_loaded_anew() {
     let os = Os::simulated(1);
     let server = started(&os).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("served");
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("served");
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     // Once now, and once when it has just loaded.
     shard.task_panics.store(2, Ordering::Relaxed);
     shard.drop_topics(&[]);
@@ -101,7 +101,7 @@ async fn a_shard_whose_task_panics_is_loaded_anew() {
     };
     tokio::time::timeout(Duration::from_secs(60), served_again).await.expect("loaded");
     assert_eq!(committed(&shard).await, Ok(Some(5)));
-    assert_eq!(shard.ask(broker, commit(broker, 7)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 7)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -112,25 +112,25 @@ fn batch_of(key: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
 }
 
 /// Appended beside the machine, and written when the turns are performed.
-fn append(broker: &Broker, shard: &Shard, mut batch: Vec<u8>, turns: &mut Turns) {
+fn append(node: &NodeContext, shard: &Shard, mut batch: Vec<u8>, turns: &mut Turns) {
     let header = BatchHeader::parse(&batch).expect("whole");
     let checked = Checked { header, size: batch.len(), codec: Codec::None, dense: true, misdescribed: false };
     let acks = Acks::All { min_insync_replicas: 1 };
     let incoming = Incoming { bytes: &mut batch, at: None, checked: &checked, acks, by: Waiter(u64::MAX) };
-    shard.partition.append(broker.now(), incoming, Origin::Client(Verification::None), turns).expect("appended");
+    shard.partition.append(node.now(), incoming, Origin::Client(Verification::None), turns).expect("appended");
 }
 
 #[tokio::test]
 async fn groups_that_cannot_be_loaded_are_nobodys_and_the_others_are_served() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("served");
-    let mut turns = Turns::of(broker);
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("served");
+    let mut turns = Turns::of(&broker.replicas);
     // What is known of the group `g` (kind 2), in a version that there is not.
-    append(broker, &shard, batch_of(Some(b"\0\x02\0\x01g"), b"\x7f\xff"), &mut turns);
-    turns.perform(&[], broker);
-    let (panicking, panicking_broker) = (Arc::clone(&shard), Arc::clone(broker));
-    let asked = tokio::spawn(async move { panicking.ask(&panicking_broker, |_| panic!("over the machine")).await });
+    append(&broker.node, &shard, batch_of(Some(b"\0\x02\0\x01g"), b"\x7f\xff"), &mut turns);
+    turns.perform(&[], &broker.replicas);
+    let (panicking, panicking_replicas) = (Arc::clone(&shard), Arc::clone(&broker.replicas));
+    let asked = tokio::spawn(async move { panicking.ask(&panicking_replicas, |_| panic!("over the machine")).await });
     assert!(asked.await.is_err(), "a panic ends who met it");
     let loading = async {
         while committed(&shard).await == Err(CoordinatorError::Loading) {
@@ -139,7 +139,7 @@ async fn groups_that_cannot_be_loaded_are_nobodys_and_the_others_are_served() {
     };
     tokio::time::timeout(Duration::from_secs(30), loading).await.expect("does not load for ever");
     assert_eq!(committed(&shard).await, Err(CoordinatorError::NotCoordinator));
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Err(CoordinatorError::NotCoordinator));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -147,25 +147,25 @@ async fn groups_that_cannot_be_loaded_are_nobodys_and_the_others_are_served() {
 async fn a_lost_machine_is_loaded_when_all_that_it_had_appended_is_committed() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("served");
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("served");
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     // Somebody has the append turn and has not written yet: what comes behind is appended and not committed.
-    let mut turns = Turns::of(broker);
-    append(broker, &shard, batch_of(None, b"nothing of any group"), &mut turns);
-    let (behind, its_broker) = (Arc::clone(&shard), Arc::clone(broker));
-    let behind = tokio::spawn(async move { behind.ask(&its_broker, commit(&its_broker, 7)).await });
+    let mut turns = Turns::of(&broker.replicas);
+    append(&broker.node, &shard, batch_of(None, b"nothing of any group"), &mut turns);
+    let (behind, its_replicas) = (Arc::clone(&shard), Arc::clone(&broker.replicas));
+    let behind = tokio::spawn(async move { behind.ask(&its_replicas, commit(&its_replicas.node, 7)).await });
     while shard.partition.look(|log, _| log.reserved_end()).expect("in service") < Offset(3) {
         tokio::task::yield_now().await;
     }
-    let (panicking, panicking_broker) = (Arc::clone(&shard), Arc::clone(broker));
-    let asked = tokio::spawn(async move { panicking.ask(&panicking_broker, |_| panic!("over the machine")).await });
+    let (panicking, panicking_replicas) = (Arc::clone(&shard), Arc::clone(&broker.replicas));
+    let asked = tokio::spawn(async move { panicking.ask(&panicking_replicas, |_| panic!("over the machine")).await });
     assert!(asked.await.is_err(), "a panic ends who met it");
     for _ in 0..100 {
         assert_eq!(committed(&shard).await, Err(CoordinatorError::Loading), "the tail may yet be committed");
         tokio::task::yield_now().await;
     }
     assert_eq!(behind.await.expect("ends"), Err(CoordinatorError::NotCoordinator));
-    turns.perform(&[], broker);
+    turns.perform(&[], &broker.replicas);
     while committed(&shard).await == Err(CoordinatorError::Loading) {
         tokio::task::yield_now().await;
     }
@@ -177,17 +177,17 @@ async fn a_lost_machine_is_loaded_when_all_that_it_had_appended_is_committed() {
 async fn a_decision_that_is_too_large_fails_alone() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("served");
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("served");
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     let large = |waiter| {
-        let Request::CommitOffsets(ask) = commit(broker, 9)(waiter) else { unreachable!("a commit") };
+        let Request::CommitOffsets(ask) = commit(&broker.node, 9)(waiter) else { unreachable!("a commit") };
         let of =
             |index| CommitPartition { partition: PartitionIndex(index), metadata: Some("x".repeat(4096)), ..ask.partitions[0].clone() };
         Request::CommitOffsets(CommitOffsets { partitions: (0..300).map(of).collect(), ..ask })
     };
-    assert_eq!(shard.ask(broker, large).await, Err(CoordinatorError::TooLarge), "above max.message.bytes");
+    assert_eq!(shard.ask(&broker.replicas, large).await, Err(CoordinatorError::TooLarge), "above max.message.bytes");
     assert_eq!(committed(&shard).await, Ok(Some(5)), "at once, without being loaded anew");
-    assert_eq!(shard.ask(broker, commit(broker, 6)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 6)).await, Ok(Reply::CommitOffsets(Ok(vec![Ok(())]))));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -195,9 +195,9 @@ async fn a_decision_that_is_too_large_fails_alone() {
 async fn a_partition_that_is_gone_sends_its_groups_elsewhere() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let shard = broker.coordinator.shard(broker, "g").expect("served");
+    let shard = broker.coordinator.shard(&broker.node, "g").expect("served");
     shard.retire();
-    assert_eq!(shard.ask(broker, commit(broker, 5)).await, Err(CoordinatorError::NotCoordinator));
+    assert_eq!(shard.ask(&broker.replicas, commit(&broker.node, 5)).await, Err(CoordinatorError::NotCoordinator));
     assert_eq!(committed(&shard).await, Err(CoordinatorError::NotCoordinator));
     server.shutdown(Duration::from_secs(10)).await;
 }
@@ -206,7 +206,7 @@ async fn a_partition_that_is_gone_sends_its_groups_elsewhere() {
 async fn groups_are_spread_as_kafka_spreads_them() {
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
-    let image = broker.image();
+    let image = broker.node.image();
     let topic = image.topic(OFFSETS_TOPIC).expect("made");
     // Java's hash of the id, over UTF-16 units; its absolute value modulo the number of partitions.
     for (group, hash) in [("", 0_i32), ("g", 103), ("group", 98_629_247), ("h\u{e9}llo", 103_094_734)] {

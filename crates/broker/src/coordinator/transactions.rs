@@ -15,6 +15,7 @@ use milena_protocol::{DecodeError, EncodeError, Encoder, ErrorCode};
 
 use super::machine::{EventNames, Machine};
 use super::{Coordinator, CoordinatorError, Shard, TRANSACTIONS_TOPIC};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::runtime::refusal::Refusal;
 
@@ -23,22 +24,22 @@ impl Coordinator {
     ///
     /// While the previous transaction is completing, the request waits here for a short time. A client that is told to retry would
     /// back off for much longer than the markers take.
-    pub(crate) async fn transact(&self, broker: &Replicas, id: &str, operation: Operation) -> Result<Identity, ErrorCode> {
-        let shard = self.transaction_shard(broker, id).map_err(code_of)?;
+    pub(crate) async fn transact(&self, replicas: &Replicas, id: &str, operation: Operation) -> Result<Identity, ErrorCode> {
+        let shard = self.transaction_shard(&replicas.node, id).map_err(code_of)?;
         let (id, mut fresh_id, mut deadline) = (TransactionalId::from(id), None, None);
         loop {
             // Created first, so that a completion during the decision is not missed.
             let completed = shard.submitted.notified();
             let request = |waiter| Request::Producer { waiter, id: Arc::clone(&id), operation: operation.clone(), fresh_id };
-            match shard.ask(broker, request).await.map_err(code_of)? {
+            match shard.ask(replicas, request).await.map_err(code_of)? {
                 Ok(identity) => return Ok(identity),
-                Err(TransactionError::NeedsProducerId) => fresh_id = Some(fresh_producer_id(broker).await?),
+                Err(TransactionError::NeedsProducerId) => fresh_id = Some(fresh_producer_id(&replicas.node).await?),
                 Err(TransactionError::Concurrent) => {
-                    let until = *deadline.get_or_insert_with(|| broker.monotonic() + retry_limit(broker));
+                    let until = *deadline.get_or_insert_with(|| replicas.node.monotonic() + retry_limit(&replicas.node));
                     tokio::select! {
                         biased;
-                        () = completed, if broker.monotonic() < until => {}
-                        () = broker.os.clock.sleep_until(until.0) => return Err(ErrorCode::ConcurrentTransactions),
+                        () = completed, if replicas.node.monotonic() < until => {}
+                        () = replicas.node.os.clock.sleep_until(until.0) => return Err(ErrorCode::ConcurrentTransactions),
                     }
                 }
                 Err(error) => return Err(transaction_code(error)),
@@ -46,8 +47,8 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn transaction_shard(&self, broker: &Replicas, id: &str) -> Result<Arc<Shard<TransactionShard>>, CoordinatorError> {
-        self.transactions.find(broker, id)
+    pub(crate) fn transaction_shard(&self, node: &NodeContext, id: &str) -> Result<Arc<Shard<TransactionShard>>, CoordinatorError> {
+        self.transactions.find(node, id)
     }
 
     /// In partition order.
@@ -64,23 +65,23 @@ impl Coordinator {
 }
 
 /// A producer ID that was never used before.
-pub(crate) async fn fresh_producer_id(broker: &Replicas) -> Result<ProducerId, ErrorCode> {
-    let ids = broker.cluster.producer_ids().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+pub(crate) async fn fresh_producer_id(node: &NodeContext) -> Result<ProducerId, ErrorCode> {
+    let ids = node.cluster.producer_ids().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
     ids.next().await.map_err(|error| Refusal::from(error).error)
 }
 
 /// The level of `transaction.version`.
-pub(super) fn feature_level(broker: &Replicas) -> i16 {
-    broker.image().feature_level("transaction.version")
+pub(super) fn feature_level(node: &NodeContext) -> i16 {
+    node.image().feature_level("transaction.version")
 }
 
 /// How long a broker holds a request that it would otherwise answer with a retriable error.
-pub(super) fn retry_limit(broker: &Replicas) -> Duration {
-    duration(broker, options::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)
+pub(super) fn retry_limit(node: &NodeContext) -> Duration {
+    duration(node, options::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS)
 }
 
-pub(super) fn duration(broker: &Replicas, key: Key<i32>) -> Duration {
-    Duration::from_millis(broker.config.settings.get(key).unsigned_abs().into())
+pub(super) fn duration(node: &NodeContext, key: Key<i32>) -> Duration {
+    Duration::from_millis(node.config.settings.get(key).unsigned_abs().into())
 }
 
 pub(super) fn code_of(error: CoordinatorError) -> ErrorCode {
@@ -117,33 +118,33 @@ impl Machine for TransactionShard {
     type Decision = Decision;
     type Effect = Markers;
 
-    fn new(broker: &Replicas) -> Self {
+    fn new(node: &NodeContext) -> Self {
         Self::new(Options {
-            max_timeout: broker.config.transactions.max_timeout,
-            timeout_check: duration(broker, options::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS),
-            id_expiration: duration(broker, options::TRANSACTIONAL_ID_EXPIRATION_MS),
-            expiration_check: duration(broker, options::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
+            max_timeout: node.config.transactions.max_timeout,
+            timeout_check: duration(node, options::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS),
+            id_expiration: duration(node, options::TRANSACTIONAL_ID_EXPIRATION_MS),
+            expiration_check: duration(node, options::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
         })
     }
 
-    fn codec(_: &Replicas) -> Codec {
+    fn codec(_: &NodeContext) -> Codec {
         Codec::None
     }
 
-    fn load_buffer_bytes(broker: &Replicas) -> u64 {
-        broker.config.settings.get(options::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE).unsigned_abs().into()
+    fn load_buffer_bytes(node: &NodeContext) -> u64 {
+        node.config.settings.get(options::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE).unsigned_abs().into()
     }
 
-    fn activate(&mut self, _: &Replicas, now: Now) -> Decision {
+    fn activate(&mut self, _: &NodeContext, now: Now) -> Decision {
         self.activate(now)
     }
 
-    fn reconcile(&self, _: &Replicas) -> Option<Request> {
+    fn reconcile(&self, _: &NodeContext) -> Option<Request> {
         None
     }
 
-    fn decide(&mut self, broker: &Replicas, now: Now, request: Request) -> Decision {
-        self.set_feature_level(feature_level(broker));
+    fn decide(&mut self, replicas: &Replicas, now: Now, request: Request) -> Decision {
+        self.set_feature_level(feature_level(&replicas.node));
         self.decide(now, request)
     }
 
@@ -151,8 +152,8 @@ impl Machine for TransactionShard {
         self.next_deadline()
     }
 
-    fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Decision {
-        self.set_feature_level(feature_level(broker));
+    fn on_deadline(&mut self, node: &NodeContext, now: Now) -> Decision {
+        self.set_feature_level(feature_level(node));
         self.on_deadline(now)
     }
 
@@ -164,10 +165,10 @@ impl Machine for TransactionShard {
         std::mem::take(&mut decision.markers)
     }
 
-    fn apply(&mut self, broker: &Replicas, decision: Decision) -> Vec<(Waiter, Reply)> {
+    fn apply(&mut self, node: &NodeContext, decision: Decision) -> Vec<(Waiter, Reply)> {
         if let Some(id) = &decision.timed_out {
             tracing::info!(transactional_id = ?id, "transaction_timed_out");
-            broker.metrics.transactions_timed_out.increment();
+            node.metrics.transactions_timed_out.increment();
         }
         decision.records.into_iter().for_each(|record| self.replay(record));
         decision.replies

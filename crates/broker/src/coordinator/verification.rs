@@ -22,6 +22,7 @@ use milena_protocol::messages::add_partitions_to_txn_response::{AddPartitionsToT
 use super::batcher::Call;
 use super::transactions::{code_of, duration, feature_level, retry_limit, transaction_code};
 use super::{Coordinator, TRANSACTIONS_TOPIC, partition_of};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 /// One transaction's part of AddPartitionsToTxn.
@@ -65,14 +66,14 @@ pub(crate) fn is_temporary(code: ErrorCode) -> bool {
 }
 
 /// Whether leaders ask the coordinator before a producer of `protocol` opens a transaction.
-pub(crate) fn is_enabled(broker: &Replicas, protocol: Protocol) -> bool {
-    let is_configured = || broker.options.config().settings.get(options::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
+pub(crate) fn is_enabled(node: &NodeContext, protocol: Protocol) -> bool {
+    let is_configured = || node.options.config().settings.get(options::TRANSACTION_PARTITION_VERIFICATION_ENABLE);
     protocol == Protocol::V2 || (is_configured() && !Planted::SkipVerification.is_on())
 }
 
 /// What a partition may rely on after a successful verification.
-pub(crate) fn confirmed(broker: &Replicas, protocol: Protocol, guard: VerificationGuard) -> Verification {
-    if protocol == Protocol::V2 && feature_level(broker) >= 2 {
+pub(crate) fn confirmed(node: &NodeContext, protocol: Protocol, guard: VerificationGuard) -> Verification {
+    if protocol == Protocol::V2 && feature_level(node) >= 2 {
         Verification::ConfirmedFromZero(guard)
     } else {
         Verification::Confirmed(guard)
@@ -83,35 +84,35 @@ impl Coordinator {
     /// Asks the transaction's coordinator, wherever it is. Temporary errors are retried for a short time.
     ///
     /// A coordinator below `min_epoch` is not asked: it has been deposed, and this broker's metadata is behind.
-    pub(crate) async fn verify(&self, broker: &Replicas, enlistment: Enlistment, min_epoch: i32) -> Enlisted {
-        let started = broker.monotonic();
+    pub(crate) async fn verify(&self, replicas: &Replicas, enlistment: Enlistment, min_epoch: i32) -> Enlisted {
+        let started = replicas.node.monotonic();
         loop {
-            let image = broker.image();
+            let image = replicas.node.image();
             let topic = image.topic(TRANSACTIONS_TOPIC);
             let partition = topic.and_then(|topic| topic.partitions.get(&partition_of(topic, &enlistment.id)));
             let leader = partition.filter(|partition| partition.leader_epoch.get() >= min_epoch).and_then(|partition| partition.leader);
             drop(image);
             let enlisted = match leader {
                 None => None,
-                Some(leader) if leader == broker.cluster.node => Some(self.enlist(broker, enlistment.clone()).await),
-                Some(leader) => self.verification_requests.call(broker, leader, RemoteVerification(enlistment.clone())).await,
+                Some(leader) if leader == replicas.node.id() => Some(self.enlist(replicas, enlistment.clone()).await),
+                Some(leader) => self.verification_requests.call(&replicas.node, leader, RemoteVerification(enlistment.clone())).await,
             };
             let enlisted = enlisted.unwrap_or_else(|| Enlisted::all(ErrorCode::CoordinatorNotAvailable));
             if !enlisted.is_temporary() {
                 return enlisted;
             }
-            let backoff = duration(broker, options::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
-            if broker.monotonic() + backoff > started + retry_limit(broker) {
+            let backoff = duration(&replicas.node, options::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS);
+            if replicas.node.monotonic() + backoff > started + retry_limit(&replicas.node) {
                 return enlisted;
             }
-            broker.os.clock.sleep(backoff).await;
+            replicas.node.os.clock.sleep(backoff).await;
         }
     }
 
     /// Serves an enlistment as the coordinator. Either all partitions are added, or none.
-    pub(crate) async fn enlist(&self, broker: &Replicas, enlistment: Enlistment) -> Enlisted {
+    pub(crate) async fn enlist(&self, replicas: &Replicas, enlistment: Enlistment) -> Enlisted {
         let Enlistment { id, producer, partitions, verify_only } = enlistment;
-        let unknown = unknown_partitions(broker, &partitions);
+        let unknown = unknown_partitions(&replicas.node, &partitions);
         if !unknown.is_empty() {
             return Enlisted::except(unknown, ErrorCode::UnknownTopicOrPartition, ErrorCode::OperationNotAttempted);
         }
@@ -120,10 +121,11 @@ impl Coordinator {
         }
         if !verify_only {
             return Enlisted::all(
-                self.transact(broker, &id, Operation::Add { producer, partitions }).await.err().unwrap_or(ErrorCode::None),
+                self.transact(replicas, &id, Operation::Add { producer, partitions }).await.err().unwrap_or(ErrorCode::None),
             );
         }
-        let missing = async { self.transaction_shard(broker, &id)?.read(|machine| machine.verify(&id, producer, &partitions)).await };
+        let missing =
+            async { self.transaction_shard(&replicas.node, &id)?.read(|machine| machine.verify(&id, producer, &partitions)).await };
         match missing.await {
             Ok(Ok(missing)) => Enlisted::except(missing, ErrorCode::TransactionAbortable, ErrorCode::None),
             Ok(Err(error)) => Enlisted::all(transaction_code(error)),
@@ -132,8 +134,8 @@ impl Coordinator {
     }
 }
 
-fn unknown_partitions(broker: &Replicas, partitions: &Partitions) -> Partitions {
-    let (image, mut unknown) = (broker.image(), Partitions::new());
+fn unknown_partitions(node: &NodeContext, partitions: &Partitions) -> Partitions {
+    let (image, mut unknown) = (node.image(), Partitions::new());
     for (topic, indexes) in partitions {
         for index in indexes.iter().filter(|index| image.partition(topic, **index).is_none()) {
             unknown.entry(Arc::clone(topic)).or_default().insert(*index);
@@ -151,8 +153,8 @@ impl Call for RemoteVerification {
     const VERSION: i16 = 5;
 
     /// Longer than the coordinator waits for its own write.
-    fn timeout(broker: &Replicas) -> Duration {
-        broker.config.groups.offsets.commit_timeout + retry_limit(broker) + Duration::from_secs(1)
+    fn timeout(node: &NodeContext) -> Duration {
+        node.config.groups.offsets.commit_timeout + retry_limit(node) + Duration::from_secs(1)
     }
 
     fn request(calls: Vec<Self>) -> AddPartitionsToTxnRequest {

@@ -16,7 +16,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use milena_config::TopicConfig;
@@ -28,6 +28,7 @@ use milena_os::disk::Disk;
 
 use crate::log::PartitionFiles;
 use crate::maintenance::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::background::Background;
 use crate::runtime::dirty_flag::DirtyFlag;
@@ -51,23 +52,11 @@ pub struct Housekeeping {
     pub(crate) written: Arc<DirtyFlag>,
     pub(crate) background: Arc<Background>,
     retired: Mutex<Vec<Retired>>,
-    /// Whose housekeeping it is, for jobs that look at all partitions.
-    broker: OnceLock<Weak<Maintenance>>,
 }
 
 impl Housekeeping {
     pub fn start(os: &Os) -> io::Result<Self> {
-        Ok(Self {
-            written: Arc::default(),
-            background: Arc::new(Background::start(os)?),
-            retired: Mutex::default(),
-            broker: OnceLock::new(),
-        })
-    }
-
-    /// To be called once the broker is put together.
-    pub(crate) fn belongs_to(&self, broker: &Arc<Maintenance>) {
-        self.broker.get_or_init(|| Arc::downgrade(broker));
+        Ok(Self { written: Arc::default(), background: Arc::new(Background::start(os)?), retired: Mutex::default() })
     }
 
     /// A partition was written to. Costs a load, but for the first time since the last checkpoints.
@@ -81,23 +70,23 @@ impl Housekeeping {
     }
 
     /// Files of a partition that are out of use go when `file.delete.delay.ms` has passed.
-    pub(crate) fn retire_later(&self, broker: &Maintenance, partition: &Partition, files: Vec<PathBuf>) {
+    pub(crate) fn retire_later(&self, replicas: &Replicas, partition: &Partition, files: Vec<PathBuf>) {
         if !files.is_empty() {
-            self.retire(broker, partition, files, None);
+            self.retire(replicas, partition, files, None);
         }
     }
 
     /// As [`Housekeeping::retire_later`], for the folder that a partition has left, or that of a deleted topic.
-    pub(crate) fn retire_folder_later(&self, broker: &Maintenance, partition: &Partition, folder: PathBuf) {
-        self.retire(broker, partition, Vec::new(), Some(folder));
+    pub(crate) fn retire_folder_later(&self, replicas: &Replicas, partition: &Partition, folder: PathBuf) {
+        self.retire(replicas, partition, Vec::new(), Some(folder));
     }
 
-    fn retire(&self, broker: &Maintenance, partition: &Partition, files: Vec<PathBuf>, folder: Option<PathBuf>) {
-        let hosted = broker.partitions.hosted();
+    fn retire(&self, replicas: &Replicas, partition: &Partition, files: Vec<PathBuf>, folder: Option<PathBuf>) {
+        let hosted = replicas.partitions.hosted();
         // A deleted topic has no options any more.
-        let by_default = || broker.options.config().settings.get(LOG_SEGMENT_DELETE_DELAY_MS);
+        let by_default = || replicas.node.options.config().settings.get(LOG_SEGMENT_DELETE_DELAY_MS);
         let delay = hosted.by_id(partition.topic_id).map_or_else(by_default, |topic| topic.config().file_delete_delay_ms);
-        let due = broker.now().monotonic + Duration::from_millis(u64::try_from(delay).unwrap_or(0));
+        let due = replicas.node.now().monotonic + Duration::from_millis(u64::try_from(delay).unwrap_or(0));
         self.retired().push(Retired { due, files, folder });
         self.written.wake();
     }
@@ -118,30 +107,30 @@ struct Due {
 }
 
 /// Runs until the broker stops.
-pub(crate) async fn run(broker: Arc<Maintenance>) {
+pub(crate) async fn run(maintenance: Arc<Maintenance>) {
     let mut due = Due { unchecked: true, ..Due::default() };
-    let mut not_before = broker.now().monotonic + broker.config.log.initial_task_delay;
+    let mut not_before = maintenance.node.now().monotonic + maintenance.node.config.log.initial_task_delay;
     loop {
-        set(&broker, &mut due, not_before);
-        let removal = broker.housekeeping.retired().iter().map(|retired| retired.due).min();
+        set(&maintenance, &mut due, not_before);
+        let removal = maintenance.housekeeping.retired().iter().map(|retired| retired.due).min();
         let next = [due.checkpoints, due.retention, due.flush, removal].into_iter().flatten().min();
         let deadline = next.map_or(Duration::MAX, |next| next.0);
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
-            () = broker.os.clock.sleep_until(deadline) => {}
-            () = broker.housekeeping.written.woken() => {
+            _ = maintenance.node.stopping.begun() => return,
+            () = maintenance.node.os.clock.sleep_until(deadline) => {}
+            () = maintenance.housekeeping.written.woken() => {
                 due.unchecked = true;
                 continue;
             }
         }
-        let now = broker.now();
+        let now = maintenance.node.now();
         let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now.monotonic);
         let round = Round { retention: is_due(due.retention), checkpoints: is_due(due.checkpoints), flush: is_due(due.flush) };
         if round.retention {
             due.retention = None;
             due.unchecked = false;
-            not_before = now.monotonic + broker.config.log.retention_check_interval;
+            not_before = now.monotonic + maintenance.node.config.log.retention_check_interval;
         }
         if round.checkpoints {
             due.checkpoints = None;
@@ -151,24 +140,24 @@ pub(crate) async fn run(broker: Arc<Maintenance>) {
         }
         if round.checkpoints || round.flush {
             // The next write stirs again.
-            broker.housekeeping.written.clear();
+            maintenance.housekeeping.written.clear();
         }
-        let working = Arc::clone(&broker);
-        if broker.background.run(move || round.perform(&working, now)).await.is_none() {
+        let working = Arc::clone(&maintenance);
+        if maintenance.replicas.background.run(move || round.perform(&working, now)).await.is_none() {
             tracing::error!("housekeeping_round_lost");
         }
     }
 }
 
 /// Sets what is not set and should be, or is to come sooner.
-fn set(broker: &Maintenance, due: &mut Due, not_before: Monotonic) {
-    let now = broker.now();
-    let written = broker.housekeeping.written.is_set();
+fn set(maintenance: &Maintenance, due: &mut Due, not_before: Monotonic) {
+    let now = maintenance.node.now();
+    let written = maintenance.housekeeping.written.is_set();
     if written && due.checkpoints.is_none() {
-        due.checkpoints = Some(now.monotonic + broker.config.log.recovery_checkpoint_interval);
+        due.checkpoints = Some(now.monotonic + maintenance.node.config.log.recovery_checkpoint_interval);
     }
     if written || due.flush.is_some() {
-        let hosted = broker.partitions.hosted();
+        let hosted = maintenance.replicas.partitions.hosted();
         let wait = hosted.topics().map(|topic| topic.config().flush_ms).filter(|flush_ms| *flush_ms < i64::MAX).min();
         let flush = wait.map(|wait| now.monotonic + Duration::from_millis(u64::try_from(wait).unwrap_or(0)));
         // What was written before a change of the option is not kept longer than it says now.
@@ -176,11 +165,12 @@ fn set(broker: &Maintenance, due: &mut Due, not_before: Monotonic) {
     }
     // What was written may be too much at any time; what only ages has its moment.
     due.unchecked |= written;
-    due.retention = if due.unchecked { Some(not_before) } else { oldest(broker).map(|at| monotonic_of(now, at).max(not_before)) };
+    due.retention =
+        if due.unchecked { Some(not_before) } else { oldest(&maintenance.replicas).map(|at| monotonic_of(now, at).max(not_before)) };
 }
 
-fn oldest(broker: &Maintenance) -> Option<Timestamp> {
-    let hosted = broker.partitions.hosted();
+fn oldest(replicas: &Replicas) -> Option<Timestamp> {
+    let hosted = replicas.partitions.hosted();
     let due =
         hosted.topics().flat_map(|topic| topic.partitions()).filter_map(|partition| partition.look(|log, _| log.retain_due()).ok()?);
     due.min()
@@ -201,55 +191,56 @@ struct Round {
 }
 
 impl Round {
-    fn perform(self, broker: &Maintenance, now: Now) {
-        let hosted = broker.partitions.hosted();
+    fn perform(self, maintenance: &Maintenance, now: Now) {
+        let hosted = maintenance.replicas.partitions.hosted();
         let partitions = || hosted.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
         let mut done = Ok(());
-        remove_retired(broker, now);
+        remove_retired(maintenance, now);
         if self.retention {
             let over = |(topic, partition): (_, &Arc<Partition>)| Some((topic, Arc::clone(partition), partition.note_retention(now)?));
             let over: Vec<_> = partitions().filter_map(over).collect();
             // First of all: see `Standing::log_start`.
             if !over.is_empty() {
-                done = begin_where_noted(broker);
+                done = begin_where_noted(&maintenance.replicas);
             }
             for (topic, partition, from) in over {
                 if done.is_ok()
-                    && let Err(error) = partition.retain_from(broker, &topic.config(), now, from)
+                    && let Err(error) = partition.retain_from(maintenance, &topic.config(), now, from)
                 {
-                    broker.on_disk_error(&partition, &error);
+                    maintenance.replicas.on_disk_error(&partition, &error);
                 }
             }
         }
         for (topic, partition) in partitions() {
             let synced = match self {
-                Self { flush: true, .. } if topic.config().flush_ms < i64::MAX => partition.sync_written(broker),
-                Self { checkpoints: true, .. } => partition.sync_closed(broker).and_then(|()| partition.remove_outdated()),
+                Self { flush: true, .. } if topic.config().flush_ms < i64::MAX => partition.sync_written(&maintenance.replicas),
+                Self { checkpoints: true, .. } => partition.sync_closed(&maintenance.replicas).and_then(|()| partition.remove_outdated()),
                 Self { .. } => Ok(()),
             };
             if let Err(error) = synced {
-                broker.on_disk_error(partition, &error);
+                maintenance.replicas.on_disk_error(partition, &error);
             }
         }
         // What cannot be done without has been told, and the broker stops.
         if self.checkpoints && done.is_ok() {
-            let _ = broker.write_checkpoints();
+            let _ = maintenance.replicas.write_checkpoints();
         }
     }
 }
 
-fn remove_retired(broker: &Maintenance, now: Now) {
-    let due: Vec<Retired> = broker.housekeeping.retired().extract_if(.., |retired| retired.due <= now.monotonic).collect();
+fn remove_retired(maintenance: &Maintenance, now: Now) {
+    let due: Vec<Retired> = maintenance.housekeeping.retired().extract_if(.., |retired| retired.due <= now.monotonic).collect();
     for retired in due {
-        let Some(directory) = retired.files.first().or(retired.folder.as_ref()).and_then(|path| broker.log_directories.directory_of(path))
+        let Some(directory) =
+            retired.files.first().or(retired.folder.as_ref()).and_then(|path| maintenance.replicas.log_directories.directory_of(path))
         else {
             continue;
         };
         // What stays there is dropped by a later start.
-        if !broker.log_directories.is_offline(directory)
-            && let Err(error) = retired.remove(broker.log_directories.disk())
+        if !maintenance.replicas.log_directories.is_offline(directory)
+            && let Err(error) = retired.remove(maintenance.replicas.log_directories.disk())
         {
-            broker.on_directory_error(directory, &error);
+            maintenance.replicas.on_directory_error(directory, &error);
         }
     }
 }
@@ -265,18 +256,18 @@ impl Retired {
 }
 
 /// Lets logs begin where DeleteRecords has noted; returns when that holds.
-pub(crate) async fn move_log_starts(broker: &Maintenance) -> io::Result<()> {
-    let Some(working) = broker.housekeeping.broker.get().and_then(Weak::upgrade) else { return Ok(()) };
-    let moved = broker.background.run(move || begin_where_noted(&working)).await;
+pub(crate) async fn move_log_starts(maintenance: &Maintenance) -> io::Result<()> {
+    let replicas = Arc::clone(&maintenance.replicas);
+    let moved = maintenance.replicas.background.run(move || begin_where_noted(&replicas)).await;
     // Whole segments may lie below now.
-    broker.housekeeping.look_again();
+    maintenance.housekeeping.look_again();
     moved.unwrap_or_else(|| Err(io::Error::other("the job was lost")))
 }
 
 /// Writes down where logs are to begin, then lets them: whoever is told of a log start, it is still that after a crash. Where that fails, the
 /// partition is out of service.
-fn begin_where_noted(broker: &Maintenance) -> io::Result<()> {
-    let hosted = broker.partitions.hosted();
+fn begin_where_noted(replicas: &Replicas) -> io::Result<()> {
+    let hosted = replicas.partitions.hosted();
     // What is noted from here on is another job's: it may be missing in the checkpoint.
     let noted = |partition: &Arc<Partition>| Some((Arc::clone(partition), partition.start_to_come()?));
     let noted: Vec<_> = hosted.topics().flat_map(|topic| topic.partitions()).filter_map(noted).collect();
@@ -288,17 +279,17 @@ fn begin_where_noted(broker: &Maintenance) -> io::Result<()> {
     for (partition, start) in &noted {
         let runs_ahead = |log: &Log| log.options().durability == Durability::PowerSafe && log.synced() < *start;
         if partition.look(|log, _| runs_ahead(log)).unwrap_or(false)
-            && let Err(error) = partition.sync_written(broker)
+            && let Err(error) = partition.sync_written(replicas)
         {
-            broker.on_disk_error(partition, &error);
+            replicas.on_disk_error(partition, &error);
         }
     }
-    broker.write_log_starts()?;
+    replicas.write_log_starts()?;
     // Nothing is written in a directory that is offline, so nobody is told either.
-    broker.look_for_failed(noted.iter().map(|(partition, _)| partition));
+    replicas.look_for_failed(noted.iter().map(|(partition, _)| partition));
     for (partition, start) in noted {
         if let Err(error) = partition.unless_deleted(partition.begin_at(start)) {
-            broker.on_disk_error(&partition, &error);
+            replicas.on_disk_error(&partition, &error);
         }
     }
     Ok(())
@@ -306,19 +297,19 @@ fn begin_where_noted(broker: &Maintenance) -> io::Result<()> {
 
 impl Partition {
     /// The log lets go of what lies below `from`, which is its start on disk already.
-    fn retain_from(&self, broker: &Maintenance, config: &TopicConfig, now: Now, from: Offset) -> io::Result<()> {
+    fn retain_from(&self, maintenance: &Maintenance, config: &TopicConfig, now: Now, from: Offset) -> io::Result<()> {
         let mut effects = Effects::default();
         // Out of service, nothing of it is touched.
         let _ = self.change(|log, _| log.retain_from(now, from, &mut effects));
         if !effects.deleted.is_empty() {
-            broker.metrics.segments_deleted.add(u64::try_from(effects.deleted.len()).unwrap_or(0));
+            maintenance.node.metrics.segments_deleted.add(u64::try_from(effects.deleted.len()).unwrap_or(0));
             tracing::info!(topic = %self.topic, partition = self.index.get(), segments = effects.deleted.len(), "segments_retired");
         }
         let mut files = Vec::new();
         self.unless_deleted(self.perform(&effects).map(|renamed| files = renamed))?;
         if !files.is_empty() {
             let delay = Duration::from_millis(u64::try_from(config.file_delete_delay_ms).unwrap_or(0));
-            broker.housekeeping.retired().push(Retired { due: now.monotonic + delay, files, folder: None });
+            maintenance.housekeeping.retired().push(Retired { due: now.monotonic + delay, files, folder: None });
         }
         Ok(())
     }
@@ -329,7 +320,7 @@ impl Partition {
 
     /// Syncs the closed segments above the recovery point, and moves it. One whose last batches or index entries are still on their way
     /// counts as open: another round does it.
-    pub(crate) fn sync_closed(&self, broker: &Maintenance) -> io::Result<()> {
+    pub(crate) fn sync_closed(&self, replicas: &Replicas) -> io::Result<()> {
         // Whoever syncs it may hang in a disk that is offline, and hold the turn for ever.
         if self.is_out_of_service() {
             return Ok(());
@@ -346,7 +337,7 @@ impl Partition {
         let Ok((up_to, closed)) = plan else { return Ok(()) };
         self.unless_deleted(self.perform_staying(&effects).map(drop))?;
         if !closed.is_empty() {
-            self.unless_deleted(self.sync_segments(broker, closed))?;
+            self.unless_deleted(self.sync_segments(replicas, closed))?;
             let _ = self.change(|log, _| log.on_records_flushed(up_to));
         }
         Ok(())
@@ -369,18 +360,18 @@ mod tests {
     async fn a_shorter_interval_counts_for_what_is_written_already() {
         let (server, partition) = with_orders(&Os::in_memory(), &[("log.flush.interval.ms", "3600000")]).await;
         let broker = server.broker();
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(1), 5, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(1), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
         let mut due = Due::default();
-        set(broker, &mut due, Monotonic::default());
+        set(&broker.maintenance, &mut due, Monotonic::default());
         let before = due.flush.expect("something is written");
-        let hosted = broker.partitions.hosted();
+        let hosted = broker.replicas.partitions.hosted();
         let topic = hosted.by_name("orders").expect("made");
         topic.reconfigure(Arc::new(TopicConfig { flush_ms: 1000, ..TopicConfig::clone(&topic.config()) }));
-        set(broker, &mut due, Monotonic::default());
+        set(&broker.maintenance, &mut due, Monotonic::default());
         let sooner = due.flush.expect("it is still to be synced");
-        assert!(sooner < before && sooner <= broker.now().monotonic + Duration::from_secs(1), "{sooner:?} {before:?}");
+        assert!(sooner < before && sooner <= broker.node.now().monotonic + Duration::from_secs(1), "{sooner:?} {before:?}");
     }
 
     /// The checkpoints of a directory that has failed are not written any more.
@@ -389,13 +380,13 @@ mod tests {
         let options = [("log.dirs", "/a,/b"), ("metadata.log.dir", "/m"), ("durability", "page-cache")];
         let (server, partition) = with_orders(&Os::in_memory(), &options).await;
         let broker = server.broker();
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(1), 5, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(1), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
         partition.delete_records(UpTo::HighWatermark).expect("in service");
         let directory = partition.site().files.folder().parent().expect("in a log directory").to_owned();
-        broker.log_directories.take_offline(&directory, Path::new("/m"), "its disk");
-        move_log_starts(broker).await.expect("the others are written");
+        broker.replicas.log_directories.take_offline(&directory, Path::new("/m"), "its disk");
+        move_log_starts(&broker.maintenance).await.expect("the others are written");
         assert_eq!(partition.out_of_service(), Some(OutOfService::Failed));
     }
 }

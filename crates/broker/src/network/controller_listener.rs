@@ -19,7 +19,7 @@ const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until it is dropped, which closes its connections.
 pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener) {
-    let (scope, mut connections) = (Scope::controller(&broker), JoinSet::new());
+    let (scope, mut connections) = (Scope::controller(&broker.node), JoinSet::new());
     loop {
         let accepted = tokio::select! {
             biased;
@@ -31,7 +31,7 @@ pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listen
         };
         match accepted {
             Ok((_, peer)) if connections.len() >= MAX_CONNECTIONS => {
-                broker.metrics.connections_refused.increment();
+                broker.node.metrics.connections_refused.increment();
                 tracing::info!(%peer, refused = "the controller listener is at its connection limit", "connection_refused");
             }
             Ok((stream, peer)) => {
@@ -40,12 +40,12 @@ pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listen
                 let (broker, scope) = (Arc::clone(&broker), scope.clone());
                 connections.spawn(async move {
                     let end = Connection::in_scope(Arc::clone(&broker), scope, stream, facts).run().await;
-                    report_end(&broker, peer, &end);
+                    report_end(&broker.node, peer, &end);
                 });
             }
             Err(error) => {
                 tracing::warn!(listener = %name, %error, "accept_failed");
-                broker.os.clock.sleep(ACCEPT_RETRY_PAUSE).await;
+                broker.node.os.clock.sleep(ACCEPT_RETRY_PAUSE).await;
             }
         }
     }

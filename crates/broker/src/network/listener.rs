@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::api::context::{Broker, Facts};
 use crate::api::quotas;
+use crate::cluster::NodeContext;
 use crate::network::connection::{Connection, End};
 
 /// How long who comes in first after a change waits for hosts to be looked up. Then the ones count that are known.
@@ -104,8 +105,13 @@ impl Census {
     }
 
     /// The exceptions as the option has them. Hosts that have no address yet are looked up in one of `tasks`, now and then.
-    async fn exceptions(self: &Arc<Self>, broker: &Arc<Broker>, written: &[(String, usize)], tasks: &mut JoinSet<()>) -> Arc<Exceptions> {
-        let now = broker.now().monotonic;
+    async fn exceptions(
+        self: &Arc<Self>,
+        node: &Arc<NodeContext>,
+        written: &[(String, usize)],
+        tasks: &mut JoinSet<()>,
+    ) -> Arc<Exceptions> {
+        let now = node.now().monotonic;
         let changed = {
             let mut known = self.known_exceptions();
             let changed = known.written != written;
@@ -119,34 +125,34 @@ impl Census {
             changed
         };
         let (done, mut looked_up) = oneshot::channel::<()>();
-        let (census, broker_there) = (Arc::clone(self), Arc::clone(broker));
+        let (census, task_node) = (Arc::clone(self), Arc::clone(node));
         tasks.spawn(async move {
-            census.look_up(&broker_there, changed).await;
+            census.look_up(&task_node, changed).await;
             drop(done);
         });
         if changed {
             tokio::select! {
                 biased;
                 _ = &mut looked_up => {}
-                () = broker.os.clock.sleep_until((now + LOOK_UP_PATIENCE).0) => {}
+                () = node.os.clock.sleep_until((now + LOOK_UP_PATIENCE).0) => {}
             }
         }
         Arc::clone(&self.known_exceptions())
     }
 
     /// Looks up the hosts that have no address yet. `first`: whoever reads the log has not been told of them.
-    async fn look_up(&self, broker: &Broker, first: bool) {
+    async fn look_up(&self, node: &NodeContext, first: bool) {
         let (written, missing) = {
             let known = self.known_exceptions();
             (known.written.clone(), known.missing.clone())
         };
         for (host, limit) in missing {
-            let until = broker.now().monotonic + LOOK_UP_MAX;
+            let until = node.now().monotonic + LOOK_UP_MAX;
             let found = tokio::select! {
                 biased;
-                _ = broker.stopping.begun() => return,
-                found = broker.os.net.resolve(&host, 0) => found,
-                () = broker.os.clock.sleep_until(until.0) => Err(io::ErrorKind::TimedOut.into()),
+                _ = node.stopping.begun() => return,
+                found = node.os.net.resolve(&host, 0) => found,
+                () = node.os.clock.sleep_until(until.0) => Err(io::ErrorKind::TimedOut.into()),
             };
             match found {
                 Ok(addresses) => {
@@ -169,22 +175,22 @@ impl Census {
     }
 
     /// Returns when a connection may come in; `false`: the broker stops.
-    async fn turn(&self, broker: &Broker) -> bool {
-        let rate = broker.options.config().connections.max_creation_rate;
+    async fn turn(&self, node: &NodeContext) -> bool {
+        let rate = node.options.config().connections.max_creation_rate;
         // No limit, as an int has it.
         if rate >= i32::MAX.unsigned_abs() {
             return true;
         }
-        let now = broker.now().monotonic;
+        let now = node.now().monotonic;
         let at = self.pace.lock().unwrap_or_else(PoisonError::into_inner).turn(now, rate);
         if at <= now {
             return true;
         }
-        broker.metrics.connections_delayed.increment();
+        node.metrics.connections_delayed.increment();
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => false,
-            () = broker.os.clock.sleep_until(at.0) => true,
+            _ = node.stopping.begun() => false,
+            () = node.os.clock.sleep_until(at.0) => true,
         }
     }
 
@@ -217,7 +223,7 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
     loop {
         let accepted = tokio::select! {
             biased;
-            _ = broker.stopping.begun() => break,
+            _ = broker.node.stopping.begun() => break,
             Some(ended) = connections.join_next() => {
                 report_panic(ended);
                 continue;
@@ -225,18 +231,18 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok(_) if !census.turn(&broker).await => break,
+            Ok(_) if !census.turn(&broker.node).await => break,
             Ok((stream, peer)) => admit(&broker, &name, stream, peer, &census, &mut connections).await,
             Err(error) => {
                 // Out of descriptors, most likely: a pause lets some connections end, and the log is not filled meanwhile.
                 tracing::warn!(listener = %name, %error, "accept_failed");
-                let soon = broker.now().monotonic + Duration::from_millis(100);
-                broker.os.clock.sleep_until(soon.0).await;
+                let soon = broker.node.now().monotonic + Duration::from_millis(100);
+                broker.node.os.clock.sleep_until(soon.0).await;
             }
         }
     }
     // They look whether it stops before they wait.
-    broker.waiters.wake_all();
+    broker.replicas.waiters.wake_all();
     while let Some(ended) = connections.join_next().await {
         report_panic(ended);
     }
@@ -253,18 +259,18 @@ async fn admit(
     // Who has hung up already needs no answer.
     let Ok(local) = stream.local_addr() else { return };
     let facts = Facts { peer, local, listener: Arc::clone(name), software: Arc::default() };
-    let options = broker.options.config();
+    let options = broker.node.options.config();
     let limits = &options.connections;
-    let exceptions = census.exceptions(broker, &limits.max_connections_per_ip_overrides, connections).await;
+    let exceptions = census.exceptions(&broker.node, &limits.max_connections_per_ip_overrides, connections).await;
     let address = facts.peer.ip().to_canonical();
     let limit_per_address = exceptions.limits.get(&address).copied().unwrap_or(limits.max_connections_per_ip);
-    let entered = match broker.log_directories.open_files().lend_to_connection() {
+    let entered = match broker.replicas.log_directories.open_files().lend_to_connection() {
         Some(descriptor) => census.enter(address, limits.max_connections, limit_per_address).map(|entered| (entered, descriptor)),
         None => Err(Refused::FewDescriptors { limit: census.connected() }),
     };
     match entered {
         Ok(entered) => {
-            broker.metrics.connections_accepted.increment();
+            broker.node.metrics.connections_accepted.increment();
             let broker = Arc::clone(broker);
             connections.spawn(async move {
                 serve(broker, stream, facts).await;
@@ -272,7 +278,7 @@ async fn admit(
             });
         }
         Err(refused) => {
-            broker.metrics.connections_refused.increment();
+            broker.node.metrics.connections_refused.increment();
             tracing::info!(peer = %facts.peer, %refused, "connection_refused");
         }
     }
@@ -281,25 +287,25 @@ async fn admit(
 async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {
     let peer = facts.peer;
     if !quotas::admit_connection(&broker, peer.ip()).await {
-        broker.metrics.connections_refused.increment();
+        broker.node.metrics.connections_refused.increment();
         tracing::info!(%peer, refused = "this address exceeds its connection_creation_rate", "connection_refused");
         return;
     }
     let connection = facts.connection();
     let end = Connection::new(Arc::clone(&broker), stream, facts).run().await;
-    broker.coordinator.queues.sessions.on_disconnect(&broker, connection);
-    report_end(&broker, peer, &end);
+    broker.coordinator.queues.sessions.on_disconnect(&broker.node, connection);
+    report_end(&broker.node, peer, &end);
 }
 
-pub(super) fn report_end(broker: &Broker, peer: SocketAddr, end: &End) {
+pub(super) fn report_end(node: &NodeContext, peer: SocketAddr, end: &End) {
     if let End::Encode { .. } = end {
         // A reply that its version cannot carry is our own fault.
         tracing::error!(%peer, reason = %end, "reply_not_encoded");
     } else if let End::Authentication(reason) = end {
-        broker.metrics.authentications_failed.increment();
+        node.metrics.authentications_failed.increment();
         tracing::info!(%peer, %reason, "authentication_failed");
     } else if end.is_clients_fault() {
-        broker.metrics.connections_failed.increment();
+        node.metrics.connections_failed.increment();
         tracing::info!(%peer, reason = %end, "connection_closed");
     } else if !matches!(end, End::ClosedByClient) {
         tracing::debug!(%peer, reason = %end, "connection_closed");

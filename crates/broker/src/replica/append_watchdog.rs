@@ -60,22 +60,22 @@ impl Drop for Appending<'_> {
 }
 
 /// Tells the directory of each append that has lasted for `milena.disk.stall.timeout.ms`; never returns. `runtime`: that of the connections.
-pub(crate) async fn watch(broker: &Replicas, runtime: &Handle) {
-    let limit = broker.config.log.disk_stall_timeout;
+pub(crate) async fn watch(replicas: &Replicas, runtime: &Handle) {
+    let limit = replicas.node.config.log.disk_stall_timeout;
     let pause = (limit / 4).min(PAUSE_MAX);
     // For how long each was seen, in pauses and not by the clock: that goes on while the process is stopped.
     let mut seen = BTreeMap::new();
     loop {
         if seen.is_empty() {
-            broker.appends.stir.notified().await;
+            replicas.appends.stir.notified().await;
         }
-        broker.os.clock.sleep(pause).await;
-        broker.appends.watched.store(false, Ordering::SeqCst);
+        replicas.node.os.clock.sleep(pause).await;
+        replicas.appends.watched.store(false, Ordering::SeqCst);
         let before = std::mem::take(&mut seen);
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         for partition in hosted.topics().flat_map(|topic| topic.partitions()) {
             let Some(count) = partition.append_count.under_way() else { continue };
-            let calls = broker.log_directories.calls_in(partition.site().files.folder());
+            let calls = replicas.log_directories.calls_in(partition.site().files.folder());
             let Some(calls) = calls.filter(|calls| !calls.is_given_up()) else { continue };
             let append = (partition.topic_id, partition.index, count);
             let lasted = before.get(&append).map_or(Duration::ZERO, |lasted| *lasted + pause);
@@ -92,8 +92,8 @@ pub(crate) async fn watch(broker: &Replicas, runtime: &Handle) {
 }
 
 /// A partition in service whose append turn is held by somebody who hangs in `directory`: one request had batches for both.
-pub(crate) fn held_up_by(broker: &Replicas, directory: &Path) -> Option<Arc<Partition>> {
-    let hosted = broker.partitions.hosted();
+pub(crate) fn held_up_by(replicas: &Replicas, directory: &Path) -> Option<Arc<Partition>> {
+    let hosted = replicas.partitions.hosted();
     let partitions = || hosted.topics().flat_map(|topic| topic.partitions());
     let hanging = partitions().filter(|partition| partition.lies_in(directory) && partition.append_count.under_way().is_some());
     let holders: Vec<_> = hanging.filter_map(|partition| partition.turn_holder()).collect();

@@ -76,17 +76,17 @@ impl Replicas {
 
     /// `directory` could not be read or written. Returns whether the broker goes on without it.
     pub(crate) fn on_directory_error(&self, directory: &Path, why: &dyn Display) -> bool {
-        match self.log_directories.take_offline(directory, &self.config.metadata_log_dir, &why.to_string()) {
+        match self.log_directories.take_offline(directory, &self.node.config.metadata_log_dir, &why.to_string()) {
             Outcome::Known => return true,
             Outcome::Needed => {
-                self.metrics.disk_errors.increment();
+                self.node.metrics.disk_errors.increment();
                 tracing::error!(directory = %directory.display(), reason = %why, "log_directory_failed");
-                self.stopping.fail(format!("{}: {why}", directory.display()));
+                self.node.stopping.fail(format!("{}: {why}", directory.display()));
                 return false;
             }
             Outcome::Offline => {}
         }
-        self.metrics.disk_errors.increment();
+        self.node.metrics.disk_errors.increment();
         tracing::error!(directory = %directory.display(), reason = %why, to_do = TO_DO, "log_directory_offline");
         if let Some(journal) = self.log_directories.journal(directory) {
             journal.give_up();
@@ -142,12 +142,12 @@ impl Replicas {
 }
 
 /// Tells of directories that this start could not use. `Err`: the broker cannot do without one of them.
-pub(crate) fn look_at_start(broker: &Replicas) -> Result<(), String> {
-    for (directory, why) in broker.log_directories.offline() {
-        if directory == broker.config.metadata_log_dir {
+pub(crate) fn look_at_start(replicas: &Replicas) -> Result<(), String> {
+    for (directory, why) in replicas.log_directories.offline() {
+        if directory == replicas.node.config.metadata_log_dir {
             return Err(format!("{}, which has the metadata log: {why}", directory.display()));
         }
-        broker.metrics.disk_errors.increment();
+        replicas.node.metrics.disk_errors.increment();
         tracing::error!(directory = %directory.display(), reason = why, to_do = TO_DO, "log_directory_offline");
     }
     Ok(())

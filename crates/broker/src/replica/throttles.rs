@@ -21,11 +21,11 @@ impl Replicas {
     ///
     /// An in-sync follower is never throttled, because producers wait for it.
     pub(crate) fn allowance(&self, side: Side, partition: &Partition, follower: BrokerId) -> Option<u64> {
-        if !partition.is_throttled(side) || self.image().partition(&partition.topic, partition.index)?.isr.contains(&follower) {
+        if !partition.is_throttled(side) || self.node.image().partition(&partition.topic, partition.index)?.isr.contains(&follower) {
             return None;
         }
-        let rate = self.options.levels().replication_bytes_per_second(side)?;
-        Some(self.throttles.of(side).allowance(self.monotonic(), rate))
+        let rate = self.node.options.levels().replication_bytes_per_second(side)?;
+        Some(self.throttles.of(side).allowance(self.node.monotonic(), rate))
     }
 }
 

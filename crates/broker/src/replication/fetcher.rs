@@ -21,7 +21,7 @@ use milena_protocol::{ErrorCode, Records};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::session::Session;
-use crate::maintenance::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::following::{Position, Readiness, Response};
 use crate::replica::partition::turn::Turns;
@@ -39,7 +39,7 @@ const RECHECK: Duration = Duration::from_millis(50);
 
 /// See the module documentation.
 pub(super) struct Fetcher {
-    broker: Arc<Maintenance>,
+    replicas: Arc<Replicas>,
     leader: BrokerId,
     config: ReplicationConfig,
     peer: Option<Peer>,
@@ -83,21 +83,21 @@ enum FetchError {
 }
 
 impl Fetcher {
-    pub(super) fn new(broker: Arc<Maintenance>, leader: BrokerId) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId) -> Self {
         let signal = Arc::new(Signal::default());
         Self {
             leader,
-            config: broker.config.replication(),
+            config: replicas.node.config.replication(),
             peer: None,
             session: Session::new(),
             request: FetchRequest::default(),
             slots: BTreeMap::new(),
             flushing: Vec::new(),
             backoff: Backoff::default(),
-            turns: Turns::of(&broker),
-            registration: broker.waiters.register(Arc::clone(&signal)),
+            turns: Turns::of(&replicas),
+            registration: replicas.waiters.register(Arc::clone(&signal)),
             signal,
-            broker,
+            replicas,
         }
     }
 
@@ -131,8 +131,8 @@ impl Fetcher {
 
     /// Cancel-safe, provided that the session is reset afterwards.
     async fn round(&mut self) {
-        let clock = self.broker.os.clock.clone();
-        if self.backoff.until > self.broker.monotonic() {
+        let clock = self.replicas.node.os.clock.clone();
+        if self.backoff.until > self.replicas.node.monotonic() {
             clock.sleep_until(self.backoff.until.0).await;
         }
         self.await_flush().await;
@@ -155,7 +155,7 @@ impl Fetcher {
             }
             Err(error) => {
                 self.session.reset();
-                if self.backoff.fail(self.broker.monotonic(), self.config.fetch_backoff) {
+                if self.backoff.fail(self.replicas.node.monotonic(), self.config.fetch_backoff) {
                     tracing::warn!(leader = self.leader.get(), %error, "replica_fetch_failed");
                 }
             }
@@ -163,28 +163,28 @@ impl Fetcher {
     }
 
     async fn await_flush(&mut self) {
-        let deadline = self.broker.monotonic() + FLUSH_WAIT;
+        let deadline = self.replicas.node.monotonic() + FLUSH_WAIT;
         while let Some(partition) = self.flushing.last() {
-            if partition.readiness(&self.broker, self.leader, self.registration.waiter()) != Readiness::Flushing {
+            if partition.readiness(&self.replicas, self.leader, self.registration.waiter()) != Readiness::Flushing {
                 self.flushing.pop();
                 continue;
             }
             tokio::select! {
                 biased;
                 () = self.signal.raised() => {}
-                () = self.broker.os.clock.sleep_until(deadline.0) => self.flushing.clear(),
+                () = self.replicas.node.os.clock.sleep_until(deadline.0) => self.flushing.clear(),
             }
         }
     }
 
     /// Builds the next request and drops the partitions that are gone. Returns when a partition that it leaves out is due.
     fn prepare(&mut self) -> Option<Monotonic> {
-        let Self { broker, leader, config, session, request, slots, registration, .. } = self;
-        let (now, mut recheck) = (broker.monotonic(), None);
+        let Self { replicas, leader, config, session, request, slots, registration, .. } = self;
+        let (now, mut recheck) = (replicas.node.monotonic(), None);
         session.begin(request);
         slots.retain(|key, slot| {
-            let readiness = slot.partition.readiness(broker, *leader, registration.waiter());
-            let allowance = broker.allowance(Side::Follower, &slot.partition, broker.cluster.node);
+            let readiness = slot.partition.readiness(replicas, *leader, registration.waiter());
+            let allowance = replicas.allowance(Side::Follower, &slot.partition, replicas.node.id());
             let (sent, due) = match readiness {
                 Readiness::Ready(_) if slot.backoff.until > now => (None, Some(slot.backoff.until)),
                 Readiness::Ready(position) if allowance != Some(0) => (Some(position), None),
@@ -200,15 +200,16 @@ impl Fetcher {
     }
 
     async fn fetch(&mut self, recheck: Option<Monotonic>) -> Result<(FetchResponse, Bytes), FetchError> {
-        let Self { broker, config, request, .. } = self;
-        let address = broker.cluster.peer_address(&broker.image(), self.leader).ok_or(FetchError::NoAddress)?;
+        let Self { replicas, config, request, .. } = self;
+        let address = replicas.node.cluster.peer_address(&replicas.node.image(), self.leader).ok_or(FetchError::NoAddress)?;
         let connected = self.peer.take().filter(|peer| *peer.address() == address);
-        let peer =
-            self.peer.insert(connected.unwrap_or_else(|| Peer::new(broker.cluster.security.to_brokers(), address, "replica-fetcher")));
-        let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - broker.monotonic()));
-        let (replica_id, replica_epoch) = (broker.cluster.node.get(), broker.cluster.broker_epoch().unwrap_or(-1));
+        let peer = self
+            .peer
+            .insert(connected.unwrap_or_else(|| Peer::new(replicas.node.cluster.security.to_brokers(), address, "replica-fetcher")));
+        let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - replicas.node.monotonic()));
+        let (replica_id, replica_epoch) = (replicas.node.id().get(), replicas.node.cluster.broker_epoch().unwrap_or(-1));
         request.replica_state = ReplicaState { replica_id, replica_epoch, ..ReplicaState::default() };
-        request.cluster_id.get_or_insert_with(|| broker.cluster.id.clone());
+        request.cluster_id.get_or_insert_with(|| replicas.node.cluster.id.clone());
         request.max_wait_ms = i32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
         (request.min_bytes, request.max_bytes) = (config.fetch_min_bytes, config.fetch_response_max_bytes);
         let (response, frame) = peer.call_with_frame(request, FETCH_VERSION, wait + config.socket_timeout).await?;
@@ -223,7 +224,7 @@ impl Fetcher {
                 let Some(slot) = self.slots.get_mut(&key) else { continue };
                 match applied {
                     Ok(()) => slot.backoff = Backoff::default(),
-                    Err(error) if slot.backoff.fail(self.broker.monotonic(), self.config.fetch_backoff) => {
+                    Err(error) if slot.backoff.fail(self.replicas.node.monotonic(), self.config.fetch_backoff) => {
                         let (topic, partition) = (&*slot.partition.topic, data.partition_index);
                         tracing::warn!(leader = self.leader.get(), topic, partition, %error, "replica_fetch_failed");
                     }
@@ -231,17 +232,17 @@ impl Fetcher {
                 }
             }
         }
-        self.turns.perform(frame, &self.broker);
+        self.turns.perform(frame, &self.replicas);
     }
 
     fn apply_to(&mut self, key: Key, data: &PartitionData, frame: &[u8]) -> Result<(), FetchError> {
-        let Self { broker, slots, turns, .. } = self;
+        let Self { replicas, slots, turns, .. } = self;
         let Some((sent, slot)) = slots.get_mut(&key).and_then(|slot| Some((slot.sent.take()?, slot))) else { return Ok(()) };
         let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));
         let truncated = |has_effect: bool| if has_effect { Ok(()) } else { Err(FetchError::Inconsistent) };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             return truncated(
-                slot.partition.truncate(broker, (sent, log_start), |log| follower::after_out_of_range(log, log_start, high_watermark)),
+                slot.partition.truncate(replicas, (sent, log_start), |log| follower::after_out_of_range(log, log_start, high_watermark)),
             );
         }
         if data.error_code != 0 {
@@ -249,19 +250,19 @@ impl Fetcher {
         }
         if data.diverging_epoch.end_offset >= 0 {
             let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
-            return truncated(slot.partition.truncate(broker, (sent, log_start), |log| follower::after_divergence(log, epoch, end)));
+            return truncated(slot.partition.truncate(replicas, (sent, log_start), |log| follower::after_divergence(log, epoch, end)));
         }
         let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
         let records = Fetched::verify(bytes, sent.leader_epoch)?;
         if records.is_some() {
-            broker.metrics.replication_fetched_bytes.add(bytes.len() as u64);
+            replicas.node.metrics.replication_fetched_bytes.add(bytes.len() as u64);
             self.flushing.push(Arc::clone(&slot.partition));
         }
         if slot.is_throttled {
-            broker.throttles.charge(Side::Follower, bytes.len() as u64);
+            replicas.throttles.charge(Side::Follower, bytes.len() as u64);
         }
         let response = Response { records, frame, high_watermark, log_start };
-        slot.partition.copy(broker, (broker.now(), self.registration.waiter()), (sent, response), turns);
+        slot.partition.copy(replicas, (replicas.node.now(), self.registration.waiter()), (sent, response), turns);
         Ok(())
     }
 }

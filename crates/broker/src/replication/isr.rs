@@ -12,7 +12,8 @@ use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
 use milena_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::maintenance::Maintenance;
+use crate::cluster::NodeContext;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 
 /// Broker epochs (KIP-903).
@@ -25,28 +26,28 @@ const BATCH_MAX: usize = 2000;
 const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
 /// Checks for lagging followers while this broker leads replicated partitions.
-pub(super) async fn check_lag(broker: Arc<Maintenance>) {
-    let max_lag = broker.config.replication().lag_time_max;
+pub(super) async fn check_lag(replicas: Arc<Replicas>) {
+    let max_lag = replicas.node.config.replication().lag_time_max;
     let mut woken = Vec::new();
     loop {
-        broker.replication.has_followers.notified().await;
+        replicas.replication.has_followers.notified().await;
         let mut has_followers = true;
         while std::mem::take(&mut has_followers) {
-            broker.os.clock.sleep((max_lag / 2).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1)).await;
-            let (hosted, now) = (broker.partitions.hosted(), broker.monotonic());
+            replicas.node.os.clock.sleep((max_lag / 2).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1)).await;
+            let (hosted, now) = (replicas.partitions.hosted(), replicas.node.monotonic());
             for partition in hosted.topics().flat_map(|topic| topic.partitions()).filter(|it| it.is_leader() && it.is_replicated()) {
-                partition.check_followers(&broker, now, max_lag, &mut woken);
+                partition.check_followers(&replicas, now, max_lag, &mut woken);
                 has_followers = true;
             }
-            broker.waiters.wake(&woken);
+            replicas.waiters.wake(&woken);
             woken.clear();
         }
     }
 }
 
 /// Sends proposals to the controller, one request at a time.
-pub(super) async fn report(broker: Arc<Maintenance>) {
-    let queue = &broker.replication.to_propose;
+pub(super) async fn report(replicas: Arc<Replicas>) {
+    let queue = &replicas.replication.to_propose;
     loop {
         queue.filled().await;
         let proposing = queue.take().into_iter().filter_map(|partition| {
@@ -55,11 +56,11 @@ pub(super) async fn report(broker: Arc<Maintenance>) {
         });
         let proposing: Vec<(Key, Sent)> = proposing.collect::<BTreeMap<_, _>>().into_iter().collect();
         for batch in proposing.chunks(BATCH_MAX) {
-            send(&broker, batch).await;
+            send(&replicas.node, batch).await;
         }
         let unsettled: Vec<_> = proposing.into_iter().filter(|(_, sent)| sent.partition.proposal().is_some()).collect();
         if !unsettled.is_empty() {
-            broker.os.clock.sleep(RETRY_PAUSE).await;
+            replicas.node.os.clock.sleep(RETRY_PAUSE).await;
             unsettled.into_iter().for_each(|(_, sent)| queue.push(sent.partition));
         }
     }
@@ -73,8 +74,8 @@ struct Sent {
 }
 
 /// `batch` is sorted by key.
-async fn send(broker: &Maintenance, batch: &[(Key, Sent)]) {
-    let response = match broker.cluster.call_controller(&request(broker, batch), ALTER_PARTITION_VERSION, REQUEST_TIMEOUT).await {
+async fn send(node: &NodeContext, batch: &[(Key, Sent)]) {
+    let response = match node.cluster.call_controller(&request(node, batch), ALTER_PARTITION_VERSION, REQUEST_TIMEOUT).await {
         Ok(response) if response.error_code == 0 => response,
         Ok(response) => return tracing::debug!(error_code = response.error_code, "alter_partition_failed"),
         Err(error) => return tracing::debug!(%error, "alter_partition_failed"),
@@ -86,7 +87,7 @@ async fn send(broker: &Maintenance, batch: &[(Key, Sent)]) {
             let sent = &batch[place].1;
             match ErrorCode::from_i16(result.error_code) {
                 // The change completed a reassignment that removed this leader.
-                Some(ErrorCode::None | ErrorCode::NewLeaderElected) => sent.on_accepted(broker),
+                Some(ErrorCode::None | ErrorCode::NewLeaderElected) => sent.on_accepted(node),
                 Some(ErrorCode::IneligibleReplica) => sent.partition.on_verdict(&sent.proposal, Verdict::Ineligible),
                 // This broker's metadata is behind.
                 Some(_) | None => tracing::debug!(error_code = result.error_code, "alter_partition_failed"),
@@ -95,7 +96,7 @@ async fn send(broker: &Maintenance, batch: &[(Key, Sent)]) {
     }
 }
 
-fn request(broker: &Maintenance, batch: &[(Key, Sent)]) -> AlterPartitionRequest {
+fn request(node: &NodeContext, batch: &[(Key, Sent)]) -> AlterPartitionRequest {
     let member = |(replica, broker_epoch): &(BrokerId, i64)| BrokerState {
         broker_id: replica.get(),
         broker_epoch: *broker_epoch,
@@ -114,23 +115,23 @@ fn request(broker: &Maintenance, batch: &[(Key, Sent)]) -> AlterPartitionRequest
         ..TopicData::default()
     };
     AlterPartitionRequest {
-        broker_id: broker.cluster.node.get(),
-        broker_epoch: broker.cluster.broker_epoch().unwrap_or(-1),
+        broker_id: node.id().get(),
+        broker_epoch: node.cluster.broker_epoch().unwrap_or(-1),
         topics: batch.chunk_by(|(one, _), (next, _)| one.topic == next.topic).map(topic).collect(),
         ..AlterPartitionRequest::default()
     }
 }
 
 impl Sent {
-    fn on_accepted(&self, broker: &Maintenance) {
+    fn on_accepted(&self, node: &NodeContext) {
         self.partition.on_verdict(&self.proposal, Verdict::Accepted);
         let (topic, partition) = (&*self.partition.topic, self.partition.index.get());
         let isr: Vec<i32> = self.proposal.isr.iter().map(|(replica, _)| replica.get()).collect();
         if isr.len() < self.in_sync {
-            broker.metrics.isr_shrinks.increment();
+            node.metrics.isr_shrinks.increment();
             tracing::warn!(topic, partition, ?isr, "isr_shrunk");
         } else if isr.len() > self.in_sync {
-            broker.metrics.isr_expands.increment();
+            node.metrics.isr_expands.increment();
             tracing::debug!(topic, partition, ?isr, "isr_expanded");
         }
     }

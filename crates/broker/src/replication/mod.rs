@@ -19,51 +19,54 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::fetcher::Fetcher;
+use crate::cluster::NodeContext;
 use crate::maintenance::Maintenance;
 use crate::maintenance::retention::move_log_starts;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 
 /// Starts the tasks, which end when the broker stops. `on_replaced` runs after truncation has replaced partitions in the table.
-pub(crate) fn start(broker: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_replaced: impl Fn() + Send + 'static) {
-    tasks.spawn(until_stopped(Arc::clone(broker), run_fetchers(Arc::clone(broker))));
-    tasks.spawn(until_stopped(Arc::clone(broker), isr::check_lag(Arc::clone(broker))));
-    tasks.spawn(until_stopped(Arc::clone(broker), isr::report(Arc::clone(broker))));
-    tasks.spawn(until_stopped(Arc::clone(broker), truncation::run(Arc::clone(broker), on_replaced)));
-    tasks.spawn(until_stopped(Arc::clone(broker), follow_log_starts(Arc::clone(broker))));
+pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_replaced: impl Fn() + Send + 'static) {
+    let Maintenance { node, replicas, .. } = &**maintenance;
+    tasks.spawn(until_stopped(Arc::clone(node), run_fetchers(Arc::clone(replicas))));
+    tasks.spawn(until_stopped(Arc::clone(node), isr::check_lag(Arc::clone(replicas))));
+    tasks.spawn(until_stopped(Arc::clone(node), isr::report(Arc::clone(replicas))));
+    tasks.spawn(until_stopped(Arc::clone(node), truncation::run(Arc::clone(maintenance), on_replaced)));
+    tasks.spawn(until_stopped(Arc::clone(node), follow_log_starts(Arc::clone(maintenance))));
 }
 
 /// Runs `task` until the broker stops. A panic stops the broker, which would otherwise stay in the cluster without replicating.
-async fn until_stopped(broker: Arc<Maintenance>, task: impl Future<Output = ()>) {
+async fn until_stopped(node: Arc<NodeContext>, task: impl Future<Output = ()>) {
     tokio::select! {
         biased;
-        _ = broker.stopping.begun() => {}
+        _ = node.stopping.begun() => {}
         ended = crate::runtime::caught::caught(task) => {
             if ended.is_none() {
-                broker.stopping.fail("a replication task panicked".to_owned());
+                node.stopping.fail("a replication task panicked".to_owned());
             }
         }
     }
 }
 
 /// Hands each follower to a fetcher. There are `num.replica.fetchers` per leader, started on first use.
-async fn run_fetchers(broker: Arc<Maintenance>) {
+async fn run_fetchers(replicas: Arc<Replicas>) {
     let mut fetchers: BTreeMap<(BrokerId, usize), mpsc::UnboundedSender<Arc<Partition>>> = BTreeMap::new();
-    let mut lanes = broker.options.config().replication().num_fetchers;
+    let mut lanes = replicas.node.options.config().replication().num_fetchers;
     let mut tasks = JoinSet::new();
     loop {
-        let mut followers = broker.replication.to_follow.take();
-        let configured = broker.options.config().replication().num_fetchers;
+        let mut followers = replicas.replication.to_follow.take();
+        let configured = replicas.node.options.config().replication().num_fetchers;
         if std::mem::replace(&mut lanes, configured) != configured {
             fetchers.clear();
             while tasks.join_next().await.is_some() {}
-            followers = broker.partitions.hosted().topics().flat_map(|topic| topic.partitions()).map(Arc::clone).collect();
+            followers = replicas.partitions.hosted().topics().flat_map(|topic| topic.partitions()).map(Arc::clone).collect();
         }
         for partition in followers {
             let Some(leader) = partition.following() else { continue };
             let lane = (usize::from(partition.topic_id.0[15]) + partition.index.get().unsigned_abs() as usize) % lanes;
             let fetcher = fetchers.entry((leader, lane)).or_insert_with(|| {
                 let (sender, added) = mpsc::unbounded_channel();
-                tasks.spawn(until_stopped(Arc::clone(&broker), Fetcher::new(Arc::clone(&broker), leader).run(added)));
+                tasks.spawn(until_stopped(Arc::clone(&replicas.node), Fetcher::new(Arc::clone(&replicas), leader).run(added)));
                 sender
             });
             // The receiver is gone only if the broker is stopping.
@@ -71,17 +74,17 @@ async fn run_fetchers(broker: Arc<Maintenance>) {
         }
         tokio::select! {
             biased;
-            () = broker.replication.to_follow.filled() => {}
-            () = broker.replication.options_changed.notified() => {}
+            () = replicas.replication.to_follow.filled() => {}
+            () = replicas.replication.options_changed.notified() => {}
         }
     }
 }
 
 /// Checkpoints and applies the log start offsets that followers learned from their leaders.
-async fn follow_log_starts(broker: Arc<Maintenance>) {
+async fn follow_log_starts(maintenance: Arc<Maintenance>) {
     loop {
-        broker.replication.log_start_moved.notified().await;
+        maintenance.replicas.replication.log_start_moved.notified().await;
         // A failure has taken its log directory offline.
-        let _ = move_log_starts(&broker).await;
+        let _ = move_log_starts(&maintenance).await;
     }
 }

@@ -12,6 +12,7 @@ use milena_engine::journal::Key;
 use tokio::sync::oneshot;
 
 use crate::maintenance::{Maintenance, hosting};
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::truncating::Truncating;
 
@@ -20,60 +21,64 @@ const BATCH_MAX: usize = 64;
 /// How long a batch may take after a hung housekeeping thread was replaced.
 const AFTER_HANG_LIMIT: Duration = Duration::from_secs(120);
 
-pub(super) async fn run(broker: Arc<Maintenance>, on_replaced: impl Fn()) {
+pub(super) async fn run(maintenance: Arc<Maintenance>, on_replaced: impl Fn()) {
     loop {
-        broker.replication.to_truncate.filled().await;
-        for batch in broker.replication.to_truncate.take().chunks(BATCH_MAX) {
-            let (working, partitions, (done, finished)) = (Arc::clone(&broker), batch.to_vec(), oneshot::channel());
+        maintenance.replicas.replication.to_truncate.filled().await;
+        for batch in maintenance.replicas.replication.to_truncate.take().chunks(BATCH_MAX) {
+            let (working, partitions, (done, finished)) = (Arc::clone(&maintenance), batch.to_vec(), oneshot::channel());
             let job = move || {
                 truncate(&working, &partitions);
                 let _ = done.send(());
             };
             // This also returns when any disk hangs and the thread is replaced. The job may still run on the new one.
-            broker.background.run(job).await;
+            maintenance.replicas.background.run(job).await;
             let completed = tokio::select! {
                 biased;
                 finished = finished => finished.is_ok(),
-                () = broker.os.clock.sleep(AFTER_HANG_LIMIT) => false,
+                () = maintenance.node.os.clock.sleep(AFTER_HANG_LIMIT) => false,
             };
             // A partition on a healthy disk must not stay assigned without replicating.
-            if let Some(stuck) = batch.iter().find(|partition| !completed && !broker.is_offline(partition)) {
-                broker.stopping.fail(format!("the truncation of {}-{} did not complete", stuck.topic, stuck.index));
+            if let Some(stuck) = batch.iter().find(|partition| !completed && !maintenance.replicas.is_offline(partition)) {
+                maintenance.node.stopping.fail(format!("the truncation of {}-{} did not complete", stuck.topic, stuck.index));
             }
             on_replaced();
         }
     }
 }
 
-fn truncate(broker: &Maintenance, partitions: &[Arc<Partition>]) {
-    let begun: Vec<Truncating<'_>> =
-        partitions.iter().filter_map(|partition| unless_failed(broker, partition, partition.sync_for_truncation(broker))?).collect();
+fn truncate(maintenance: &Maintenance, partitions: &[Arc<Partition>]) {
+    let begun: Vec<Truncating<'_>> = partitions
+        .iter()
+        .filter_map(|partition| unless_failed(&maintenance.replicas, partition, partition.sync_for_truncation(&maintenance.replicas))?)
+        .collect();
     let keys: Vec<Key> = begun.iter().map(|it| Key { topic: it.partition.topic_id, partition: it.partition.index }).collect();
     // An error here and below means that the broker cannot continue without the directory, and is stopping.
-    if broker.fence_journals(&keys).is_err() {
+    if maintenance.replicas.fence_journals(&keys).is_err() {
         return;
     }
-    let online = || begun.iter().filter(|it| !broker.is_offline(it.partition));
-    online().for_each(|truncating| truncating.close(broker));
-    broker.mover.on_called_off();
+    let online = || begun.iter().filter(|it| !maintenance.replicas.is_offline(it.partition));
+    online().for_each(|truncating| truncating.close(&maintenance.replicas));
+    maintenance.mover.on_called_off();
     let directories: BTreeSet<_> = online().map(|it| it.partition.site().files.directory().to_owned()).collect();
     for directory in directories {
-        if broker.write_checkpoints_in(&directory).and_then(|()| broker.write_cleaned_in(&directory)).is_err() {
+        if maintenance.replicas.write_checkpoints_in(&directory).and_then(|()| maintenance.replicas.write_cleaned_in(&directory)).is_err() {
             return;
         }
     }
-    let reopen = |it: &Truncating<'_>| Some((Arc::clone(it.partition), Arc::new(unless_failed(broker, it.partition, it.reopen(broker))?)));
+    let reopen = |it: &Truncating<'_>| {
+        Some((Arc::clone(it.partition), Arc::new(unless_failed(&maintenance.replicas, it.partition, it.reopen(&maintenance.replicas))?)))
+    };
     let replacements: Vec<_> = online().filter_map(reopen).collect();
     // Removing a partition waits for its truncation while it holds the table.
     drop(begun);
-    broker.metrics.replica_truncations.add(replacements.len() as u64);
-    hosting::replace(broker, replacements);
+    maintenance.node.metrics.replica_truncations.add(replacements.len() as u64);
+    hosting::replace(maintenance, replacements);
 }
 
-fn unless_failed<T>(broker: &Maintenance, partition: &Partition, result: io::Result<T>) -> Option<T> {
+fn unless_failed<T>(replicas: &Replicas, partition: &Partition, result: io::Result<T>) -> Option<T> {
     let report = |error: &io::Error| {
         let why = format_args!("truncating {}-{}: {error}", partition.topic, partition.index);
-        broker.on_directory_error(partition.site().files.directory(), &why);
+        replicas.on_directory_error(partition.site().files.directory(), &why);
     };
     result.inspect_err(report).ok()
 }

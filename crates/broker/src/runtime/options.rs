@@ -3,7 +3,7 @@
 //! One value is published, the typed [`BrokerConfig`]; a change of the metadata replaces it inside the publication of the image, before
 //! partitions and coordinators are told. Who needs an option that may change live reads it here each time it acts (the listener when it
 //! takes a connection, the cleaner when it begins a round); what a partition is told is pushed by `maintenance/hosting`. What only a start
-//! settles (listeners, directories, the node's id) is in `Broker::config` and stays.
+//! settles (listeners, directories, the node's id) is in `NodeContext::config` and stays.
 //!
 //! Not here: what may change live and how levels lie over each other (`milena_config::dynamic`), storing them (`engine/metadata`).
 

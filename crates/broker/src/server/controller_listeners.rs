@@ -32,12 +32,12 @@ pub(super) async fn check_ports(os: &Os, config: &BrokerConfig) -> Result<(), St
 }
 
 pub(super) async fn start(broker: &Arc<Broker>) -> Result<ControllerListeners, StartError> {
-    let (controller, mut tasks, mut addresses) = (&broker.cluster.controller, JoinSet::new(), vec![]);
-    for listener in served(&broker.config) {
+    let (controller, mut tasks, mut addresses) = (&broker.node.cluster.controller, JoinSet::new(), vec![]);
+    for listener in served(&broker.node.config) {
         let (send_bound, bound) = oneshot::channel();
         let (owner, config) = (Arc::clone(broker), listener.clone());
         let serve = async move {
-            match bind(&owner.os, &owner.config, &config).await {
+            match bind(&owner.node.os, &owner.node.config, &config).await {
                 Ok((_, socket, address)) => {
                     drop(send_bound.send(Ok(address)));
                     listen(owner, Arc::from(config.name), socket).await;
@@ -47,7 +47,7 @@ pub(super) async fn start(broker: &Arc<Broker>) -> Result<ControllerListeners, S
         };
         tasks.spawn_on(serve, controller.runtime());
         let address = bound.await.map_err(|_| StartError::Failed("the metadata quorum stopped during startup".to_owned()))??;
-        if Some(listener) == broker.config.controller_listener() {
+        if Some(listener) == broker.node.config.controller_listener() {
             controller.on_listening(address.port());
         }
         tracing::info!(listener = %listener.name, %address, "controller_listening");

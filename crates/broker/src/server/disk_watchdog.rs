@@ -8,67 +8,67 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::scrape::Scraper;
-use crate::api::context::Broker;
+use crate::replica::Replicas;
 use crate::replica::append_watchdog;
 use crate::runtime::io_tracker::{Calls, LATE};
 
 /// Watches every log directory until the broker stops; returns who waits for the end of that.
 ///
 /// Errors: there is no other thread to be had.
-pub(crate) fn start(broker: &Arc<Broker>, scraper: &Arc<Scraper>) -> io::Result<impl Future<Output = ()> + Send + use<>> {
-    let (clock, runtime) = (&broker.os.clock, Handle::current());
-    let (broker, scraper) = (Arc::clone(broker), Arc::clone(scraper));
-    let directories = broker.log_directories.all_calls();
+pub(crate) fn start(replicas: &Arc<Replicas>, scraper: &Arc<Scraper>) -> io::Result<impl Future<Output = ()> + Send + use<>> {
+    let (clock, runtime) = (&replicas.node.os.clock, Handle::current());
+    let (replicas, scraper) = (Arc::clone(replicas), Arc::clone(scraper));
+    let directories = replicas.log_directories.all_calls();
     milena_os::thread::run_apart("disk-stalls", clock, async move {
         let mut watches = JoinSet::new();
         for (directory, calls) in directories {
-            watches.spawn(watch(Arc::clone(&broker), Arc::clone(&scraper), runtime.clone(), directory, calls));
+            watches.spawn(watch(Arc::clone(&replicas), Arc::clone(&scraper), runtime.clone(), directory, calls));
         }
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => {}
-            () = append_watchdog::watch(&broker, &runtime) => {}
+            _ = replicas.node.stopping.begun() => {}
+            () = append_watchdog::watch(&replicas, &runtime) => {}
         }
         watches.shutdown().await;
     })
 }
 
 /// Takes `directory` offline when a call of it hangs. `scraper`: looks into all directories too. `runtime`: that of the connections.
-async fn watch(broker: Arc<Broker>, scraper: Arc<Scraper>, runtime: Handle, directory: PathBuf, calls: Arc<Calls>) {
-    let limit = broker.config.log.disk_stall_timeout;
+async fn watch(replicas: Arc<Replicas>, scraper: Arc<Scraper>, runtime: Handle, directory: PathBuf, calls: Arc<Calls>) {
+    let limit = replicas.node.config.log.disk_stall_timeout;
     tokio::select! {
         biased;
         () = calls.append_hangs.notified() => {}
         () = calls.stalled(limit) => {}
     }
     let why = format!("a read, write or sync has not returned for {} ms (milena.disk.stall.timeout.ms)", limit.as_millis());
-    if !broker.on_directory_error(&directory, &why) {
+    if !replicas.on_directory_error(&directory, &why) {
         return;
     }
-    broker.give_up_moves_into(&directory);
+    replicas.give_up_moves_into(&directory);
     calls.given_up.send_replace(true);
-    broker.background.replace_thread();
-    broker.cold_reads.replace_threads(&directory);
+    replicas.background.replace_thread();
+    replicas.cold_reads.replace_threads(&directory);
     scraper.replace_thread();
-    if let Some(reason) = why_not_served(&broker, &runtime, &directory).await {
+    if let Some(reason) = why_not_served(&replicas, &runtime, &directory).await {
         tracing::error!(directory = %directory.display(), reason, to_do = "put the disk right, then restart the broker", "io_threads_hang");
-        broker.stopping.fail(format!("{}: {reason}", directory.display()));
+        replicas.node.stopping.fail(format!("{}: {reason}", directory.display()));
     }
 }
 
 /// Why the other directories cannot go on without the threads that hang in `directory`; `None`: they can.
-async fn why_not_served(broker: &Broker, runtime: &Handle, directory: &Path) -> Option<String> {
-    if let Some(partition) = append_watchdog::held_up_by(broker, directory) {
+async fn why_not_served(replicas: &Replicas, runtime: &Handle, directory: &Path) -> Option<String> {
+    if let Some(partition) = append_watchdog::held_up_by(replicas, directory) {
         // One that is merely under way, in a disk of which other calls hang, ends meanwhile.
-        broker.os.clock.sleep(LATE).await;
-        if append_watchdog::held_up_by(broker, directory).is_some() {
+        replicas.node.os.clock.sleep(LATE).await;
+        if append_watchdog::held_up_by(replicas, directory).is_some() {
             return Some(format!("a request that hangs in its disk holds up all appends to {}-{}", partition.topic, partition.index));
         }
     }
     tokio::select! {
         biased;
         _ = runtime.spawn(async {}) => None,
-        () = broker.os.clock.sleep(broker.config.log.disk_stall_timeout) => {
+        () = replicas.node.os.clock.sleep(replicas.node.config.log.disk_stall_timeout) => {
             Some("every thread that serves clients (num.io.threads) hangs in its disk".to_owned())
         }
     }
@@ -91,7 +91,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_disk_that_hangs_is_noticed_where_nothing_else_runs() {
         let (server, _) = with_orders(&Os::in_memory(), &[("milena.disk.stall.timeout.ms", "1000")]).await;
-        let (_, calls) = server.broker().log_directories.all_calls().into_iter().next().expect("one");
+        let (_, calls) = server.broker().replicas.log_directories.all_calls().into_iter().next().expect("one");
         let (go_on, hangs) = std::sync::mpsc::channel::<()>();
         let hanging = tokio::spawn(async move {
             let _under_way = calls.begin();
@@ -109,15 +109,15 @@ mod tests {
         let (server, partition) = with_orders(&Os::simulated(1), &[("milena.disk.stall.timeout.ms", "30000")]).await;
         let broker = server.broker();
         for _ in 0..5 {
-            let _appending = broker.appends.begin(&partition.append_count);
-            broker.os.clock.sleep(LIMIT - LATE).await;
+            let _appending = broker.replicas.appends.begin(&partition.append_count);
+            broker.node.os.clock.sleep(LIMIT - LATE).await;
         }
-        let _stopped_meanwhile = broker.appends.begin(&partition.append_count);
+        let _stopped_meanwhile = broker.replicas.appends.begin(&partition.append_count);
         tokio::time::advance(10 * LIMIT).await;
-        broker.os.clock.sleep(LIMIT / 2).await;
-        assert!(!broker.stopping.has_begun());
-        broker.os.clock.sleep(LIMIT).await;
-        assert!(broker.stopping.has_begun());
+        broker.node.os.clock.sleep(LIMIT / 2).await;
+        assert!(!broker.node.stopping.has_begun());
+        broker.node.os.clock.sleep(LIMIT).await;
+        assert!(broker.node.stopping.has_begun());
     }
 
     #[tokio::test(start_paused = true)]
@@ -126,14 +126,14 @@ mod tests {
             let options = [("log.dirs", "/a,/b"), ("milena.disk.stall.timeout.ms", "30000")];
             let (server, orders) = with_orders(&Os::simulated(1), &options).await;
             let broker = server.broker();
-            let payments = first_of(broker, "payments").await;
+            let payments = first_of(&broker.replicas, "payments").await;
             let (sound, bad) = if orders.lies_in(Path::new("/a")) { (orders, payments) } else { (payments, orders) };
-            let mut turns = Turns::of_client(broker);
-            append(broker, &bad, Waiter(1), 5, &mut turns);
-            append(broker, &sound, other, 5, &mut turns);
-            let _hangs = broker.appends.begin(&bad.append_count);
-            broker.os.clock.sleep(3 * LIMIT).await;
-            assert_eq!((bad.is_out_of_service(), broker.stopping.has_begun()), (true, stops));
+            let mut turns = Turns::of_client(&broker.replicas);
+            append(&broker.node, &bad, Waiter(1), 5, &mut turns);
+            append(&broker.node, &sound, other, 5, &mut turns);
+            let _hangs = broker.replicas.appends.begin(&bad.append_count);
+            broker.node.os.clock.sleep(3 * LIMIT).await;
+            assert_eq!((bad.is_out_of_service(), broker.node.stopping.has_begun()), (true, stops));
         }
     }
 }

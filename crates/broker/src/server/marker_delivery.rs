@@ -9,7 +9,7 @@ use crate::api::context::Broker;
 /// Runs until the broker stops. The next coordinator repeats the deliveries that are cancelled then.
 pub(super) async fn run(broker: Arc<Broker>) {
     let mut tasks = JoinSet::new();
-    let mut stopping = std::pin::pin!(broker.stopping.begun());
+    let mut stopping = std::pin::pin!(broker.node.stopping.begun());
     loop {
         tokio::select! {
             biased;
@@ -17,13 +17,13 @@ pub(super) async fn run(broker: Arc<Broker>) {
             Some(finished) = tasks.join_next() => {
                 if finished.is_err_and(|error| error.is_panic()) {
                     // The transaction would stay open for as long as this broker coordinates it.
-                    broker.stopping.fail("the delivery of transaction markers panicked".to_owned());
+                    broker.node.stopping.fail("the delivery of transaction markers panicked".to_owned());
                 }
             }
             deliveries = broker.coordinator.next_deliveries() => {
                 for delivery in deliveries {
                     let broker = Arc::clone(&broker);
-                    tasks.spawn(async move { broker.coordinator.deliver(&broker, delivery).await });
+                    tasks.spawn(async move { broker.coordinator.deliver(&broker.replicas, delivery).await });
                 }
             }
         }

@@ -14,7 +14,8 @@ use milena_engine::types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
 
 use super::{StartError, cluster_events};
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
+use crate::replica::Replicas;
 use crate::runtime::shutdown::Stop;
 
 /// The leader epoch of each replicated partition of this broker that has no leader.
@@ -30,99 +31,99 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Returns when the published image is recent enough to open partitions by. `ports` are those of the bound listeners, by name.
-    pub(super) async fn join(broker: &Arc<Broker>, ports: Vec<(String, u16)>) -> Result<Self, StartError> {
+    pub(super) async fn join(replicas: &Arc<Replicas>, ports: Vec<(String, u16)>) -> Result<Self, StartError> {
         let mut membership = Self { tasks: JoinSet::new(), leaderless: Arc::default(), ports };
-        let (cluster, roles) = (&broker.cluster, broker.config.roles());
+        let (cluster, roles) = (&replicas.node.cluster, replicas.node.config.roles());
         if roles.controller {
-            let broker = Arc::clone(broker);
-            membership.tasks.spawn(async move { broker.cluster.watch_brokers().await });
+            let replicas = Arc::clone(replicas);
+            membership.tasks.spawn(async move { replicas.node.cluster.watch_brokers().await });
         }
         if !roles.broker {
-            follow_options(broker);
+            follow_options(&replicas.node);
             cluster_events::log_from_now(&cluster.published);
         }
         if !roles.broker || cluster.is_lone() {
             return Ok(membership);
         }
-        let registered = unless_failed(broker, cluster.register_fenced(&membership.ports, broker.log_directories.ids().0)).await?;
+        let registered =
+            unless_failed(&replicas.node, cluster.register_fenced(&membership.ports, replicas.log_directories.ids().0)).await?;
         let epoch = registered.map_err(|error| StartError::Failed(format!("cannot register with the controller: {error}")))?;
         tracing::info!(broker_epoch = epoch, "broker_registered");
-        membership.start_heartbeats(broker, epoch);
+        membership.start_heartbeats(replicas, epoch);
         let is_registered = |image: &Image| image.broker(cluster.node).is_some_and(|own| own.epoch == epoch);
-        unless_failed(broker, cluster.wait_for_image("this broker's registration has not arrived", is_registered)).await?;
+        unless_failed(&replicas.node, cluster.wait_for_image("this broker's registration has not arrived", is_registered)).await?;
         Ok(membership)
     }
 
     /// Returns when the broker is unfenced. Its partitions must be open.
-    pub(super) async fn unfence(&mut self, broker: &Arc<Broker>) -> Result<(), StartError> {
-        let cluster = &broker.cluster;
+    pub(super) async fn unfence(&mut self, replicas: &Arc<Replicas>) -> Result<(), StartError> {
+        let cluster = &replicas.node.cluster;
         if cluster.broker_epoch().is_none() {
-            let epoch = cluster.register(&self.ports, broker.log_directories.ids().0).await?;
+            let epoch = cluster.register(&self.ports, replicas.log_directories.ids().0).await?;
             // Before the first heartbeat, which would otherwise ask the controller to fence the broker again.
             cluster.want(WantedState::Serving);
-            self.start_heartbeats(broker, epoch);
+            self.start_heartbeats(replicas, epoch);
         }
-        self.follow_metadata(broker);
+        self.follow_metadata(&replicas.node);
         cluster.want(WantedState::Serving);
         let is_unfenced = |image: &Image| image.is_live(cluster.node);
-        unless_failed(broker, cluster.wait_for_image("the controller has not unfenced this broker", is_unfenced)).await?;
+        unless_failed(&replicas.node, cluster.wait_for_image("the controller has not unfenced this broker", is_unfenced)).await?;
         cluster_events::log_from_now(&cluster.published);
         Ok(())
     }
 
     /// Hands this broker's leaderships to other brokers. Waits for half of `deadline` or of the session timeout at most, because the quorum
     /// may be gone.
-    pub(super) async fn leave(&self, broker: &Broker, deadline: Duration) {
-        let cluster = &broker.cluster;
+    pub(super) async fn leave(&self, node: &NodeContext, deadline: Duration) {
+        let cluster = &node.cluster;
         let Some(epoch) = cluster.broker_epoch() else { return };
-        if cluster.is_lone() || !broker.config.leadership().controlled_shutdown {
+        if cluster.is_lone() || !node.config.leadership().controlled_shutdown {
             return;
         }
         cluster.want(WantedState::ShutDown);
         let has_left = |image: &Image| image.broker(cluster.node).is_none_or(|own| own.epoch != epoch || own.in_controlled_shutdown);
-        let limit = deadline.min(broker.config.quorum.broker_session_timeout) / 2;
+        let limit = deadline.min(node.config.quorum.broker_session_timeout) / 2;
         tokio::select! {
             biased;
             () = cluster.wait_for_image("the controller has not moved this broker's leaderships", has_left) => {
                 tracing::info!("controlled_shutdown_complete");
             }
-            () = broker.os.clock.sleep(limit) => {
+            () = node.os.clock.sleep(limit) => {
                 tracing::warn!(after_ms = limit.as_millis(), hint = "the quorum may be down", "controlled_shutdown_timed_out");
             }
         }
     }
 
-    fn start_heartbeats(&mut self, broker: &Arc<Broker>, epoch: i64) {
-        let (broker, leaderless) = (Arc::clone(broker), Arc::clone(&self.leaderless));
+    fn start_heartbeats(&mut self, replicas: &Arc<Replicas>, epoch: i64) {
+        let (replicas, leaderless) = (Arc::clone(replicas), Arc::clone(&self.leaderless));
         self.tasks.spawn(async move {
-            let lost = broker.cluster.send_heartbeats(epoch, || positions(&broker, &leaderless)).await;
+            let lost = replicas.node.cluster.send_heartbeats(epoch, || positions(&replicas, &leaderless)).await;
             tracing::error!(reason = %lost, "registration_lost");
-            broker.stopping.fail(lost.to_string());
+            replicas.node.stopping.fail(lost.to_string());
         });
     }
 
     /// Subscribes after the partition table, so a partition listed as leaderless has already stopped fetching and appending.
-    fn follow_metadata(&self, broker: &Arc<Broker>) {
-        let (weak, leaderless) = (Arc::downgrade(broker), Arc::clone(&self.leaderless));
-        broker.cluster.published.subscribe(Box::new(move |image, delta| {
-            let Some(broker) = weak.upgrade() else { return };
-            let node = broker.cluster.node;
-            let has_news = track_leaderless(&mut leaderless.lock().unwrap_or_else(PoisonError::into_inner), node, image, delta);
+    fn follow_metadata(&self, node: &Arc<NodeContext>) {
+        let (weak, leaderless) = (Arc::downgrade(node), Arc::clone(&self.leaderless));
+        node.cluster.published.subscribe(Box::new(move |image, delta| {
+            let Some(node) = weak.upgrade() else { return };
+            let has_news = track_leaderless(&mut leaderless.lock().unwrap_or_else(PoisonError::into_inner), node.id(), image, delta);
             // The broker's options say whether it is cordoned.
             let options_changed = delta.configs.iter().any(|resource| resource.kind == ConfigKind::Broker);
             if has_news || options_changed || !delta.brokers.is_empty() {
-                broker.cluster.heartbeat_now();
+                node.cluster.heartbeat_now();
             }
         }));
     }
 }
 
 /// On a broker, `hosting` does this. A controller needs the cluster's dynamic defaults to describe configs and new topics.
-fn follow_options(broker: &Arc<Broker>) {
-    let weak = Arc::downgrade(broker);
-    broker.cluster.published.subscribe(Box::new(move |image, delta| {
-        if let Some(broker) = weak.upgrade() {
-            broker.options.follow(image, delta);
+fn follow_options(node: &Arc<NodeContext>) {
+    let weak = Arc::downgrade(node);
+    node.cluster.published.subscribe(Box::new(move |image, delta| {
+        if let Some(node) = weak.upgrade() {
+            node.options.follow(image, delta);
         }
     }));
 }
@@ -147,9 +148,9 @@ fn track_leaderless(leaderless: &mut Leaderless, node: BrokerId, image: &Image, 
     has_news
 }
 
-fn positions(broker: &Broker, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition> {
+fn positions(replicas: &Replicas, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition> {
     let leaderless = leaderless.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let hosted = broker.partitions.hosted();
+    let hosted = replicas.partitions.hosted();
     let position = |((topic_id, index), leader_epoch)| {
         let topic = hosted.by_id(topic_id)?;
         let partition = topic.partition(index)?;
@@ -161,10 +162,10 @@ fn positions(broker: &Broker, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition
     leaderless.into_iter().filter_map(position).collect()
 }
 
-async fn unless_failed<T>(broker: &Broker, step: impl Future<Output = T>) -> Result<T, StartError> {
+async fn unless_failed<T>(node: &NodeContext, step: impl Future<Output = T>) -> Result<T, StartError> {
     tokio::select! {
         biased;
-        stop = broker.stopping.begun() => Err(StartError::Failed(match stop {
+        stop = node.stopping.begun() => Err(StartError::Failed(match stop {
             Stop::Failed(why) => why,
             Stop::Asked => "stopped during startup".to_owned(),
         })),

@@ -124,25 +124,24 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let config = Arc::new(config);
     let (cluster, running) = Cluster::start_secured(&os, &config, &home, security).await?;
     let broker = Arc::new(assemble(config, os, &home, cluster)?);
-    broker.housekeeping.belongs_to(&broker.maintenance);
-    let controller = watch_controller(&broker, running);
+    let controller = watch_controller(&broker.node, running);
     let controller_listeners = controller_listeners::start(&broker).await?;
-    directory_failure::look_at_start(&broker).map_err(StartError::Failed)?;
+    directory_failure::look_at_start(&broker.replicas).map_err(StartError::Failed)?;
     let ports = bound.iter().map(|(listener, _, address)| (listener.name.clone(), address.port())).collect();
-    let mut membership = Membership::join(&broker, ports).await?;
-    broker.cluster.security.apply_dynamic_options().await.map_err(|error| StartError::Failed(error.to_string()))?;
-    lifecycle::forget_clean_stop(&broker.os, &broker.config)?;
-    let is_broker = broker.config.roles().broker;
+    let mut membership = Membership::join(&broker.replicas, ports).await?;
+    broker.node.cluster.security.apply_dynamic_options().await.map_err(|error| StartError::Failed(error.to_string()))?;
+    lifecycle::forget_clean_stop(&broker.node.os, &broker.node.config)?;
+    let is_broker = broker.node.config.roles().broker;
     if is_broker {
         open_partitions(&broker)?;
     }
-    let noted = note_resume_points(&broker);
+    let noted = note_resume_points(&broker.replicas);
     if is_broker {
         // First, because a replica does not lead in a directory that the broker does not register. What cannot be told now is told later.
-        mover::tell_places(&broker).await;
-        membership.unfence(&broker).await?;
+        mover::tell_places(&broker.maintenance).await;
+        membership.unfence(&broker.replicas).await?;
     }
-    if let Some(Stop::Failed(why)) = broker.stopping.word() {
+    if let Some(Stop::Failed(why)) = broker.node.stopping.word() {
         return Err(StartError::Failed(why));
     }
     let census = Arc::new(Census::default());
@@ -151,7 +150,8 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let addresses = bound.iter().map(|(_, _, address)| *address).collect();
     let mut listeners = if is_broker { serve_partitions(&broker, bound, &census)? } else { JoinSet::new() };
     listeners.spawn(
-        disk_watchdog::start(&broker, &scraper).map_err(|error| StartError::Failed(format!("a thread that watches the disks: {error}")))?,
+        disk_watchdog::start(&broker.replicas, &scraper)
+            .map_err(|error| StartError::Failed(format!("a thread that watches the disks: {error}")))?,
     );
     exposed.set_health(Health::Serving);
     Ok(Server {
@@ -169,15 +169,15 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
 }
 
 fn open_partitions(broker: &Arc<Broker>) -> Result<(), StartError> {
-    hosting::tidy(broker, &broker.image()).map_err(|error| StartError::Failed(error.to_string()))?;
-    let begun = broker.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
+    hosting::tidy(&broker.replicas, &broker.node.image()).map_err(|error| StartError::Failed(error.to_string()))?;
+    let begun = broker.replicas.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
     begun.map_err(|error| StartError::Failed(error.to_string()))?;
-    if broker.config.topic_defaults().durability == Durability::PowerSafe {
-        broker.log_directories.journals().for_each(|journal| journal.prepare());
+    if broker.node.config.topic_defaults().durability == Durability::PowerSafe {
+        broker.replicas.log_directories.journals().for_each(|journal| journal.prepare());
     }
     host_partitions(broker);
-    broker.log_directories.journals().for_each(|journal| journal.forget_rest());
-    let repairs = broker.log_directories.repairs();
+    broker.replicas.log_directories.journals().for_each(|journal| journal.forget_rest());
+    let repairs = broker.replicas.log_directories.repairs();
     tracing::info!(%repairs, "partitions_opened");
     Ok(())
 }
@@ -185,7 +185,7 @@ fn open_partitions(broker: &Arc<Broker>) -> Result<(), StartError> {
 /// Starts the listeners, replication and background maintenance.
 fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census>) -> Result<JoinSet<()>, StartError> {
     let no_moves = |error: std::io::Error| StartError::Failed(format!("moves between log directories: {error}"));
-    mover::resume_found(broker).map_err(no_moves)?;
+    mover::resume_found(&broker.maintenance).map_err(no_moves)?;
     let mut tasks = JoinSet::new();
     for (listener, socket, address) in bound {
         tracing::info!(listener = %listener.name, %address, "listening");
@@ -207,18 +207,18 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
 /// which every active segment would be read whole. Returns who waits until it is written, which nobody does for long.
 ///
 /// Where a partition could not be opened, what the checkpoints say of it stays as it is.
-fn note_resume_points(broker: &Arc<Broker>) -> impl Future<Output = ()> + use<> {
+fn note_resume_points(replicas: &Arc<Replicas>) -> impl Future<Output = ()> + use<> {
     let (tell, told) = tokio::sync::oneshot::channel();
-    let note = |broker: &Replicas| {
-        let _ = broker.write_checkpoints();
+    let note = |replicas: &Replicas| {
+        let _ = replicas.write_checkpoints();
         let _ = tell.send(());
     };
-    if broker.stopping.word().is_some() || broker.partitions.hosted().topics().next().is_none() {
+    if replicas.node.stopping.word().is_some() || replicas.partitions.hosted().topics().next().is_none() {
         drop(note);
-    } else if !broker.replicas.run_in_background(note) {
+    } else if !replicas.run_in_background(note) {
         tracing::warn!("checkpoints_not_written");
     }
-    let clock = broker.os.clock.clone();
+    let clock = replicas.node.os.clock.clone();
     async move {
         tokio::select! {
             biased;
@@ -256,12 +256,12 @@ impl Server {
 
     /// Whether a log directory is offline: threads may hang in its disk for ever.
     pub fn has_lost_directory(&self) -> bool {
-        self.broker.log_directories.offline().next().is_some()
+        self.broker.replicas.log_directories.offline().next().is_some()
     }
 
     /// Returns, with the reason, when the broker cannot go on by itself.
     pub async fn wait_stopped(&self) -> String {
-        match self.broker.stopping.begun().await {
+        match self.broker.node.stopping.begun().await {
             Stop::Failed(why) => why,
             Stop::Asked => "asked to stop".to_owned(),
         }
@@ -270,14 +270,15 @@ impl Server {
     /// Stops: answers what was begun, closes the partitions, notes the clean stop. Takes `deadline` at most; what is not done by then
     /// is recovered by the next start.
     pub async fn shutdown(self, deadline: Duration) -> Stopped {
-        let until = self.broker.now().monotonic + deadline;
-        if !self.broker.stopping.has_begun() {
+        let Broker { node, replicas, coordinator, .. } = &*self.broker;
+        let until = node.now().monotonic + deadline;
+        if !node.stopping.has_begun() {
             self.exposed.set_health(Health::Stopping);
         }
-        self.membership.leave(&self.broker, deadline).await;
-        self.broker.stopping.ask();
+        self.membership.leave(node, deadline).await;
+        node.stopping.ask();
         // The first reason stands.
-        let why = self.broker.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });
+        let why = node.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });
         let failed = why.is_some();
         self.exposed.set_health(why.map_or(Health::Stopping, Health::Failed));
         let mut listeners = self.listeners.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -285,21 +286,21 @@ impl Server {
         tokio::select! {
             biased;
             () = all_ended => {}
-            () = self.broker.os.clock.sleep_until(until.0) => tracing::warn!("connections_cut_off"),
+            () = node.os.clock.sleep_until(until.0) => tracing::warn!("connections_cut_off"),
         }
         drop(self.metrics);
-        self.broker.coordinator.ended().await;
-        self.broker.log_directories.syncs_settled().await;
+        coordinator.ended().await;
+        replicas.log_directories.syncs_settled().await;
         // It may be writing the same files of a partition as who closes that.
-        self.broker.background.settled().await;
-        let is_broker = self.broker.config.roles().broker;
-        let closed = if is_broker { self.broker.close_partitions() } else { Ok(()) };
+        replicas.background.settled().await;
+        let is_broker = node.config.roles().broker;
+        let closed = if is_broker { replicas.close_partitions() } else { Ok(()) };
         let mut home = self.home;
         let mut stopped = Stopped::InOrder;
-        match closed.and_then(|()| if failed || !is_broker { Ok(()) } else { self.broker.log_directories.remove_journals() }) {
+        match closed.and_then(|()| if failed || !is_broker { Ok(()) } else { replicas.log_directories.remove_journals() }) {
             Ok(()) if !failed => {
-                home.log_directories.retain(|directory| self.broker.log_directories.is_in_order(&directory.path));
-                let noted = self.broker.cluster.broker_epoch().map(|epoch| home.write_clean_stop(&self.broker.os, epoch));
+                home.log_directories.retain(|directory| replicas.log_directories.is_in_order(&directory.path));
+                let noted = node.cluster.broker_epoch().map(|epoch| home.write_clean_stop(&node.os, epoch));
                 if let Some(Err(error)) = noted {
                     tracing::error!(%error, "clean_stop_not_noted");
                     stopped = Stopped::Unclosed(error.to_string());
@@ -313,13 +314,13 @@ impl Server {
         }
         // Here, because a runtime that ends cuts its tasks off in any order.
         let controller_ended = async {
-            self.broker.cluster.end_controller().await;
+            node.cluster.end_controller().await;
             let _ = self.controller.await;
         };
         tokio::select! {
             biased;
             () = controller_ended => {}
-            () = self.broker.os.clock.sleep_until(until.0) => tracing::warn!("controller_cut_off"),
+            () = node.os.clock.sleep_until(until.0) => tracing::warn!("controller_cut_off"),
         }
         stopped
     }
@@ -402,37 +403,37 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
 }
 
 /// Stops the broker when the metadata log fails: nothing can be decided any more. The task ends with the controller.
-fn watch_controller(broker: &Arc<Broker>, running: controller::Running) -> JoinHandle<()> {
-    let broker = Arc::downgrade(broker);
+fn watch_controller(node: &Arc<NodeContext>, running: controller::Running) -> JoinHandle<()> {
+    let node = Arc::downgrade(node);
     tokio::spawn(async move {
         let why = match running.await {
             Ok(Ok(())) => return,
             Ok(Err(stopped)) => format!("the metadata quorum stopped: {}", stopped.reason),
             Err(panicked) => format!("the controller panicked: {panicked}"),
         };
-        if let Some(broker) = Weak::upgrade(&broker) {
+        if let Some(node) = Weak::upgrade(&node) {
             tracing::error!(reason = %why, "controller_stopped");
-            broker.stopping.fail(why);
+            node.stopping.fail(why);
         }
     })
 }
 
 fn host_partitions(broker: &Arc<Broker>) {
     let weak = Arc::downgrade(broker);
-    broker.failure_listeners.register(move || weak.upgrade().iter().for_each(|broker| broker.coordinator.retire_failed()));
+    broker.replicas.failure_listeners.register(move || weak.upgrade().iter().for_each(|broker| broker.coordinator.retire_failed()));
     let weak = Arc::downgrade(broker);
-    broker.cluster.published.subscribe(Box::new(move |image, delta| {
+    broker.node.cluster.published.subscribe(Box::new(move |image, delta| {
         if let Some(broker) = Weak::upgrade(&weak) {
-            let options_changed = hosting::follow(&broker, image, delta);
+            let options_changed = hosting::follow(&broker.maintenance, image, delta);
             broker.coordinator.follow(&broker.replicas, image, delta, options_changed);
         }
     }));
 }
 
 fn expose(broker: &Arc<Broker>, census: &Arc<Census>, exposed: &Exposed) -> Result<Arc<Scraper>, StartError> {
-    let scraper = Scraper::start(&broker.os, broker, Arc::clone(census));
+    let scraper = Scraper::start(&broker.node.os, broker, Arc::clone(census));
     let scraper = Arc::new(scraper.map_err(|error| StartError::Failed(format!("the thread for metrics: {error}")))?);
-    broker.metrics.process_start.set(broker.now().wall.get() / 1000);
+    broker.node.metrics.process_start.set(broker.node.now().wall.get() / 1000);
     let scraping = Arc::clone(&scraper);
     exposed.scrape_by(move || {
         let scraper = Arc::clone(&scraping);

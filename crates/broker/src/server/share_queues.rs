@@ -9,7 +9,7 @@ use crate::api::context::Broker;
 /// Runs until the broker stops. A change that is not written by then has not been confirmed to any client.
 pub(super) async fn run(broker: Arc<Broker>) {
     let mut tasks = JoinSet::new();
-    let mut stopping = std::pin::pin!(broker.stopping.begun());
+    let mut stopping = std::pin::pin!(broker.node.stopping.begun());
     loop {
         tokio::select! {
             biased;
@@ -18,7 +18,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
             queues = broker.coordinator.queues.next_created() => {
                 for queue in queues {
                     let broker = Arc::clone(&broker);
-                    tasks.spawn(async move { broker.coordinator.drive(&broker, &queue).await });
+                    tasks.spawn(async move { broker.coordinator.drive(&broker.replicas, &queue).await });
                 }
             }
         }
@@ -29,7 +29,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
 pub(super) async fn prune_state(broker: Arc<Broker>) {
     tokio::select! {
         biased;
-        _ = broker.stopping.begun() => {}
-        () = broker.coordinator.prune_share_state(&broker) => {}
+        _ = broker.node.stopping.begun() => {}
+        () = broker.coordinator.prune_share_state(&broker.maintenance) => {}
     }
 }

@@ -20,8 +20,8 @@ pub(super) struct Denials(Mutex<Window>);
 impl Denials {
     #[cold]
     pub(super) fn log(&self, broker: &Broker, principal: &Principal, peer: &SocketAddr, operation: Operation, resource: Resource<'_>) {
-        broker.metrics.authorization_denials.increment();
-        let now = broker.monotonic();
+        broker.node.metrics.authorization_denials.increment();
+        let now = broker.node.monotonic();
         let Some(suppressed) = self.0.lock().unwrap_or_else(PoisonError::into_inner).admit(now) else { return };
         let hint =
             (!are_acls_loaded(broker)).then_some("the ACLs are not loaded yet; the principals of controllers must be in super.users");

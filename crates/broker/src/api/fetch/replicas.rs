@@ -6,20 +6,22 @@ use milena_protocol::messages::fetch_request::FetchRequestView;
 use milena_protocol::messages::fetch_response::{FetchResponse, LeaderIdAndEpoch, NodeEndpoint};
 
 use super::Item;
-use crate::api::context::{Broker, Facts};
+use crate::api::context::Facts;
 use crate::api::leader_hint::LeaderHint;
+use crate::cluster::NodeContext;
+use crate::replica::Replicas;
 
 /// Takes the offsets of a follower's fetch as acknowledgements. `items` include the session's partitions that the request leaves out.
-pub(super) fn note_progress(broker: &Broker, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, items: &[Item]) {
-    let (image, broker_epoch) = (broker.image(), request.replica_state.replica_epoch);
+pub(super) fn note_progress(replicas: &Replicas, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, items: &[Item]) {
+    let (image, broker_epoch) = (replicas.node.image(), request.replica_state.replica_epoch);
     let eligible = image.is_live(replica) && image.broker(replica).is_some_and(|known| known.epoch == broker_epoch);
     let mut woken = Vec::new();
     for (item, partition) in items.iter().filter_map(|item| Some((item, item.place.as_ref().ok()?))) {
         let fetch = FollowerFetch { replica, broker_epoch, offset: item.want.fetch_offset, eligible };
-        partition.on_follower_fetch(broker, now, (fetch, item.want), &mut woken);
+        partition.on_follower_fetch(replicas, now, (fetch, item.want), &mut woken);
     }
-    broker.waiters.wake(&woken);
-    let hosted = broker.partitions.hosted();
+    replicas.waiters.wake(&woken);
+    let hosted = replicas.partitions.hosted();
     for topic in &request.topics {
         let Some(hosted) = hosted.by_id(TopicId(topic.topic_id.0)) else { continue };
         for asked in &topic.partitions {
@@ -31,11 +33,11 @@ pub(super) fn note_progress(broker: &Broker, now: Monotonic, replica: BrokerId, 
 }
 
 /// Directs a consumer to the most advanced in-sync follower in its rack that has its offset (KIP-392).
-pub(super) fn prefer_rack(broker: &Broker, rack: &str, items: &mut [Item]) {
-    if broker.config.rack.as_deref() == Some(rack) {
+pub(super) fn prefer_rack(node: &NodeContext, rack: &str, items: &mut [Item]) {
+    if node.config.rack.as_deref() == Some(rack) {
         return;
     }
-    let image = broker.image();
+    let image = node.image();
     let is_near = |replica| image.is_live(replica) && image.broker(replica).is_some_and(|known| known.rack.as_deref() == Some(rack));
     for item in items {
         let followers = item.place.iter().flat_map(|partition| partition.followers());
@@ -44,10 +46,10 @@ pub(super) fn prefer_rack(broker: &Broker, rack: &str, items: &mut [Item]) {
     }
 }
 
-pub(super) fn add_leader_hints(broker: &Broker, facts: &Facts, response: &mut FetchResponse) {
+pub(super) fn add_leader_hints(node: &NodeContext, facts: &Facts, response: &mut FetchResponse) {
     for topic in &mut response.responses {
         for data in topic.partitions.iter_mut().filter(|data| LeaderHint::accompanies(data.error_code)) {
-            let image = broker.image();
+            let image = node.image();
             let hint = image.topic_by_id(TopicId(topic.topic_id.0)).and_then(|it| LeaderHint::of(&image, it, data.partition_index, facts));
             let Some(LeaderHint { leader, epoch, host, port, rack }) = hint else { continue };
             data.current_leader = LeaderIdAndEpoch { leader_id: leader, leader_epoch: epoch, ..LeaderIdAndEpoch::default() };

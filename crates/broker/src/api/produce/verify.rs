@@ -81,12 +81,12 @@ impl Verifier {
         if body.starts_with(null_id) || self.ready.is_some() {
             return None;
         }
-        let request = ProduceRequestView::decode(&mut limits::cursor(broker, body), version).ok()?;
+        let request = ProduceRequestView::decode(&mut limits::cursor(&broker.node, body), version).ok()?;
         if !caller.allows_transactional_id(broker, peer, request.transactional_id?) {
             return None;
         }
         let (mut producer, mut batches) = (None, Vec::new());
-        let hosted = broker.partitions.hosted();
+        let hosted = broker.replicas.partitions.hosted();
         for topic in &request.topic_data {
             let found = if version >= 13 { hosted.by_id(TopicId(topic.topic_id.0)) } else { hosted.by_name(topic.name) };
             let Some(found) = found.filter(|found| !found.internal && caller.allows_topic(broker, peer, Operation::Write, found)) else {
@@ -110,7 +110,7 @@ impl Verifier {
         let Plan { transactional_id: id, producer, version, batches } = plan;
         let protocol = if version >= 12 { Protocol::V2 } else { Protocol::V1 };
         let key = |batch: &FirstBatch| (batch.partition.topic_id, batch.partition.index, producer);
-        if !verification::is_enabled(broker, protocol) {
+        if !verification::is_enabled(&broker.node, protocol) {
             self.ready = Some(Verified(batches.iter().map(|batch| (key(batch), Ok(Verification::Disabled))).collect()));
             return;
         }
@@ -120,12 +120,12 @@ impl Verifier {
         }
         let enlistment = Enlistment { id, producer, partitions, verify_only: protocol == Protocol::V1 };
         let min_epoch = batches.iter().map(|batch| batch.guard.coordinator_epoch()).max().unwrap_or(-1);
-        let started = broker.monotonic();
-        let enlisted = broker.coordinator.verify(broker, enlistment, min_epoch).await;
-        let (mut verified, times) = (Verified::default(), (started, broker.monotonic()));
+        let started = broker.node.monotonic();
+        let enlisted = broker.coordinator.verify(&broker.replicas, enlistment, min_epoch).await;
+        let (mut verified, times) = (Verified::default(), (started, broker.node.monotonic()));
         for batch in &batches {
             let result = match self.in_order(times, producer, batch, enlisted.code(&batch.partition.topic, batch.partition.index)) {
-                ErrorCode::None => Ok(verification::confirmed(broker, protocol, batch.guard)),
+                ErrorCode::None => Ok(verification::confirmed(&broker.node, protocol, batch.guard)),
                 code => Err(refusal(code, version)),
             };
             verified.0.insert(key(batch), result);

@@ -17,6 +17,7 @@ use milena_protocol::{ErrorCode, Records, Uuid};
 
 use super::Queue;
 use super::read::{DECOMPRESSED_MAX, ask};
+use crate::cluster::NodeContext;
 use crate::coordinator::Coordinator;
 use crate::coordinator::shard::one_writer;
 use crate::coordinator::share_state::remote::{Whole, result_of};
@@ -66,17 +67,17 @@ struct Packer<'a> {
 
 impl Coordinator {
     /// Never returns.
-    pub(super) async fn write_dead_letters(&self, broker: &Replicas, queue: &Queue) {
-        let (mut backoff, mut next_warning, mut batch_bytes) = (FIRST_BACKOFF, broker.monotonic(), BATCH_BYTES);
+    pub(super) async fn write_dead_letters(&self, replicas: &Replicas, queue: &Queue) {
+        let (mut backoff, mut next_warning, mut batch_bytes) = (FIRST_BACKOFF, replicas.node.monotonic(), BATCH_BYTES);
         loop {
-            let taken = queue.update(broker, |machine, _| (machine.take_dead_letters(LETTERS_MAX), Arc::clone(machine.config())));
+            let taken = queue.update(&replicas.node, |machine, _| (machine.take_dead_letters(LETTERS_MAX), Arc::clone(machine.config())));
             let Some((letters, config)) = taken.ok().filter(|(letters, _)| !letters.is_empty()) else {
                 queue.dead_letters.raised().await;
                 continue;
             };
-            let (committed, error) = self.write_round(broker, queue, &config, (&letters, batch_bytes)).await;
+            let (committed, error) = self.write_round(replicas, queue, &config, (&letters, batch_bytes)).await;
             // A queue that has closed finds the records again when it is loaded.
-            let _ = queue.update(broker, |machine, _| {
+            let _ = queue.update(&replicas.node, |machine, _| {
                 for letter in &letters {
                     if committed.contains(letter) {
                         machine.on_dead_letter_committed(*letter)
@@ -90,48 +91,48 @@ impl Coordinator {
                 (backoff, batch_bytes) = (FIRST_BACKOFF, BATCH_BYTES);
                 continue;
             };
-            broker.metrics.share_dead_letter_failures.add((letters.len() - committed.len()) as u64);
+            replicas.node.metrics.share_dead_letter_failures.add((letters.len() - committed.len()) as u64);
             if matches!(error, DeadLetterError::Write(ErrorCode::MessageTooLarge | ErrorCode::InvalidRecord)) {
                 // One record must not keep the others of its batch out.
                 batch_bytes = 0;
             }
-            if broker.monotonic() >= next_warning {
-                next_warning = broker.monotonic() + WARNING_INTERVAL;
+            if replicas.node.monotonic() >= next_warning {
+                next_warning = replicas.node.monotonic() + WARNING_INTERVAL;
                 let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
                 let dead_letter_topic = config.dead_letter_topic.as_deref();
                 tracing::warn!(?group, topic, partition, dead_letter_topic, %error, "dead_letter_write_failed");
             }
             queue.timer.raise();
             backoff = if committed.is_empty() { LAST_BACKOFF.min(backoff * 2) } else { FIRST_BACKOFF };
-            broker.os.clock.sleep(backoff).await;
+            replicas.node.os.clock.sleep(backoff).await;
         }
     }
 
     /// Returns the letters that are done, and an error if there are others.
     async fn write_round(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         queue: &Queue,
         config: &ShareConfig,
         (mut letters, batch_bytes): (&[DeadLetter], usize),
     ) -> (Vec<DeadLetter>, Option<DeadLetterError>) {
         // The operator has removed the topic from the group's options.
         let Some(topic) = &config.dead_letter_topic else { return (letters.to_vec(), None) };
-        let target = match target(broker, topic, queue.key.partition) {
+        let target = match target(&replicas.node, topic, queue.key.partition) {
             Ok(target) => target,
             Err(error) => return (Vec::new(), Some(error)),
         };
         let (mut committed, mut failure) = (Vec::new(), None);
         while !letters.is_empty() {
-            let mut packer = Packer { queue, now: broker.now().wall, batch_bytes, batches: Vec::new() };
-            match packer.pack_some(broker, config, letters).await {
+            let mut packer = Packer { queue, now: replicas.node.now().wall, batch_bytes, batches: Vec::new() };
+            match packer.pack_some(replicas, config, letters).await {
                 Ok(rest) => letters = rest,
                 Err(code) => (letters, failure) = (&letters[1..], Some(DeadLetterError::Read(code))),
             }
             for (packed, builder) in packer.batches {
-                match self.produce(broker, target, builder.build()).await {
+                match self.produce(replicas, target, builder.build()).await {
                     Ok(()) => {
-                        broker.metrics.share_dead_letters.add(packed.len() as u64);
+                        replicas.node.metrics.share_dead_letters.add(packed.len() as u64);
                         committed.extend(packed);
                     }
                     Err(code @ (ErrorCode::MessageTooLarge | ErrorCode::InvalidRecord)) => failure = Some(DeadLetterError::Write(code)),
@@ -143,22 +144,22 @@ impl Coordinator {
     }
 
     /// Like a producer with `acks=all`.
-    async fn produce(&self, broker: &Replicas, target: Target, batch: Vec<u8>) -> Result<(), ErrorCode> {
-        if target.leader == broker.cluster.node {
-            return append(broker, target, batch).await.map_err(|refusal| refusal.error);
+    async fn produce(&self, replicas: &Replicas, target: Target, batch: Vec<u8>) -> Result<(), ErrorCode> {
+        if target.leader == replicas.node.id() {
+            return append(replicas, target, batch).await.map_err(|refusal| refusal.error);
         }
         let data = PartitionProduceData { index: target.partition.get(), records: Records::Bytes(batch.into()), ..Default::default() };
         let topic = TopicProduceData { topic_id: Uuid(target.topic.0), partition_data: vec![data], ..Default::default() };
-        let timeout_ms = i32::try_from(write_timeout(broker).as_millis()).unwrap_or(i32::MAX);
+        let timeout_ms = i32::try_from(write_timeout(&replicas.node).as_millis()).unwrap_or(i32::MAX);
         let request = ProduceRequest { acks: -1, timeout_ms, topic_data: vec![topic], ..Default::default() };
-        let response = Box::pin(self.share_state.requests.produce.call(broker, target.leader, Whole(request))).await;
+        let response = Box::pin(self.share_state.requests.produce.call(&replicas.node, target.leader, Whole(request))).await;
         let code = response.and_then(|response| Some(response.responses.first()?.partition_responses.first()?.error_code));
         result_of(code.ok_or(ErrorCode::RequestTimedOut)?)
     }
 }
 
-fn target(broker: &Replicas, name: &str, source: PartitionIndex) -> Result<Target, DeadLetterError> {
-    let image = broker.image();
+fn target(node: &NodeContext, name: &str, source: PartitionIndex) -> Result<Target, DeadLetterError> {
+    let image = node.image();
     let topic = image.topic(name).ok_or(DeadLetterError::UnknownTopic)?;
     if !image.topic_configs(name).is_some_and(|overrides| accepts_dead_letters(overrides)) {
         return Err(DeadLetterError::NotEnabled);
@@ -168,10 +169,10 @@ fn target(broker: &Replicas, name: &str, source: PartitionIndex) -> Result<Targe
     Ok(Target { topic: topic.id, partition, leader: leader.ok_or(DeadLetterError::Write(ErrorCode::LeaderNotAvailable))? })
 }
 
-async fn append(broker: &Replicas, target: Target, mut bytes: Vec<u8>) -> Result<(), Refusal> {
-    let (not_leader, now) = (Refusal::of(ErrorCode::NotLeaderOrFollower), broker.now());
+async fn append(replicas: &Replicas, target: Target, mut bytes: Vec<u8>) -> Result<(), Refusal> {
+    let (not_leader, now) = (Refusal::of(ErrorCode::NotLeaderOrFollower), replicas.node.now());
     let (partition, tenure, end) = {
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         let topic = hosted.by_id(target.topic).ok_or(not_leader.clone())?;
         let (partition, config) = (Arc::clone(topic.led(target.partition)?), topic.config());
         // Read before the append, so that any later loss of leadership is noticed.
@@ -179,12 +180,12 @@ async fn append(broker: &Replicas, target: Target, mut bytes: Vec<u8>) -> Result
         let checked = validate::produced(&mut bytes, &checks(&config, now.wall), &mut Vec::new())?;
         let acks = Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) };
         let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by: one_writer() };
-        let mut turns = Turns::of(broker);
+        let mut turns = Turns::of(replicas);
         let appended = partition.append(now, incoming, Origin::Coordinator(Verification::None), &mut turns);
-        turns.perform(&[], broker);
+        turns.perform(&[], replicas);
         (partition, tenure, appended?.counts_at)
     };
-    match partition.wait_committed(broker, (tenure, end), now.monotonic + write_timeout(broker)).await {
+    match partition.wait_committed(replicas, (tenure, end), now.monotonic + write_timeout(&replicas.node)).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(Refusal::of(ErrorCode::RequestTimedOut)),
         Err(why) => Err(Refusal::of(why.into())),
@@ -213,7 +214,7 @@ impl Packer<'_> {
     /// decoded gets a letter with only the cause headers.
     async fn pack_some<'l>(
         &mut self,
-        broker: &Replicas,
+        replicas: &Replicas,
         config: &ShareConfig,
         letters: &'l [DeadLetter],
     ) -> Result<&'l [DeadLetter], ErrorCode> {
@@ -224,7 +225,7 @@ impl Packer<'_> {
             letters[..bare].iter().for_each(|letter| self.push(*letter, None));
             return Ok(&letters[bare..]);
         }
-        let read = partition.read_bytes(broker, ask(Isolation::ReadUncommitted, letters[0].offset, READ_BYTES)).await;
+        let read = partition.read_bytes(replicas, ask(Isolation::ReadUncommitted, letters[0].offset, READ_BYTES)).await;
         let (bytes, mut rest) = (read.map_err(|refusal| refusal.error)?.0, letters);
         for raw in batch::batches(&bytes).map_while(Result::ok) {
             let (mut inside, after) = rest.split_at(rest.partition_point(|letter| letter.offset.get() <= raw.last_offset()));

@@ -11,6 +11,7 @@ use milena_protocol::ErrorCode;
 
 use super::Queue;
 use super::queue::{RELOAD, Stage, Unavailable};
+use crate::cluster::NodeContext;
 use crate::coordinator::Coordinator;
 use crate::replica::Replicas;
 use crate::runtime::caught::caught;
@@ -20,13 +21,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 impl Coordinator {
     /// Returns when the queue is closed.
-    pub(crate) async fn drive(&self, broker: &Replicas, queue: &Arc<Queue>) {
+    pub(crate) async fn drive(&self, replicas: &Replicas, queue: &Arc<Queue>) {
         let run = async {
             tokio::select! {
                 biased;
-                code = self.load_and_write(broker, queue) => code,
-                () = self.write_dead_letters(broker, queue) => RELOAD,
-                () = keep_time(broker, queue) => RELOAD,
+                code = self.load_and_write(replicas, queue) => code,
+                () = self.write_dead_letters(replicas, queue) => RELOAD,
+                () = keep_time(&replicas.node, queue) => RELOAD,
             }
         };
         let code = caught(Box::pin(run)).await.unwrap_or_else(|| {
@@ -39,26 +40,26 @@ impl Coordinator {
     }
 
     /// Returns the error with which the queue closes.
-    async fn load_and_write(&self, broker: &Replicas, queue: &Queue) -> ErrorCode {
+    async fn load_and_write(&self, replicas: &Replicas, queue: &Queue) -> ErrorCode {
         let leader_epoch = queue.partition.leader_epoch();
         // The epoch is this broker's own only if it still leads after reading it.
-        if let Err(Unavailable::Closed(code)) = queue.update(broker, |_, _| ()) {
+        if let Err(Unavailable::Closed(code)) = queue.update(&replicas.node, |_, _| ()) {
             return code;
         }
-        let state_epoch = match self.load(broker, queue, leader_epoch).await {
+        let state_epoch = match self.load(replicas, queue, leader_epoch).await {
             Ok(state_epoch) => state_epoch,
             Err(code) => return code,
         };
         loop {
-            let Ok(write) = queue.update(broker, |machine, _| machine.begin_write()) else { return RELOAD };
+            let Ok(write) = queue.update(&replicas.node, |machine, _| machine.begin_write()) else { return RELOAD };
             let Some(Write { start, changes }) = write else {
                 queue.writer.raised().await;
                 continue;
             };
-            if let Err(code) = self.persist(broker, queue, Operation::Write { state_epoch, leader_epoch, start, changes }).await {
+            if let Err(code) = self.persist(replicas, queue, Operation::Write { state_epoch, leader_epoch, start, changes }).await {
                 return code;
             }
-            let Ok(written) = queue.update(broker, |machine, now| machine.on_written(now.wall)) else { return RELOAD };
+            let Ok(written) = queue.update(&replicas.node, |machine, now| machine.on_written(now.wall)) else { return RELOAD };
             queue.lock().written = written;
             queue.written.notify_waiters();
             queue.dead_letters.raise();
@@ -69,9 +70,9 @@ impl Coordinator {
     }
 
     /// Returns the state epoch.
-    async fn load(&self, broker: &Replicas, queue: &Queue, leader_epoch: LeaderEpoch) -> Result<i32, ErrorCode> {
-        let Stored { state_epoch, mut start, changes, .. } = self.persist(broker, queue, Operation::Read { leader_epoch }).await?;
-        let (config, log_end) = (queue.config(broker), queue.partition.log_end());
+    async fn load(&self, replicas: &Replicas, queue: &Queue, leader_epoch: LeaderEpoch) -> Result<i32, ErrorCode> {
+        let Stored { state_epoch, mut start, changes, .. } = self.persist(replicas, queue, Operation::Read { leader_epoch }).await?;
+        let (config, log_end) = (queue.config(&replicas.node), queue.partition.log_end());
         let state_end = changes.last().map_or(start, |change| change.span.end());
         if state_end > log_end {
             // The log has lost records, or the offsets were reset beyond its end. New records at finished offsets are not delivered.
@@ -79,19 +80,19 @@ impl Coordinator {
             tracing::warn!(?group, topic, partition, state_end = state_end.get(), log_end = log_end.get(), "share_state_beyond_log_end");
         }
         if start < Offset::ZERO {
-            start = first_start(broker, queue, &config).await?;
+            start = first_start(replicas, queue, &config).await?;
             // Stored at once. Otherwise the next leader would choose a later offset, and skip the records in between.
-            self.persist(broker, queue, Operation::Write { state_epoch, leader_epoch, start, changes: Vec::new() }).await?;
+            self.persist(replicas, queue, Operation::Write { state_epoch, leader_epoch, start, changes: Vec::new() }).await?;
         }
         queue.activate(SharePartition::new(Arc::new(config), start, &changes));
         Ok(state_epoch)
     }
 
     /// Repeats `operation` until it succeeds or is fenced.
-    async fn persist(&self, broker: &Replicas, queue: &Queue, operation: Operation) -> Result<Stored, ErrorCode> {
+    async fn persist(&self, replicas: &Replicas, queue: &Queue, operation: Operation) -> Result<Stored, ErrorCode> {
         let mut has_warned = false;
         loop {
-            match self.call_share_state(broker, &queue.key, &operation).await {
+            match self.call_share_state(replicas, &queue.key, &operation).await {
                 Ok(stored) => return Ok(stored),
                 Err(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => return Err(RELOAD),
                 // The group has not initialized the partition, or its state has been deleted.
@@ -102,30 +103,30 @@ impl Coordinator {
                 }
                 Err(_) => {}
             }
-            broker.os.clock.sleep(PAUSE).await;
+            replicas.node.os.clock.sleep(PAUSE).await;
         }
     }
 }
 
 /// Where a group begins on a partition that is new to it.
-async fn first_start(broker: &Replicas, queue: &Queue, config: &ShareConfig) -> Result<Offset, ErrorCode> {
+async fn first_start(replicas: &Replicas, queue: &Queue, config: &ShareConfig) -> Result<Offset, ErrorCode> {
     let isolation = if config.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
     let view = queue.partition.view().map_err(|_| RELOAD)?;
     match config.offset_reset {
         OffsetReset::Earliest => Ok(view.log_start),
         OffsetReset::Latest => Ok(view.end(isolation)),
         OffsetReset::ByDuration(age) => {
-            let since = broker.now().wall.get().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-            let found = queue.partition.find_time(broker, Timestamp(since.max(0)), isolation).await.map_err(|refusal| refusal.error)?;
+            let since = replicas.node.now().wall.get().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            let found = queue.partition.find_time(replicas, Timestamp(since.max(0)), isolation).await.map_err(|refusal| refusal.error)?;
             Ok(found.map_or(view.end(isolation), |found| found.offset))
         }
     }
 }
 
 /// Expires locks and readies delayed records. Returns when the queue has closed, or has closed it because nothing needs it (U4).
-async fn keep_time(broker: &Replicas, queue: &Queue) {
+async fn keep_time(node: &NodeContext, queue: &Queue) {
     loop {
-        if let Err(Unavailable::Closed(_)) = queue.update(broker, |_, _| ()) {
+        if let Err(Unavailable::Closed(_)) = queue.update(node, |_, _| ()) {
             return;
         }
         let deadline = {
@@ -134,7 +135,7 @@ async fn keep_time(broker: &Replicas, queue: &Queue) {
                 // Dead letters that cannot be written are stored, and the next load finds them.
                 Stage::Active(machine) => {
                     let has_dead_letters = machine.has_dead_letters() && !state.are_dead_letters_failing;
-                    (machine.is_idle() && !has_dead_letters, machine.next_deadline(broker.now()))
+                    (machine.is_idle() && !has_dead_letters, machine.next_deadline(node.now()))
                 }
                 Stage::Loading | Stage::Closed(_) => (true, None),
             };
@@ -147,7 +148,7 @@ async fn keep_time(broker: &Replicas, queue: &Queue) {
         tokio::select! {
             biased;
             () = queue.timer.raised() => {}
-            () = broker.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {}
+            () = node.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {}
         }
     }
 }

@@ -10,6 +10,7 @@ use milena_protocol::ErrorCode;
 
 use super::queue::Unavailable;
 use super::{Attachment, Queue, read};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::runtime::waiters::{Registration, Signal};
 
@@ -63,44 +64,44 @@ impl Part {
     }
 
     /// Gives back what it has acquired.
-    pub(crate) fn fail(&mut self, broker: &Replicas, code: ErrorCode) {
+    pub(crate) fn fail(&mut self, node: &NodeContext, code: ErrorCode) {
         // A queue that is not active has no locks.
-        let _ = self.queue().update(broker, |machine, _| machine.cancel(&self.acquisition));
+        let _ = self.queue().update(node, |machine, _| machine.cancel(&self.acquisition));
         (self.records, self.error) = (Vec::new(), Some(code));
     }
 
     /// U2.
-    async fn confirm(&mut self, broker: &Replicas) {
+    async fn confirm(&mut self, node: &NodeContext) {
         let queue = Arc::clone(self.queue());
         let needs_write = queue.partition.is_replicated() && !self.has_written;
-        let confirmed = match queue.update(broker, |machine, _| if needs_write { machine.request_write() } else { self.attachment.check }) {
-            Ok(write) => queue.wait_written(broker, write).await,
+        let confirmed = match queue.update(node, |machine, _| if needs_write { machine.request_write() } else { self.attachment.check }) {
+            Ok(write) => queue.wait_written(node, write).await,
             Err(_) => Err(ErrorCode::NotLeaderOrFollower),
         };
         match confirmed {
             Ok(()) => {
-                broker.metrics.share_deliveries.add(self.acquisition.acquired().iter().map(|(span, _)| span.count().unsigned_abs()).sum())
+                node.metrics.share_deliveries.add(self.acquisition.acquired().iter().map(|(span, _)| span.count().unsigned_abs()).sum())
             }
             // Clients treat a timeout of a partition as fatal.
-            Err(_) => self.fail(broker, ErrorCode::NotLeaderOrFollower),
+            Err(_) => self.fail(node, ErrorCode::NotLeaderOrFollower),
         }
     }
 }
 
 /// Fills `parts`, in their order.
-pub(crate) async fn fetch(broker: &Replicas, parts: &mut [Part], limits: Limits) {
+pub(crate) async fn fetch(replicas: &Replicas, parts: &mut [Part], limits: Limits) {
     let mut progress =
         Progress { limits: Limits { max_bytes: limits.max_bytes.min(RESPONSE_BYTES_MAX), ..limits }, bytes: 0, is_full: false };
     let mut parked: Option<Parked> = None;
     loop {
         for part in parts.iter_mut() {
             part.high_watermark = part.queue().partition.high_watermark();
-            match read::acquire(broker, part, &mut progress).await {
+            match read::acquire(replicas, part, &mut progress).await {
                 Ok(()) | Err(Unavailable::Loading) => {}
-                Err(Unavailable::Closed(code)) => part.fail(broker, code),
+                Err(Unavailable::Closed(code)) => part.fail(&replicas.node, code),
             }
         }
-        let now = broker.monotonic();
+        let now = replicas.node.monotonic();
         if progress.bytes > 0 {
             progress.limits.deadline = progress.limits.deadline.min(now + LINGER_MAX);
         }
@@ -110,12 +111,12 @@ pub(crate) async fn fetch(broker: &Replicas, parts: &mut [Part], limits: Limits)
         }
         match &parked {
             // The attempt is repeated before the first wait, so that no wake-up is missed.
-            None => parked = Some(Parked::new(broker, parts)),
-            Some(parked) => parked.wait(broker, parts, progress.limits.deadline).await,
+            None => parked = Some(Parked::new(replicas, parts)),
+            Some(parked) => parked.wait(&replicas.node, parts, progress.limits.deadline).await,
         }
     }
     drop(parked);
-    join_all(parts.iter_mut().filter(|part| !part.records.is_empty()).map(|part| part.confirm(broker))).await;
+    join_all(parts.iter_mut().filter(|part| !part.records.is_empty()).map(|part| part.confirm(&replicas.node))).await;
 }
 
 /// A fetch that is registered with its queues, until it is dropped.
@@ -126,14 +127,14 @@ struct Parked {
 }
 
 impl Parked {
-    fn new(broker: &Replicas, parts: &[Part]) -> Self {
+    fn new(replicas: &Replicas, parts: &[Part]) -> Self {
         let signal = Arc::new(Signal::default());
         let queues: Vec<_> = parts.iter().map(|part| Arc::clone(part.queue())).collect();
         queues.iter().for_each(|queue| queue.lock().fetches.push(Arc::clone(&signal)));
-        Self { registration: broker.waiters.register(Arc::clone(&signal)), signal, queues }
+        Self { registration: replicas.waiters.register(Arc::clone(&signal)), signal, queues }
     }
 
-    async fn wait(&self, broker: &Replicas, parts: &[Part], deadline: Monotonic) {
+    async fn wait(&self, node: &NodeContext, parts: &[Part], deadline: Monotonic) {
         let waiter = self.registration.waiter();
         for part in parts {
             let partition = &part.queue().partition;
@@ -145,7 +146,7 @@ impl Parked {
         tokio::select! {
             biased;
             () = self.signal.raised() => {}
-            () = broker.os.clock.sleep_until(deadline.0) => {}
+            () = node.os.clock.sleep_until(deadline.0) => {}
         }
     }
 }

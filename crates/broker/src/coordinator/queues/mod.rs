@@ -31,6 +31,7 @@ use milena_protocol::ErrorCode;
 
 pub(crate) use self::queue::{Attachment, Queue};
 use self::sessions::Sessions;
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::role::Tenure;
@@ -57,14 +58,14 @@ struct Table {
 
 impl Queues {
     /// Keeps the queue of `key` loaded, and creates it if there is none.
-    pub(crate) fn attach(&self, broker: &Replicas, key: &ShareKey) -> Result<Attachment, ErrorCode> {
-        let (partition, tenure) = led_partition(broker, key)?;
+    pub(crate) fn attach(&self, replicas: &Replicas, key: &ShareKey) -> Result<Attachment, ErrorCode> {
+        let (partition, tenure) = led_partition(replicas, key)?;
         let mut table = self.lock();
-        if let Some(attachment) = table.queues.get(key).and_then(|queue| queue.attach(broker)) {
+        if let Some(attachment) = table.queues.get(key).and_then(|queue| queue.attach(&replicas.node)) {
             return Ok(attachment);
         }
         let queue = Arc::new(Queue::new(key.clone(), partition, tenure));
-        let attachment = queue.attach(broker).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let attachment = queue.attach(&replicas.node).ok_or(ErrorCode::NotLeaderOrFollower)?;
         table.queues.insert(key.clone(), Arc::clone(&queue));
         table.created.push(queue);
         self.created.raise();
@@ -72,8 +73,8 @@ impl Queues {
     }
 
     /// `None` if this broker leads the partition and has not loaded it for the group.
-    pub(crate) fn find(&self, broker: &Replicas, key: &ShareKey) -> Result<Option<Arc<Queue>>, ErrorCode> {
-        led_partition(broker, key)?;
+    pub(crate) fn find(&self, replicas: &Replicas, key: &ShareKey) -> Result<Option<Arc<Queue>>, ErrorCode> {
+        led_partition(replicas, key)?;
         Ok(self.lock().queues.get(key).map(Arc::clone))
     }
 
@@ -106,13 +107,13 @@ impl Queues {
     }
 }
 
-pub(crate) fn share_config(broker: &Replicas, group: &GroupId) -> ShareConfig {
-    let overrides = broker.image().configs(&ConfigResource::group(group.as_str())).cloned().unwrap_or_default();
-    ShareConfig::effective(&overrides, &broker.config.settings)
+pub(crate) fn share_config(node: &NodeContext, group: &GroupId) -> ShareConfig {
+    let overrides = node.image().configs(&ConfigResource::group(group.as_str())).cloned().unwrap_or_default();
+    ShareConfig::effective(&overrides, &node.config.settings)
 }
 
-fn led_partition(broker: &Replicas, key: &ShareKey) -> Result<(Arc<Partition>, Tenure), ErrorCode> {
-    let hosted = broker.partitions.hosted();
+fn led_partition(replicas: &Replicas, key: &ShareKey) -> Result<(Arc<Partition>, Tenure), ErrorCode> {
+    let hosted = replicas.partitions.hosted();
     let partition = hosted.by_id(key.topic).ok_or(ErrorCode::NotLeaderOrFollower)?.led(key.partition)?;
     if let Some(why) = partition.out_of_service() {
         return Err(Refusal::from(why).error);

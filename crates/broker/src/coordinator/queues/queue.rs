@@ -10,8 +10,8 @@ use milena_protocol::ErrorCode;
 use tokio::sync::Notify;
 
 use super::share_config;
+use crate::cluster::NodeContext;
 use crate::coordinator::share_state::write_timeout;
-use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::role::Tenure;
 use crate::runtime::waiters::Signal;
@@ -98,10 +98,10 @@ impl Queue {
     }
 
     /// `None` if it is closed.
-    pub(super) fn attach(self: &Arc<Self>, broker: &Replicas) -> Option<Attachment> {
+    pub(super) fn attach(self: &Arc<Self>, node: &NodeContext) -> Option<Attachment> {
         self.lock().sessions += 1;
         let mut attachment = Attachment { queue: Arc::clone(self), check: WriteId::default() };
-        match self.update(broker, |machine, _| machine.request_write()) {
+        match self.update(node, |machine, _| machine.request_write()) {
             Ok(write) => attachment.check = write,
             Err(Unavailable::Loading) => {}
             Err(Unavailable::Closed(_)) => return None,
@@ -110,10 +110,10 @@ impl Queue {
     }
 
     /// Brings the machine up to date, runs `change` on it, and wakes the tasks that have work then.
-    pub(crate) fn update<T>(&self, broker: &Replicas, change: impl FnOnce(&mut SharePartition, Now) -> T) -> Result<T, Unavailable> {
+    pub(crate) fn update<T>(&self, node: &NodeContext, change: impl FnOnce(&mut SharePartition, Now) -> T) -> Result<T, Unavailable> {
         let mut guard = self.lock();
-        let (state, now) = (&mut *guard, broker.now());
-        if !self.is_current(broker, state) {
+        let (state, now) = (&mut *guard, node.now());
+        if !self.is_current(node, state) {
             self.close_locked(state, RELOAD);
         }
         let machine = match &mut state.stage {
@@ -141,7 +141,7 @@ impl Queue {
         }
         let losses = machine.take_losses();
         if losses != Losses::default() {
-            self.report(broker, state, now.monotonic, losses);
+            self.report(node, state, now.monotonic, losses);
         }
         Ok(result)
     }
@@ -149,8 +149,8 @@ impl Queue {
     /// Waits until `write` is committed.
     ///
     /// Errors: the queue is closed, or `share.coordinator.write.timeout.ms` has passed. The write may still be committed.
-    pub(crate) async fn wait_written(&self, broker: &Replicas, write: WriteId) -> Result<(), ErrorCode> {
-        let deadline = broker.monotonic() + write_timeout(broker);
+    pub(crate) async fn wait_written(&self, node: &NodeContext, write: WriteId) -> Result<(), ErrorCode> {
+        let deadline = node.monotonic() + write_timeout(node);
         loop {
             let written = self.written.notified();
             match &*self.lock() {
@@ -161,14 +161,14 @@ impl Queue {
             tokio::select! {
                 biased;
                 () = written => {}
-                () = broker.os.clock.sleep_until(deadline.0) => return Err(ErrorCode::RequestTimedOut),
+                () = node.os.clock.sleep_until(deadline.0) => return Err(ErrorCode::RequestTimedOut),
             }
         }
     }
 
     /// A group that consumes its own dead-letter topic writes no letters about it, which could go on for ever.
-    pub(super) fn config(&self, broker: &Replicas) -> ShareConfig {
-        let mut config = share_config(broker, &self.key.group);
+    pub(super) fn config(&self, node: &NodeContext) -> ShareConfig {
+        let mut config = share_config(node, &self.key.group);
         config.dead_letter_topic.take_if(|topic| topic.as_str() == &*self.partition.topic);
         config
     }
@@ -212,19 +212,19 @@ impl Queue {
     }
 
     /// U3. Also applies the group's current options.
-    fn is_current(&self, broker: &Replicas, state: &mut State) -> bool {
+    fn is_current(&self, node: &NodeContext, state: &mut State) -> bool {
         if self.partition.tenure() != Some(self.tenure) || self.partition.is_out_of_service() {
             return false;
         }
-        let generation = broker.cluster.published.generation();
+        let generation = node.cluster.published.generation();
         let Stage::Active(machine) = &mut state.stage else { return true };
-        std::mem::replace(&mut state.generation, generation) == generation || machine.reconfigure(Arc::new(self.config(broker)))
+        std::mem::replace(&mut state.generation, generation) == generation || machine.reconfigure(Arc::new(self.config(node)))
     }
 
-    fn report(&self, broker: &Replicas, state: &mut State, now: Monotonic, losses: Losses) {
-        broker.metrics.share_lock_timeouts.add(losses.lock_timeouts);
-        broker.metrics.share_invalid_delays.add(losses.invalid_delays);
-        broker.metrics.share_records_expired.add(losses.expired);
+    fn report(&self, node: &NodeContext, state: &mut State, now: Monotonic, losses: Losses) {
+        node.metrics.share_lock_timeouts.add(losses.lock_timeouts);
+        node.metrics.share_invalid_delays.add(losses.invalid_delays);
+        node.metrics.share_records_expired.add(losses.expired);
         if losses.invalid_delays + losses.expired == 0 || now < state.next_warning {
             return;
         }

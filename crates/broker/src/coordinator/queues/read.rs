@@ -16,6 +16,7 @@ use milena_protocol::batch::{self, BatchBuilder, BatchHeader, BatchOptions, Code
 use super::Queue;
 use super::fetch::{Part, Progress};
 use super::queue::{RELOAD, Unavailable};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::partition::read::Ask;
 
@@ -41,10 +42,10 @@ struct Located<'a> {
 }
 
 /// Acquires what the limits allow. An error of the log is reported like a closed queue.
-pub(super) async fn acquire(broker: &Replicas, part: &mut Part, progress: &mut Progress) -> Result<(), Unavailable> {
+pub(super) async fn acquire(replicas: &Replicas, part: &mut Part, progress: &mut Progress) -> Result<(), Unavailable> {
     let (queue, mut previous) = (Arc::clone(part.queue()), None);
     for reads in 0.. {
-        let is_late = || progress.bytes > 0 || broker.monotonic() >= progress.limits.deadline;
+        let is_late = || progress.bytes > 0 || replicas.node.monotonic() >= progress.limits.deadline;
         if progress.is_full || (reads >= READS_MAX && is_late()) {
             break;
         }
@@ -54,13 +55,13 @@ pub(super) async fn acquire(broker: &Replicas, part: &mut Part, progress: &mut P
         let mut record_bytes = queue.read_turn.lock().await;
         let view = queue.partition.view().map_err(|_| Unavailable::Closed(RELOAD))?;
         (part.acquisition.wanted, part.acquisition.consumers) = (progress.limits.max_records, queue.lock().sessions);
-        let (config, from) = queue.update(broker, |machine, _| {
+        let (config, from) = queue.update(&replicas.node, |machine, _| {
             (Arc::clone(machine.config()), machine.next_read(&part.acquisition, view.end(isolation(machine.config()))))
         })?;
         // If it is the same offset again, the log has nothing there yet.
         let Some(from) = from.filter(|from| previous.replace(*from) != Some(*from)) else { break };
         let max_bytes = record_bytes.saturating_mul(progress.limits.max_records.unsigned_abs()).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-        let (bytes, aborted) = match queue.partition.read_bytes(broker, ask(isolation(&config), from, max_bytes)).await {
+        let (bytes, aborted) = match queue.partition.read_bytes(replicas, ask(isolation(&config), from, max_bytes)).await {
             Ok(read) => read,
             // The log start has just moved.
             Err(refusal) if refusal.error == ErrorCode::OffsetOutOfRange => continue,
@@ -70,7 +71,7 @@ pub(super) async fn acquire(broker: &Replicas, part: &mut Part, progress: &mut P
         if let Some(first) = batches.iter().find(|batch| !batch.is_void) {
             *record_bytes = first.raw.bytes().len() as u64 / first.span.count().unsigned_abs().max(1) + 1;
         }
-        let taken = scan_and_acquire(broker, part, progress, (&config, &batches))?;
+        let taken = scan_and_acquire(&replicas.node, part, progress, (&config, &batches))?;
         drop(record_bytes);
         for (batch, count) in taken {
             append(&mut part.records, batch, count, part.acquisition.acquired());
@@ -108,7 +109,7 @@ fn locate<'a>(bytes: &'a [u8], from: Offset, aborted: &[AbortedTransaction]) -> 
 
 /// Returns the batches that the response needs, with the number of records acquired from each.
 fn scan_and_acquire<'a>(
-    broker: &Replicas,
+    node: &NodeContext,
     part: &mut Part,
     progress: &mut Progress,
     (config, batches): (&ShareConfig, &'a [Located<'a>]),
@@ -116,14 +117,14 @@ fn scan_and_acquire<'a>(
     let queue: Arc<Queue> = Arc::clone(part.queue());
     // Decompression happens outside the lock, and stops where the scan does.
     let at_once = if config.key_order || config.delay_max.is_some() { 1 } else { batches.len().max(1) };
-    let (mut position, now) = queue.update(broker, |machine, now| (machine.scan_position(), now.wall))?;
+    let (mut position, now) = queue.update(node, |machine, now| (machine.scan_position(), now.wall))?;
     for batches in batches.chunks(at_once) {
         let unscanned = |batch: &Located<'_>| {
             let span = Span { first: position?.max(batch.span.first), ..batch.span };
             (!span.is_empty() && !batch.is_void).then(|| inspect(now, config, batch.raw, span))
         };
         let contents: Vec<_> = batches.iter().map(unscanned).collect();
-        position = queue.update(broker, |machine, now| {
+        position = queue.update(node, |machine, now| {
             for (batch, contents) in batches.iter().zip(&contents) {
                 machine.on_gap(if batch.is_void { Span { first: batch.gap.first.min(batch.span.first), ..batch.span } } else { batch.gap });
                 contents.iter().for_each(|contents| machine.on_records(now.wall, contents));
@@ -131,7 +132,7 @@ fn scan_and_acquire<'a>(
             machine.scan_position()
         })?;
     }
-    queue.update(broker, |machine, now| {
+    queue.update(node, |machine, now| {
         let mut taken = Vec::new();
         for batch in batches.iter().filter(|batch| !batch.is_void) {
             let size = batch.raw.bytes().len();

@@ -13,6 +13,7 @@ use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
 
 use super::{Attachment, ConnectionId, Queues};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
 /// The most partitions of one session.
@@ -55,17 +56,23 @@ pub(crate) struct Session {
 
 impl Sessions {
     /// Checks the epoch of a request, and advances it. After [`CLOSING_EPOCH`] the caller must [`Session::release`] the result.
-    pub(crate) fn enter(&self, broker: &Replicas, connection: ConnectionId, id: &SessionId, epoch: i32) -> Result<Arc<Session>, ErrorCode> {
+    pub(crate) fn enter(
+        &self,
+        node: &NodeContext,
+        connection: ConnectionId,
+        id: &SessionId,
+        epoch: i32,
+    ) -> Result<Arc<Session>, ErrorCode> {
         let mut all = self.lock();
         // The member has given its old connection up, which a waiting fetch keeps this broker from noticing.
         if epoch == OPENING_EPOCH && all.get(id).is_some_and(|open| open.connection != connection) {
-            all.remove(id).into_iter().for_each(|open| open.session.release(broker, &id.member));
+            all.remove(id).into_iter().for_each(|open| open.session.release(node, &id.member));
         }
         if epoch == CLOSING_EPOCH {
             return all.remove(id).map(|open| open.session).ok_or(ErrorCode::ShareSessionNotFound);
         }
         if epoch == OPENING_EPOCH && !all.contains_key(id) {
-            if all.len() >= usize::try_from(broker.config.settings.get(GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or(0) {
+            if all.len() >= usize::try_from(node.config.settings.get(GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or(0) {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
             all.insert(id.clone(), Open { connection, next_epoch: OPENING_EPOCH, session: Arc::default() });
@@ -78,9 +85,9 @@ impl Sessions {
         Ok(Arc::clone(&open.session))
     }
 
-    pub(crate) fn on_disconnect(&self, broker: &Replicas, connection: ConnectionId) {
+    pub(crate) fn on_disconnect(&self, node: &NodeContext, connection: ConnectionId) {
         let ended: Vec<_> = self.lock().extract_if(.., |_, open| open.connection == connection).collect();
-        ended.iter().for_each(|(id, open)| open.session.release(broker, &id.member));
+        ended.iter().for_each(|(id, open)| open.session.release(node, &id.member));
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -108,14 +115,15 @@ impl Session {
     /// The queue of each partition for which `check` succeeds.
     pub(crate) fn attach(
         &self,
-        (broker, queues): (&Replicas, &Queues),
+        replicas: &Replicas,
+        queues: &Queues,
         id: &SessionId,
         mut check: impl FnMut(TopicPartition) -> Result<(), ErrorCode>,
     ) -> Vec<(TopicPartition, Result<Arc<Attachment>, ErrorCode>)> {
         let mut attach = |partition: TopicPartition, current: Option<Arc<Attachment>>| {
             check(partition)?;
             let current = current.filter(|attachment| !attachment.queue.is_closed());
-            current.map_or_else(|| queues.attach(broker, &id.key(partition)).map(Arc::new), Ok)
+            current.map_or_else(|| queues.attach(replicas, &id.key(partition)).map(Arc::new), Ok)
         };
         let mut partitions = self.lock();
         let attached = partitions.iter_mut().map(|(partition, slot)| {
@@ -131,12 +139,12 @@ impl Session {
     }
 
     /// Ends the session, and gives back the records that the member holds.
-    pub(crate) fn release(&self, broker: &Replicas, member: &MemberId) {
+    pub(crate) fn release(&self, node: &NodeContext, member: &MemberId) {
         self.has_ended.store(true, Ordering::SeqCst);
         let partitions = std::mem::take(&mut *self.lock());
         for attachment in partitions.into_values().flatten() {
             // A queue that is not active has no locks.
-            let _ = attachment.queue.update(broker, |machine, _| machine.on_session_closed(member));
+            let _ = attachment.queue.update(node, |machine, _| machine.on_session_closed(member));
         }
     }
 

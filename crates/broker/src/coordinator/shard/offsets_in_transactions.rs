@@ -10,6 +10,7 @@ use milena_engine::types::{Offset, ProducerId};
 use milena_protocol::batch::BatchOptions;
 
 use super::{Refused, Shard, Writer};
+use crate::cluster::NodeContext;
 use crate::coordinator::CoordinatorError;
 use crate::replica::Replicas;
 use crate::replica::partition::LeaderAppendError;
@@ -21,35 +22,35 @@ impl Shard<GroupShard> {
     /// Writes offsets in the transaction of `producer`, and waits until the write is committed.
     pub(crate) async fn commit_in_transaction(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         (producer, verification): (Identity, Verification),
         offsets: CommitOffsets,
     ) -> Result<Reply, Refusal> {
-        let mut turns = Turns::of(broker);
-        let reply = self.append_pending(broker, (producer, verification), offsets, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of(replicas);
+        let reply = self.append_pending(replicas, (producer, verification), offsets, &mut turns);
+        turns.perform(&[], replicas);
         self.read(|_| ()).await?;
         reply
     }
 
     fn append_pending(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         (producer, verification): (Identity, Verification),
         offsets: CommitOffsets,
         turns: &mut Turns,
     ) -> Result<Reply, Refusal> {
-        let now = broker.now();
+        let now = replicas.node.now();
         let mut stage = self.lock();
         let active = stage.active()?;
-        active.machine.see(broker.image());
+        active.machine.see(replicas.node.image());
         let mut decision = active.machine.commit_offsets_in_transaction(now, offsets);
         active.wake_task_if_too_late(&self.signal);
         if !decision.records.is_empty() {
             let (producer_id, producer_epoch) = (producer.id.get(), producer.epoch.get());
             let batch = BatchOptions { producer_id, producer_epoch, base_sequence: 0, transactional: true, ..active.batch };
             // Deciding on offsets changes no soft state, so a failed append leaves nothing to take back.
-            self.append_as(active, broker, now, (&decision.records, Writer { batch, verification }), turns).map_err(refusal_of)?;
+            self.append_as(active, replicas, now, (&decision.records, Writer { batch, verification }), turns).map_err(refusal_of)?;
         }
         decision.records.into_iter().for_each(|record| active.machine.replay(record, Written::InTransactionOf(producer.id)));
         Ok(decision.replies.pop().expect("a commit has one reply").1)
@@ -58,11 +59,11 @@ impl Shard<GroupShard> {
     /// Appends a marker and applies it to the pending offsets. Returns the offset after it.
     pub(in crate::coordinator) fn append_marker(
         &self,
-        broker: &Replicas,
+        node: &NodeContext,
         incoming: IncomingMarker,
         turns: &mut Turns,
     ) -> Result<Offset, Refusal> {
-        let now = broker.now();
+        let now = node.now();
         let mut stage = self.lock();
         let active = stage.active()?;
         active.end = self.partition.append_marker(now, incoming, turns)?;

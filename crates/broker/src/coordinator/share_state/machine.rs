@@ -9,6 +9,7 @@ use milena_engine::types::{Monotonic, Now, ProducerId, Waiter};
 use milena_protocol::batch::Codec;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
+use crate::cluster::NodeContext;
 use crate::coordinator::SHARE_STATE_TOPIC;
 use crate::coordinator::machine::{EventNames, Machine};
 use crate::replica::Replicas;
@@ -48,36 +49,36 @@ impl Machine for StateMachine {
     type Decision = Decision;
     type Effect = std::convert::Infallible;
 
-    fn new(broker: &Replicas) -> Self {
-        let updates = broker.config.settings.get(options::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
+    fn new(node: &NodeContext) -> Self {
+        let updates = node.config.settings.get(options::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
         Self { state: StateShard::new(usize::try_from(updates).unwrap_or(0)), drop_at: None }
     }
 
-    fn codec(broker: &Replicas) -> Codec {
-        let id = broker.config.settings.get(options::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC);
+    fn codec(node: &NodeContext) -> Codec {
+        let id = node.config.settings.get(options::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC);
         i16::try_from(id).ok().and_then(|id| Codec::from_attributes(id).ok()).unwrap_or(Codec::None)
     }
 
-    fn load_buffer_bytes(broker: &Replicas) -> u64 {
-        broker.config.settings.get(options::SHARE_COORDINATOR_LOAD_BUFFER_SIZE).unsigned_abs().into()
+    fn load_buffer_bytes(node: &NodeContext) -> u64 {
+        node.config.settings.get(options::SHARE_COORDINATOR_LOAD_BUFFER_SIZE).unsigned_abs().into()
     }
 
-    fn activate(&mut self, _: &Replicas, _: Now) -> Decision {
+    fn activate(&mut self, _: &NodeContext, _: Now) -> Decision {
         Decision::default()
     }
 
-    fn reconcile(&self, _: &Replicas) -> Option<StateRequest> {
+    fn reconcile(&self, _: &NodeContext) -> Option<StateRequest> {
         Some(StateRequest::DropDeletedTopics)
     }
 
-    fn decide(&mut self, broker: &Replicas, now: Now, request: StateRequest) -> Decision {
+    fn decide(&mut self, replicas: &Replicas, now: Now, request: StateRequest) -> Decision {
         match request {
             StateRequest::Operation(request) => {
-                let hosted = broker.partitions.hosted();
+                let hosted = replicas.partitions.hosted();
                 self.state.set_compacted(hosted.by_name(SHARE_STATE_TOPIC).is_some_and(|topic| topic.config().cleanup_policy.compact));
                 self.state.decide(now.wall, request)
             }
-            StateRequest::DropDeletedTopics => self.on_deadline(broker, now),
+            StateRequest::DropDeletedTopics => self.on_deadline(&replicas.node, now),
         }
     }
 
@@ -85,8 +86,8 @@ impl Machine for StateMachine {
         self.drop_at
     }
 
-    fn on_deadline(&mut self, broker: &Replicas, now: Now) -> Decision {
-        let image = broker.image();
+    fn on_deadline(&mut self, node: &NodeContext, now: Now) -> Decision {
+        let image = node.image();
         let decision = self.state.drop_topics(|topic| image.topic_by_id(topic).is_none(), TOMBSTONES_MAX);
         self.drop_at = (!decision.records.is_empty()).then_some(now.monotonic);
         decision
@@ -100,7 +101,7 @@ impl Machine for StateMachine {
         Vec::new()
     }
 
-    fn apply(&mut self, _: &Replicas, decision: Decision) -> Vec<(Waiter, Reply)> {
+    fn apply(&mut self, _: &NodeContext, decision: Decision) -> Vec<(Waiter, Reply)> {
         decision.records.into_iter().for_each(|record| self.state.replay(record));
         decision.replies
     }

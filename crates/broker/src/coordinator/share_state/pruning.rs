@@ -17,17 +17,17 @@ use crate::replica::Replicas;
 
 impl Coordinator {
     /// Never returns. It has no timer while nothing is written.
-    pub(crate) async fn prune_share_state(&self, broker: &Maintenance) {
+    pub(crate) async fn prune_share_state(&self, maintenance: &Maintenance) {
         let mut pruned_at = BTreeMap::new();
         loop {
             self.share_state.written.raised().await;
-            broker.os.clock.sleep(duration(broker, SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS)).await;
+            maintenance.node.os.clock.sleep(duration(&maintenance.node, SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS)).await;
             for shard in self.share_state.shards.all() {
                 let (partition, end) = (&shard.partition, shard.partition.high_watermark());
                 if end == partition.log_start() || pruned_at.get(&partition.index) == Some(&end) {
                     continue;
                 }
-                if let Some(restated) = restate(broker, &shard).await
+                if let Some(restated) = restate(&maintenance.replicas, &shard).await
                     && partition.delete_records(UpTo::At(end.get())).is_ok()
                 {
                     // Each record has one offset, so a log that ends here has had no other writes.
@@ -35,20 +35,20 @@ impl Coordinator {
                 }
             }
             // A directory that fails reports that itself.
-            let _ = move_log_starts(broker).await;
+            let _ = move_log_starts(maintenance).await;
         }
     }
 }
 
 /// Returns how many records that took, once they are committed. `None` if the shard is not available.
-async fn restate(broker: &Replicas, shard: &Shard<StateMachine>) -> Option<i64> {
+async fn restate(replicas: &Replicas, shard: &Shard<StateMachine>) -> Option<i64> {
     let keys: Vec<_> = shard.read(|machine| machine.state.summaries().map(|(key, _)| key.clone()).collect()).await.ok()?;
     let mut records = 0;
     for key in keys {
         let mut rest = Some(Offset::ZERO);
         while let Some(from) = rest {
             let request = |waiter| StateRequest::Operation(Request { waiter, key: key.clone(), operation: Operation::Restate { from } });
-            rest = shard.ask(broker, request).await.ok()?.ok()?.rest;
+            rest = shard.ask(replicas, request).await.ok()?.ok()?.rest;
             records += 1;
         }
     }

@@ -15,9 +15,9 @@ use milena_protocol::messages::{
 use milena_protocol::{ErrorCode, Uuid};
 
 use super::write_timeout;
+use crate::cluster::NodeContext;
 use crate::coordinator::Coordinator;
 use crate::coordinator::batcher::{Batcher, Call};
-use crate::replica::Replicas;
 
 #[derive(Debug, Default)]
 pub(in crate::coordinator) struct Requests {
@@ -39,32 +39,32 @@ struct Entry<P>(ShareKey, P);
 pub(in crate::coordinator) struct Whole<R>(pub(in crate::coordinator) R);
 
 impl Requests {
-    pub(super) async fn call(&self, broker: &Replicas, to: BrokerId, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
+    pub(super) async fn call(&self, node: &NodeContext, to: BrokerId, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
         let partition = key.partition.get();
         let result = match operation {
             Operation::Initialize { state_epoch, start } => {
                 let data = initialize::PartitionData { partition, state_epoch, start_offset: start.get(), ..Default::default() };
-                self.initialize.call(broker, to, Entry(key, data)).await
+                self.initialize.call(node, to, Entry(key, data)).await
             }
             Operation::Read { leader_epoch } => {
                 let data = read::PartitionData { partition, leader_epoch: leader_epoch.get(), ..Default::default() };
-                self.read.call(broker, to, Entry(key, data)).await
+                self.read.call(node, to, Entry(key, data)).await
             }
             Operation::Write { state_epoch, leader_epoch, start, changes } => {
                 let state_batches = changes.into_iter().map(|change| to_state_batch!(write::StateBatch, change)).collect();
                 let (leader_epoch, start_offset) = (leader_epoch.get(), start.get());
                 let data = write::PartitionData { partition, state_epoch, leader_epoch, start_offset, state_batches, ..Default::default() };
-                self.write.call(broker, to, Entry(key, data)).await
+                self.write.call(node, to, Entry(key, data)).await
             }
-            Operation::Delete => self.delete.call(broker, to, Entry(key, delete::PartitionData { partition, ..Default::default() })).await,
+            Operation::Delete => self.delete.call(node, to, Entry(key, delete::PartitionData { partition, ..Default::default() })).await,
             Operation::Restate { .. } => unreachable!("only a shard's own broker prunes it"),
         };
         result.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 
-    pub(super) async fn summary(&self, broker: &Replicas, to: BrokerId, key: ShareKey) -> Result<Option<Summary>, ErrorCode> {
+    pub(super) async fn summary(&self, node: &NodeContext, to: BrokerId, key: ShareKey) -> Result<Option<Summary>, ErrorCode> {
         let data = summary::PartitionData { partition: key.partition.get(), leader_epoch: -1, ..Default::default() };
-        self.summary.call(broker, to, Entry(key, data)).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
+        self.summary.call(node, to, Entry(key, data)).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 }
 
@@ -72,11 +72,11 @@ impl Coordinator {
     /// Makes one attempt.
     pub(crate) async fn list_offsets_at(
         &self,
-        broker: &Replicas,
+        node: &NodeContext,
         leader: BrokerId,
         request: ListOffsetsRequest,
     ) -> Option<<ListOffsetsRequest as Request>::Response> {
-        self.share_state.requests.list_offsets.call(broker, leader, Whole(request)).await
+        self.share_state.requests.list_offsets.call(node, leader, Whole(request)).await
     }
 }
 
@@ -85,8 +85,8 @@ pub(crate) fn result_of(code: i16) -> Result<(), ErrorCode> {
 }
 
 /// Longer than the other broker waits for its own write.
-fn timeout(broker: &Replicas) -> Duration {
-    write_timeout(broker).max(broker.config.groups.offsets.commit_timeout) + Duration::from_secs(1)
+fn timeout(node: &NodeContext) -> Duration {
+    write_timeout(node).max(node.config.groups.offsets.commit_timeout) + Duration::from_secs(1)
 }
 
 macro_rules! state_call {
@@ -102,8 +102,8 @@ macro_rules! state_call {
                 self.0.group == other.0.group
             }
 
-            fn timeout(broker: &Replicas) -> Duration {
-                timeout(broker)
+            fn timeout(node: &NodeContext) -> Duration {
+                timeout(node)
             }
 
             fn request(calls: Vec<Self>) -> Self::Request {
@@ -145,8 +145,8 @@ macro_rules! whole_call {
                 false
             }
 
-            fn timeout(broker: &Replicas) -> Duration {
-                timeout(broker)
+            fn timeout(node: &NodeContext) -> Duration {
+                timeout(node)
             }
 
             fn request(mut calls: Vec<Self>) -> $request {

@@ -36,9 +36,11 @@ use milena_os::thread::{JobLost, Worker};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use self::pass::{Pass, PassError, Progress};
+use crate::cluster::NodeContext;
 use crate::log::PartitionFiles;
 use crate::log::compacted::{Placed, Ready};
 use crate::maintenance::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::dirty_flag::DirtyFlag;
 use crate::runtime::io_tracker::{self, UnderWay};
@@ -188,15 +190,15 @@ enum Found {
 }
 
 /// Starts the threads; they end when the broker stops.
-pub(crate) fn start(broker: &Arc<Maintenance>, tasks: &mut JoinSet<()>) -> io::Result<()> {
-    if !broker.config.log.cleaner.enable {
+pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>) -> io::Result<()> {
+    if !maintenance.node.config.log.cleaner.enable {
         return Ok(());
     }
     // What the metadata said before there were threads.
-    let count = wanted(&broker.options.config().log.cleaner);
-    broker.cleaner.wanted.send_replace(count);
-    let first = (0..count).map(|number| Ok((number, worker(broker, number)?))).collect::<io::Result<BTreeMap<_, _>>>()?;
-    tasks.spawn(keep(Arc::clone(broker), first));
+    let count = wanted(&maintenance.node.options.config().log.cleaner);
+    maintenance.cleaner.wanted.send_replace(count);
+    let first = (0..count).map(|number| Ok((number, worker(&maintenance.node, number)?))).collect::<io::Result<BTreeMap<_, _>>>()?;
+    tasks.spawn(keep(Arc::clone(maintenance), first));
     Ok(())
 }
 
@@ -204,31 +206,31 @@ fn wanted(config: &CleanerConfig) -> usize {
     if config.enable { config.threads } else { 0 }
 }
 
-fn worker(broker: &Maintenance, number: usize) -> io::Result<Worker> {
-    broker.os.worker(&format!("cleaner-{number}"), 1)
+fn worker(node: &NodeContext, number: usize) -> io::Result<Worker> {
+    node.os.worker(&format!("cleaner-{number}"), 1)
 }
 
 /// Keeps as many threads as are wanted.
-async fn keep(broker: Arc<Maintenance>, mut first: BTreeMap<usize, Worker>) {
-    let mut wanted = broker.cleaner.wanted.subscribe();
+async fn keep(maintenance: Arc<Maintenance>, mut first: BTreeMap<usize, Worker>) {
+    let mut wanted = maintenance.cleaner.wanted.subscribe();
     let (mut threads, mut running) = (JoinSet::new(), BTreeMap::new());
     loop {
         let count = *wanted.borrow_and_update();
         for number in (0..count).filter(|number| !running.contains_key(number)).collect::<Vec<_>>() {
-            match first.remove(&number).map_or_else(|| worker(&broker, number), Ok) {
-                Ok(worker) => _ = running.insert(number, threads.spawn(run(Arc::clone(&broker), worker, number))),
+            match first.remove(&number).map_or_else(|| worker(&maintenance.node, number), Ok) {
+                Ok(worker) => _ = running.insert(number, threads.spawn(run(Arc::clone(&maintenance), worker, number))),
                 Err(error) => tracing::error!(number, %error, "cleaner_thread_not_started"),
             }
         }
-        broker.cleaner.threads.store(running.len(), Ordering::Relaxed);
+        maintenance.cleaner.threads.store(running.len(), Ordering::Relaxed);
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => break,
+            _ = maintenance.node.stopping.begun() => break,
             Some(ended) = threads.join_next_with_id() => {
                 if let Err(error) = forget(&mut running, ended) {
                     tracing::error!(%error, "cleaner_thread_lost");
                     // Another one takes its place, but not in a circle.
-                    pause(&broker).await;
+                    pause(&maintenance.node).await;
                 }
             }
             // The sender lives as long as the broker.
@@ -245,75 +247,75 @@ fn forget(running: &mut BTreeMap<usize, AbortHandle>, ended: Result<(Id, ()), Jo
     ended.map(drop)
 }
 
-fn backoff(broker: &Maintenance) -> Duration {
-    broker.options.config().log.cleaner.backoff.max(Duration::from_millis(1))
+fn backoff(node: &NodeContext) -> Duration {
+    node.options.config().log.cleaner.backoff.max(Duration::from_millis(1))
 }
 
-async fn pause(broker: &Maintenance) {
-    let until = broker.now().monotonic + backoff(broker);
+async fn pause(node: &NodeContext) {
+    let until = node.now().monotonic + backoff(node);
     tokio::select! {
         biased;
-        _ = broker.stopping.begun() => {}
-        () = broker.os.clock.sleep_until(until.0) => {}
+        _ = node.stopping.begun() => {}
+        () = node.os.clock.sleep_until(until.0) => {}
     }
 }
 
 /// The loop of thread `number`, until it is not wanted any more.
-async fn run(broker: Arc<Maintenance>, worker: Worker, number: usize) {
-    let mut wanted = broker.cleaner.wanted.subscribe();
+async fn run(maintenance: Arc<Maintenance>, worker: Worker, number: usize) {
+    let mut wanted = maintenance.cleaner.wanted.subscribe();
     // Retention waits for log.initial.task.delay.ms; the cleaner begins with the broker, as Kafka's does.
-    let mut deadline = broker.now().monotonic;
+    let mut deadline = maintenance.node.now().monotonic;
     loop {
         if *wanted.borrow_and_update() <= number {
             return;
         }
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
-            () = broker.os.clock.sleep_until(deadline.0) => {}
+            _ = maintenance.node.stopping.begun() => return,
+            () = maintenance.node.os.clock.sleep_until(deadline.0) => {}
             // By a shorter pause, or a higher rate, it may be time already.
             _ = wanted.changed() => {
-                deadline = deadline.min(broker.now().monotonic + backoff(&broker));
+                deadline = deadline.min(maintenance.node.now().monotonic + backoff(&maintenance.node));
                 continue;
             }
         }
-        broker.cleaner.written.clear();
-        let looking = Arc::clone(&broker);
+        maintenance.cleaner.written.clear();
+        let looking = Arc::clone(&maintenance);
         match worker.run(move || look(&looking)).await {
             Ok(Found::Work(partition, plan)) => {
-                let in_work = InWork { cleaner: &broker.cleaner, id: (partition.topic_id, partition.index) };
+                let in_work = InWork { cleaner: &maintenance.cleaner, id: (partition.topic_id, partition.index) };
                 // There may be more for another thread.
-                broker.cleaner.written.wake();
-                let cleaned = clean(&broker, &worker, &partition, *plan).await;
+                maintenance.cleaner.written.wake();
+                let cleaned = clean(&maintenance, &worker, &partition, *plan).await;
                 // A move or a deletion of the partition need not wait until its last bytes are within the limit.
                 drop(in_work);
-                let pause = if cleaned.again { Duration::ZERO } else { backoff(&broker) };
-                deadline = charge(&broker, cleaned.owed).max(broker.now().monotonic + pause);
+                let pause = if cleaned.again { Duration::ZERO } else { backoff(&maintenance.node) };
+                deadline = charge(&maintenance, cleaned.owed).max(maintenance.node.now().monotonic + pause);
             }
             Ok(Found::Nothing { ripens }) => {
-                if !ripens && !broker.cleaner.written.is_set() {
+                if !ripens && !maintenance.cleaner.written.is_set() {
                     tokio::select! {
                         biased;
-                        _ = broker.stopping.begun() => return,
-                        () = broker.cleaner.written.woken() => {}
+                        _ = maintenance.node.stopping.begun() => return,
+                        () = maintenance.cleaner.written.woken() => {}
                         _ = wanted.changed() => {}
                     }
                 }
-                deadline = broker.now().monotonic + backoff(&broker);
+                deadline = maintenance.node.now().monotonic + backoff(&maintenance.node);
             }
             Err(_) => {
                 tracing::error!("cleaner_look_lost");
-                deadline = broker.now().monotonic + backoff(&broker);
+                deadline = maintenance.node.now().monotonic + backoff(&maintenance.node);
             }
         }
     }
 }
 
 /// Finds the dirtiest partition that is due and takes it.
-fn look(broker: &Maintenance) -> Found {
-    let now = broker.now();
-    let hosted = broker.partitions.hosted();
-    let mut shared = broker.cleaner.shared();
+fn look(maintenance: &Maintenance) -> Found {
+    let now = maintenance.node.now();
+    let hosted = maintenance.replicas.partitions.hosted();
+    let mut shared = maintenance.cleaner.shared();
     shared.put_off.retain(|_, until| *until > now.monotonic);
     shared.left_alone.retain(|(topic, _)| hosted.by_id(*topic).is_some());
     let (mut best, mut ripens): (Option<(&Arc<Partition>, Candidate)>, bool) = (None, false);
@@ -360,29 +362,29 @@ struct Cleaned {
 }
 
 /// Compacts one partition.
-async fn clean(broker: &Arc<Maintenance>, worker: &Worker, partition: &Arc<Partition>, plan: Plan) -> Cleaned {
-    let began = broker.now().monotonic;
-    let options = broker.options.config();
+async fn clean(maintenance: &Arc<Maintenance>, worker: &Worker, partition: &Arc<Partition>, plan: Plan) -> Cleaned {
+    let began = maintenance.node.now().monotonic;
+    let options = maintenance.node.options.config();
     let config = &options.log.cleaner;
-    let Some(keys) = broker.cleaner.take_keys(config) else { return Cleaned::default() };
-    let (syncer, syncing, up_to) = (Arc::clone(broker), Arc::clone(partition), plan.up_to);
-    match run_for(broker, worker, partition, move || sync_before(&syncer, &syncing, up_to)).await {
+    let Some(keys) = maintenance.cleaner.take_keys(config) else { return Cleaned::default() };
+    let (syncer, syncing, up_to) = (Arc::clone(&maintenance.replicas), Arc::clone(partition), plan.up_to);
+    match run_for(maintenance, worker, partition, move || sync_before(&syncer, &syncing, up_to)).await {
         Some(Ok(true)) => {}
         Some(Ok(false)) => {
-            broker.cleaner.on_written();
+            maintenance.cleaner.on_written();
             return Cleaned::default();
         }
         Some(Err(error)) => {
-            broker.on_disk_error(partition, &error);
+            maintenance.replicas.on_disk_error(partition, &error);
             return Cleaned::default();
         }
         None => return Cleaned::default(),
     }
-    let memory = KeyMemory { bytes: keys.bytes, load_ppm: config.load_ppm, seed: broker.os.entropy.next_u64() };
+    let memory = KeyMemory { bytes: keys.bytes, load_ppm: config.load_ppm, seed: maintenance.node.os.entropy.next_u64() };
     let mut pass = Pass::new(plan, memory, config.io_buffer_bytes / config.threads.max(1));
     loop {
-        let (turning, at) = (Arc::clone(broker), Arc::clone(partition));
-        let turned = run_for(broker, worker, partition, move || {
+        let (turning, at) = (Arc::clone(maintenance), Arc::clone(partition));
+        let turned = run_for(maintenance, worker, partition, move || {
             let turned = turn(&turning, &at, &mut pass);
             (pass, turned)
         });
@@ -390,19 +392,19 @@ async fn clean(broker: &Arc<Maintenance>, worker: &Worker, partition: &Arc<Parti
         pass = returned;
         match outcome {
             Ok(Outcome::More) => {
-                if !throttle(broker, owed).await {
+                if !throttle(maintenance, owed).await {
                     return Cleaned::default();
                 }
             }
             Ok(Outcome::Done) => {
-                let now = broker.now();
-                broker.metrics.cleaner_pass_time.observe(now.monotonic - began);
-                broker.metrics.cleaner_last_pass.set(now.wall.get() / 1000);
+                let now = maintenance.node.now();
+                maintenance.node.metrics.cleaner_pass_time.observe(now.monotonic - began);
+                maintenance.node.metrics.cleaner_last_pass.set(now.wall.get() / 1000);
                 return Cleaned { again: true, owed };
             }
             Ok(Outcome::GivenUp) => return Cleaned { again: true, owed },
             Err(error) => {
-                report(broker, partition, &error);
+                report(maintenance, partition, &error);
                 return Cleaned { again: false, owed };
             }
         }
@@ -411,13 +413,13 @@ async fn clean(broker: &Arc<Maintenance>, worker: &Worker, partition: &Arc<Parti
 
 /// Runs a part of a pass. `None`: it panicked, or its disk hangs; either way no other pass takes the partition.
 async fn run_for<T: Send + 'static>(
-    broker: &Maintenance,
+    maintenance: &Maintenance,
     worker: &Worker,
     partition: &Partition,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    let given_up = broker.log_directories.given_up(partition.site().files.folder());
-    io_tracker::run_unless(given_up, worker, job).await.inspect_err(|lost| report_lost(broker, partition, *lost)).ok()?
+    let given_up = maintenance.replicas.log_directories.given_up(partition.site().files.folder());
+    io_tracker::run_unless(given_up, worker, job).await.inspect_err(|lost| report_lost(maintenance, partition, *lost)).ok()?
 }
 
 /// What was done in one turn of a thread.
@@ -434,10 +436,10 @@ enum Outcome {
     GivenUp,
 }
 
-fn turn(broker: &Maintenance, partition: &Arc<Partition>, pass: &mut Pass) -> Turned {
+fn turn(maintenance: &Maintenance, partition: &Arc<Partition>, pass: &mut Pass) -> Turned {
     let site = partition.site();
     let mut moved = 0;
-    let outcome = steps(broker, partition, &site.files, pass, &mut moved);
+    let outcome = steps(maintenance, partition, &site.files, pass, &mut moved);
     if !matches!(outcome, Ok(Outcome::More)) {
         pass.give_up(&site.files);
     }
@@ -446,13 +448,13 @@ fn turn(broker: &Maintenance, partition: &Arc<Partition>, pass: &mut Pass) -> Tu
 
 /// Steps until enough has been `moved` for a turn, which is told whatever the outcome.
 fn steps(
-    broker: &Maintenance,
+    maintenance: &Maintenance,
     partition: &Arc<Partition>,
     files: &PartitionFiles,
     pass: &mut Pass,
     moved: &mut u64,
 ) -> Result<Outcome, PassError> {
-    let under_way = broker.log_directories.calls_in(files.folder()).map(|calls| calls.begin());
+    let under_way = maintenance.replicas.log_directories.calls_in(files.folder()).map(|calls| calls.begin());
     while *moved < TURN_BYTES && !ends_early(partition) {
         let stepped = pass.step(files);
         under_way.iter().for_each(UnderWay::again);
@@ -465,19 +467,19 @@ fn steps(
         match stepped? {
             Progress::Moved(bytes) => *moved += bytes,
             Progress::Ready(ready) => {
-                if !place(broker, partition, *ready)? {
+                if !place(maintenance, partition, *ready)? {
                     return Ok(Outcome::GivenUp);
                 }
             }
             Progress::Done { end, counts } => {
                 partition.note_cleaned(end);
-                broker.write_cleaned_in(files.directory())?;
+                maintenance.replicas.write_cleaned_in(files.directory())?;
                 tracing::debug!(
                     topic = %partition.topic, partition = partition.index.get(), end = end.get(), records_read = counts.records_read,
                     records_kept = counts.records_kept, bytes_read = counts.bytes_read, bytes_written = counts.bytes_written, "log_compacted"
                 );
-                broker.metrics.cleaner_read_bytes.add(counts.bytes_read);
-                broker.metrics.cleaner_written_bytes.add(counts.bytes_written);
+                maintenance.node.metrics.cleaner_read_bytes.add(counts.bytes_read);
+                maintenance.node.metrics.cleaner_written_bytes.add(counts.bytes_written);
                 return Ok(Outcome::Done);
             }
         }
@@ -491,7 +493,7 @@ fn ends_early(partition: &Partition) -> bool {
 }
 
 /// Puts a segment in place; `false`: its sources went meanwhile, and the pass with them.
-fn place(broker: &Maintenance, partition: &Arc<Partition>, ready: Ready) -> Result<bool, PassError> {
+fn place(maintenance: &Maintenance, partition: &Arc<Partition>, ready: Ready) -> Result<bool, PassError> {
     let placed = partition.site().files.put_in_place(ready, |rewritten, publish| {
         let taken = partition.change(|log, _| match log.replace(&rewritten.sources, rewritten.segment.clone(), &rewritten.aborted) {
             Ok(segment) => {
@@ -504,13 +506,13 @@ fn place(broker: &Maintenance, partition: &Arc<Partition>, ready: Ready) -> Resu
     });
     match placed {
         Ok(Placed::InPlace(files)) => {
-            broker.housekeeping.retire_later(broker, partition, files);
+            maintenance.housekeeping.retire_later(&maintenance.replicas, partition, files);
             Ok(true)
         }
         Ok(Placed::NotWanted) => Ok(false),
         Err(error) => {
             // Half of the names may have changed, and the log goes by the new ones.
-            broker.on_disk_error(partition, &error);
+            maintenance.replicas.on_disk_error(partition, &error);
             Err(error.into())
         }
     }
@@ -518,42 +520,42 @@ fn place(broker: &Maintenance, partition: &Arc<Partition>, ready: Ready) -> Resu
 
 /// Syncs what the pass takes, and notes it: a recovery that took the segments for unsynced would cut the log at the first gap.
 /// `false`: the last index entries of a segment are still on their way.
-fn sync_before(broker: &Maintenance, partition: &Partition, up_to: Offset) -> io::Result<bool> {
+fn sync_before(replicas: &Replicas, partition: &Partition, up_to: Offset) -> io::Result<bool> {
     if partition.checkpointed() < up_to {
-        partition.sync_closed(broker)?;
-        broker.write_checkpoints_in(partition.site().files.directory())?;
+        partition.sync_closed(replicas)?;
+        replicas.write_checkpoints_in(partition.site().files.directory())?;
     }
     Ok(partition.checkpointed() >= up_to)
 }
 
 /// Tells why a pass ended before its end, and leaves the partition alone for a while or until the next start. Others may be fine.
-fn report(broker: &Maintenance, partition: &Partition, error: &PassError) {
-    broker.cleaner.on_written();
+fn report(maintenance: &Maintenance, partition: &Partition, error: &PassError) {
+    maintenance.cleaner.on_written();
     if partition.is_out_of_service() {
         return;
     }
     match error {
-        PassError::Gone { .. } => put_off(broker, partition, error),
-        PassError::Io(io) if !is_damage(io) => put_off(broker, partition, error),
-        PassError::Io(_) | PassError::Unclean(_) | PassError::NoRoom { .. } => leave_alone(broker, partition, error),
+        PassError::Gone { .. } => put_off(maintenance, partition, error),
+        PassError::Io(io) if !is_damage(io) => put_off(maintenance, partition, error),
+        PassError::Io(_) | PassError::Unclean(_) | PassError::NoRoom { .. } => leave_alone(maintenance, partition, error),
     }
 }
 
-fn put_off(broker: &Maintenance, partition: &Partition, error: &PassError) {
+fn put_off(maintenance: &Maintenance, partition: &Partition, error: &PassError) {
     tracing::warn!(topic = %partition.topic, partition = partition.index.get(), %error, "compaction_put_off");
-    let until = broker.now().monotonic + PUT_OFF;
-    broker.cleaner.shared().put_off.insert((partition.topic_id, partition.index), until);
+    let until = maintenance.node.now().monotonic + PUT_OFF;
+    maintenance.cleaner.shared().put_off.insert((partition.topic_id, partition.index), until);
 }
 
 /// A pass panicked: our own fault, which the next one would meet again.
-fn report_lost(broker: &Maintenance, partition: &Partition, lost: JobLost) {
-    broker.cleaner.on_written();
-    leave_alone(broker, partition, &lost);
+fn report_lost(maintenance: &Maintenance, partition: &Partition, lost: JobLost) {
+    maintenance.cleaner.on_written();
+    leave_alone(maintenance, partition, &lost);
 }
 
-fn leave_alone(broker: &Maintenance, partition: &Partition, error: &dyn std::error::Error) {
+fn leave_alone(maintenance: &Maintenance, partition: &Partition, error: &dyn std::error::Error) {
     tracing::error!(topic = %partition.topic, partition = partition.index.get(), error = %error, "partition_not_compactable");
-    broker.cleaner.shared().left_alone.insert((partition.topic_id, partition.index));
+    maintenance.cleaner.shared().left_alone.insert((partition.topic_id, partition.index));
 }
 
 /// Whether the bytes are wrong, which they stay; what else a disk says may pass.
@@ -562,26 +564,26 @@ fn is_damage(error: &io::Error) -> bool {
 }
 
 /// Takes `moved` more bytes from what may be read and written. Returns when they are within the limit.
-fn charge(broker: &Maintenance, moved: u64) -> Monotonic {
-    let now = broker.now().monotonic;
+fn charge(maintenance: &Maintenance, moved: u64) -> Monotonic {
+    let now = maintenance.node.now().monotonic;
     if moved == 0 {
         return now;
     }
-    let time = broker.options.config().log.cleaner.time_for(moved);
-    let mut shared = broker.cleaner.shared();
+    let time = maintenance.node.options.config().log.cleaner.time_for(moved);
+    let mut shared = maintenance.cleaner.shared();
     shared.throttled = shared.throttled.max(now) + time;
     shared.throttled
 }
 
 /// Waits until `moved` more bytes are within the limit, as it is now and may become; `false`: the broker stops.
-async fn throttle(broker: &Maintenance, moved: u64) -> bool {
-    let mut wanted = broker.cleaner.wanted.subscribe();
+async fn throttle(maintenance: &Maintenance, moved: u64) -> bool {
+    let mut wanted = maintenance.cleaner.wanted.subscribe();
     loop {
-        let until = charge(broker, moved);
+        let until = charge(maintenance, moved);
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return false,
-            () = broker.os.clock.sleep_until(until.0) => return true,
+            _ = maintenance.node.stopping.begun() => return false,
+            () = maintenance.node.os.clock.sleep_until(until.0) => return true,
             // What everybody waits for was forgotten with the change: it is counted anew, by the new rate.
             _ = wanted.changed() => {}
         }

@@ -11,6 +11,7 @@ use milena_engine::types::Offset;
 use super::{Off, Work};
 use crate::log::relocated::CopyError;
 use crate::maintenance::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::log_dirs::log_directory::folder_on_its_way_out;
 use crate::replica::partition::moving::HeldTurn;
 use crate::replica::partition::{OutOfService, Site};
@@ -62,43 +63,43 @@ fn failed(error: &impl ToString) -> Cut {
 }
 
 /// Copies until it has done its share, or little is missing.
-pub(super) fn turn(broker: &Maintenance, work: &mut Work) -> Turned {
+pub(super) fn turn(maintenance: &Maintenance, work: &mut Work) -> Turned {
     if work.moving.is_called_off() {
         return Turned::Off(Off::Called);
     }
     // A pass that had begun before ends at its next step.
-    if broker.cleaner.has_in_work(&work.partition) {
+    if maintenance.cleaner.has_in_work(&work.partition) {
         return Turned::HeldUp;
     }
-    match begin(broker, work).and_then(|()| copy(broker, work)) {
+    match begin(&maintenance.replicas, work).and_then(|()| copy(&maintenance.replicas, work)) {
         Ok(turned) => turned,
         Err(Cut::Off(off)) => Turned::Off(off),
         Err(Cut::Original(error)) => {
-            broker.on_disk_error(&work.partition, &error);
+            maintenance.replicas.on_disk_error(&work.partition, &error);
             Turned::Off(Off::Failed(error.to_string()))
         }
     }
 }
 
 /// Before anything is copied: what the directory's checkpoints have of the partition may be of a former stay.
-fn begin(broker: &Maintenance, work: &mut Work) -> Result<(), Cut> {
+fn begin(replicas: &Replicas, work: &mut Work) -> Result<(), Cut> {
     if !work.begun {
-        write_checkpoints(broker).map_err(|error| failed(&error))?;
+        write_checkpoints(replicas).map_err(|error| failed(&error))?;
         work.begun = true;
     }
     Ok(())
 }
 
 /// The checkpoints of all directories, with the copies in them.
-pub(super) fn write_checkpoints(broker: &Maintenance) -> io::Result<()> {
-    broker.write_checkpoints()?;
-    broker.log_directories.paths().try_for_each(|directory| broker.write_cleaned_in(directory))
+pub(super) fn write_checkpoints(replicas: &Replicas) -> io::Result<()> {
+    replicas.write_checkpoints()?;
+    replicas.log_directories.paths().try_for_each(|directory| replicas.write_cleaned_in(directory))
 }
 
-fn copy(broker: &Maintenance, work: &mut Work) -> Result<Turned, Cut> {
+fn copy(replicas: &Replicas, work: &mut Work) -> Result<Turned, Cut> {
     let (mut moved, mut tries, mut bytes) = (0, 0, Vec::new());
     // With a limit a turn is a piece, so that the pauses are short.
-    let share = if broker.options.levels().move_bytes_per_second().is_some() { 1 } else { TURN_BYTES };
+    let share = if replicas.node.options.levels().move_bytes_per_second().is_some() { 1 } else { TURN_BYTES };
     while moved < share && !work.moving.is_called_off() {
         let step = work.partition.look(|log, _| work.relocation.next(log))?;
         match step {
@@ -106,13 +107,13 @@ fn copy(broker: &Maintenance, work: &mut Work) -> Result<Turned, Cut> {
             Step::Ready => break,
             Step::SyncOriginal => {
                 let before = work.partition.look(|log, _| log.recovery_point())?;
-                work.partition.sync_closed(broker).map_err(Cut::Original)?;
+                work.partition.sync_closed(replicas).map_err(Cut::Original)?;
                 // What is reserved and not written yet is synced a moment later.
                 if work.partition.look(|log, _| log.recovery_point())? == before {
                     return Ok(Turned::HeldUp);
                 }
             }
-            step => match perform(broker, work, step, &mut bytes) {
+            step => match perform(replicas, work, step, &mut bytes) {
                 Ok(copied) => (moved, tries) = (moved + copied, 0),
                 Err(CopyError::Original(error)) if error.kind() == ErrorKind::NotFound && tries < TRIES_MAX => tries += 1,
                 Err(CopyError::Original(error)) => return Err(Cut::Original(error)),
@@ -125,11 +126,11 @@ fn copy(broker: &Maintenance, work: &mut Work) -> Result<Turned, Cut> {
 }
 
 /// Does one step on the copy; the bytes that it copied.
-fn perform(broker: &Maintenance, work: &mut Work, step: Step, bytes: &mut Vec<u8>) -> Result<u64, CopyError> {
+fn perform(replicas: &Replicas, work: &mut Work, step: Step, bytes: &mut Vec<u8>) -> Result<u64, CopyError> {
     let Work { partition, copy, relocation, .. } = work;
     // Of what reads one disk and writes another nobody could tell which hangs.
     let sync = |segment| {
-        let _under_way = broker.log_directories.calls_in(copy.folder()).map(|calls| calls.begin());
+        let _under_way = replicas.log_directories.calls_in(copy.folder()).map(|calls| calls.begin());
         copy.sync([segment]).map_err(CopyError::Copy)
     };
     match step {
@@ -160,47 +161,47 @@ fn perform(broker: &Maintenance, work: &mut Work, step: Step, bytes: &mut Vec<u8
 }
 
 /// The end: nobody appends as long as `turn` is held, and nobody else changes files.
-pub(super) fn arrive(broker: &Maintenance, work: &mut Work, turn: HeldTurn) -> Arrival {
+pub(super) fn arrive(maintenance: &Maintenance, work: &mut Work, turn: HeldTurn) -> Arrival {
     let (partition, moving) = (Arc::clone(&work.partition), Arc::clone(&work.moving));
     let mut woken = Vec::new();
     let from = partition.site().files.folder().parent().map(Path::to_owned).unwrap_or_default();
     let arrived = partition.alone(&moving, || {
         // Who takes it offline from here on finds the move there, should it hang.
-        if broker.log_directories.is_offline(moving.directory()) || !moving.settle() {
+        if maintenance.replicas.log_directories.is_offline(moving.directory()) || !moving.settle() {
             return Arrival::Off(Off::Called);
         }
-        match copy_last(broker, work).and_then(|()| exchange(broker, work, &from, &mut woken)) {
+        match copy_last(&maintenance.replicas, work).and_then(|()| exchange(maintenance, work, &from, &mut woken)) {
             Ok(()) => Arrival::There,
             Err(Cut::Off(off)) => Arrival::Off(off),
             Err(Cut::Original(error)) => {
-                broker.on_disk_error(&partition, &error);
+                maintenance.replicas.on_disk_error(&partition, &error);
                 Arrival::InDoubt
             }
         }
     });
-    broker.look_for_failed([&partition].into_iter());
+    maintenance.replicas.look_for_failed([&partition].into_iter());
     // What has queued is written now, wherever that is; where that is in doubt, it was dropped.
     drop(turn);
-    broker.waiters.wake(&woken);
+    maintenance.replicas.waiters.wake(&woken);
     match arrived.unwrap_or(Arrival::HeldUp) {
         // An error has been told, and the broker stops.
-        Arrival::There => make_durable(broker, work, &from).map_or(Arrival::InDoubt, |()| Arrival::There),
+        Arrival::There => make_durable(&maintenance.replicas, work, &from).map_or(Arrival::InDoubt, |()| Arrival::There),
         other => other,
     }
 }
 
 /// Copies what is missing and syncs it (V2).
-fn copy_last(broker: &Maintenance, work: &mut Work) -> Result<(), Cut> {
+fn copy_last(replicas: &Replicas, work: &mut Work) -> Result<(), Cut> {
     let partition = Arc::clone(&work.partition);
     let site = partition.site();
     let mut effects = Effects::default();
     partition.change(|log, _| log.take_closing_index(&mut effects))?;
     site.files.write_indexes(&effects.index).map_err(Cut::Original)?;
     // What is read has just been written, and waits for no disk.
-    let under_way = broker.log_directories.calls(work.moving.directory()).map(|calls| calls.begin());
+    let under_way = replicas.log_directories.calls(work.moving.directory()).map(|calls| calls.begin());
     let mut bytes = Vec::new();
     while let Some(step) = partition.look(|log, _| work.relocation.last(log))? {
-        perform(broker, work, step, &mut bytes).map_err(|error| match error {
+        perform(replicas, work, step, &mut bytes).map_err(|error| match error {
             CopyError::Original(error) => Cut::Original(error),
             CopyError::Copy(error) => failed(&error),
         })?;
@@ -220,16 +221,16 @@ fn copy_last(broker: &Maintenance, work: &mut Work) -> Result<(), Cut> {
 }
 
 /// The copy gets the partition's name, and is the partition.
-fn exchange(broker: &Maintenance, work: &Work, from: &Path, woken: &mut Vec<milena_engine::types::Waiter>) -> Result<(), Cut> {
+fn exchange(maintenance: &Maintenance, work: &Work, from: &Path, woken: &mut Vec<milena_engine::types::Waiter>) -> Result<(), Cut> {
     let partition = &work.partition;
-    let disk = broker.log_directories.disk();
+    let disk = maintenance.replicas.log_directories.disk();
     let directory = work.moving.directory();
-    if broker.log_directories.is_offline(directory) {
+    if maintenance.replicas.log_directories.is_offline(directory) {
         // Where it lies it can be served, there it could not.
         return Err(Cut::Off(Off::Called));
     }
     let folder = directory.join(format!("{}-{}", partition.topic, partition.index));
-    let under_way = broker.log_directories.calls(directory).map(|calls| calls.begin());
+    let under_way = maintenance.replicas.log_directories.calls(directory).map(|calls| calls.begin());
     disk.rename(work.copy.folder(), &folder).map_err(|error| failed(&error))?;
     // From here on either folder may be found by the next start; both have everything, and the metadata say which (V4).
     let synced = disk.sync_dir(directory);
@@ -241,14 +242,14 @@ fn exchange(broker: &Maintenance, work: &Work, from: &Path, woken: &mut Vec<mile
     if synced.is_err() {
         // A start may find the former folder alone, and the journal there is about to let go of the partition.
         let unsynced = partition.look(|log, _| log.unsynced_segments()).unwrap_or_default();
-        if let Err(error) = partition.sync_segments(broker, unsynced) {
-            broker.on_disk_error(partition, &error);
+        if let Err(error) = partition.sync_segments(&maintenance.replicas, unsynced) {
+            maintenance.replicas.on_disk_error(partition, &error);
         }
         // What queued must not be acknowledged in a folder that a start may not find (P3).
         partition.take_out_of_service(OutOfService::Failed, woken);
     }
     let former = partition.site();
-    let journal = broker.log_directories.journal(directory).filter(|_| former.journal.is_some()).cloned();
+    let journal = maintenance.replicas.log_directories.journal(directory).filter(|_| former.journal.is_some()).cloned();
     let segments: Vec<_> =
         partition.look(|log, _| log.segments().iter().map(|segment| (segment.base, segment.generation)).collect()).unwrap_or_default();
     let files = work.copy.elsewhere(folder, segments.into_iter());
@@ -256,26 +257,26 @@ fn exchange(broker: &Maintenance, work: &Work, from: &Path, woken: &mut Vec<mile
     synced.map_err(Cut::Original)?;
     // Before its name goes: who opens by it afterwards plans anew.
     former.files.give_up_names();
-    let renamed = folder_on_its_way_out(former.files.folder(), broker.os.entropy.uuid());
+    let renamed = folder_on_its_way_out(former.files.folder(), maintenance.node.os.entropy.uuid());
     match disk.rename(former.files.folder(), &renamed) {
-        Ok(()) => broker.housekeeping.retire_folder_later(broker, partition, renamed),
+        Ok(()) => maintenance.housekeeping.retire_folder_later(&maintenance.replicas, partition, renamed),
         // The partition is here now, and a start that finds the other directory sound drops what it has.
-        Err(error) => _ = broker.on_directory_error(from, &error),
+        Err(error) => _ = maintenance.replicas.on_directory_error(from, &error),
     }
     Ok(())
 }
 
 /// The former folder does not come back under the partition's name (V5), unless its directory has just failed.
-fn make_durable(broker: &Maintenance, work: &Work, from: &Path) -> io::Result<()> {
+fn make_durable(replicas: &Replicas, work: &Work, from: &Path) -> io::Result<()> {
     let (partition, to) = (&work.partition, work.moving.directory());
-    if !broker.log_directories.is_offline(from)
-        && let Err(error) = broker.log_directories.disk().sync_dir(from)
+    if !replicas.log_directories.is_offline(from)
+        && let Err(error) = replicas.log_directories.disk().sync_dir(from)
     {
-        broker.on_directory_error(from, &error);
+        replicas.on_directory_error(from, &error);
     }
-    broker.log_directories.count_move(from, to);
+    replicas.log_directories.count_move(from, to);
     // What compaction takes must be known there to be synced, too.
-    write_checkpoints(broker)?;
+    write_checkpoints(replicas)?;
     tracing::info!(topic = %partition.topic, partition = partition.index.get(), from = %from.display(), to = %to.display(), "partition_moved");
     Ok(())
 }

@@ -39,9 +39,11 @@ use milena_os::thread::{JobLost, Worker};
 use tokio::sync::Notify;
 
 use self::copy::{Arrival, Turned};
+use crate::cluster::NodeContext;
 use crate::controller::ControllerError;
 use crate::log::PartitionFiles;
 use crate::maintenance::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::log_dirs::future::{Found, future_name};
 use crate::replica::partition::Partition;
 use crate::replica::partition::moving::{HeldTurn, Moving};
@@ -83,14 +85,14 @@ struct Work {
 
 impl Work {
     /// Makes the copy's folder, empty.
-    fn begin(broker: &Maintenance, partition: &Arc<Partition>, directory: &Path) -> io::Result<Self> {
-        let name = future_name(&partition.topic, partition.index, broker.os.entropy.uuid());
+    fn begin(replicas: &Replicas, partition: &Arc<Partition>, directory: &Path) -> io::Result<Self> {
+        let name = future_name(&partition.topic, partition.index, replicas.node.os.entropy.uuid());
         let name = name.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidFilename))?;
-        let _under_way = broker.log_directories.calls(directory).map(|calls| calls.begin());
-        let folder = broker.log_directories.make_future(directory, &name, partition.topic_id)?;
+        let _under_way = replicas.log_directories.calls(directory).map(|calls| calls.begin());
+        let folder = replicas.log_directories.make_future(directory, &name, partition.topic_id)?;
         Ok(Self {
             partition: Arc::clone(partition),
-            copy: broker.log_directories.files_in(folder.clone(), Offset::ZERO),
+            copy: replicas.log_directories.files_in(folder.clone(), Offset::ZERO),
             moving: Arc::new(Moving::new(folder)),
             relocation: Relocation::default(),
             begun: false,
@@ -111,7 +113,7 @@ impl Mover {
     /// Puts a partition into `directory`, which is one of ours: begins a move, calls one off, or finds nothing to do. Returns when it has.
     ///
     /// Errors: the folder cannot be made.
-    pub(crate) async fn place(broker: &Maintenance, partition: &Arc<Partition>, directory: &Path) -> io::Result<()> {
+    pub(crate) async fn place(maintenance: &Maintenance, partition: &Arc<Partition>, directory: &Path) -> io::Result<()> {
         let mut made = None;
         loop {
             let late = {
@@ -127,13 +129,13 @@ impl Mover {
                     }
                     called_off => {
                         if called_off.is_some() {
-                            broker.mover.changed.notify_waiters();
+                            maintenance.mover.changed.notify_waiters();
                         }
                         if partition.site().files.folder().parent() == Some(directory) {
                             break;
                         }
                         if let Some(work) = made.take() {
-                            *slot = Some(broker.mover.begin(work));
+                            *slot = Some(maintenance.mover.begin(work));
                             return Ok(());
                         }
                         None
@@ -144,11 +146,11 @@ impl Mover {
                 // It has as good as arrived there: from there it goes on.
                 Some(late) => late.over().await,
                 // Not while the slot is held: this disk may hang, and the checkpoints of the others ask for the slot.
-                None => made = Some(Work::begin(broker, partition, directory)?),
+                None => made = Some(Work::begin(&maintenance.replicas, partition, directory)?),
             }
         }
         // Somebody else has put it there meanwhile.
-        made.map_or(Ok(()), |work| broker.log_directories.disk().remove_dir_all(work.moving.folder()))
+        made.map_or(Ok(()), |work| maintenance.replicas.log_directories.disk().remove_dir_all(work.moving.folder()))
     }
 
     fn begin(&self, work: Work) -> Arc<Moving> {
@@ -204,19 +206,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Finds the moves that an earlier life has begun, before anybody asks for others. They go on once there are threads.
-pub(crate) fn resume_found(broker: &Maintenance) -> io::Result<()> {
-    for ((topic, index), found) in broker.log_directories.take_found() {
-        let Some(directory) = found.folder.parent().map(Path::to_owned).filter(|path| !broker.log_directories.is_offline(path)) else {
+pub(crate) fn resume_found(maintenance: &Maintenance) -> io::Result<()> {
+    for ((topic, index), found) in maintenance.replicas.log_directories.take_found() {
+        let Some(directory) =
+            found.folder.parent().map(Path::to_owned).filter(|path| !maintenance.replicas.log_directories.is_offline(path))
+        else {
             continue;
         };
-        let done = match broker.partitions.hosted().by_name(&topic).and_then(|topic| topic.partition(index)) {
-            Some(partition) => resume(broker, partition, found),
+        let done = match maintenance.replicas.partitions.hosted().by_name(&topic).and_then(|topic| topic.partition(index)) {
+            Some(partition) => resume(maintenance, partition, found),
             // Its partition may lie in a directory that is offline, and have nothing else when that comes back.
-            None if broker.log_directories.offline().next().is_some() => Ok(()),
-            None => broker.log_directories.disk().remove_dir_all(&found.folder),
+            None if maintenance.replicas.log_directories.offline().next().is_some() => Ok(()),
+            None => maintenance.replicas.log_directories.disk().remove_dir_all(&found.folder),
         };
         if let Err(error) = done
-            && !broker.on_directory_error(&directory, &error)
+            && !maintenance.replicas.on_directory_error(&directory, &error)
         {
             return Err(error);
         }
@@ -225,21 +229,21 @@ pub(crate) fn resume_found(broker: &Maintenance) -> io::Result<()> {
 }
 
 /// Starts the threads' tasks; they end when the broker stops.
-pub(crate) fn start(broker: &Arc<Maintenance>, tasks: &mut tokio::task::JoinSet<()>) -> io::Result<()> {
-    if broker.log_directories.paths().count() > 1 {
-        for thread in 0..broker.config.log.move_threads.max(1) {
-            let worker = broker.os.worker(&format!("mover-{thread}"), 1)?;
-            tasks.spawn(run(Arc::clone(broker), worker));
+pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut tokio::task::JoinSet<()>) -> io::Result<()> {
+    if maintenance.replicas.log_directories.paths().count() > 1 {
+        for thread in 0..maintenance.node.config.log.move_threads.max(1) {
+            let worker = maintenance.node.os.worker(&format!("mover-{thread}"), 1)?;
+            tasks.spawn(run(Arc::clone(maintenance), worker));
         }
     }
-    tasks.spawn(tell_misplaced(Arc::clone(broker)));
+    tasks.spawn(tell_misplaced(Arc::clone(maintenance)));
     Ok(())
 }
 
-fn resume(broker: &Maintenance, partition: &Arc<Partition>, found: Found) -> io::Result<()> {
-    let disk = broker.log_directories.disk();
+fn resume(maintenance: &Maintenance, partition: &Arc<Partition>, found: Found) -> io::Result<()> {
+    let disk = maintenance.replicas.log_directories.disk();
     let Found { folder, synced } = found;
-    broker.log_directories.tell_whose(&folder, partition.topic_id)?;
+    maintenance.replicas.log_directories.tell_whose(&folder, partition.topic_id)?;
     let mut sizes = BTreeMap::new();
     for name in disk.read_dir(&folder)? {
         if let Some((kind, base)) = FileKind::of_name(&name) {
@@ -248,31 +252,31 @@ fn resume(broker: &Maintenance, partition: &Arc<Partition>, found: Found) -> io:
     }
     let size = |base, kind| sizes.get(&(base, kind)).copied();
     let Ok(relocation) = partition.look(|log, _| Relocation::resume(log, synced, size)) else { return Ok(()) };
-    let copy = broker.log_directories.files_in(folder.clone(), Offset::ZERO);
+    let copy = maintenance.replicas.log_directories.files_in(folder.clone(), Offset::ZERO);
     copy.take_out_all_but(|base| relocation.keeps(base))?;
     let moving = Arc::new(Moving::new(folder));
     moving.note(&relocation);
     tracing::info!(topic = %partition.topic, partition = partition.index.get(), to = %moving.directory().display(), kept = relocation.bytes(), "move_resumed");
     *partition.moving_slot() = Some(Arc::clone(&moving));
-    broker.mover.put(Work { partition: Arc::clone(partition), moving, copy, relocation, begun: false, told: false });
+    maintenance.mover.put(Work { partition: Arc::clone(partition), moving, copy, relocation, begun: false, told: false });
     Ok(())
 }
 
-async fn run(broker: Arc<Maintenance>, worker: Worker) {
+async fn run(maintenance: Arc<Maintenance>, worker: Worker) {
     loop {
         let work = tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
-            work = broker.mover.next() => work,
+            _ = maintenance.node.stopping.begun() => return,
+            work = maintenance.mover.next() => work,
         };
         let (partition, moving) = (Arc::clone(&work.partition), Arc::clone(&work.moving));
-        match one_turn(&broker, &worker, work).await {
-            Ok(Some(work)) => broker.mover.put(work),
+        match one_turn(&maintenance, &worker, work).await {
+            Ok(Some(work)) => maintenance.mover.put(work),
             Ok(None) => {}
             Err(lost) => {
                 // Its copy is found and gone on with by the next start.
                 tracing::error!(topic = %partition.topic, partition = partition.index.get(), error = %lost, "move_lost");
-                broker.metrics.moves_failed.increment();
+                maintenance.node.metrics.moves_failed.increment();
                 partition.end_move(&moving);
             }
         }
@@ -280,13 +284,16 @@ async fn run(broker: Arc<Maintenance>, worker: Worker) {
 }
 
 /// One turn of a move; `None`: it has ended.
-async fn one_turn(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
-    within_limit(broker, &work.moving).await;
-    if broker.stopping.word().is_some() {
+async fn one_turn(maintenance: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
+    within_limit(maintenance, &work.moving).await;
+    if maintenance.node.stopping.word().is_some() {
         return Ok(Some(work));
     }
-    let (copying, partition, moving) = (Arc::clone(broker), Arc::clone(&work.partition), Arc::clone(&work.moving));
-    let (from, to) = (broker.log_directories.given_up(partition.site().files.folder()), broker.log_directories.given_up(moving.folder()));
+    let (copying, partition, moving) = (Arc::clone(maintenance), Arc::clone(&work.partition), Arc::clone(&work.moving));
+    let (from, to) = (
+        maintenance.replicas.log_directories.given_up(partition.site().files.folder()),
+        maintenance.replicas.log_directories.given_up(moving.folder()),
+    );
     let either = async {
         tokio::select! {
             biased;
@@ -301,102 +308,102 @@ async fn one_turn(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) ->
     let Some((returned, turned)) = turned.await? else {
         // Should the thread come back, it ends with its step, which changes nothing but the copy.
         moving.call_off();
-        return leave(broker, worker, &partition, &moving, Off::Called).await;
+        return leave(maintenance, worker, &partition, &moving, Off::Called).await;
     };
     work = returned;
     match turned {
         Turned::Moved(bytes) => {
-            broker.mover.charge(broker, bytes);
+            maintenance.mover.charge(&maintenance.node, bytes);
             Ok(Some(work))
         }
         Turned::HeldUp => {
-            pause(broker).await;
+            pause(&maintenance.node).await;
             Ok(Some(work))
         }
-        Turned::Ready if !work.told => tell(broker, worker, work).await,
-        Turned::Ready => arrive(broker, worker, work).await,
-        Turned::Off(off) => leave(broker, worker, &work.partition, &work.moving, off).await,
+        Turned::Ready if !work.told => tell(maintenance, worker, work).await,
+        Turned::Ready => arrive(maintenance, worker, work).await,
+        Turned::Off(off) => leave(maintenance, worker, &work.partition, &work.moving, off).await,
     }
 }
 
 impl Mover {
-    fn charge(&self, broker: &Maintenance, moved: u64) {
-        broker.metrics.moved_bytes.add(moved);
-        let Some(limit) = broker.options.levels().move_bytes_per_second() else { return };
+    fn charge(&self, node: &NodeContext, moved: u64) {
+        node.metrics.moved_bytes.add(moved);
+        let Some(limit) = node.options.levels().move_bytes_per_second() else { return };
         let time = Duration::try_from_secs_f64(moved as f64 / (limit.max(1) as f64)).unwrap_or(Duration::MAX);
         let mut throttled = lock(&self.throttled);
-        *throttled = (*throttled).max(broker.now().monotonic) + time;
+        *throttled = (*throttled).max(node.now().monotonic) + time;
     }
 }
 
 /// Returns when more may be copied, or nobody wants it any more.
-async fn within_limit(broker: &Maintenance, moving: &Moving) {
+async fn within_limit(maintenance: &Maintenance, moving: &Moving) {
     loop {
-        let changed = broker.mover.changed.notified();
+        let changed = maintenance.mover.changed.notified();
         tokio::pin!(changed);
         // Else a change between the look and the wait would be missed.
         changed.as_mut().enable();
-        let until = match broker.options.levels().move_bytes_per_second() {
+        let until = match maintenance.node.options.levels().move_bytes_per_second() {
             None => return,
             Some(0) => Duration::MAX,
-            Some(_) => lock(&broker.mover.throttled).0,
+            Some(_) => lock(&maintenance.mover.throttled).0,
         };
-        if moving.is_called_off() || broker.now().monotonic.0 >= until {
+        if moving.is_called_off() || maintenance.node.now().monotonic.0 >= until {
             return;
         }
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
+            _ = maintenance.node.stopping.begun() => return,
             () = changed => {}
-            () = broker.os.clock.sleep_until(until) => {}
+            () = maintenance.node.os.clock.sleep_until(until) => {}
         }
     }
 }
 
-pub(crate) async fn pause(broker: &Maintenance) {
-    let until = broker.now().monotonic + PAUSE;
+pub(crate) async fn pause(node: &NodeContext) {
+    let until = node.now().monotonic + PAUSE;
     tokio::select! {
         biased;
-        _ = broker.stopping.begun() => {}
-        () = broker.os.clock.sleep_until(until.0) => {}
+        _ = node.stopping.begun() => {}
+        () = node.os.clock.sleep_until(until.0) => {}
     }
 }
 
 /// The copy lacks little: its directory's checkpoints are made right for it, and the metadata are told where it is about to be (V4).
-async fn tell(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
-    let writing = Arc::clone(broker);
+async fn tell(maintenance: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
+    let writing = Arc::clone(&maintenance.replicas);
     let written = worker.run(move || copy::write_checkpoints(&writing)).await?;
     if let Err(error) = written {
-        return leave(broker, worker, &work.partition, &work.moving, Off::Failed(error.to_string())).await;
+        return leave(maintenance, worker, &work.partition, &work.moving, Off::Failed(error.to_string())).await;
     }
-    let Some(directory) = broker.log_directories.id(work.moving.directory()) else { return Ok(None) };
-    let telling = broker.mover.telling.lock().await;
+    let Some(directory) = maintenance.replicas.log_directories.id(work.moving.directory()) else { return Ok(None) };
+    let telling = maintenance.mover.telling.lock().await;
     // Meanwhile somebody may have said what is right instead, and would be contradicted for good.
     if work.moving.is_called_off() {
         return Ok(Some(work));
     }
-    let told = say(broker, &[(&work.partition, directory)]).await;
+    let told = say(&maintenance.node, &[(&work.partition, directory)]).await;
     drop(telling);
     // Deleted meanwhile, it is found to be so at the next turn.
     work.told = told.is_ok();
     if !work.told {
-        pause(broker).await;
+        pause(&maintenance.node).await;
     }
     Ok(Some(work))
 }
 
-async fn say(broker: &Maintenance, replicas: &[(&Arc<Partition>, DirectoryId)]) -> Result<(), ControllerError> {
-    let replicas = replicas.iter().map(|(partition, directory)| (partition.topic_id, partition.index, *directory)).collect();
-    broker.cluster.forward.assign_directories(AssignDirectories { broker: broker.cluster.node, replicas }).await.map(drop)
+async fn say(node: &NodeContext, assignments: &[(&Arc<Partition>, DirectoryId)]) -> Result<(), ControllerError> {
+    let replicas = assignments.iter().map(|(partition, directory)| (partition.topic_id, partition.index, *directory)).collect();
+    node.cluster.forward.assign_directories(AssignDirectories { broker: node.id(), replicas }).await.map(drop)
 }
 
 /// The end of a move: with the append turn the rest is copied and the folders change places.
-async fn arrive(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
+async fn arrive(maintenance: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> Result<Option<Work>, JobLost> {
     let signal = Arc::new(Signal::default());
-    let registration = broker.waiters.register(Arc::clone(&signal));
-    let Ok(turn) = HeldTurn::ask(&broker.replicas, &work.partition, registration.waiter()) else { return Ok(Some(work)) };
+    let registration = maintenance.replicas.waiters.register(Arc::clone(&signal));
+    let Ok(turn) = HeldTurn::ask(&maintenance.replicas, &work.partition, registration.waiter()) else { return Ok(Some(work)) };
     loop {
-        let changed = broker.mover.changed.notified();
+        let changed = maintenance.mover.changed.notified();
         tokio::pin!(changed);
         // Else a move that is called off between the look and the wait would be missed.
         changed.as_mut().enable();
@@ -404,7 +411,7 @@ async fn arrive(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> R
             Ok(true) => break,
             Ok(false) if !work.moving.is_called_off() => tokio::select! {
                 biased;
-                _ = broker.stopping.begun() => return Ok(Some(work)),
+                _ = maintenance.node.stopping.begun() => return Ok(Some(work)),
                 () = signal.raised() => {}
                 () = changed => {}
             },
@@ -412,7 +419,7 @@ async fn arrive(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> R
             Ok(false) | Err(_) => return Ok(Some(work)),
         }
     }
-    let arriving = Arc::clone(broker);
+    let arriving = Arc::clone(maintenance);
     let (returned, arrival) = worker
         .run(move || {
             let arrival = copy::arrive(&arriving, &mut work, turn);
@@ -422,13 +429,13 @@ async fn arrive(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> R
     work = returned;
     match arrival {
         Arrival::HeldUp => {
-            pause(broker).await;
+            pause(&maintenance.node).await;
             Ok(Some(work))
         }
-        Arrival::Off(off) => leave(broker, worker, &work.partition, &work.moving, off).await,
+        Arrival::Off(off) => leave(maintenance, worker, &work.partition, &work.moving, off).await,
         Arrival::There => {
             work.partition.end_move(&work.moving);
-            broker.cleaner.look_again();
+            maintenance.cleaner.look_again();
             Ok(None)
         }
         // It is out of service; a later start finds out where it is.
@@ -441,7 +448,7 @@ async fn arrive(broker: &Arc<Maintenance>, worker: &Worker, mut work: Work) -> R
 
 /// The partition stays where it is, and its copy goes.
 async fn leave(
-    broker: &Arc<Maintenance>,
+    maintenance: &Arc<Maintenance>,
     worker: &Worker,
     partition: &Arc<Partition>,
     moving: &Arc<Moving>,
@@ -451,13 +458,13 @@ async fn leave(
     match off {
         Off::Called => tracing::info!(%topic, partition = index.get(), to = %moving.directory().display(), "move_called_off"),
         Off::Failed(error) => {
-            broker.metrics.moves_failed.increment();
+            maintenance.node.metrics.moves_failed.increment();
             tracing::error!(%topic, partition = index.get(), to = %moving.directory().display(), error, "move_given_up");
         }
     }
-    let (dropping, unique) = (Arc::clone(broker), broker.os.entropy.uuid());
+    let (dropping, unique) = (Arc::clone(&maintenance.replicas), maintenance.node.os.entropy.uuid());
     // Where the directory is offline, a later start drops it, or goes on with it.
-    if !broker.log_directories.is_offline(moving.directory()) {
+    if !maintenance.replicas.log_directories.is_offline(moving.directory()) {
         let folder = moving.folder().to_owned();
         let dropped = worker.run(move || dropping.log_directories.drop_folder(&folder, &topic, index, unique)).await?;
         if let Err(error) = dropped {
@@ -466,85 +473,86 @@ async fn leave(
         }
     }
     partition.end_move(moving);
-    broker.mover.on_misplaced(partition);
+    maintenance.mover.on_misplaced(partition);
     Ok(None)
 }
 
 /// Tells the metadata where partitions lie that they have elsewhere: new ones, and those that stay after all.
-async fn tell_misplaced(broker: Arc<Maintenance>) {
+async fn tell_misplaced(maintenance: Arc<Maintenance>) {
     loop {
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
-            () = broker.mover.misplaced_stir.notified() => {}
+            _ = maintenance.node.stopping.begun() => return,
+            () = maintenance.mover.misplaced_stir.notified() => {}
         }
-        if !tell_places(&broker).await {
-            pause(&broker).await;
+        if !tell_places(&maintenance).await {
+            pause(&maintenance.node).await;
         }
     }
 }
 
 /// Tells what is known to be elsewhere at this moment; `false`: it did not succeed, and will be tried again.
-pub(crate) async fn tell_places(broker: &Maintenance) -> bool {
-    let _telling = broker.mover.telling.lock().await;
-    let misplaced = std::mem::take(&mut *lock(&broker.mover.misplaced));
+pub(crate) async fn tell_places(maintenance: &Maintenance) -> bool {
+    let _telling = maintenance.mover.telling.lock().await;
+    let misplaced = std::mem::take(&mut *lock(&maintenance.mover.misplaced));
     // One that moves says itself what is right, and comes here if it stays.
     let settled = misplaced.values().filter(|partition| !partition.is_out_of_service() && !partition.is_moving());
-    let places: Vec<_> = settled.filter_map(|partition| Some((partition, directory_of(broker, partition)?))).collect();
-    let told = places.is_empty() || say(broker, &places).await.is_ok();
+    let places: Vec<_> = settled.filter_map(|partition| Some((partition, directory_of(&maintenance.replicas, partition)?))).collect();
+    let told = places.is_empty() || say(&maintenance.node, &places).await.is_ok();
     if !told {
-        places.iter().for_each(|(partition, _)| broker.mover.on_misplaced(partition));
+        places.iter().for_each(|(partition, _)| maintenance.mover.on_misplaced(partition));
     }
     told
 }
 
 /// Tells which directories the broker does not have any more, and before that what lies in them: the metadata may not know yet, or have it where
 /// it was about to move. Returns how many partitions changed their leader by that.
-pub(crate) async fn tell_offline(broker: &Maintenance) -> Result<usize, ControllerError> {
-    let _telling = broker.mover.telling.lock().await;
-    let (image, me) = (broker.image(), broker.cluster.node);
-    let lost: Vec<_> = broker.log_directories.offline().flat_map(|(directory, _)| broker.partitions_in(directory)).collect();
+pub(crate) async fn tell_offline(maintenance: &Maintenance) -> Result<usize, ControllerError> {
+    let _telling = maintenance.mover.telling.lock().await;
+    let (image, me) = (maintenance.node.image(), maintenance.node.id());
+    let lost: Vec<_> =
+        maintenance.replicas.log_directories.offline().flat_map(|(directory, _)| maintenance.replicas.partitions_in(directory)).collect();
     // From here on none of them is said to be where it was going to.
     lost.iter().for_each(|partition| partition.call_move_off());
-    broker.mover.on_called_off();
+    maintenance.mover.on_called_off();
     let registered = |partition: &Partition| image.partition(&partition.topic, partition.index).and_then(|known| known.directory(me));
-    let places = lost.iter().filter_map(|partition| Some((partition, directory_of(broker, partition)?)));
+    let places = lost.iter().filter_map(|partition| Some((partition, directory_of(&maintenance.replicas, partition)?)));
     let places: Vec<_> = places.filter(|(partition, directory)| registered(partition) != Some(*directory)).collect();
     if !places.is_empty() {
-        say(broker, &places).await?;
+        say(&maintenance.node, &places).await?;
     }
-    let (_, directories) = broker.log_directories.ids();
-    broker.cluster.forward.lose_directories(LoseDirectories { broker: me, directories }).await
+    let (_, directories) = maintenance.replicas.log_directories.ids();
+    maintenance.node.cluster.forward.lose_directories(LoseDirectories { broker: me, directories }).await
 }
 
 /// The id of the directory in which a partition lies.
-pub(crate) fn directory_of(broker: &Maintenance, partition: &Partition) -> Option<DirectoryId> {
-    broker.log_directories.id(partition.site().files.folder().parent()?)
+pub(crate) fn directory_of(replicas: &Replicas, partition: &Partition) -> Option<DirectoryId> {
+    replicas.log_directories.id(partition.site().files.folder().parent()?)
 }
 
 /// Tells the metadata of directories that go offline, until the broker stops.
-pub(crate) async fn report_offline_directories(broker: Arc<Maintenance>) {
+pub(crate) async fn report_offline_directories(maintenance: Arc<Maintenance>) {
     loop {
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
-            () = broker.failure_listeners.offline.notified() => {}
+            _ = maintenance.node.stopping.begun() => return,
+            () = maintenance.replicas.failure_listeners.offline.notified() => {}
         }
-        let until = broker.now().monotonic + broker.config.log.dir_failure_timeout;
+        let until = maintenance.node.now().monotonic + maintenance.node.config.log.dir_failure_timeout;
         let told = async {
             loop {
-                match tell_offline(&broker).await {
+                match tell_offline(&maintenance).await {
                     Ok(partitions) => return partitions,
-                    Err(_) => pause(&broker).await,
+                    Err(_) => pause(&maintenance.node).await,
                 }
             }
         };
         tokio::select! {
             biased;
-            _ = broker.stopping.begun() => return,
+            _ = maintenance.node.stopping.begun() => return,
             partitions = told => tracing::info!(partitions, "metadata_told_of_offline_directory"),
-            () = broker.os.clock.sleep_until(until.0) => {
-                broker.stopping.fail("the controller could not be told of a log directory that failed (log.dir.failure.timeout.ms)".to_owned());
+            () = maintenance.node.os.clock.sleep_until(until.0) => {
+                maintenance.node.stopping.fail("the controller could not be told of a log directory that failed (log.dir.failure.timeout.ms)".to_owned());
             }
         }
     }

@@ -75,20 +75,20 @@ pub(super) struct Sasl {
 impl Connection {
     /// Performs the TLS handshake and the SASL login that the listener requires.
     pub(super) async fn log_in(&mut self) -> Result<(), End> {
-        let (broker, scope) = (Arc::clone(&self.broker), self.scope.clone());
-        let limit = broker.config.connections.request_stall_timeout;
+        let (node, scope) = (Arc::clone(&self.node), self.scope.clone());
+        let limit = node.config.connections.request_stall_timeout;
         // Controllers keep a silent connection to this listener, to notice when the broker dies.
-        let is_watched = *self.facts.listener == broker.config.inter_broker_listener;
+        let is_watched = *self.facts.listener == node.config.inter_broker_listener;
         tokio::select! {
             biased;
             ready = self.stream.stream.has_input() => ready?,
-            _ = scope.stopping(&broker).begun() => return Err(End::Stopping),
-            () = silence(&broker, if is_watched { broker.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
+            _ = scope.stopping(&node).begun() => return Err(End::Stopping),
+            () = silence(&node, if is_watched { node.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
         }
         tokio::select! {
             biased;
-            _ = scope.stopping(&broker).begun() => Err(End::Stopping),
-            () = silence(&broker, Some(limit)) => Err(AuthenticationError::TimedOut(limit).into()),
+            _ = scope.stopping(&node).begun() => Err(End::Stopping),
+            () = silence(&node, Some(limit)) => Err(AuthenticationError::TimedOut(limit).into()),
             outcome = self.authenticate() => outcome.map_err(|end| match end {
                 End::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => End::ClosedByClient,
                 other => other,
@@ -98,16 +98,16 @@ impl Connection {
 
     /// Whether `frame` must go to [`Connection::on_login_frame`] instead of a handler.
     pub(super) fn is_for_login(&self, frame: &[u8]) -> bool {
-        self.sasl.is_some() && (has_key(frame, ApiKey::SaslHandshake) || self.broker.monotonic() >= self.session_ends)
+        self.sasl.is_some() && (has_key(frame, ApiKey::SaslHandshake) || self.node.monotonic() >= self.session_ends)
     }
 
     /// Takes one frame of a login or re-authentication, and queues its response.
     pub(super) async fn on_login_frame(&mut self, frame: &[u8]) -> Result<(), End> {
-        let began = self.broker.monotonic();
+        let began = self.node.monotonic();
         let outcome = self.dispatch(frame).await;
         if let Err(End::Authentication(_)) = outcome {
-            let delay = self.broker.config.settings.get(CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
-            self.broker.os.clock.sleep_until((began + Duration::from_millis(delay.unsigned_abs().into())).0).await;
+            let delay = self.node.config.settings.get(CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
+            self.node.os.clock.sleep_until((began + Duration::from_millis(delay.unsigned_abs().into())).0).await;
         }
         outcome
     }
@@ -127,7 +127,7 @@ impl Connection {
             let mut prefix = [0; 4];
             self.stream.read_exact(&mut prefix).await?;
             let size = check_size(i32::from_be_bytes(prefix).into(), &listener)?;
-            let memory = self.broker.cluster.security.reserve_login_memory(&self.facts.listener, size);
+            let memory = self.node.cluster.security.reserve_login_memory(&self.facts.listener, size);
             let _memory = memory.ok_or(AuthenticationError::NoMemory)?;
             let mut frame = vec![0; size];
             self.stream.read_exact(&mut frame).await?;
@@ -166,7 +166,7 @@ impl Connection {
         let (Head { key, version, correlation_id, body, .. }, listener) = (Head::parse(frame)?, self.listener_security().await);
         let request = SaslHandshakeRequest::decode(&mut cursor(&frame[body..]), version);
         let name = request.map_err(|error| End::Decode { key, version, error })?.mechanism;
-        self.broker.metrics.requests.count(key, version);
+        self.node.metrics.requests.count(key, version);
         let established = self.sasl_mut().mechanism;
         let (error, outcome) = match Exchange::new(&listener, &name) {
             None => (ErrorCode::UnsupportedSaslMechanism, Err(AuthenticationError::Mechanism)),
@@ -190,7 +190,7 @@ impl Connection {
         check_size(i64::try_from(frame.len()).unwrap_or(i64::MAX), &*self.listener_security().await)?;
         let request = SaslAuthenticateRequest::decode(&mut cursor(&frame[body..]), version);
         let request = request.map_err(|error| End::Decode { key, version, error })?;
-        self.broker.metrics.requests.count(key, version);
+        self.node.metrics.requests.count(key, version);
         let outcome = self.advance(&request.auth_bytes).await;
         let response = match &outcome {
             Ok((message, lifetime)) => SaslAuthenticateResponse {
@@ -218,7 +218,7 @@ impl Connection {
     /// Passes a client's message to the exchange. Returns the server's message and, after the last one, the session's lifetime.
     async fn advance(&mut self, message: &[u8]) -> Result<(Vec<u8>, Option<Duration>), AuthenticationError> {
         let mut exchange = self.sasl_mut().exchange.take().ok_or(AuthenticationError::NotAuthenticated)?;
-        match exchange.step(&self.broker, message).await? {
+        match exchange.step(&self.node, message).await? {
             Progress::Challenge(message) => {
                 self.sasl_mut().exchange = Some(exchange);
                 Ok((message, None))
@@ -228,7 +228,7 @@ impl Connection {
                     return Err(AuthenticationError::OtherIdentity);
                 }
                 *self.sasl_mut() = Sasl { mechanism: Some(exchange.mechanism()), ..Sasl::default() };
-                self.admit(principal, lifetime.map_or(NEVER, |lifetime| self.broker.monotonic() + lifetime));
+                self.admit(principal, lifetime.map_or(NEVER, |lifetime| self.node.monotonic() + lifetime));
                 Ok((message, lifetime))
             }
         }
@@ -236,16 +236,16 @@ impl Connection {
 
     fn admit(&mut self, principal: Principal, session_ends: Monotonic) {
         tracing::debug!(peer = %self.facts.peer, %principal, "authenticated");
-        self.broker.metrics.authentications.increment();
+        self.node.metrics.authentications.increment();
         // Re-authentication must not end a quota's throttle time.
         if *self.caller.principal() != principal {
             self.caller = Caller::new(principal);
         }
-        (self.session_ends, self.last_heard) = (session_ends, self.broker.monotonic());
+        (self.session_ends, self.last_heard) = (session_ends, self.node.monotonic());
     }
 
     fn listener_security(&self) -> impl Future<Output = Arc<Loaded>> + use<> {
-        let (security, name) = (self.broker.cluster.security.clone(), Arc::clone(&self.facts.listener));
+        let (security, name) = (self.node.cluster.security.clone(), Arc::clone(&self.facts.listener));
         async move { security.of_listener(&name).await.expect("only connections of secured listeners log in") }
     }
 

@@ -41,6 +41,7 @@ use crate::api::context::{Broker, Caller, Context, Facts, ListenerKind, Principa
 use crate::api::produce::NoReply;
 use crate::api::reply::{Output, ReplyHead};
 use crate::api::{self, fetch, produce};
+use crate::cluster::NodeContext;
 use crate::controller::is_quorum_request;
 use crate::replica::partition::turn::Turns;
 use crate::runtime::shutdown::Stopping;
@@ -142,6 +143,7 @@ enum Stopped {
 
 pub(crate) struct Connection {
     broker: Arc<Broker>,
+    node: Arc<NodeContext>,
     scope: Scope,
     facts: Facts,
     caller: Caller,
@@ -176,12 +178,13 @@ impl Connection {
 
     pub(crate) fn in_scope(broker: Arc<Broker>, scope: Scope, stream: Stream, facts: Facts) -> Self {
         let signal = Arc::new(Signal::default());
-        let registration = broker.waiters.register(Arc::clone(&signal));
-        let receive = scope.receive(&broker);
-        let last_heard = broker.now().monotonic;
-        let turns = Turns::of_client(&broker);
-        let alarm = Alarm::new(broker.os.clock.clone());
+        let registration = broker.replicas.waiters.register(Arc::clone(&signal));
+        let receive = scope.receive(&broker.node);
+        let last_heard = broker.node.now().monotonic;
+        let turns = Turns::of_client(&broker.replicas);
+        let alarm = Alarm::new(broker.node.os.clock.clone());
         Self {
+            node: Arc::clone(&broker.node),
             broker,
             scope,
             facts,
@@ -223,11 +226,11 @@ impl Connection {
     /// What was asked before the fault, or before the broker stopped, is still answered, if that can be told and the client takes it soon: a record
     /// that is committed and never acknowledged is sent again.
     async fn answer_before_leaving(&mut self) {
-        let broker = Arc::clone(&self.broker);
+        let node = Arc::clone(&self.node);
         tokio::select! {
             biased;
             _ = self.answer_all() => {}
-            () = silence(&broker, Some(LAST_WORDS_MAX)) => {}
+            () = silence(&node, Some(LAST_WORDS_MAX)) => {}
         }
     }
 
@@ -241,13 +244,13 @@ impl Connection {
             tokio::select! {
                 biased;
                 () = self.signal.raised() => {}
-                () = self.broker.os.clock.sleep_until(deadline) => {}
+                () = self.node.os.clock.sleep_until(deadline) => {}
             }
         }
     }
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, End> {
-        if self.broker.cluster.security.is_secured(&self.facts.listener) {
+        if self.node.cluster.security.is_secured(&self.facts.listener) {
             Box::pin(self.log_in()).await?;
         }
         loop {
@@ -284,41 +287,41 @@ impl Connection {
         let Some(until) = self.caller.meters().unmute() else { return Ok(()) };
         tokio::select! {
             biased;
-            _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
-            () = self.broker.os.clock.sleep_until(until.0) => {}
-            () = silence(&self.broker, self.broker.config.connections.max_idle) => return Err(End::Idle),
+            _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
+            () = self.node.os.clock.sleep_until(until.0) => {}
+            () = silence(&self.node, self.node.config.connections.max_idle) => return Err(End::Idle),
         }
-        (self.last_heard, self.just_read) = (self.broker.monotonic(), None);
+        (self.last_heard, self.just_read) = (self.node.monotonic(), None);
         Ok(())
     }
 
     /// Sends what is made. A client that takes nothing is not waited for longer than one that says nothing, and not by a broker that
     /// stops.
     async fn send(&mut self) -> Result<(), End> {
-        let Self { broker, scope, output, stream, last_heard, .. } = self;
+        let Self { broker, node, scope, output, stream, last_heard, .. } = self;
         output.send_now_on(stream)?;
         if output.is_empty() {
             return Ok(());
         }
         while !output.is_empty() {
-            let limit = broker.config.connections.max_idle;
+            let limit = node.config.connections.max_idle;
             tokio::select! {
                 biased;
-                sent = output.send_piece_on(stream, broker) => sent?,
-                () = last_words(broker, scope.stopping(broker)) => return Err(End::Stopping),
-                () = silence(broker, limit) => return Err(End::Idle),
+                sent = output.send_piece_on(stream, &broker.replicas) => sent?,
+                () = last_words(node, scope.stopping(node)) => return Err(End::Stopping),
+                () = silence(node, limit) => return Err(End::Idle),
             }
         }
-        *last_heard = broker.monotonic();
+        *last_heard = node.monotonic();
         Ok(())
     }
 
     /// Begins every whole frame whose turn it is, then performs the writes that were staged (C2).
     fn begin_frames(&mut self) -> Result<Stopped, End> {
-        let started = self.caller.meters().start_timer(&self.broker);
+        let started = self.caller.meters().start_timer(&self.node);
         let stopped = self.begin_until_stopped();
-        self.turns.perform(self.receive.bytes(), &self.broker);
-        self.caller.meters().stop_timer(&self.broker, started);
+        self.turns.perform(self.receive.bytes(), &self.broker.replicas);
+        self.caller.meters().stop_timer(&self.node, started);
         stopped
     }
 
@@ -326,7 +329,7 @@ impl Connection {
         let mut scratch = scratch::borrow();
         scratch.lend_ring(&mut self.ring);
         // One moment for all that one read has brought.
-        let now = self.just_read.take().unwrap_or_else(|| self.broker.now());
+        let now = self.just_read.take().unwrap_or_else(|| self.node.now());
         while self.ring.len() < RING_MAX && !self.caller.meters().is_muted() {
             let Some(range) = self.receive.next_frame()? else { break };
             if self.scope.kind() == ListenerKind::Controller || now.monotonic >= self.session_ends {
@@ -352,7 +355,7 @@ impl Connection {
                 let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer, verified };
                 let pending = produce::begin(&self.broker, &mut self.caller, request, &mut scratch.produce, &mut self.turns)
                     .map_err(|error| End::Decode { key, version, error })?;
-                self.broker.metrics.requests.count(key, version);
+                self.node.metrics.requests.count(key, version);
                 self.produced = true;
                 self.produce_requests = self.produce_requests.filter(|_| !pending.is_misdescribed()).map(|begun| begun + 1);
                 self.ring.push_back(Pending::Produce(pending));
@@ -367,7 +370,7 @@ impl Connection {
                     version,
                     error,
                 })?;
-                self.broker.metrics.requests.count(key, version);
+                self.node.metrics.requests.count(key, version);
                 self.ring.push_back(Pending::Fetch(pending));
             } else {
                 return Ok(Stopped::AtSingle(range));
@@ -383,7 +386,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = self.verifier.verify(&self.broker, plan) => Ok(()),
-            _ = self.broker.stopping.begun() => Err(End::Stopping),
+            _ = self.node.stopping.begun() => Err(End::Stopping),
         }
     }
 
@@ -401,7 +404,7 @@ impl Connection {
     }
 
     async fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
-        let Self { broker, scope, facts, caller, output, last_heard, .. } = self;
+        let Self { broker, node, scope, facts, caller, output, last_heard, .. } = self;
         let head = Head::parse(frame)?;
         // ApiVersions has no quota, and is served before the login.
         if head.key != ApiKey::ApiVersions {
@@ -413,14 +416,14 @@ impl Connection {
         let known = (wire::info(key).accepts.0..=wire::info(key).accepts.1).contains(&asked_version);
         let version = if known { asked_version } else { 0 };
         output.begin_frame(head.correlation_id, wire::response_header_version(key, version));
-        let context = Context { request: RequestInfo { broker, facts, client_id: head.client_id, version: asked_version }, caller };
-        let began = broker.now().monotonic;
-        broker.metrics.requests.count(key, asked_version);
+        let context = Context::new(RequestInfo { broker, facts, client_id: head.client_id, version: asked_version }, caller);
+        let began = node.now().monotonic;
+        node.metrics.requests.count(key, asked_version);
         let handled = tokio::select! {
             biased;
             handled = handle(&context, &frame[head.body..], output.encoder()) => handled,
             // Who waits for others (a group, an acknowledgement) is not waited for by a broker that stops.
-            _ = scope.stopping(broker).begun() => return Err(End::Stopping),
+            _ = scope.stopping(node).begun() => return Err(End::Stopping),
         };
         if handled.is_err() {
             // What goes out before the connection ends is whole replies.
@@ -429,9 +432,9 @@ impl Connection {
         match handled {
             Ok(()) => {
                 output.end_frame();
-                *last_heard = broker.monotonic();
+                *last_heard = node.monotonic();
                 let took = *last_heard - began;
-                broker.metrics.request_time.of(key).observe(took);
+                node.metrics.request_time.of(key).observe(took);
                 tell_answered(facts, caller, key, asked_version, head.correlation_id, took);
                 Ok(())
             }
@@ -446,24 +449,24 @@ impl Connection {
         }
         let correlation_id = frame.get(4..).and_then(<[u8]>::first_chunk).ok_or(HeadError::Malformed)?;
         let body = self.output.begin_frame(i32::from_be_bytes(*correlation_id), 0);
-        self.broker.cluster.controller.serve_quorum_request(frame, body).await?;
+        self.node.cluster.controller.serve_quorum_request(frame, body).await?;
         self.output.end_frame();
-        self.last_heard = self.broker.monotonic();
+        self.last_heard = self.node.monotonic();
         Ok(())
     }
 
     /// Makes the replies that can be made, in order (C1). Says whether any was.
     fn answer_ready(&mut self) -> Result<bool, End> {
         let mut scratch = scratch::borrow();
-        let now = self.broker.monotonic();
-        let started = self.caller.meters().start_timer(&self.broker);
+        let now = self.node.monotonic();
+        let started = self.caller.meters().start_timer(&self.node);
         let mut answered = false;
         while let Some(pending) = self.ring.front_mut() {
             let ready = pending.is_ready(now);
             match pending {
                 Pending::Fetch(fetch) if !ready => {
                     // Woken, or its time is over: what has come is counted anew.
-                    if !fetch::look_again(&self.broker, fetch, self.registration.waiter()) {
+                    if !fetch::look_again(&self.broker.replicas, fetch, self.registration.waiter()) {
                         break;
                     }
                 }
@@ -475,12 +478,12 @@ impl Connection {
             let (key, head) = pending.head();
             if let Some(head) = head {
                 let took = now - head.began;
-                self.broker.metrics.request_time.of(key).observe(took);
+                self.node.metrics.request_time.of(key).observe(took);
                 tell_answered(&self.facts, &self.caller, key, head.version, head.correlation_id, took);
             }
             let finished = match self.ring.pop_front() {
                 Some(Pending::Produce(pending)) => {
-                    produce::finish(&self.broker, &self.facts, pending, &mut scratch.produce, &mut self.output)
+                    produce::finish(&self.node, &self.facts, pending, &mut scratch.produce, &mut self.output)
                 }
                 Some(Pending::Fetch(mut pending)) => {
                     fetch::apply_quotas(&self.broker, &mut self.caller, &mut pending);
@@ -495,7 +498,7 @@ impl Connection {
             })?;
         }
         scratch.take_ring_back(&mut self.ring);
-        self.caller.meters().stop_timer(&self.broker, started);
+        self.caller.meters().stop_timer(&self.node, started);
         Ok(answered)
     }
 
@@ -505,11 +508,11 @@ impl Connection {
 
     /// Waits for bytes, for what the first pending request waits for, or for a deadline.
     async fn wait(&mut self) -> Result<(), End> {
-        if self.produced && !self.broker.log_directories.have_room() {
+        if self.produced && !self.broker.replicas.log_directories.have_room() {
             return self.wait_for_journals().await;
         }
         // The signal is raised after that, too.
-        if self.scope.stopping(&self.broker).has_begun() {
+        if self.scope.stopping(&self.node).has_begun() {
             return Err(End::Stopping);
         }
         // A throttled client takes no more request memory.
@@ -530,14 +533,14 @@ impl Connection {
     /// A journal that cannot follow is waited for by not reading from who produces: the client's own bounds then hold it back. Nobody is taken
     /// for silent meanwhile.
     async fn wait_for_journals(&mut self) -> Result<(), End> {
-        self.broker.metrics.journal_waits.increment();
+        self.node.metrics.journal_waits.increment();
         let deadline = self.ring.front().and_then(Pending::deadline).map_or(Duration::MAX, |deadline| deadline.0);
         tokio::select! {
             biased;
-            _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
+            _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
             () = self.signal.raised(), if !self.ring.is_empty() => {}
-            () = self.broker.log_directories.room() => self.last_heard = self.broker.now().monotonic,
-            () = self.broker.os.clock.sleep_until(deadline) => {}
+            () = self.broker.replicas.log_directories.room() => self.last_heard = self.node.now().monotonic,
+            () = self.node.os.clock.sleep_until(deadline) => {}
         }
         Ok(())
     }
@@ -545,7 +548,7 @@ impl Connection {
     /// Whether more is taken from the client. Who waits for an answer while the memory for requests in flight is used up brings no more, or
     /// what queues at a partition whose file does not take its bytes would grow with every read; what is half here goes on, for it is paid for.
     fn may_read(&self) -> bool {
-        let has_room = self.ring.is_empty() || self.receive.is_charged() || !self.broker.admission.is_used_up();
+        let has_room = self.ring.is_empty() || self.receive.is_charged() || !self.node.admission.is_used_up();
         self.ring.len() < RING_MAX && has_room && !self.receive.has_whole_frame()
     }
 
@@ -556,7 +559,7 @@ impl Connection {
                 Ok(0) => return Err(End::ClosedByClient),
                 Ok(count) => {
                     self.receive.filled(count);
-                    let now = self.broker.now();
+                    let now = self.node.now();
                     (self.last_heard, self.just_read) = (now.monotonic, Some(now));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.receive.rest(),
@@ -569,9 +572,9 @@ impl Connection {
 
     /// Waits until there is memory for the frame under way, or until the first pending request may be answered.
     async fn wait_for_memory(&mut self) -> Result<(), End> {
-        self.broker.metrics.request_memory_waits.increment();
-        let admission = Arc::clone(self.scope.admission(&self.broker));
-        let give_up = self.broker.now().monotonic + MEMORY_PATIENCE;
+        self.node.metrics.request_memory_waits.increment();
+        let admission = Arc::clone(self.scope.admission(&self.node));
+        let give_up = self.node.now().monotonic + MEMORY_PATIENCE;
         let answer = self.ring.front().and_then(Pending::deadline).filter(|answer| *answer < give_up);
         loop {
             // Taken before memory is asked for: what is given back in between is not missed.
@@ -581,10 +584,10 @@ impl Connection {
             }
             tokio::select! {
                 biased;
-                _ = self.scope.stopping(&self.broker).begun() => return Err(End::Stopping),
+                _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
                 () = self.signal.raised(), if !self.ring.is_empty() => return Ok(()),
                 () = freed => {}
-                () = self.broker.os.clock.sleep_until(answer.unwrap_or(give_up).0) => break,
+                () = self.node.os.clock.sleep_until(answer.unwrap_or(give_up).0) => break,
             }
         }
         match answer {
@@ -595,7 +598,7 @@ impl Connection {
 
     /// How long the client may be silent; `None`: for ever.
     fn patience(&self) -> Option<Duration> {
-        let limits = &self.broker.config.connections;
+        let limits = &self.node.config.connections;
         if self.receive.is_charged() { Some(limits.request_stall_timeout) } else { limits.max_idle }
     }
 
@@ -616,7 +619,7 @@ impl Connection {
     }
 
     fn check_deadlines(&self) -> Result<(), End> {
-        let silent = self.broker.now().monotonic - self.last_heard;
+        let silent = self.node.now().monotonic - self.last_heard;
         match self.patience() {
             Some(limit) if (self.ring.is_empty() || self.is_stalling()) && silent >= limit => {
                 let frame = self.receive.frame_under_way();
@@ -643,15 +646,15 @@ fn tell_answered(facts: &Facts, caller: &Caller, key: ApiKey, version: i16, corr
 }
 
 /// Returns when the broker stops and has waited for the client for `LAST_WORDS_MAX`.
-async fn last_words(broker: &Broker, stopping: &Stopping) {
+async fn last_words(node: &NodeContext, stopping: &Stopping) {
     stopping.begun().await;
-    silence(broker, Some(LAST_WORDS_MAX)).await;
+    silence(node, Some(LAST_WORDS_MAX)).await;
 }
 
 /// Returns after `limit`; never for `None`.
-async fn silence(broker: &Broker, limit: Option<Duration>) {
+async fn silence(node: &NodeContext, limit: Option<Duration>) {
     match limit {
-        Some(limit) => broker.os.clock.sleep_until((broker.now().monotonic + limit).0).await,
+        Some(limit) => node.os.clock.sleep_until((node.now().monotonic + limit).0).await,
         None => std::future::pending().await,
     }
 }

@@ -9,7 +9,8 @@ use milena_security::sasl::scram::{self, Challenge, DEFAULT_ITERATIONS, Hash, Ke
 use milena_security::sasl::{Mechanism, Nonce, SaslError, oauthbearer};
 
 use super::login::AuthenticationError;
-use crate::api::context::{Broker, Principal};
+use crate::api::context::Principal;
+use crate::cluster::NodeContext;
 use crate::runtime::security::{Loaded, ServerMechanism, Verifier};
 
 #[derive(Debug)]
@@ -51,34 +52,37 @@ impl Exchange {
         self.offer().mechanism
     }
 
-    pub(super) async fn step(&mut self, broker: &Broker, message: &[u8]) -> Result<Progress, AuthenticationError> {
+    pub(super) async fn step(&mut self, node: &NodeContext, message: &[u8]) -> Result<Progress, AuthenticationError> {
         match (&self.state, &self.offer().verifier) {
-            (State::First, Verifier::Plain(users)) => {
-                Ok(self.done(broker, Vec::new(), Principal::user(users.authenticate(message)?), None))
-            }
+            (State::First, Verifier::Plain(users)) => Ok(self.done(node, Vec::new(), Principal::user(users.authenticate(message)?), None)),
             (State::First, Verifier::Scram(hash)) => {
-                let challenge = challenge(broker, *hash, scram::ClientFirst::parse(message)?);
+                let challenge = challenge(node, *hash, scram::ClientFirst::parse(message)?);
                 let message = challenge.message().to_vec();
                 self.state = State::ScramFinal(*hash, challenge);
                 Ok(Progress::Challenge(message))
             }
             (State::ScramFinal(hash, challenge), _) => {
-                let account = account(broker, *hash, challenge.client_first());
+                let account = account(node, *hash, challenge.client_first());
                 let message = challenge.verify(message, account.as_ref().map(|account| &account.keys))?;
                 let Account { principal, expires_at_ms, .. } = account.ok_or(SaslError::InvalidCredentials)?;
-                Ok(self.done(broker, message, principal, expires_at_ms))
+                Ok(self.done(node, message, principal, expires_at_ms))
             }
-            (State::First, Verifier::OAuthBearer(validator)) => self.check_token(broker, &Arc::clone(validator), message).await,
+            (State::First, Verifier::OAuthBearer(validator)) => self.check_token(node, &Arc::clone(validator), message).await,
             (State::TokenRefused(error), _) => Err((*error).into()),
         }
     }
 
-    async fn check_token(&mut self, broker: &Broker, validator: &Arc<Validator>, message: &[u8]) -> Result<Progress, AuthenticationError> {
+    async fn check_token(
+        &mut self,
+        node: &NodeContext,
+        validator: &Arc<Validator>,
+        message: &[u8],
+    ) -> Result<Progress, AuthenticationError> {
         let first = oauthbearer::ClientFirst::parse(message)?;
-        broker.cluster.security.refresh_keys(validator, &first.token).await;
-        match validator.validate(broker.now().wall.get(), &first.token) {
+        node.cluster.security.refresh_keys(validator, &first.token).await;
+        match validator.validate(node.now().wall.get(), &first.token) {
             Ok(subject) if first.authorization_id.is_some_and(|id| id != subject.name) => Err(SaslError::OtherAuthorizationId.into()),
-            Ok(subject) => Ok(self.done(broker, Vec::new(), Principal::user(subject.name), Some(subject.expires_at_ms))),
+            Ok(subject) => Ok(self.done(node, Vec::new(), Principal::user(subject.name), Some(subject.expires_at_ms))),
             Err(error) => {
                 self.state = State::TokenRefused(error);
                 Ok(Progress::Challenge(oauthbearer::INVALID_TOKEN.into()))
@@ -87,10 +91,10 @@ impl Exchange {
     }
 
     /// The session ends with the credential, or after `connections.max.reauth.ms`.
-    fn done(&self, broker: &Broker, message: Vec<u8>, principal: Principal, expires_at_ms: Option<i64>) -> Progress {
+    fn done(&self, node: &NodeContext, message: Vec<u8>, principal: Principal, expires_at_ms: Option<i64>) -> Progress {
         // Java clients convert the lifetime to nanoseconds, and to them 0 means no limit.
         let clamped = |ms: i64| Duration::from_millis(ms.clamp(1, i64::MAX / 4_000_000).unsigned_abs());
-        let remaining = expires_at_ms.map(|at| clamped(at.saturating_sub(broker.now().wall.get())));
+        let remaining = expires_at_ms.map(|at| clamped(at.saturating_sub(node.now().wall.get())));
         Progress::Done { message, principal, lifetime: remaining.into_iter().chain(self.offer().max_session).min() }
     }
 
@@ -100,40 +104,40 @@ impl Exchange {
 }
 
 /// An unknown user gets a salt and an iteration count that resemble a stored credential's, and are the same on every node.
-fn challenge(broker: &Broker, hash: Hash, first: scram::ClientFirst) -> Challenge {
+fn challenge(node: &NodeContext, hash: Hash, first: scram::ClientFirst) -> Challenge {
     let mut nonce = Nonce::default();
-    broker.os.entropy.fill(&mut nonce);
+    node.os.entropy.fill(&mut nonce);
     if first.is_token {
-        let salt = token_salt(broker, &first.user);
+        let salt = token_salt(node, &first.user);
         return Challenge::new(hash, first, &salt, DEFAULT_ITERATIONS, &nonce);
     }
-    let (image, user) = (broker.cluster.credentials.image(), scram_user(hash, &first));
+    let (image, user) = (node.cluster.credentials.image(), scram_user(hash, &first));
     let model = image.scram_credentials().find(|(other, _)| other.mechanism == user.mechanism).map(|(_, credential)| credential);
     // The key must not derive from a password: a stranger could test guesses against the result.
-    let (key, name) = (broker.cluster.id.as_bytes(), format!("{} {}", Mechanism::Scram(hash), user.name));
+    let (key, name) = (node.cluster.id.as_bytes(), format!("{} {}", Mechanism::Scram(hash), user.name));
     let decoy = scram::derived_salt(key, &name, model.map(|model| &*model.salt));
     let stored = image.scram_credential(&user);
     let iterations = stored.or(model).map_or(DEFAULT_ITERATIONS, |credential| credential.iterations.unsigned_abs());
     Challenge::new(hash, first, stored.map_or(&decoy[..], |stored| &stored.salt), iterations, &nonce)
 }
 
-fn account(broker: &Broker, hash: Hash, first: &scram::ClientFirst) -> Option<Account> {
-    let image = broker.cluster.credentials.image();
+fn account(node: &NodeContext, hash: Hash, first: &scram::ClientFirst) -> Option<Account> {
+    let image = node.cluster.credentials.image();
     if !first.is_token {
         let stored = image.scram_credential(&scram_user(hash, first))?;
         let keys = Keys { stored_key: stored.stored_key.to_vec(), server_key: stored.server_key.to_vec() };
         return Some(Account { keys, principal: Principal::user(first.user.clone()), expires_at_ms: None });
     }
-    let token = image.delegation_token(&first.user).filter(|token| !token.is_expired(broker.now().wall))?;
-    let password = broker.cluster.security.token_key()?.password(&token.id);
-    let derive = || hash.keys(&hash.salted_password(password.expose().as_bytes(), &token_salt(broker, &token.id), DEFAULT_ITERATIONS));
-    let keys = broker.cluster.security.token_keys(&token.id, hash, derive);
+    let token = image.delegation_token(&first.user).filter(|token| !token.is_expired(node.now().wall))?;
+    let password = node.cluster.security.token_key()?.password(&token.id);
+    let derive = || hash.keys(&hash.salted_password(password.expose().as_bytes(), &token_salt(node, &token.id), DEFAULT_ITERATIONS));
+    let keys = node.cluster.security.token_keys(&token.id, hash, derive);
     let principal = Principal { token_authenticated: true, ..Principal::user(token.owner.strip_prefix("User:")?.to_owned()) };
     Some(Account { keys, principal, expires_at_ms: Some(token.expires_at.get()) })
 }
 
-fn token_salt(broker: &Broker, token_id: &str) -> Vec<u8> {
-    scram::derived_salt(broker.cluster.id.as_bytes(), token_id, None)
+fn token_salt(node: &NodeContext, token_id: &str) -> Vec<u8> {
+    scram::derived_salt(node.cluster.id.as_bytes(), token_id, None)
 }
 
 fn scram_user(hash: Hash, first: &scram::ClientFirst) -> ScramUser {

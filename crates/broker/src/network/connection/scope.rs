@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::receive::Receive;
-use crate::api::context::{Broker, ListenerKind};
+use crate::api::context::ListenerKind;
+use crate::cluster::NodeContext;
 use crate::controller::MAX_QUORUM_REQUEST_BYTES;
 use crate::runtime::admission::Admission;
 use crate::runtime::shutdown::Stopping;
@@ -23,8 +24,8 @@ pub(crate) struct ControllerScope {
 }
 
 impl Scope {
-    pub(crate) fn controller(broker: &Broker) -> Self {
-        let max_frame = broker.config.connections.request_max_bytes.max(MAX_QUORUM_REQUEST_BYTES);
+    pub(crate) fn controller(node: &NodeContext) -> Self {
+        let max_frame = node.config.connections.request_max_bytes.max(MAX_QUORUM_REQUEST_BYTES);
         let admission = Arc::new(Admission::new(2 * max_frame));
         Self::Controller(Arc::new(ControllerScope { admission, max_frame, stopping: Stopping::default() }))
     }
@@ -36,25 +37,25 @@ impl Scope {
         }
     }
 
-    pub(super) fn stopping<'a>(&'a self, broker: &'a Broker) -> &'a Stopping {
+    pub(super) fn stopping<'a>(&'a self, node: &'a NodeContext) -> &'a Stopping {
         match self {
-            Self::Broker => &broker.stopping,
+            Self::Broker => &node.stopping,
             Self::Controller(scope) => &scope.stopping,
         }
     }
 
-    pub(super) fn admission<'a>(&'a self, broker: &'a Broker) -> &'a Arc<Admission> {
+    pub(super) fn admission<'a>(&'a self, node: &'a NodeContext) -> &'a Arc<Admission> {
         match self {
-            Self::Broker => &broker.admission,
+            Self::Broker => &node.admission,
             Self::Controller(scope) => &scope.admission,
         }
     }
 
-    pub(super) fn receive(&self, broker: &Broker) -> Receive {
+    pub(super) fn receive(&self, node: &NodeContext) -> Receive {
         let max_frame = match self {
-            Self::Broker => broker.config.connections.request_max_bytes,
+            Self::Broker => node.config.connections.request_max_bytes,
             Self::Controller(scope) => scope.max_frame,
         };
-        Receive::new(Arc::clone(self.admission(broker)), max_frame)
+        Receive::new(Arc::clone(self.admission(node)), max_frame)
     }
 }

@@ -19,15 +19,15 @@ async fn a_reply_that_a_stop_cuts_goes_on_where_it_was() {
     let value: Vec<u8> = (0..300_000_u32).map(|n| n.to_le_bytes()[0] ^ n.to_le_bytes()[1]).collect();
     client.call(&requests::produce("orders", batches::of_values(1000, &[&value])), 9).await.expect("answered");
     // Somebody has the append turn, so that the next record waits.
-    let mut turns = Turns::of_client(&broker);
-    append(&broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+    let mut turns = Turns::of_client(&broker.replicas);
+    append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
     client.send(&requests::fetch("orders", 0, 1 << 20), 12).await.expect("sent");
     client.send(&requests::produce("orders", batches::of_values(1000, &[b"x"])), 9).await.expect("sent");
     client.stream().readable().await.expect("the reply has begun");
 
     let slowly = async {
         os.clock.sleep(LAST_WORDS_MAX * 3 / 2).await;
-        turns.perform(&[], &broker);
+        turns.perform(&[], &broker.replicas);
         let fetched = client.receive::<FetchRequest>(12).await.expect("whole");
         let records = batches::read(&fetched.responses[0].partitions[0].records).expect("sound batches");
         assert!(records[0].value.as_deref() == Some(&*value), "as it was produced");

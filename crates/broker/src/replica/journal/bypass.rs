@@ -178,7 +178,7 @@ impl Journal {
             if round.bytes > WAITING_MAX {
                 self.room.notify_waiters();
             }
-            let Some(broker) = self.broker() else { return };
+            let Some(replicas) = self.replicas() else { return };
             // A move fsyncs everything, and later appends are queued in the destination.
             round.to_sync.retain(|partition| partition.lies_in(&self.directory));
             for partition in round.to_sync.iter().skip(1).chain(&round.to_write_back) {
@@ -186,13 +186,13 @@ impl Journal {
                 partition.start_write_back(&self.directory);
             }
             for partition in &round.to_sync {
-                if let Err(error) = partition.sync_records(&broker, &self.directory, &mut woken) {
-                    broker.on_directory_error(&self.directory, &format_args!("{}-{}: {error}", partition.topic, partition.index));
+                if let Err(error) = partition.sync_records(&replicas, &self.directory, &mut woken) {
+                    replicas.on_directory_error(&self.directory, &format_args!("{}-{}: {error}", partition.topic, partition.index));
                 }
-                broker.waiters.wake(&woken);
+                replicas.waiters.wake(&woken);
                 woken.clear();
             }
-            self.checkpoint_by_volume(&broker, &round);
+            self.checkpoint_by_volume(&replicas, &round);
             round.to_sync.clear();
             round.to_write_back.clear();
             done = Some(Round { bytes: 0, ..round });
@@ -200,22 +200,23 @@ impl Journal {
     }
 
     /// Recovery reads everything above the last resume point, so a checkpoint follows each `checkpoint_bytes`.
-    fn checkpoint_by_volume(&self, broker: &Arc<Replicas>, round: &Round) {
+    fn checkpoint_by_volume(&self, replicas: &Arc<Replicas>, round: &Round) {
         {
             let mut pending = lock(&self.bypass.uncheckpointed);
             pending.partitions.extend(round.to_sync.iter().map(|partition| Key { topic: partition.topic_id, partition: partition.index }));
             pending.bytes += round.bytes as u64;
-            if pending.bytes < self.bypass.checkpoint_bytes || broker.stopping.has_begun() {
+            if pending.bytes < self.bypass.checkpoint_bytes || replicas.node.stopping.has_begun() {
                 return;
             }
             pending.bytes = 0;
         }
         let directory = self.directory.clone();
         // If the queue is full, the next checkpoint covers these partitions.
-        broker.run_in_background(move |broker| {
-            let journal = broker.log_directories.journal(&directory);
-            if let Some(journal) = journal.filter(|_| !broker.log_directories.is_offline(&directory) && !broker.stopping.has_begun())
-                && let Err(error) = journal.sync_bypassed(broker).and_then(|()| broker.write_checkpoints_in(&directory))
+        replicas.run_in_background(move |replicas| {
+            let journal = replicas.log_directories.journal(&directory);
+            if let Some(journal) =
+                journal.filter(|_| !replicas.log_directories.is_offline(&directory) && !replicas.node.stopping.has_begun())
+                && let Err(error) = journal.sync_bypassed(replicas).and_then(|()| replicas.write_checkpoints_in(&directory))
             {
                 journal.fail(&error, &[]);
             }
@@ -223,11 +224,11 @@ impl Journal {
     }
 
     /// Fsyncs all files of the partitions that have bypassed the journal since the last call, and takes their resume points.
-    pub(super) fn sync_bypassed(&self, broker: &Replicas) -> io::Result<()> {
+    pub(super) fn sync_bypassed(&self, replicas: &Replicas) -> io::Result<()> {
         let keys = mem::take(&mut lock(&self.bypass.uncheckpointed).partitions);
-        let hosted = broker.partitions.hosted();
+        let hosted = replicas.partitions.hosted();
         let partitions = keys.iter().filter_map(|key| hosted.by_id(key.topic)?.partition(key.partition));
         let partitions: Vec<Arc<Partition>> = partitions.filter(|partition| partition.lies_in(&self.directory)).map(Arc::clone).collect();
-        sync_all_written(broker, &partitions, &self.directory)
+        sync_all_written(replicas, &partitions, &self.directory)
     }
 }

@@ -224,7 +224,7 @@ pub struct Journal {
     helped: AtomicBool,
     over: AtomicBool,
     room: Notify,
-    broker: OnceLock<Weak<Replicas>>,
+    replicas: OnceLock<Weak<Replicas>>,
     /// The broker's.
     admission: OnceLock<Arc<Admission>>,
 }
@@ -280,7 +280,7 @@ impl Journal {
             helped: AtomicBool::new(false),
             over: AtomicBool::new(false),
             room: Notify::new(),
-            broker: OnceLock::new(),
+            replicas: OnceLock::new(),
             admission: OnceLock::new(),
         })
     }
@@ -288,14 +288,14 @@ impl Journal {
     /// To be called once the broker is put together, before anything is appended.
     ///
     /// Errors: the process has no descriptor left.
-    pub(crate) fn belongs_to(self: &Arc<Self>, broker: &Arc<Replicas>) -> io::Result<()> {
-        self.broker.get_or_init(|| Arc::downgrade(broker));
-        self.admission.get_or_init(|| Arc::clone(&broker.admission));
-        self.bypass_bytes.store(broker.config.settings.get(JOURNAL_BYPASS_BYTES).unsigned_abs() as usize, Ordering::Relaxed);
+    pub(crate) fn belongs_to(self: &Arc<Self>, replicas: &Arc<Replicas>) -> io::Result<()> {
+        self.replicas.get_or_init(|| Arc::downgrade(replicas));
+        self.admission.get_or_init(|| Arc::clone(&replicas.node.admission));
+        self.bypass_bytes.store(replicas.node.config.settings.get(JOURNAL_BYPASS_BYTES).unsigned_abs() as usize, Ordering::Relaxed);
         self.bypass.belongs_to(self);
         let journal = Arc::downgrade(self);
         self.write_staged.get_or_init(|| Repeated::new(move || journal.upgrade().iter().for_each(|journal| journal.write_staged())));
-        let event = broker.os.event()?.map(Arc::new);
+        let event = replicas.node.os.event()?.map(Arc::new);
         if let Some(event) = self.written.get_or_init(|| event) {
             lock(&self.writer).let_kernel_write(event);
             tokio::spawn(tell_what_is_durable(Arc::downgrade(self), Arc::clone(event)));
@@ -425,8 +425,8 @@ impl Journal {
         for Touched { partition, end, .. } in told.touched.drain(..) {
             partition.on_durable(end, &mut told.woken);
         }
-        if let Some(broker) = self.broker() {
-            broker.waiters.wake(&told.woken);
+        if let Some(replicas) = self.replicas() {
+            replicas.waiters.wake(&told.woken);
         }
         told.woken.clear();
     }
@@ -480,7 +480,7 @@ impl Journal {
             let began = self.clock.monotonic();
             let under_way = self.calls.begin();
             file.write_all_at(at, &zeros[..piece])?;
-            if !self.wanted.load(Ordering::Relaxed) && !self.broker().is_some_and(|broker| broker.stopping.has_begun()) {
+            if !self.wanted.load(Ordering::Relaxed) && !self.replicas().is_some_and(|replicas| replicas.node.stopping.has_begun()) {
                 // All at once they would stand before every acknowledgement for a tenth of a second, and more.
                 file.write_back(at, piece as u64)?;
                 drop(under_way);
@@ -506,13 +506,15 @@ impl Journal {
             (space.is_tight(), size, space.wants_file(size))
         };
         // A broker that stops syncs everything, and waits for the housekeeping once.
-        let Some(broker) = self.broker().filter(|broker| (tight || needs_file) && !broker.stopping.has_begun()) else { return };
+        let Some(replicas) = self.replicas().filter(|replicas| (tight || needs_file) && !replicas.node.stopping.has_begun()) else {
+            return;
+        };
         if self.helped.swap(true, Ordering::AcqRel) {
             return;
         }
         let directory = self.directory.clone();
-        let job = move |broker: &Replicas| {
-            let Some(journal) = broker.log_directories.journal(&directory).filter(|_| !broker.log_directories.is_offline(&directory))
+        let job = move |replicas: &Replicas| {
+            let Some(journal) = replicas.log_directories.journal(&directory).filter(|_| !replicas.log_directories.is_offline(&directory))
             else {
                 return;
             };
@@ -524,24 +526,25 @@ impl Journal {
                 journal.fail(&error, &[]);
             }
         };
-        if !broker.run_in_background(job) {
+        if !replicas.run_in_background(job) {
             self.helped.store(false, Ordering::Release);
         }
     }
 
     /// Syncs the partitions that hold full files back, and frees those files.
     pub(crate) fn checkpoint(&self) -> io::Result<()> {
-        let Some(broker) = self.broker() else { return Ok(()) };
-        let find = |key: Key| broker.partitions.hosted().by_id(key.topic).and_then(|topic| topic.partition(key.partition)).map(Arc::clone);
+        let Some(replicas) = self.replicas() else { return Ok(()) };
+        let find =
+            |key: Key| replicas.partitions.hosted().by_id(key.topic).and_then(|topic| topic.partition(key.partition)).map(Arc::clone);
         let owed = lock(&self.space).owed();
         // Where a partition has moved to, everything that it had is synced.
         let is_safe = |partition: &Partition, end| partition.is_safe_without_journal(end) || !partition.lies_in(&self.directory);
         let unsafe_yet = |(key, end)| find(key).filter(|partition| !is_safe(partition, end));
         let partitions: Vec<Arc<Partition>> = owed.into_iter().filter_map(unsafe_yet).collect();
-        sync_all_written(&broker, &partitions, &self.directory)?;
-        self.sync_bypassed(&broker)?;
+        sync_all_written(&replicas, &partitions, &self.directory)?;
+        self.sync_bypassed(&replicas)?;
         // A recovery reads what the journal holds then, and little more.
-        broker.write_checkpoints_in(&self.directory)?;
+        replicas.write_checkpoints_in(&self.directory)?;
         // Files that are full since then are looked at with what was found out: some may be free already.
         let safe = |key: Key, end: Offset| match find(key) {
             Some(partition) => is_safe(&partition, end),
@@ -583,15 +586,15 @@ impl Journal {
 
     fn fail(&self, error: &io::Error, touched: &[Touched]) {
         self.give_up();
-        let Some(broker) = self.broker() else { return };
-        if broker.on_directory_error(&self.directory, &format_args!("its journal: {error}")) {
+        let Some(replicas) = self.replicas() else { return };
+        if replicas.on_directory_error(&self.directory, &format_args!("its journal: {error}")) {
             return;
         }
         let mut woken = Vec::new();
         for touched in touched {
             touched.partition.take_out_of_service(OutOfService::Failed, &mut woken);
         }
-        broker.waiters.wake(&woken);
+        replicas.waiters.wake(&woken);
     }
 
     fn give_room(&self) {
@@ -600,8 +603,8 @@ impl Journal {
         }
     }
 
-    fn broker(&self) -> Option<Arc<Replicas>> {
-        self.broker.get().and_then(Weak::upgrade)
+    fn replicas(&self) -> Option<Arc<Replicas>> {
+        self.replicas.get().and_then(Weak::upgrade)
     }
 }
 

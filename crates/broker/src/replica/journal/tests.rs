@@ -25,12 +25,12 @@ async fn what_is_staged_is_charged_and_written_in_frames() {
     let journal = site.journal.as_ref().expect("power-safe");
     let stands_still = lock(&journal.writer);
     for nth in 0..BATCHES {
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 1 << 20, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 1 << 20, &mut turns);
+        turns.perform(&[], &broker.replicas);
         assert_eq!(journal.has_room(), (nth + 1) << 20 < STAGED_MAX, "batch {nth}");
     }
-    assert!(broker.admission.held() >= (BATCHES as i64) << 20);
+    assert!(broker.node.admission.held() >= (BATCHES as i64) << 20);
     {
         let staging = lock(&journal.staging);
         let frames: Vec<usize> = staging.full.iter().chain([&staging.staged]).map(|staged| staged.buffer.len()).collect();
@@ -39,12 +39,12 @@ async fn what_is_staged_is_charged_and_written_in_frames() {
     }
     drop(stands_still);
     for _ in 0..6000 {
-        if broker.admission.held() == 0 && partition.high_watermark() == Offset(BATCHES as i64) {
+        if broker.node.admission.held() == 0 && partition.high_watermark() == Offset(BATCHES as i64) {
             break;
         }
         os.clock.sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!((broker.admission.held(), partition.high_watermark()), (0, Offset(BATCHES as i64)));
+    assert_eq!((broker.node.admission.held(), partition.high_watermark()), (0, Offset(BATCHES as i64)));
     assert!(journal.has_room());
     server.shutdown(Duration::from_secs(10)).await;
 }
@@ -59,10 +59,10 @@ async fn who_asks_for_an_end_waits_for_the_journal() {
     let asks = {
         let site = partition.site();
         let _stands_still = lock(&site.journal.as_ref().expect("power-safe").writer);
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-        turns.perform(&[], broker);
-        let mut asks = Box::pin(Uncommitted::of(std::iter::once(&partition)).committed(broker));
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
+        let mut asks = Box::pin(Uncommitted::of(std::iter::once(&partition)).committed(&broker.replicas));
         assert!(asks.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         asks
     };
@@ -79,7 +79,7 @@ async fn a_file_is_made_in_many_calls() {
     // Nobody else makes one.
     let options = [("durability", "page-cache"), ("log.dirs", &folder.path().to_string_lossy())];
     let (server, _) = with_orders(&os, &options).await;
-    let journal = Arc::clone(server.broker().log_directories.journals().next().expect("one directory"));
+    let journal = Arc::clone(server.broker().replicas.log_directories.journals().next().expect("one directory"));
     let path = path_of(folder.path(), lock(&journal.space).next_number());
     let making = {
         let journal = Arc::clone(&journal);
@@ -195,9 +195,9 @@ async fn a_panic_over_what_is_durable_ends_the_journal() {
     let site = partition.site();
     let journal = site.journal.as_ref().expect("power-safe");
     let stands_still = lock(&journal.writer);
-    let mut turns = Turns::of_client(broker);
-    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-    turns.perform(&[], broker);
+    let mut turns = Turns::of_client(&broker.replicas);
+    append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+    turns.perform(&[], &broker.replicas);
     // A log never begins above what is committed, and that is asserted.
     partition.change(|log, _| log.advance_start(Offset(1), &mut Effects::default())).expect("in service");
     let key = Key { topic: partition.topic_id, partition: partition.index };
@@ -215,24 +215,24 @@ async fn a_batch_that_arrives_during_the_last_fsync_is_journaled() {
     let (broker, site) = (server.broker(), partition.site());
     site.journal.as_ref().expect("power-safe").close_bypass();
     let write = |length| {
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), length, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), length, &mut turns);
+        turns.perform(&[], &broker.replicas);
     };
     write(200_000);
     for end in 1..=3 {
         site.files.sync_records([Offset::ZERO].into_iter()).expect("a sound disk");
         write(5000);
-        assert_eq!(broker.metrics.journal_bytes.get(), 0);
+        assert_eq!(broker.node.metrics.journal_bytes.get(), 0);
         partition.on_durable(Offset(end), &mut Vec::new());
     }
     write(5000);
     assert_eq!(partition.high_watermark(), Offset(5));
-    assert!(broker.metrics.journal_bytes.get() > 10_000, "the last two batches");
+    assert!(broker.node.metrics.journal_bytes.get() > 10_000, "the last two batches");
     let disk = os.sim_disk().expect("simulated").fork();
     disk.crash(milena_os::disk::sim::Crash::Power);
     let restarted = start(&Os { disk: Disk::Sim(disk), ..Os::in_memory() }, &[]).await;
-    assert_eq!(first(restarted.broker(), "orders").high_watermark(), Offset(5));
+    assert_eq!(first(&restarted.broker().replicas, "orders").high_watermark(), Offset(5));
     for server in [server, restarted] {
         server.shutdown(Duration::from_secs(10)).await;
     }

@@ -158,7 +158,7 @@ impl Journal {
             writer.left = Some(frame);
             return false;
         };
-        let (began, call) = (self.broker().map(|broker| broker.monotonic()), self.calls.begin());
+        let (began, call) = (self.replicas().map(|replicas| replicas.node.monotonic()), self.calls.begin());
         // Before it may have ended.
         self.begun.store(true, Ordering::Release);
         match kernel.begin(file, place.position, std::mem::take(&mut frame.staged.buffer)) {
@@ -215,7 +215,7 @@ impl Journal {
         loop {
             let mut writer = lock(&self.writer);
             let Some(frame) = self.next_frame(&mut writer) else { break };
-            let began = self.broker().map(|broker| broker.monotonic());
+            let began = self.replicas().map(|replicas| replicas.node.monotonic());
             if let Err(error) = self.write(&mut writer, &frame) {
                 drop(writer);
                 self.fail(&error, &frame.staged.touched);
@@ -280,9 +280,9 @@ impl Journal {
                 space.on_written(touched.key, touched.end);
             }
         }
-        if let (Some(broker), Some(began)) = (self.broker(), began) {
-            broker.metrics.journal_bytes.add(staged.buffer.len() as u64);
-            broker.metrics.journal_write_time.observe(broker.monotonic() - began);
+        if let (Some(replicas), Some(began)) = (self.replicas(), began) {
+            replicas.node.metrics.journal_bytes.add(staged.buffer.len() as u64);
+            replicas.node.metrics.journal_write_time.observe(replicas.node.monotonic() - began);
         }
         lock(&self.durable).append(&mut staged.touched);
         staged.clear();
@@ -321,7 +321,7 @@ impl Drop for EndsInFailure<'_> {
         if std::thread::panicking() {
             self.0.fail(&io::Error::other("who wrote it panicked"), &[]);
             // Who was about to be told is in no partition's list any more.
-            self.0.broker().iter().for_each(|broker| broker.waiters.wake_all());
+            self.0.replicas().iter().for_each(|replicas| replicas.waiters.wake_all());
         }
     }
 }

@@ -40,14 +40,14 @@ impl Uncommitted {
     }
 
     /// Returns when they are committed up to those ends, or after [`PATIENCE`].
-    pub(crate) async fn committed(self, broker: &Replicas) {
+    pub(crate) async fn committed(self, replicas: &Replicas) {
         if self.0.is_empty() {
             return;
         }
         let signal = Arc::new(Signal::default());
-        let registration = broker.waiters.register(Arc::clone(&signal));
+        let registration = replicas.waiters.register(Arc::clone(&signal));
         let waiter = registration.waiter();
-        let began = broker.now().monotonic;
+        let began = replicas.node.now().monotonic;
         for (end, partition) in self.0 {
             let give_up = (began + if partition.is_replicated() { REPLICATED_PATIENCE } else { PATIENCE }).0;
             loop {
@@ -61,7 +61,7 @@ impl Uncommitted {
                     tokio::select! {
                         biased;
                         () = signal.raised() => {}
-                        () = broker.os.clock.sleep_until(give_up) => {
+                        () = replicas.node.os.clock.sleep_until(give_up) => {
                             partition.unpark_reader(waiter);
                             break;
                         }

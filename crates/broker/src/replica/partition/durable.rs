@@ -9,6 +9,7 @@ use milena_engine::journal::route::{self, Conditions, Route};
 use milena_engine::types::{Offset, Waiter};
 
 use super::{OutOfService, Partition};
+use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::journal::Journal;
 use crate::runtime::io_tracker::UnderWay;
@@ -31,7 +32,7 @@ impl Partition {
     /// Submits written batches to the journal, or returns their size if they need an fsync instead. The caller holds the append turn.
     pub(super) fn route<'a>(
         self: &Arc<Self>,
-        broker: &Replicas,
+        node: &NodeContext,
         journal: &Arc<Journal>,
         batches: impl Iterator<Item = (Offset, &'a [u8])> + Clone,
     ) -> usize {
@@ -52,7 +53,7 @@ impl Partition {
             tracing::debug!(topic = %self.topic, partition = self.index.get(), ?path, retained, "append_path_changed");
         }
         if path == route::Path::Segment {
-            broker.metrics.journal_bypassed_bytes.add(bytes as u64);
+            node.metrics.journal_bypassed_bytes.add(bytes as u64);
             routing.dirty = 0;
             return bytes;
         }
@@ -81,7 +82,7 @@ impl Partition {
     ///
     /// It does not hold [`Partition::stay`]: continuous fsyncs would starve a move, and a move into a hung directory would block this
     /// directory's only fsync thread. A move fsyncs everything itself, so the result is ignored if one completes meanwhile.
-    pub(crate) fn sync_records(&self, broker: &Replicas, directory: &Path, woken: &mut Vec<Waiter>) -> io::Result<()> {
+    pub(crate) fn sync_records(&self, replicas: &Replicas, directory: &Path, woken: &mut Vec<Waiter>) -> io::Result<()> {
         let site = self.site.load_full();
         if self.is_out_of_service() || site.files.directory() != directory {
             return Ok(());
@@ -91,10 +92,10 @@ impl Partition {
         let flushing = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         let Ok((end, segments)) = self.look(|log, _| (log.end(), log.segments_with_unsynced_records())) else { return Ok(()) };
         if !segments.is_empty() {
-            let began = broker.monotonic();
-            let under_way = broker.log_directories.calls(directory).map(|calls| calls.begin());
+            let began = replicas.node.monotonic();
+            let under_way = replicas.log_directories.calls(directory).map(|calls| calls.begin());
             match site.files.sync_records(segments.into_iter().inspect(|_| under_way.iter().for_each(UnderWay::again))) {
-                Ok(()) => broker.metrics.log_sync_time.observe(broker.monotonic() - began),
+                Ok(()) => replicas.node.metrics.log_sync_time.observe(replicas.node.monotonic() - began),
                 Err(_) if has_moved() => return Ok(()),
                 Err(error) => {
                     self.take_out_of_service(OutOfService::Failed, woken);
@@ -129,10 +130,10 @@ mod tests {
 
     const LARGE: usize = 200_000;
 
-    fn write(broker: &crate::api::context::Broker, partition: &Arc<Partition>, length: usize) {
-        let mut turns = Turns::of_client(broker);
-        append(broker, partition, Waiter(u64::MAX), length, &mut turns);
-        turns.perform(&[], broker);
+    fn write(replicas: &Replicas, partition: &Arc<Partition>, length: usize) {
+        let mut turns = Turns::of_client(replicas);
+        append(&replicas.node, partition, Waiter(u64::MAX), length, &mut turns);
+        turns.perform(&[], replicas);
     }
 
     #[tokio::test]
@@ -141,15 +142,15 @@ mod tests {
         let (server, partition) = with_orders(&os, &[]).await;
         let broker = server.broker();
         for length in [5, LARGE, 5, 5, 5, 5, 5] {
-            write(broker, &partition, length);
+            write(&broker.replicas, &partition, length);
         }
         assert_eq!(partition.high_watermark(), Offset(7));
-        assert!(broker.metrics.journal_bypassed_bytes.get() > LARGE as u64 && broker.metrics.journal_bytes.get() < LARGE as u64);
+        assert!(broker.node.metrics.journal_bypassed_bytes.get() > LARGE as u64 && broker.node.metrics.journal_bytes.get() < LARGE as u64);
         assert!(!partition.routing().route.is_bypassing());
         let disk = os.sim_disk().expect("simulated").fork();
         disk.crash(Crash::Power);
         let restarted = start(&Os { disk: milena_os::disk::Disk::Sim(disk), ..Os::in_memory() }, &[]).await;
-        assert_eq!(first(restarted.broker(), "orders").high_watermark(), Offset(7));
+        assert_eq!(first(&restarted.broker().replicas, "orders").high_watermark(), Offset(7));
         for server in [server, restarted] {
             server.shutdown(Duration::from_secs(10)).await;
         }
@@ -159,9 +160,9 @@ mod tests {
     async fn a_failed_fsync_acknowledges_nothing() {
         let os = Os::in_memory();
         let (server, partition) = with_orders(&os, &[]).await;
-        write(server.broker(), &partition, 5);
+        write(&server.broker().replicas, &partition, 5);
         os.sim_disk().expect("simulated").fail_write_back(&partition.site().files.folder().join(FileKind::Log.name(Offset::ZERO)));
-        write(server.broker(), &partition, LARGE);
+        write(&server.broker().replicas, &partition, LARGE);
         assert_eq!((partition.high_watermark(), partition.out_of_service()), (Offset(1), Some(OutOfService::Failed)));
     }
 
@@ -174,15 +175,15 @@ mod tests {
         let mut batches = 0;
         {
             let _stalled = partition.flushing.lock().expect("not poisoned");
-            while broker.log_directories.have_room() {
-                write(broker, &partition, 1 << 20);
+            while broker.replicas.log_directories.have_room() {
+                write(&broker.replicas, &partition, 1 << 20);
                 batches += 1;
                 assert!(batches <= 34, "one round in progress and one waiting");
             }
             assert_eq!(partition.high_watermark(), Offset::ZERO);
         }
-        broker.log_directories.room().await;
-        broker.log_directories.syncs_settled().await;
+        broker.replicas.log_directories.room().await;
+        broker.replicas.log_directories.syncs_settled().await;
         assert_eq!(partition.high_watermark(), Offset(batches));
         server.shutdown(Duration::from_secs(10)).await;
     }
@@ -191,8 +192,8 @@ mod tests {
     #[tokio::test]
     async fn a_journal_checkpoint_includes_partitions_that_bypassed_it() {
         let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
-        write(server.broker(), &partition, 5);
-        write(server.broker(), &partition, LARGE);
+        write(&server.broker().replicas, &partition, 5);
+        write(&server.broker().replicas, &partition, LARGE);
         partition.site().journal.as_ref().expect("power-safe").checkpoint().expect("a sound disk");
         assert_eq!(partition.checkpointed(), Offset(2));
         server.shutdown(Duration::from_secs(10)).await;
@@ -202,7 +203,7 @@ mod tests {
     async fn an_fsync_does_not_wait_for_a_move() {
         let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
         let moving = Arc::new(crate::replica::partition::moving::Moving::new("/elsewhere/copy".into()));
-        partition.alone(&moving, || write(server.broker(), &partition, LARGE)).expect("nobody stays");
+        partition.alone(&moving, || write(&server.broker().replicas, &partition, LARGE)).expect("nobody stays");
         assert_eq!(partition.high_watermark(), Offset(1));
         server.shutdown(Duration::from_secs(10)).await;
     }
@@ -212,7 +213,7 @@ mod tests {
         let (server, partition) = with_orders(&Os::in_memory(), &[("milena.journal.bytes", "8388608")]).await;
         for _ in 0..5 {
             assert_eq!(partition.checkpointed() > Offset::ZERO, partition.log_end() >= Offset(4));
-            write(server.broker(), &partition, 1 << 20);
+            write(&server.broker().replicas, &partition, 1 << 20);
         }
         assert_eq!(partition.resume().as_ref().map(|point| point.offset), Some(Offset(4)));
         server.shutdown(Duration::from_secs(10)).await;

@@ -75,11 +75,11 @@ impl Partition {
     /// first record; where the broker stamps records, or compaction has written something else there, the batch's largest.
     ///
     /// Reads up to an index interval of batch headers, which may be cold. `None`: there is no such record, or it has no timestamp.
-    pub(crate) fn written_at(&self, broker: &Replicas, offset: Offset) -> Option<Timestamp> {
+    pub(crate) fn written_at(&self, replicas: &Replicas, offset: Offset) -> Option<Timestamp> {
         let want = Want { fetch_offset: offset, max_bytes: 1, current_leader_epoch: -1, last_fetched_epoch: -1 };
         let ask = Ask { isolation: Isolation::ReadUncommitted, want, max_bytes: 1, one_at_least: true };
         // A start that moved on meanwhile is told with the next scrape.
-        let slice = self.read(broker, ask).ok()?.slice?;
+        let slice = self.read(replicas, ask).ok()?.slice?;
         let mut head = [0; HEADER_SIZE];
         let length = usize::try_from(slice.length).unwrap_or(HEADER_SIZE).min(HEADER_SIZE);
         let head = head.get_mut(..length)?;

@@ -45,7 +45,7 @@ pub(crate) struct Response<'a> {
 
 impl Partition {
     /// Whether it can fetch from `leader`, whose log start it adopts. If it is flushing, `by` is woken when that ends.
-    pub(crate) fn readiness(&self, broker: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
+    pub(crate) fn readiness(&self, replicas: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
         let Ok(mut state) = self.lock() else { return Readiness::Gone };
         if state.truncation.is_some() || state.replica.following() != Some(leader) {
             return Readiness::Gone;
@@ -55,7 +55,7 @@ impl Partition {
         let start = leader_start.min(state.replica.high_watermark());
         if start > state.start_on_disk() {
             state.start_to_come = start;
-            broker.replication.log_start_moved.notify_one();
+            replicas.replication.log_start_moved.notify_one();
         }
         let log = &state.log;
         let stored = if Planted::FetchBeforeDurable.is_on() { log.end() } else { log.acknowledgeable() };
@@ -71,7 +71,7 @@ impl Partition {
     /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.
     pub(crate) fn copy(
         self: &Arc<Self>,
-        broker: &Replicas,
+        replicas: &Replicas,
         (now, by): (Now, Waiter),
         (sent, response): (Position, Response<'_>),
         turns: &mut Turns,
@@ -82,7 +82,7 @@ impl Partition {
             if records.first < sent.end {
                 // An empty log starts at the leader's log start offset, which may be inside a batch.
                 let truncation = follower::truncate_to(&state.log, records.first);
-                self.queue_truncation(broker, state, truncation);
+                self.queue_truncation(replicas, state, truncation);
                 return;
             }
             self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
@@ -91,7 +91,7 @@ impl Partition {
         let mut woken = Vec::new();
         self.on_ends(&mut state, &mut woken);
         drop(state);
-        broker.waiters.wake(&woken);
+        replicas.waiters.wake(&woken);
     }
 
     fn stage_copies(
@@ -126,7 +126,7 @@ impl Partition {
     /// Returns `false` if the truncation would change nothing, which means that the leader's response is inconsistent.
     pub(crate) fn truncate(
         self: &Arc<Self>,
-        broker: &Replicas,
+        replicas: &Replicas,
         (sent, leader_start): (Position, Offset),
         decide: impl FnOnce(&Log) -> Truncation,
     ) -> bool {
@@ -138,15 +138,15 @@ impl Partition {
             Truncation::Restart(offset) => offset >= Offset::ZERO && offset != sent.end,
         };
         if has_effect {
-            self.queue_truncation(broker, state, truncation);
+            self.queue_truncation(replicas, state, truncation);
         }
         has_effect
     }
 
-    fn queue_truncation(self: &Arc<Self>, broker: &Replicas, mut state: MutexGuard<'_, State>, truncation: Truncation) {
+    fn queue_truncation(self: &Arc<Self>, replicas: &Replicas, mut state: MutexGuard<'_, State>, truncation: Truncation) {
         state.truncation = Some(truncation);
         drop(state);
-        broker.replication.to_truncate.push(Arc::clone(self));
+        replicas.replication.to_truncate.push(Arc::clone(self));
     }
 
     /// The state, if the partition still follows the same leader from the same offset.

@@ -14,12 +14,12 @@ impl Partition {
     /// Records a follower's position, unless the fetch was meant for another leader epoch. Waiters to wake are added to `woken`.
     pub(crate) fn on_follower_fetch(
         self: &Arc<Self>,
-        broker: &Replicas,
+        replicas: &Replicas,
         now: Monotonic,
         (fetch, want): (FollowerFetch, Want),
         woken: &mut Vec<Waiter>,
     ) {
-        self.lead_with(broker, woken, |State { replica, log, .. }| {
+        self.lead_with(replicas, woken, |State { replica, log, .. }| {
             want.current_leader_epoch == replica.epoch().get()
                 && replica.on_follower_fetch(now, log, fetch, LeaderEpoch(want.last_fetched_epoch))
         });
@@ -32,18 +32,18 @@ impl Partition {
     }
 
     /// Proposes to remove followers that lag by more than `max_lag`.
-    pub(crate) fn check_followers(self: &Arc<Self>, broker: &Replicas, now: Monotonic, max_lag: Duration, woken: &mut Vec<Waiter>) {
-        self.lead_with(broker, woken, |state| state.replica.on_tick(now, max_lag));
+    pub(crate) fn check_followers(self: &Arc<Self>, replicas: &Replicas, now: Monotonic, max_lag: Duration, woken: &mut Vec<Waiter>) {
+        self.lead_with(replicas, woken, |state| state.replica.on_tick(now, max_lag));
     }
 
     /// Runs an event that may move the high watermark and returns whether it made a proposal.
-    fn lead_with(self: &Arc<Self>, broker: &Replicas, woken: &mut Vec<Waiter>, event: impl FnOnce(&mut State) -> bool) {
+    fn lead_with(self: &Arc<Self>, replicas: &Replicas, woken: &mut Vec<Waiter>, event: impl FnOnce(&mut State) -> bool) {
         let Ok(mut state) = self.lock() else { return };
         let proposes = event(&mut state);
         self.on_ends(&mut state, woken);
         drop(state);
         if proposes {
-            broker.replication.to_propose.push(Arc::clone(self));
+            replicas.replication.to_propose.push(Arc::clone(self));
         }
     }
 

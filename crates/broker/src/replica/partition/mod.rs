@@ -58,6 +58,7 @@ use self::moving::{Moving, Stays};
 use self::role::Status;
 use self::transactions::Origin;
 use self::turn::{Place, Turn, Turns};
+use crate::cluster::NodeContext;
 use crate::log::PartitionFiles;
 use crate::log::closing::Left;
 use crate::replica::Replicas;
@@ -663,19 +664,19 @@ impl Partition {
 
     /// Syncs segments, for who stays or has the turn. After an error nobody knows which bytes the disk has, and another sync may claim to
     /// have what the kernel dropped: so the partition is out of service, and the journal keeps what it holds of it.
-    pub(crate) fn sync_segments(&self, broker: &Replicas, segments: Vec<Offset>) -> io::Result<()> {
-        let began = broker.now().monotonic;
+    pub(crate) fn sync_segments(&self, replicas: &Replicas, segments: Vec<Offset>) -> io::Result<()> {
+        let began = replicas.node.now().monotonic;
         let site = self.site();
         // The kernel tells of a failed write once. Who syncs the same files at that moment is told that all is well, so he must find the partition out of service.
         let _told_first = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
-        let under_way = broker.log_directories.calls_in(site.files.folder()).map(|calls| calls.begin());
+        let under_way = replicas.log_directories.calls_in(site.files.folder()).map(|calls| calls.begin());
         // All of them may take a busy disk long, and it is no dead one.
         let one_by_one = segments.into_iter().inspect(|_| under_way.iter().for_each(UnderWay::again));
         if let Err(error) = site.files.flush(one_by_one, || self.epochs_text()) {
             self.note_out_of_service(OutOfService::Failed);
             return Err(error);
         }
-        broker.metrics.log_sync_time.observe(broker.now().monotonic - began);
+        replicas.node.metrics.log_sync_time.observe(replicas.node.now().monotonic - began);
         Ok(())
     }
 
@@ -721,7 +722,7 @@ impl State {
 }
 
 /// A topic's options as its logs go by them.
-pub(crate) fn log_options(config: &TopicConfig, broker: &Replicas) -> LogOptions {
+pub(crate) fn log_options(config: &TopicConfig, node: &NodeContext) -> LogOptions {
     let options = LogOptions {
         segment_bytes: config.segment_bytes.unsigned_abs(),
         segment_ms: config.segment_ms,
@@ -738,12 +739,11 @@ pub(crate) fn log_options(config: &TopicConfig, broker: &Replicas) -> LogOptions
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes.map(i64::unsigned_abs),
         flush_messages: config.flush_messages,
-        producer_id_expiration_ms: i64::try_from(broker.options.config().transactions.producer_id_expiration.as_millis())
-            .unwrap_or(i64::MAX),
+        producer_id_expiration_ms: i64::try_from(node.options.config().transactions.producer_id_expiration.as_millis()).unwrap_or(i64::MAX),
         durability: match config.durability {
             topic_config::Durability::PageCache => Durability::PageCache,
             topic_config::Durability::PowerSafe => Durability::PowerSafe,
         },
     };
-    options.with_jitter(config.segment_jitter_ms, broker.os.entropy.next_u64())
+    options.with_jitter(config.segment_jitter_ms, node.os.entropy.next_u64())
 }

@@ -269,16 +269,16 @@ impl Partition {
 /// The append turn, taken or asked for by somebody who does not append. Dropped, it is given back, and what queued meanwhile is written.
 #[derive(Debug)]
 pub(crate) struct HeldTurn {
-    broker: Arc<Replicas>,
+    replicas: Arc<Replicas>,
     partition: Arc<Partition>,
     by: Waiter,
 }
 
 impl HeldTurn {
     /// Asks for the turn; `by` is woken when it is there.
-    pub(crate) fn ask(broker: &Arc<Replicas>, partition: &Arc<Partition>, by: Waiter) -> Result<Self, OutOfService> {
+    pub(crate) fn ask(replicas: &Arc<Replicas>, partition: &Arc<Partition>, by: Waiter) -> Result<Self, OutOfService> {
         partition.lock()?.turn.ask(by);
-        Ok(Self { broker: Arc::clone(broker), partition: Arc::clone(partition), by })
+        Ok(Self { replicas: Arc::clone(replicas), partition: Arc::clone(partition), by })
     }
 
     /// Whether it is there.
@@ -297,9 +297,9 @@ impl Drop for HeldTurn {
             // Nobody knows which files are its own.
             let mut woken = Vec::new();
             self.partition.take_out_of_service(OutOfService::Failed, &mut woken);
-            self.broker.waiters.wake(&woken);
+            self.replicas.waiters.wake(&woken);
         } else if held {
-            self.partition.give_turn_back(&self.broker);
+            self.partition.give_turn_back(&self.replicas);
         }
     }
 }

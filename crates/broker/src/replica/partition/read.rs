@@ -81,29 +81,29 @@ impl Partition {
     ///
     /// Errors: the reader's leader epoch or offset does not fit, the partition is out of service, its files cannot be read or are damaged where the
     /// reader is.
-    pub fn read(&self, broker: &Replicas, ask: Ask) -> Result<Read, Refusal> {
-        self.read_by(broker, ask, |search| self.site().files.find(search))
+    pub fn read(&self, replicas: &Replicas, ask: Ask) -> Result<Read, Refusal> {
+        self.read_by(replicas, ask, |search| self.site().files.find(search))
     }
 
     /// As [`Partition::read`], but waits for no disk: see [`Read::cold`].
-    pub fn read_warm(&self, broker: &Replicas, ask: Ask) -> Result<Read, Refusal> {
-        self.read_by(broker, ask, |search| self.site().files.find_warm(search))
+    pub fn read_warm(&self, replicas: &Replicas, ask: Ask) -> Result<Read, Refusal> {
+        self.read_by(replicas, ask, |search| self.site().files.find_warm(search))
     }
 
     /// The bytes that `ask` may have, and the aborted transactions among them, for a caller that looks into batches itself.
-    pub(crate) async fn read_bytes(&self, broker: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
-        let mut read = self.read_warm(broker, ask)?;
+    pub(crate) async fn read_bytes(&self, replicas: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
+        let mut read = self.read_warm(replicas, ask)?;
         if let Some(search) = read.cold {
             let site = std::sync::Arc::clone(&self.site());
             let folder = site.files.folder().to_owned();
             // It only loads the pages. The second read reports any error.
-            let _ = Box::pin(broker.cold_reads.run(&folder, move || site.files.find(*search).map(drop))).await;
-            read = self.read(broker, ask)?;
+            let _ = Box::pin(replicas.cold_reads.run(&folder, move || site.files.find(*search).map(drop))).await;
+            read = self.read(replicas, ask)?;
         }
         let mut bytes = Vec::new();
         if let Some(slice) = &read.slice {
-            let warmed = broker.cold_reads.warm(slice, slice.length.into()).await;
-            warmed.and_then(|()| self.site().files.read(slice, &mut bytes)).map_err(|error| self.refuse_unreadable(broker, &error))?;
+            let warmed = replicas.cold_reads.warm(slice, slice.length.into()).await;
+            warmed.and_then(|()| self.site().files.read(slice, &mut bytes)).map_err(|error| self.refuse_unreadable(replicas, &error))?;
         }
         Ok((bytes, read.aborted))
     }
@@ -121,7 +121,7 @@ impl Partition {
         parked
     }
 
-    fn read_by(&self, broker: &Replicas, ask: Ask, find: impl Fn(Search) -> io::Result<Located>) -> Result<Read, Refusal> {
+    fn read_by(&self, replicas: &Replicas, ask: Ask, find: impl Fn(Search) -> io::Result<Located>) -> Result<Read, Refusal> {
         let mut from = ask.want.fetch_offset;
         let mut tries = 0;
         loop {
@@ -137,7 +137,7 @@ impl Partition {
                     Ok(Located::NextSegment(next)) => from = next,
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Read { cold: Some(Box::new(search)), ..nothing }),
                     Err(error) if self.files_were_taken(&error, &mut tries) => {}
-                    Err(error) => return Err(self.refuse_unreadable(broker, &error)),
+                    Err(error) => return Err(self.refuse_unreadable(replicas, &error)),
                 },
             }
         }
@@ -154,14 +154,14 @@ impl Partition {
 
     /// What a reader is told whose search has failed. Damaged records are no failed disk: only who reads there is refused, now and after every
     /// restart, and everything else is served. A segment's damage is logged once, not with each reader that comes by.
-    pub(super) fn refuse_unreadable(&self, broker: &Replicas, error: &io::Error) -> Refusal {
+    pub(super) fn refuse_unreadable(&self, replicas: &Replicas, error: &io::Error) -> Refusal {
         if self.is_truncated() {
             return Refusal::of(ErrorCode::NotLeaderOrFollower);
         }
         let Some(damaged) = error.get_ref().and_then(|inner| inner.downcast_ref::<Damaged>()) else {
             // Nothing is in doubt after a file that could not be opened, and readers try again.
             if !milena_os::disk::is_out_of_descriptors(error) {
-                broker.on_disk_error(self, error);
+                replicas.on_disk_error(self, error);
             }
             return Refusal::storage();
         };

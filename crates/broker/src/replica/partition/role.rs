@@ -57,7 +57,7 @@ pub(crate) enum Unacknowledged {
 
 impl Partition {
     /// Takes the role that the metadata assigns, and queues the work that follows from it. Waiters to wake are added to `woken`.
-    pub(crate) fn assign(self: &Arc<Self>, broker: &Replicas, assignment: Assignment<'_>, woken: &mut Vec<Waiter>) {
+    pub(crate) fn assign(self: &Arc<Self>, replicas: &Replicas, assignment: Assignment<'_>, woken: &mut Vec<Waiter>) {
         let mut effects = log::Effects::default();
         // A partition that is out of service has no role.
         let Ok(_stays) = self.stay() else { return };
@@ -69,7 +69,7 @@ impl Partition {
         }
         let followed = (state.replica.following(), state.replica.epoch());
         state.released.clear();
-        state.replica.on_assignment(broker.monotonic(), assignment, &mut state.log, &mut effects, &mut state.released);
+        state.replica.on_assignment(replicas.node.monotonic(), assignment, &mut state.log, &mut effects, &mut state.released);
         woken.append(&mut state.released.wake);
         self.status.publish(&state.replica);
         self.on_ends(state, woken);
@@ -80,13 +80,13 @@ impl Partition {
         let (has_followers, proposes) = (state.replica.followers().next().is_some(), state.replica.proposal().is_some());
         drop(guard);
         if follows {
-            broker.replication.to_follow.push(Arc::clone(self));
+            replicas.replication.to_follow.push(Arc::clone(self));
         }
         if proposes {
-            broker.replication.to_propose.push(Arc::clone(self));
+            replicas.replication.to_propose.push(Arc::clone(self));
         }
         if has_followers {
-            broker.replication.has_followers.notify_one();
+            replicas.replication.has_followers.notify_one();
         }
     }
 

@@ -33,7 +33,7 @@ struct Plan {
 
 impl Partition {
     /// Syncs everything that is written, the active segment too, and moves the recovery point.
-    pub(crate) fn sync_written(&self, broker: &Replicas) -> io::Result<()> {
+    pub(crate) fn sync_written(&self, replicas: &Replicas) -> io::Result<()> {
         // As in `sync_closed`: the turn may be held for ever.
         if self.is_out_of_service() {
             return Ok(());
@@ -42,7 +42,7 @@ impl Partition {
         let Ok(_stays) = self.stay() else { return Ok(()) };
         let Some(plan) = self.plan_sync(std::thread::yield_now) else { return Ok(()) };
         self.unless_deleted(self.perform_staying(&plan.effects).map(drop))?;
-        self.unless_deleted(self.sync_segments(broker, plan.unsynced.clone()))?;
+        self.unless_deleted(self.sync_segments(replicas, plan.unsynced.clone()))?;
         self.on_synced(plan);
         Ok(())
     }
@@ -88,15 +88,15 @@ impl Partition {
 /// As [`Partition::sync_written`] for each; they lie in `directory`. Many are synced by one sync of its file system, where that can be relied upon.
 ///
 /// Errors: of one nobody knows what the disk has; it is out of service, and others may not be synced.
-pub(crate) fn sync_all_written(broker: &Replicas, partitions: &[Arc<Partition>], directory: &Path) -> io::Result<()> {
+pub(crate) fn sync_all_written(replicas: &Replicas, partitions: &[Arc<Partition>], directory: &Path) -> io::Result<()> {
     let are_many = partitions.len() >= TOGETHER_FROM;
-    let Some(file_system) = are_many.then(|| broker.log_directories.file_system(directory)).flatten() else {
-        return partitions.iter().try_for_each(|partition| partition.sync_written(broker));
+    let Some(file_system) = are_many.then(|| replicas.log_directories.file_system(directory)).flatten() else {
+        return partitions.iter().try_for_each(|partition| partition.sync_written(replicas));
     };
-    sync_together(broker, partitions, directory, file_system)
+    sync_together(replicas, partitions, directory, file_system)
 }
 
-fn sync_together(broker: &Replicas, partitions: &[Arc<Partition>], directory: &Path, file_system: &FileSystem) -> io::Result<()> {
+fn sync_together(replicas: &Replicas, partitions: &[Arc<Partition>], directory: &Path, file_system: &FileSystem) -> io::Result<()> {
     let mut planned = Vec::with_capacity(partitions.len());
     for partition in partitions.iter().filter(|partition| !partition.is_out_of_service()) {
         let syncing = partition.syncing();
@@ -107,8 +107,8 @@ fn sync_together(broker: &Replicas, partitions: &[Arc<Partition>], directory: &P
             planned.push((partition, partition.site(), plan, (syncing, stays)));
         }
     }
-    let began = broker.now().monotonic;
-    let under_way = broker.log_directories.calls(directory).map(|calls| calls.begin());
+    let began = replicas.node.now().monotonic;
+    let under_way = replicas.log_directories.calls(directory).map(|calls| calls.begin());
     let synced = || {
         let mut beside = Vec::new();
         for (partition, site, ..) in &planned {
@@ -128,14 +128,14 @@ fn sync_together(broker: &Replicas, partitions: &[Arc<Partition>], directory: &P
     let together: io::Result<()> = synced();
     drop(under_way);
     match &together {
-        Ok(()) => broker.metrics.log_sync_time.observe(broker.now().monotonic - began),
+        Ok(()) => replicas.node.metrics.log_sync_time.observe(replicas.node.now().monotonic - began),
         // It may be about anybody's files, and of long ago.
         Err(error) => tracing::warn!(directory = %directory.display(), %error, "partitions_synced_one_by_one"),
     }
     for (partition, site, plan, _held) in planned {
         match &together {
             Ok(()) => site.files.on_all_synced(&plan.unsynced),
-            Err(_) => partition.unless_deleted(partition.sync_segments(broker, plan.unsynced.clone()))?,
+            Err(_) => partition.unless_deleted(partition.sync_segments(replicas, plan.unsynced.clone()))?,
         }
         partition.on_synced(plan);
     }
@@ -161,9 +161,9 @@ mod tests {
     #[tokio::test]
     async fn a_sync_beside_a_failed_one_proves_nothing() {
         let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
-        let mut turns = Turns::of_client(server.broker());
-        append(server.broker(), &partition, Waiter(u64::MAX), 5, &mut turns);
-        turns.perform(&[], server.broker());
+        let mut turns = Turns::of_client(&server.broker().replicas);
+        append(&server.broker().node, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], &server.broker().replicas);
         let plan = partition.plan_sync(|| ()).expect("something is written");
         assert!(plan.resume.is_some());
         let before = partition.resume().as_ref().map(|point| point.offset);
@@ -178,17 +178,17 @@ mod tests {
     async fn only_what_is_on_its_way_is_waited_for() {
         let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
         let broker = server.broker();
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
         for producer in 0..257 {
             let options = BatchOptions { producer_id: producer, producer_epoch: 0, base_sequence: 0, ..BatchOptions::default() };
-            append_with(broker, &partition, Waiter(u64::MAX), 5, options, &mut turns);
+            append_with(&broker.node, &partition, Waiter(u64::MAX), 5, options, &mut turns);
         }
         let mut waits = 0;
         let plan = partition.plan_sync(|| waits += 1);
         assert_eq!((waits, plan.is_some()), (TRIES, true));
-        turns.perform(&[], broker);
+        turns.perform(&[], &broker.replicas);
         let plan = partition.plan_sync(|| waits += 1).expect("something is written");
         assert_eq!((waits, plan.resume), (TRIES, None));
         server.shutdown(Duration::from_secs(10)).await;
@@ -199,13 +199,13 @@ mod tests {
     async fn a_partition_is_synced_where_it_lies() {
         let (server, partition) = with_orders(&Os::in_memory(), &[("log.dirs", "/a,/b")]).await;
         let broker = server.broker();
-        let mut turns = Turns::of_client(broker);
-        append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-        turns.perform(&[], broker);
+        let mut turns = Turns::of_client(&broker.replicas);
+        append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+        turns.perform(&[], &broker.replicas);
         let (here, elsewhere): (Vec<&Path>, Vec<&Path>) = ["/a", "/b"].map(Path::new).into_iter().partition(|path| partition.lies_in(path));
         for (directory, synced) in [(elsewhere[0], 0), (here[0], 1)] {
-            let file_system = broker.log_directories.file_system(directory).expect("simulated");
-            sync_together(broker, std::slice::from_ref(&partition), directory, file_system).expect("a sound disk");
+            let file_system = broker.replicas.log_directories.file_system(directory).expect("simulated");
+            sync_together(&broker.replicas, std::slice::from_ref(&partition), directory, file_system).expect("a sound disk");
             assert_eq!(partition.look(|log, _| log.synced()), Ok(Offset(synced)));
         }
         server.shutdown(Duration::from_secs(10)).await;
@@ -217,24 +217,24 @@ mod tests {
         let os = Os::in_memory();
         let (server, sound) = with_orders(&os, &[]).await;
         let broker = server.broker();
-        let topic = broker.cluster.topic_on_first_use("lost");
-        broker.cluster.forward.create_topics(vec![topic], false, Patience::Endless).await.expect("answered");
-        let lost = broker.partitions.hosted().by_name("lost").and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
+        let topic = broker.node.cluster.topic_on_first_use("lost");
+        broker.node.cluster.forward.create_topics(vec![topic], false, Patience::Endless).await.expect("answered");
+        let lost = broker.replicas.partitions.hosted().by_name("lost").and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
         let lost = lost.expect("made");
-        let mut turns = Turns::of_client(broker);
+        let mut turns = Turns::of_client(&broker.replicas);
         for partition in [&sound, &lost] {
-            append(broker, partition, Waiter(u64::MAX), 5, &mut turns);
-            turns.perform(&[], broker);
+            append(&broker.node, partition, Waiter(u64::MAX), 5, &mut turns);
+            turns.perform(&[], &broker.replicas);
         }
         let folder = lost.site().files.folder().to_owned();
         let directory = folder.parent().expect("a log directory");
-        let file_system = broker.log_directories.file_system(directory).expect("simulated");
+        let file_system = broker.replicas.log_directories.file_system(directory).expect("simulated");
         os.sim_disk().expect("simulated").fail_write_back(&folder.join(FileKind::Log.name(Offset::ZERO)));
-        sync_together(broker, std::slice::from_ref(&sound), directory, file_system).expect("nothing of it is lost");
+        sync_together(&broker.replicas, std::slice::from_ref(&sound), directory, file_system).expect("nothing of it is lost");
         assert_eq!(sound.look(|log, _| log.synced()), Ok(Offset(1)));
-        sync_together(broker, std::slice::from_ref(&lost), directory, file_system).expect_err("its record is lost");
+        sync_together(&broker.replicas, std::slice::from_ref(&lost), directory, file_system).expect_err("its record is lost");
         assert_eq!(lost.out_of_service(), Some(OutOfService::Failed));
-        assert!(broker.log_directories.file_system(directory).is_none(), "each is synced by itself from now on");
+        assert!(broker.replicas.log_directories.file_system(directory).is_none(), "each is synced by itself from now on");
         server.shutdown(Duration::from_secs(10)).await;
     }
 }

@@ -10,8 +10,9 @@ use milena_os::Os;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 
 use super::*;
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
 use crate::cluster::forward::Patience;
+use crate::replica::Replicas;
 use crate::replica::partition::transactions::Origin;
 use crate::runtime::waiters::Signal;
 use crate::server::{self, Server};
@@ -27,32 +28,32 @@ pub(crate) async fn start(os: &Os, options: &[(&str, &str)]) -> Server {
 }
 
 /// Makes a topic unless it is there, and returns its first partition.
-pub(crate) async fn first_of(broker: &Broker, topic: &str) -> Arc<Partition> {
-    let made = broker.cluster.topic_on_first_use(topic);
-    broker.cluster.forward.create_topics(vec![made], false, Patience::Endless).await.expect("answered");
-    first(broker, topic)
+pub(crate) async fn first_of(replicas: &Replicas, topic: &str) -> Arc<Partition> {
+    let made = replicas.node.cluster.topic_on_first_use(topic);
+    replicas.node.cluster.forward.create_topics(vec![made], false, Patience::Endless).await.expect("answered");
+    first(replicas, topic)
 }
 
-pub(crate) fn first(broker: &Broker, topic: &str) -> Arc<Partition> {
-    let partition = broker.partitions.hosted().by_name(topic).and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
+pub(crate) fn first(replicas: &Replicas, topic: &str) -> Arc<Partition> {
+    let partition = replicas.partitions.hosted().by_name(topic).and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
     partition.expect("it is there")
 }
 
 /// A broker with the topic `orders` of one partition.
 pub(crate) async fn with_orders(os: &Os, options: &[(&str, &str)]) -> (Server, Arc<Partition>) {
     let server = start(os, options).await;
-    let partition = first_of(server.broker(), "orders").await;
+    let partition = first_of(&server.broker().replicas, "orders").await;
     (server, partition)
 }
 
 /// Appends one record of `length` bytes for `by`: staged in `turns`, or queued at who has the turn.
-pub(crate) fn append(broker: &Broker, partition: &Arc<Partition>, by: Waiter, length: usize, turns: &mut Turns) -> Appended {
-    append_with(broker, partition, by, length, BatchOptions::default(), turns)
+pub(crate) fn append(node: &NodeContext, partition: &Arc<Partition>, by: Waiter, length: usize, turns: &mut Turns) -> Appended {
+    append_with(node, partition, by, length, BatchOptions::default(), turns)
 }
 
 /// As [`append`], in a batch with these options.
 pub(crate) fn append_with(
-    broker: &Broker,
+    node: &NodeContext,
     partition: &Arc<Partition>,
     by: Waiter,
     length: usize,
@@ -71,7 +72,7 @@ pub(crate) fn append_with(
     };
     let acks = Acks::All { min_insync_replicas: 1 };
     let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by };
-    partition.append(broker.now(), incoming, Origin::Client(Verification::None), turns).expect("appended")
+    partition.append(node.now(), incoming, Origin::Client(Verification::None), turns).expect("appended")
 }
 
 #[tokio::test]
@@ -80,10 +81,10 @@ async fn whoever_waits_at_a_turn_that_is_lost_is_woken() {
     let (server, partition) = with_orders(&os, &[]).await;
     let broker = server.broker();
     let signal = Arc::new(Signal::default());
-    let reader = broker.waiters.register(Arc::clone(&signal));
+    let reader = broker.replicas.waiters.register(Arc::clone(&signal));
     assert!(partition.park_reader(Offset::ZERO, reader.waiter()));
-    let mut turns = Turns::of_client(broker);
-    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
+    let mut turns = Turns::of_client(&broker.replicas);
+    append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
     drop(turns);
     tokio::time::timeout(Duration::from_secs(10), signal.raised()).await.expect("woken");
     assert_eq!(partition.out_of_service(), Some(OutOfService::Failed));
@@ -93,8 +94,8 @@ async fn whoever_waits_at_a_turn_that_is_lost_is_woken() {
 #[tokio::test]
 async fn a_stop_with_a_batch_unwritten_is_not_clean() {
     let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
-    let mut turns = Turns::of_client(server.broker());
-    append(server.broker(), &partition, Waiter(u64::MAX), 5, &mut turns);
+    let mut turns = Turns::of_client(&server.broker().replicas);
+    append(&server.broker().node, &partition, Waiter(u64::MAX), 5, &mut turns);
     let stopped = server.shutdown(Duration::from_secs(10)).await;
     assert!(matches!(&stopped, server::Stopped::Unclosed(why) if why.contains("orders-0")), "{stopped:?}");
 }
@@ -103,20 +104,20 @@ async fn a_stop_with_a_batch_unwritten_is_not_clean() {
 async fn who_has_the_turn_writes_what_queues() {
     let (server, first) = with_orders(&Os::in_memory(), &[("num.partitions", "2")]).await;
     let broker = server.broker();
-    let second = broker.partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(1))).map(Arc::clone);
+    let second = broker.replicas.partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(1))).map(Arc::clone);
     let second = second.expect("made");
-    let [mut mine, mut anothers] = [(); 2].map(|()| Turns::of_client(broker));
-    append(broker, &first, Waiter(1), 5, &mut mine);
-    append(broker, &second, Waiter(1), 5, &mut mine);
+    let [mut mine, mut anothers] = [(); 2].map(|()| Turns::of_client(&broker.replicas));
+    append(&broker.node, &first, Waiter(1), 5, &mut mine);
+    append(&broker.node, &second, Waiter(1), 5, &mut mine);
     for _ in 0..3 {
-        append(broker, &first, Waiter(2), 5, &mut anothers);
+        append(&broker.node, &first, Waiter(2), 5, &mut anothers);
     }
-    anothers.perform(&[], broker);
+    anothers.perform(&[], &broker.replicas);
     assert_eq!([first.log_end(), second.log_end()], [Offset(0), Offset(0)]);
-    mine.perform(&[], broker);
+    mine.perform(&[], &broker.replicas);
     assert_eq!([first.log_end(), second.log_end()], [Offset(4), Offset(1)]);
-    append(broker, &first, Waiter(2), 5, &mut anothers);
-    anothers.perform(&[], broker);
+    append(&broker.node, &first, Waiter(2), 5, &mut anothers);
+    anothers.perform(&[], &broker.replicas);
     assert_eq!(first.log_end(), Offset(5), "the turn was free");
     server.shutdown(Duration::from_secs(10)).await;
 }
@@ -127,11 +128,11 @@ async fn a_sync_writes_the_index_entry_that_it_takes() {
     let os = Os::in_memory();
     let (server, partition) = with_orders(&os, &[]).await;
     let broker = server.broker();
-    let mut turns = Turns::of_client(broker);
-    append(broker, &partition, Waiter(u64::MAX), 5, &mut turns);
-    turns.perform(&[], broker);
+    let mut turns = Turns::of_client(&broker.replicas);
+    append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);
+    turns.perform(&[], &broker.replicas);
     partition.change(|log, _| log.on_relocated()).expect("in service");
-    partition.sync_written(broker).expect("a sound disk");
+    partition.sync_written(&broker.replicas).expect("a sound disk");
     let time_index = partition.site().files.file(Offset::ZERO, FileKind::TimeIndex).expect("there");
     assert_eq!(time_index.len().expect("a sound disk"), 12);
 }
@@ -144,7 +145,7 @@ async fn segments_that_take_their_space_leave_some_to_others() {
     let options = [("log.preallocate", "true"), ("log.segment.bytes", "1048576"), ("num.partitions", "100"), ("durability", "page-cache")];
     for topic in ["orders", "payments"] {
         let server = start(&os, &options).await;
-        first_of(server.broker(), topic).await;
+        first_of(&server.broker().replicas, topic).await;
         let free = os.disk.free_bytes(Path::new("/")).expect("a sound disk");
         assert!((8 << 20..20 << 20).contains(&free), "{free}");
         server.shutdown(Duration::from_secs(10)).await;
@@ -156,9 +157,9 @@ async fn segments_that_take_their_space_leave_some_to_others() {
 async fn an_append_in_flight_at_removal_is_not_journaled() {
     let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
     let broker = server.broker();
-    let mut turns = Turns::of_client(broker);
-    append(broker, &partition, Waiter(1), 5, &mut turns);
+    let mut turns = Turns::of_client(&broker.replicas);
+    append(&broker.node, &partition, Waiter(1), 5, &mut turns);
     partition.take_out_of_service(OutOfService::Deleted, &mut Vec::new());
-    turns.perform(&[], broker);
-    assert_eq!(broker.metrics.journal_bytes.get(), 0);
+    turns.perform(&[], &broker.replicas);
+    assert_eq!(broker.node.metrics.journal_bytes.get(), 0);
 }

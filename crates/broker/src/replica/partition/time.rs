@@ -19,7 +19,7 @@ impl Partition {
     /// Errors: the partition is out of service, or its files cannot be read or are damaged.
     pub async fn find_time(
         self: &Arc<Self>,
-        broker: &Replicas,
+        replicas: &Replicas,
         target: Timestamp,
         isolation: Isolation,
     ) -> Result<Option<TimeOffset>, Refusal> {
@@ -27,12 +27,12 @@ impl Partition {
         let mut tries = 0;
         loop {
             let search = self.look(|log, view| log.find_time(target, from.max(view.log_start), view.end(isolation)))??;
-            match self.search_time(broker, search).await {
+            match self.search_time(replicas, search).await {
                 Ok(TimeFound::Nothing) => return Ok(None),
                 Ok(TimeFound::Record(found)) => return Ok(Some(found)),
                 Ok(TimeFound::NextSegment(next)) => from = next,
                 Err(error) if self.files_were_taken(&error, &mut tries) => {}
-                Err(error) => return Err(self.refuse_unreadable(broker, &error)),
+                Err(error) => return Err(self.refuse_unreadable(replicas, &error)),
             }
         }
     }
@@ -43,28 +43,28 @@ impl Partition {
     /// Errors: as [`Partition::find_time`].
     ///
     /// [`Log::largest_timestamp`]: milena_engine::log::Log::largest_timestamp
-    pub async fn largest_timestamp(self: &Arc<Self>, broker: &Replicas) -> Result<Option<TimeOffset>, Refusal> {
+    pub async fn largest_timestamp(self: &Arc<Self>, replicas: &Replicas) -> Result<Option<TimeOffset>, Refusal> {
         let mut tries = 0;
         loop {
             let (known, search) = self.look(|log, _| (log.largest_timestamp(), log.find_largest_behind_start()))?;
             let Some(search) = search else { return Ok(known) };
-            match self.search_time(broker, search).await {
+            match self.search_time(replicas, search).await {
                 Ok(TimeFound::Record(found)) => {
                     return Ok(Some(known.filter(|known| known.timestamp >= found.timestamp).unwrap_or(found)));
                 }
                 Ok(TimeFound::Nothing | TimeFound::NextSegment(_)) => return Ok(known),
                 Err(error) if self.files_were_taken(&error, &mut tries) => {}
-                Err(error) => return Err(self.refuse_unreadable(broker, &error)),
+                Err(error) => return Err(self.refuse_unreadable(replicas, &error)),
             }
         }
     }
 
-    async fn search_time(self: &Arc<Self>, broker: &Replicas, search: TimeSearch) -> io::Result<TimeFound> {
+    async fn search_time(self: &Arc<Self>, replicas: &Replicas, search: TimeSearch) -> io::Result<TimeFound> {
         let site = Arc::clone(&self.site());
         match site.files.find_time_warm(search.clone()) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let there = Arc::clone(&site);
-                broker.cold_reads.run(site.files.folder(), move || there.files.find_time(search)).await
+                replicas.cold_reads.run(site.files.folder(), move || there.files.find_time(search)).await
             }
             found => found,
         }

@@ -74,7 +74,7 @@ impl Partition {
     /// Waits until an append of `tenure` that ends at `end` is committed. Returns `false` at `deadline`.
     pub(crate) async fn wait_committed(
         &self,
-        broker: &Replicas,
+        replicas: &Replicas,
         (tenure, end): (Tenure, Offset),
         deadline: Monotonic,
     ) -> Result<bool, Unacknowledged> {
@@ -82,7 +82,7 @@ impl Partition {
             return Ok(true);
         }
         let signal = Arc::new(Signal::default());
-        let registration = broker.waiters.register(Arc::clone(&signal));
+        let registration = replicas.waiters.register(Arc::clone(&signal));
         if let Ok(mut state) = self.lock() {
             // Later batches may be parked already.
             state.replica.commits().park_duplicate(end, registration.waiter());
@@ -91,15 +91,15 @@ impl Partition {
             tokio::select! {
                 biased;
                 () = signal.raised() => {}
-                () = broker.os.clock.sleep_until(deadline.0) => return Ok(false),
+                () = replicas.node.os.clock.sleep_until(deadline.0) => return Ok(false),
             }
         }
         Ok(true)
     }
 
     /// Appends entries to the `.txnindex` files. The caller holds the append turn, which keeps them in order.
-    pub(super) fn index_aborts(&self, broker: &Replicas, aborted: Vec<(Offset, AbortedTransaction)>) -> io::Result<()> {
-        let _appending = broker.appends.begin(&self.append_count);
+    pub(super) fn index_aborts(&self, replicas: &Replicas, aborted: Vec<(Offset, AbortedTransaction)>) -> io::Result<()> {
+        let _appending = replicas.appends.begin(&self.append_count);
         self.site().files.perform(&log::Effects { aborted, ..log::Effects::default() }).map(drop)
     }
 }

@@ -36,13 +36,13 @@ pub(crate) struct Truncating<'a> {
 
 impl Partition {
     /// Begins the queued truncation. `None` if the partition has gone out of service.
-    pub(crate) fn sync_for_truncation(self: &Arc<Self>, broker: &Replicas) -> io::Result<Option<Truncating<'_>>> {
+    pub(crate) fn sync_for_truncation(self: &Arc<Self>, replicas: &Replicas) -> io::Result<Option<Truncating<'_>>> {
         let exclusive = self.exclude_truncation();
         self.call_move_off();
         let Ok(stay) = self.stay() else { return Ok(None) };
         let Some(truncation) = self.lock().ok().and_then(|state| state.truncation) else { return Ok(None) };
         let earlier_resume = self.resume().clone();
-        self.sync_written(broker)?;
+        self.sync_written(replicas)?;
         Ok((!self.is_out_of_service()).then_some(Truncating { partition: self, truncation, earlier_resume, _held: (exclusive, stay) }))
     }
 
@@ -58,7 +58,7 @@ impl Partition {
 }
 
 impl Truncating<'_> {
-    pub(crate) fn close(&self, broker: &Replicas) {
+    pub(crate) fn close(&self, replicas: &Replicas) {
         let partition = self.partition;
         let _no_fsync_in_flight = (partition.syncing(), partition.flushing.lock().unwrap_or_else(PoisonError::into_inner));
         *partition.resume() = self.earlier_resume.clone();
@@ -67,11 +67,11 @@ impl Truncating<'_> {
         partition.take_out_of_service(OutOfService::Deleted, &mut woken);
         partition.call_move_off();
         partition.site().files.give_up_names();
-        broker.waiters.wake(&woken);
+        replicas.waiters.wake(&woken);
     }
 
     /// Cuts the files and returns the partition that replaces this one. It has no role yet.
-    pub(crate) fn reopen(&self, broker: &Replicas) -> io::Result<Partition> {
+    pub(crate) fn reopen(&self, replicas: &Replicas) -> io::Result<Partition> {
         let partition = self.partition;
         let standing = partition.standings().into_iter().next().expect("a truncated partition keeps its checkpoint entries");
         let (log, high_watermark, leader_start) = {
@@ -81,7 +81,7 @@ impl Truncating<'_> {
         truncate::cut(&partition.site().files, &log, self.truncation)?;
         let Standing { folder, recovery_point, log_start, cleaned_to, resume, .. } = standing;
         let marks = Marks { clean: false, recovery_point, log_start: Some(log_start), cleaned_to, resume: resume.map(|(_, point)| point) };
-        let opened = broker.log_directories.reopen(folder, marks, *log.options(), broker.now())?;
+        let opened = replicas.log_directories.reopen(folder, marks, *log.options(), replicas.node.now())?;
         let (topic, index, from, to) = (&*partition.topic, partition.index.get(), log.end().get(), opened.log.end().get());
         if to.max(log.start().get()) < high_watermark.get() {
             // Only an unclean election elects a leader that lacks them.

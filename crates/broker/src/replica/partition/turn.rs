@@ -198,7 +198,7 @@ pub struct Turns {
 
 impl Turns {
     /// For the broker's own batches.
-    pub(crate) fn of(broker: &Replicas) -> Self {
+    pub(crate) fn of(replicas: &Replicas) -> Self {
         Self {
             staged: Vec::new(),
             copied: Vec::new(),
@@ -206,14 +206,14 @@ impl Turns {
             effects: Effects::default(),
             woken: Vec::new(),
             admission: None,
-            waiters: Arc::clone(&broker.waiters),
+            waiters: Arc::clone(&replicas.waiters),
         }
     }
 
     /// For a client's batches.
-    pub(crate) fn of_client(broker: &Replicas) -> Self {
-        let mut turns = Self::of(broker);
-        turns.admission = Some(Arc::clone(&broker.admission));
+    pub(crate) fn of_client(replicas: &Replicas) -> Self {
+        let mut turns = Self::of(replicas);
+        turns.admission = Some(Arc::clone(&replicas.node.admission));
         turns
     }
 
@@ -237,7 +237,7 @@ impl Turns {
     /// Writes everything that was staged, gives the turns back and wakes who waited.
     ///
     /// `received`: the bytes in which the appended batches were said to lie; may be empty if none was.
-    pub fn perform(&mut self, received: &[u8], broker: &Replicas) {
+    pub fn perform(&mut self, received: &[u8], replicas: &Replicas) {
         if self.staged.is_empty() {
             return;
         }
@@ -257,14 +257,14 @@ impl Turns {
                 Bytes::Received(at) => &received[at.clone()],
                 Bytes::Copied(at) => &copied[at.clone()],
             };
-            let written = write(broker, partition, mine.iter().map(|staged| (&staged.place, bytes(staged))));
-            match written.and_then(|written| partition.count(broker, written, &mut self.effects, &mut self.woken)) {
+            let written = write(replicas, partition, mine.iter().map(|staged| (&staged.place, bytes(staged))));
+            match written.and_then(|written| partition.count(replicas, written, &mut self.effects, &mut self.woken)) {
                 Ok(None) => {}
                 Ok(Some(queue)) => self.queued.push((Arc::clone(partition), queue)),
-                Err(error) => broker.on_disk_error(partition, &error),
+                Err(error) => replicas.on_disk_error(partition, &error),
             }
         }
-        write_queues(&mut self.queued, broker, &mut self.effects, &mut self.woken);
+        write_queues(&mut self.queued, replicas, &mut self.effects, &mut self.woken);
         self.staged.clear();
         self.copied.clear();
         if self.copied.capacity() > KEEP_COPIED {
@@ -273,27 +273,27 @@ impl Turns {
         if self.staged.capacity() > KEEP_PLACES {
             self.staged = Vec::new();
         }
-        tell_written(broker);
-        broker.waiters.wake(&self.woken);
+        tell_written(replicas);
+        replicas.waiters.wake(&self.woken);
         self.woken.clear();
     }
 }
 
 /// Writes what queues at partitions whose turns are kept, until nothing is left there. In rounds, and after all that the own client has brought: one that
 /// others write without a pause holds up no other.
-fn write_queues(queued: &mut Vec<(Arc<Partition>, Queue)>, broker: &Replicas, effects: &mut Effects, woken: &mut Vec<Waiter>) {
+fn write_queues(queued: &mut Vec<(Arc<Partition>, Queue)>, replicas: &Replicas, effects: &mut Effects, woken: &mut Vec<Waiter>) {
     while !queued.is_empty() {
         queued.retain_mut(|(partition, queue)| {
             for _ in 0..PASSES {
                 // Under load more may queue with every pass: who waits for this one does not wait for those.
-                broker.waiters.wake(woken);
+                replicas.waiters.wake(woken);
                 woken.clear();
-                let written = partition.write_queue(broker, std::mem::take(queue));
-                match written.and_then(|written| partition.count(broker, written, effects, woken)) {
+                let written = partition.write_queue(replicas, std::mem::take(queue));
+                match written.and_then(|written| partition.count(replicas, written, effects, woken)) {
                     Ok(None) => return false,
                     Ok(Some(more)) => *queue = more,
                     Err(error) => {
-                        broker.on_disk_error(partition, &error);
+                        replicas.on_disk_error(partition, &error);
                         return false;
                     }
                 }
@@ -304,9 +304,9 @@ fn write_queues(queued: &mut Vec<(Arc<Partition>, Queue)>, broker: &Replicas, ef
 }
 
 /// There is more for the journals, to clean, and to delete in time.
-fn tell_written(broker: &Replicas) {
-    broker.log_directories.write_journals();
-    broker.written.iter().for_each(|flag| flag.set());
+fn tell_written(replicas: &Replicas) {
+    replicas.log_directories.write_journals();
+    replicas.written.iter().for_each(|flag| flag.set());
 }
 
 impl Drop for Turns {
@@ -329,7 +329,7 @@ impl Partition {
     /// Counts what was written. Returns what queued meanwhile, for which the turn is kept; `None`: it is free, or another's.
     fn count(
         self: &Arc<Self>,
-        broker: &Replicas,
+        replicas: &Replicas,
         written: Written,
         effects: &mut Effects,
         woken: &mut Vec<Waiter>,
@@ -340,9 +340,9 @@ impl Partition {
             let aborts = state.take_unindexed_aborts(written.up_to);
             if written.sync || !aborts.is_empty() {
                 drop(state);
-                self.index_aborts(broker, aborts)?;
+                self.index_aborts(replicas, aborts)?;
                 if written.sync {
-                    self.sync(broker, effects)?;
+                    self.sync(replicas, effects)?;
                 }
                 state = self.lock().map_err(io::Error::other)?;
             }
@@ -361,11 +361,11 @@ impl Partition {
                 return Ok(state.turn.next(woken));
             }
         }
-        self.finish_indexes(broker, effects, woken)
+        self.finish_indexes(replicas, effects, woken)
     }
 
-    fn write_queue(self: &Arc<Self>, broker: &Replicas, mut queued: Queue) -> io::Result<Written> {
-        let written = write(broker, self, queued.writes.iter().map(|(place, at)| (place, &queued.bytes[at.clone()])))?;
+    fn write_queue(self: &Arc<Self>, replicas: &Replicas, mut queued: Queue) -> io::Result<Written> {
+        let written = write(replicas, self, queued.writes.iter().map(|(place, at)| (place, &queued.bytes[at.clone()])))?;
         queued.clear();
         if let Ok(mut state) = self.lock() {
             state.turn.spare = queued;
@@ -374,40 +374,40 @@ impl Partition {
     }
 
     /// Gives the turn back that was taken for something else than a write: what queued meanwhile is written.
-    pub(super) fn give_turn_back(self: &Arc<Self>, broker: &Replicas) {
+    pub(super) fn give_turn_back(self: &Arc<Self>, replicas: &Replicas) {
         let mut woken = Vec::new();
         let queued = self.lock().ok().and_then(|mut state| state.turn.next(&mut woken));
         if let Some(queue) = queued {
-            write_queues(&mut vec![(Arc::clone(self), queue)], broker, &mut Effects::default(), &mut woken);
-            tell_written(broker);
+            write_queues(&mut vec![(Arc::clone(self), queue)], replicas, &mut Effects::default(), &mut woken);
+            tell_written(replicas);
         }
-        broker.waiters.wake(&woken);
+        replicas.waiters.wake(&woken);
     }
 
     /// Writes index entries before the turn is free: who syncs a closed segment must know that it has all of them. What queued meanwhile.
-    fn finish_indexes(&self, broker: &Replicas, effects: &Effects, woken: &mut Vec<Waiter>) -> io::Result<Option<Queue>> {
-        self.append_indexes(broker, effects)?;
+    fn finish_indexes(&self, replicas: &Replicas, effects: &Effects, woken: &mut Vec<Waiter>) -> io::Result<Option<Queue>> {
+        self.append_indexes(replicas, effects)?;
         let mut state = self.lock().map_err(io::Error::other)?;
         state.log.on_indexed();
         Ok(state.turn.next(woken))
     }
 
-    fn append_indexes(&self, broker: &Replicas, effects: &Effects) -> io::Result<()> {
-        let _appending = broker.appends.begin(&self.append_count);
+    fn append_indexes(&self, replicas: &Replicas, effects: &Effects) -> io::Result<()> {
+        let _appending = replicas.appends.begin(&self.append_count);
         self.site().files.write_indexes(&effects.index)
     }
 
     /// Syncs everything that is written, before it counts; for topics that ask for it with `flush.messages`, at their price: the
     /// connection's own task waits for the disk, as its client asked that nothing counts before.
-    fn sync(&self, broker: &Replicas, effects: &mut Effects) -> io::Result<()> {
+    fn sync(&self, replicas: &Replicas, effects: &mut Effects) -> io::Result<()> {
         effects.clear();
         let segments = {
             let mut state = self.lock().map_err(io::Error::other)?;
             state.log.take_index(effects);
             state.log.unsynced_segments()
         };
-        self.append_indexes(broker, effects)?;
-        self.sync_segments(broker, segments)
+        self.append_indexes(replicas, effects)?;
+        self.sync_segments(replicas, segments)
     }
 }
 
@@ -424,18 +424,18 @@ struct Written {
 
 /// Writes batches to their segments, and routes them to the journal or past it where the partition has one.
 fn write<'a>(
-    broker: &Replicas,
+    replicas: &Replicas,
     partition: &Arc<Partition>,
     batches: impl Iterator<Item = (&'a Place, &'a [u8])> + Clone,
 ) -> io::Result<Written> {
     let site = partition.site();
-    let appending = broker.appends.begin(&partition.append_count);
+    let appending = replicas.appends.begin(&partition.append_count);
     let mut written = write_runs(&site, batches.clone())?;
     drop(appending);
     if let Some(journal) = &site.journal {
         let unjournaled_end = Offset(partition.unjournaled_end.load(Ordering::Acquire));
         let batches = batches.filter(move |(place, _)| place.counts_at > unjournaled_end);
-        written.bypassed = partition.route(broker, journal, batches.map(|(place, bytes)| (place.counts_at, bytes)));
+        written.bypassed = partition.route(&replicas.node, journal, batches.map(|(place, bytes)| (place.counts_at, bytes)));
     }
     Ok(written)
 }

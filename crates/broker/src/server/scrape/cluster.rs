@@ -2,11 +2,11 @@
 
 use milena_engine::metadata::Image;
 
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
 use crate::server::cluster_events::under_replicated_internal_topics;
 
-pub(super) fn look(broker: &Broker, image: &Image) {
-    let metrics = &broker.metrics;
+pub(super) fn look(node: &NodeContext, image: &Image) {
+    let metrics = &node.metrics;
     let fenced = image.brokers().filter(|registered| registered.fenced).count();
     metrics.cluster_brokers_fenced.set_count(fenced);
     metrics.cluster_brokers_active.set_count(image.brokers().count() - fenced);

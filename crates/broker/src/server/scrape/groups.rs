@@ -10,6 +10,7 @@ use super::lags::{Age, Lags, Place};
 use super::remote::Remote;
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
+use crate::cluster::NodeContext;
 use crate::observability::metrics::series::label;
 use crate::replica::partition::table::{Hosted, NotHere};
 
@@ -33,7 +34,7 @@ struct Lists {
 
 /// Sets what is told of groups. Returns how many are left out.
 pub(super) fn look(broker: &Broker, limits: &Limits, lags: &mut Lags) -> usize {
-    let hosted = broker.partitions.hosted();
+    let hosted = broker.replicas.partitions.hosted();
     let mut lists = Lists::default();
     for_each_group(broker, |id, group| lists.note(id, group, (&hosted, &lags.remote), limits));
     let places = lists.behind.iter().flat_map(|(_, places)| places).copied();
@@ -41,17 +42,17 @@ pub(super) fn look(broker: &Broker, limits: &Limits, lags: &mut Lags) -> usize {
     lags.look_up(
         places,
         limits,
-        || broker.now().monotonic,
-        |(topic, partition, offset)| hosted.by_id(topic)?.partition(partition)?.written_at(broker, offset),
+        || broker.node.now().monotonic,
+        |(topic, partition, offset)| hosted.by_id(topic)?.partition(partition)?.written_at(&broker.replicas, offset),
     );
     let left_out = lists.left_out;
-    lists.tell(broker, lags);
+    lists.tell(&broker.node, lags);
     left_out
 }
 
 /// The groups' positions in partitions that this broker does not host.
 pub(super) fn committed_elsewhere(broker: &Broker, limits: &Limits) -> BTreeSet<Place> {
-    let (hosted, mut places) = (broker.partitions.hosted(), BTreeSet::new());
+    let (hosted, mut places) = (broker.replicas.partitions.hosted(), BTreeSet::new());
     for_each_group(broker, |_, group| {
         for (topic, committed) in group.committed.iter().filter_map(|(name, committed)| Some((hosted.by_name(name.as_str())?, committed))) {
             let elsewhere = committed.iter().filter(|one| topic.find(one.partition).err() == Some(NotHere::Elsewhere));
@@ -150,8 +151,8 @@ impl Lists {
         }
     }
 
-    fn tell(self, broker: &Broker, lags: &Lags) {
-        let metrics = &broker.metrics;
+    fn tell(self, node: &NodeContext, lags: &Lags) {
+        let metrics = &node.metrics;
         let kind = |((kind, state), count): (&(&str, &str), &usize)| (format!("type=\"{kind}\",state=\"{state}\"").into(), *count as f64);
         metrics.groups.set(self.kinds.iter().map(kind).collect());
         metrics.group_state.set(self.state);
@@ -160,7 +161,7 @@ impl Lists {
         metrics.group_epoch.set(self.epoch);
         metrics.group_lag_records.set(self.lag_records);
         metrics.group_partition_lag_records.set(self.partition_lag_records);
-        let now = broker.now();
+        let now = node.now();
         let mut left_out = 0;
         let mut seconds = Vec::with_capacity(self.behind.len());
         for (label, places) in self.behind {

@@ -33,6 +33,7 @@ use self::remote::Remote;
 use crate::api::context::Broker;
 use crate::network::listener::Census;
 use crate::observability::metrics::series::label;
+use crate::replica::Replicas;
 use crate::runtime::shutdown::Stop;
 
 /// A number for each of some labels.
@@ -86,7 +87,7 @@ pub(crate) struct Scraper {
 
 impl Scraper {
     pub(crate) fn start(os: &Os, broker: &Arc<Broker>, census: Arc<Census>) -> io::Result<Self> {
-        let partitions = if broker.config.metrics_per_partition { Limits::PARTITIONS } else { 0 };
+        let partitions = if broker.node.config.metrics_per_partition { Limits::PARTITIONS } else { 0 };
         Ok(Self {
             broker: Arc::downgrade(broker),
             census,
@@ -101,7 +102,7 @@ impl Scraper {
         let broker = self.broker.upgrade()?;
         let (census, limits) = (Arc::clone(&self.census), self.limits);
         let mut remote = Remote::default();
-        if broker.image().brokers().nth(1).is_some() {
+        if broker.node.image().brokers().nth(1).is_some() {
             let listing = Arc::clone(&broker);
             let (committed, previous) = self
                 .run(move |lags| {
@@ -111,7 +112,7 @@ impl Scraper {
                     )
                 })
                 .await?;
-            remote = remote::ask(&broker, committed, previous).await;
+            remote = remote::ask(&broker.node, committed, previous).await;
         }
         self.run(move |lags| {
             lags.remote = remote;
@@ -140,25 +141,25 @@ impl Scraper {
 }
 
 fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> String {
-    let began = broker.now().monotonic;
-    let metrics = &broker.metrics;
+    let began = broker.node.now().monotonic;
+    let metrics = &broker.node.metrics;
     metrics.client_metrics.expire(began);
     metrics.connections_open.set_count(census.connected());
-    metrics.request_memory.set(broker.admission.held());
-    metrics.request_memory_limit.set(broker.admission.total());
+    metrics.request_memory.set(broker.node.admission.held());
+    metrics.request_memory_limit.set(broker.node.admission.total());
     metrics.fetch_sessions.set_count(broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).len());
-    let image = broker.image();
+    let image = broker.node.image();
     metrics.acls.set_count(image.acls().len());
     metrics.metadata_topics.set_count(image.topics().count());
     metrics.metadata_applied_offset.set(image.offset().get());
-    broker.cluster.controller.report(metrics);
-    cluster::look(broker, &image);
-    let mut directories = Directories::new(broker);
-    let topics_left_out = topics::look(broker, limits, &mut directories);
-    directories.tell(broker);
+    broker.node.cluster.controller.report(metrics);
+    cluster::look(&broker.node, &image);
+    let mut directories = Directories::new(&broker.replicas);
+    let topics_left_out = topics::look(&broker.maintenance, limits, &mut directories);
+    directories.tell(&broker.replicas);
     let groups_left_out = groups::look(broker, limits, lags) + shares::report(broker, limits, &lags.remote);
     metrics.left_out.set_count(topics_left_out + groups_left_out + transactions::report(broker));
-    metrics.scrape_time.observe(broker.now().monotonic - began);
+    metrics.scrape_time.observe(broker.node.now().monotonic - began);
     metrics.text()
 }
 
@@ -173,8 +174,8 @@ struct Directory {
 }
 
 impl Directories {
-    fn new(broker: &Broker) -> Self {
-        Self(broker.log_directories.paths().map(|path| (path.to_owned(), Directory::default())).collect())
+    fn new(replicas: &Replicas) -> Self {
+        Self(replicas.log_directories.paths().map(|path| (path.to_owned(), Directory::default())).collect())
     }
 
     fn note(&mut self, folder: &Path, bytes: u64, failed: bool) {
@@ -185,10 +186,10 @@ impl Directories {
         }
     }
 
-    fn tell(&self, broker: &Broker) {
-        let metrics = &broker.metrics;
-        let broker_failed = matches!(broker.stopping.word(), Some(Stop::Failed(_)));
-        let disk = &broker.os.disk;
+    fn tell(&self, replicas: &Replicas) {
+        let metrics = &replicas.node.metrics;
+        let broker_failed = matches!(replicas.node.stopping.word(), Some(Stop::Failed(_)));
+        let disk = &replicas.node.os.disk;
         let [mut partitions, mut log_bytes, mut free, mut size, mut in_service, mut held, mut journal, mut direct] =
             [const { Numbers::new() }; 8];
         for (path, directory) in &self.0 {
@@ -196,7 +197,7 @@ impl Directories {
             let of = |number: f64| (Arc::clone(&label), number);
             partitions.push(of(directory.partitions as f64));
             log_bytes.push(of(directory.bytes as f64));
-            if broker.log_directories.is_offline(path) {
+            if replicas.log_directories.is_offline(path) {
                 // Its disk may not even answer.
                 in_service.push(of(0.0));
                 continue;
@@ -207,7 +208,7 @@ impl Directories {
             in_service.push(of(f64::from(u8::from(serves))));
             free.extend(free_bytes.map(|bytes| of(bytes as f64)));
             size.extend(disk.total_bytes(path).ok().map(|bytes| of(bytes as f64)));
-            if let Some(of_directory) = broker.log_directories.journal(path) {
+            if let Some(of_directory) = replicas.log_directories.journal(path) {
                 let (held_bytes, file_bytes) = of_directory.bytes();
                 direct.push(of(f64::from(u8::from(of_directory.is_direct()))));
                 held.push(of(held_bytes as f64));

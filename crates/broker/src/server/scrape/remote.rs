@@ -14,7 +14,7 @@ use milena_protocol::{Records, Uuid};
 use tokio::task::JoinSet;
 
 use super::lags::{Age, Place};
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
 use crate::replica::partition::figures::timestamp_of;
 use crate::runtime::peer::Peer;
 
@@ -32,8 +32,8 @@ pub(super) struct Remote {
 }
 
 /// `committed` holds the groups' positions in partitions that are not hosted here.
-pub(super) async fn ask(broker: &Arc<Broker>, committed: BTreeSet<Place>, previous: Remote) -> Remote {
-    let (image, previous, deadline) = (broker.image(), Arc::new(previous), broker.monotonic() + TIME_LIMIT);
+pub(super) async fn ask(node: &Arc<NodeContext>, committed: BTreeSet<Place>, previous: Remote) -> Remote {
+    let (image, previous, deadline) = (node.image(), Arc::new(previous), node.monotonic() + TIME_LIMIT);
     let mut by_leader: BTreeMap<BrokerId, Vec<Place>> = BTreeMap::new();
     for place in committed {
         let leader = image.topic_by_id(place.0).and_then(|topic| topic.partitions.get(&place.1)?.leader);
@@ -41,10 +41,9 @@ pub(super) async fn ask(broker: &Arc<Broker>, committed: BTreeSet<Place>, previo
     }
     let mut asking = JoinSet::new();
     for (leader, places) in by_leader {
-        let Some(address) = broker.cluster.peer_address(&image, leader) else { continue };
-        let peer = Peer::new(broker.cluster.security.to_brokers(), address, "group-lag");
-        let (mut leader, previous) =
-            (Leader { broker: Arc::clone(broker), image: Arc::clone(&image), peer, deadline }, Arc::clone(&previous));
+        let Some(address) = node.cluster.peer_address(&image, leader) else { continue };
+        let peer = Peer::new(node.cluster.security.to_brokers(), address, "group-lag");
+        let (mut leader, previous) = (Leader { node: Arc::clone(node), image: Arc::clone(&image), peer, deadline }, Arc::clone(&previous));
         asking.spawn(async move { leader.ask(&places, &previous).await });
     }
     let mut all = Remote::default();
@@ -56,7 +55,7 @@ pub(super) async fn ask(broker: &Arc<Broker>, committed: BTreeSet<Place>, previo
 }
 
 struct Leader {
-    broker: Arc<Broker>,
+    node: Arc<NodeContext>,
     image: Arc<Image>,
     peer: Peer,
     deadline: Monotonic,
@@ -95,7 +94,7 @@ impl Leader {
         };
         let topics = partitions.chunk_by(|one, next| one.0 == next.0).filter_map(topic).collect();
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        let response = self.peer.call(&request, 6, self.deadline - self.broker.monotonic()).await.unwrap_or_default();
+        let response = self.peer.call(&request, 6, self.deadline - self.node.monotonic()).await.unwrap_or_default();
         let mut offsets = BTreeMap::new();
         for (id, topic) in response.topics.iter().filter_map(|topic| Some((image.topic(&topic.name)?.id, topic))) {
             let found = topic.partitions.iter().filter(|found| found.error_code == 0);
@@ -106,7 +105,7 @@ impl Leader {
 
     /// `None` if there was no time or no answer.
     async fn age(&mut self, (topic, index, offset): Place) -> Option<Age> {
-        let left = Some(self.deadline - self.broker.monotonic()).filter(|left| !left.is_zero())?;
+        let left = Some(self.deadline - self.node.monotonic()).filter(|left| !left.is_zero())?;
         let asked = FetchPartition { partition: index.get(), fetch_offset: offset.get(), partition_max_bytes: 1, ..Default::default() };
         let topics = vec![FetchTopic { topic_id: Uuid(topic.0), partitions: vec![asked], ..Default::default() }];
         let request = FetchRequest { max_wait_ms: 0, max_bytes: 1, session_epoch: -1, topics, ..Default::default() };

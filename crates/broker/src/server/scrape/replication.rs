@@ -1,9 +1,9 @@
 //! The replication gauges of the partitions that this broker leads.
 
-use crate::api::context::Broker;
+use crate::replica::Replicas;
 
-pub(super) fn look(broker: &Broker) {
-    let (hosted, image) = (broker.partitions.hosted(), broker.image());
+pub(super) fn look(replicas: &Replicas) {
+    let (hosted, image) = (replicas.partitions.hosted(), replicas.node.image());
     let (mut led, mut under_replicated, mut under_min_isr, mut reassigning, mut max_lag) = (0, 0, 0, 0, 0);
     for partition in hosted.topics().flat_map(|topic| topic.partitions()).filter(|it| it.is_leader() && !it.is_out_of_service()) {
         led += 1;
@@ -15,7 +15,7 @@ pub(super) fn look(broker: &Broker) {
         let ends = partition.followers().into_iter().map(|follower| follower.end).filter(|end| end.get() >= 0);
         max_lag = ends.map(|end| partition.log_end() - end).fold(max_lag, i64::max);
     }
-    let metrics = &broker.metrics;
+    let metrics = &replicas.node.metrics;
     metrics.partitions_led.set_count(led);
     metrics.partitions_under_replicated.set_count(under_replicated);
     metrics.partitions_under_min_isr.set_count(under_min_isr);

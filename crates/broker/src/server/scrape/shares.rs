@@ -12,11 +12,12 @@ use super::remote::Remote;
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
 use crate::observability::metrics::series::label;
+use crate::replica::Replicas;
 
 /// Adds the partitions whose end offsets have to be asked of other brokers.
 pub(super) fn add_elsewhere(broker: &Broker, limits: &Limits, mut places: BTreeSet<Place>) -> BTreeSet<Place> {
     let (summaries, _) = broker.coordinator.share_summaries(limits.group_topics);
-    let elsewhere = summaries.iter().filter(|(key, _)| local_end(broker, key).is_none());
+    let elsewhere = summaries.iter().filter(|(key, _)| local_end(&broker.replicas, key).is_none());
     // No record is at this offset, so no age is looked up.
     places.extend(elsewhere.map(|(key, _)| (key.topic, key.partition, Offset(i64::MAX))));
     places
@@ -24,11 +25,11 @@ pub(super) fn add_elsewhere(broker: &Broker, limits: &Limits, mut places: BTreeS
 
 /// Sets the share group metrics. Returns how many series are left out.
 pub(super) fn report(broker: &Broker, limits: &Limits, remote: &Remote) -> usize {
-    let (metrics, image, queues) = (&broker.metrics, broker.image(), &broker.coordinator.queues);
+    let (metrics, image, queues) = (&broker.node.metrics, broker.node.image(), &broker.coordinator.queues);
     metrics.share_sessions.set_count(queues.sessions.count());
     let (summaries, total) = broker.coordinator.share_summaries(limits.group_topics);
     let lags = summaries.iter().filter_map(|(key, summary)| {
-        let end = local_end(broker, key).or_else(|| Some(remote.ends.get(&(key.topic, key.partition))?.1))?;
+        let end = local_end(&broker.replicas, key).or_else(|| Some(remote.ends.get(&(key.topic, key.partition))?.1))?;
         Some((labels(&image, limits, key)?, summary.lag(end).unwrap_or(0) as f64))
     });
     let lags: Numbers = lags.collect();
@@ -43,8 +44,8 @@ pub(super) fn report(broker: &Broker, limits: &Limits, remote: &Remote) -> usize
     left_out
 }
 
-fn local_end(broker: &Broker, key: &ShareKey) -> Option<Offset> {
-    Some(broker.partitions.hosted().by_id(key.topic)?.partition(key.partition)?.high_watermark())
+fn local_end(replicas: &Replicas, key: &ShareKey) -> Option<Offset> {
+    Some(replicas.partitions.hosted().by_id(key.topic)?.partition(key.partition)?.high_watermark())
 }
 
 fn labels(image: &Image, limits: &Limits, key: &ShareKey) -> Option<Arc<str>> {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use milena_engine::types::Now;
 
 use super::{Directories, Limits, Numbers};
-use crate::api::context::Broker;
+use crate::cluster::NodeContext;
+use crate::maintenance::Maintenance;
 use crate::maintenance::cleaner::Watched;
 use crate::observability::metrics::series::label;
 use crate::replica::partition::figures::Figures;
@@ -65,16 +66,16 @@ struct Look<'a> {
 }
 
 /// Sets what is told of topics and partitions. Returns how many are left out.
-pub(super) fn look(broker: &Broker, limits: &Limits, directories: &mut Directories) -> usize {
+pub(super) fn look(maintenance: &Maintenance, limits: &Limits, directories: &mut Directories) -> usize {
     let (totals, lists) = (Totals::default(), Lists::default());
-    let mut look = Look { now: broker.now(), limits, cleaner: broker.cleaner.watch(), directories, totals, lists };
-    for topic in broker.partitions.hosted().topics() {
+    let mut look = Look { now: maintenance.node.now(), limits, cleaner: maintenance.cleaner.watch(), directories, totals, lists };
+    for topic in maintenance.replicas.partitions.hosted().topics() {
         look.at_topic(topic);
     }
     let Look { cleaner, totals, lists, .. } = look;
-    let metrics = &broker.metrics;
+    let metrics = &maintenance.node.metrics;
     metrics.partitions.set_count(totals.partitions);
-    super::replication::look(broker);
+    super::replication::look(&maintenance.replicas);
     metrics.partitions_failed.set_count(totals.failed);
     metrics.partitions_moving.set_count(totals.moving);
     metrics.cleaner_waiting.set_count(totals.waiting);
@@ -82,7 +83,7 @@ pub(super) fn look(broker: &Broker, limits: &Limits, directories: &mut Directori
     metrics.cleaner_in_work.set_count(cleaner.in_work.len());
     metrics.cleaner_left_alone.set_count(totals.left_alone);
     metrics.cleaner_left_alone_bytes.set(i64::try_from(totals.left_alone_bytes).unwrap_or(i64::MAX));
-    lists.tell(broker);
+    lists.tell(&maintenance.node);
     totals.left_out
 }
 
@@ -164,8 +165,8 @@ impl Lists {
         self.partition_log_end.push(of(figures.end.get() as f64));
     }
 
-    fn tell(self, broker: &Broker) {
-        let metrics = &broker.metrics;
+    fn tell(self, node: &NodeContext) {
+        let metrics = &node.metrics;
         metrics.topic_produce_bytes.set(self.produce_bytes);
         metrics.topic_produce_records.set(self.produce_records);
         metrics.topic_fetch_bytes.set(self.fetch_bytes);

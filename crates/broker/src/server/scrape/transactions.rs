@@ -15,11 +15,11 @@ const REPORTED_MAX: usize = 1000;
 
 /// Sets the transaction metrics. Returns how many series are left out.
 pub(super) fn report(broker: &Broker) -> usize {
-    let (metrics, now) = (&broker.metrics, broker.now());
+    let (metrics, now) = (&broker.node.metrics, broker.node.now());
     let (ids, ongoing) = broker.coordinator.transaction_counts();
     metrics.transactional_ids.set_count(ids);
     metrics.transactions_ongoing.set_count(ongoing);
-    let hosted = broker.partitions.hosted();
+    let hosted = broker.replicas.partitions.hosted();
     let led = hosted.topics().flat_map(|topic| topic.partitions()).filter(|partition| partition.is_leader());
     let open = led.filter_map(|partition| Some((partition, partition.look(|log, _| log.oldest_open_transaction()).ok()??)));
     let mut blocking: Vec<_> =

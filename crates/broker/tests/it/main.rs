@@ -27,6 +27,7 @@ mod membership;
 mod metrics;
 mod power;
 mod power_safe;
+mod public_context;
 mod public_paths;
 mod quorum;
 mod quotas;

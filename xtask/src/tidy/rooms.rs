@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::command::cargo_output;
 
 /// A crate, and the crates of ours that it may use outside its tests.
-const MAY_USE: [(&str, &[&str]); 16] = [
+const MAY_USE: [(&str, &[&str]); 17] = [
     ("milena-config", &[]),
     ("milena-os", &["milena-config"]),
     ("milena-protocol", &["milena-config"]),
@@ -16,11 +16,12 @@ const MAY_USE: [(&str, &[&str]); 16] = [
     ("milena-security", &["milena-config"]),
     ("milena-client", &["milena-security", "milena-protocol", "milena-os", "milena-config"]),
     ("milena-broker", &["milena-engine", "milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"]),
-    ("milena-tools", &["milena-client", "milena-security", "milena-protocol", "milena-config"]),
+    ("milena-admin", &["milena-client"]),
+    ("milena-tools", &["milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-config"]),
     ("milena-streams", LIBRARIES),
     ("milena-connect", LIBRARIES),
     ("milena-registry", LIBRARIES),
-    ("milena-console", LIBRARIES),
+    ("milena-console", &["milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"]),
     ("milena", EVERYTHING),
     ("milena-testkit", EVERYTHING),
     ("milena-sim", EVERYTHING),
@@ -36,6 +37,7 @@ const EVERYTHING: &[&str] = &[
     "milena-security",
     "milena-client",
     "milena-broker",
+    "milena-admin",
     "milena-tools",
     "milena-streams",
     "milena-connect",

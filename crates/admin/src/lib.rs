@@ -1,0 +1,16 @@
+//! Admin operations that take several requests, shared by the command-line tools, `milena cluster` and the web console.
+//!
+//! Deliberately absent: printing, HTTP and argument parsing. An operation that is a single request belongs in `milena_client::admin`.
+//!
+//! Invariants
+//! - A1: every partition, record, topic or broker that an operation skips or adjusts is in its result or its error.
+//! - A2: an offset is never guessed. If a leader does not report one, the plan fails.
+//! - A3: the headers of a dead letter are untrusted. A replay reads and writes only topics that its caller has allowed.
+//!
+//! Reading order: `partitions` and `reader`; then `offset_reset`, `dead_letters` and `throttle`, which are independent.
+
+pub mod dead_letters;
+pub mod offset_reset;
+pub mod partitions;
+pub mod reader;
+pub mod throttle;

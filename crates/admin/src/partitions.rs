@@ -1,0 +1,26 @@
+//! Looks up the partitions of a topic and their offsets.
+
+use std::collections::BTreeMap;
+
+use milena_client::admin::{Admin, OffsetSpec, TopicDescription};
+use milena_client::{Result, TopicPartition};
+
+pub type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// Fails if the topic does not exist.
+pub async fn all_partitions(admin: &Admin, topic: &str) -> Result<Vec<TopicPartition>> {
+    Ok(describe(admin, topic).await?.partitions.iter().map(|partition| TopicPartition::new(topic, partition.index)).collect())
+}
+
+/// Fails if any partition does, and omits those in which no record matches `spec`.
+pub async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
+    let mut offsets = Offsets::new();
+    for (partition, listed) in admin.list_offsets(partitions, spec).await? {
+        offsets.extend(listed?.map(|listed| (partition, listed.offset)));
+    }
+    Ok(offsets)
+}
+
+pub(crate) async fn describe(admin: &Admin, topic: &str) -> Result<TopicDescription> {
+    admin.describe_topics(&[topic.to_owned()]).await?.remove(topic).expect("every requested topic has a result")
+}

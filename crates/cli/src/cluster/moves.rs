@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use milena_admin::throttle::Undo;
 use milena_client::admin::{Admin, ElectionType, ReplicationFactorChange};
 use milena_client::{ErrorCode, TopicPartition};
 use milena_os::clock::Clock;
 use milena_os::process::TerminationSignals;
 
-use super::join;
 use super::plan::Move;
 use super::snapshot::{self, Snapshot};
 use super::status::summary;
-use super::throttle::Throttle;
+use super::{join, throttle};
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -47,10 +47,10 @@ pub(super) async fn run(admin: &Admin, snapshot: &Snapshot, moves: &[Move], limi
     let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
     let mut progress = Progress::new(snapshot, moves);
     for batch in moves.chunks(limits.batch_size) {
-        let mut throttle = Throttle::default();
+        let mut undo = Undo::default();
         let work = async {
             if let Some(rate) = limits.bytes_per_second {
-                throttle.apply(admin, snapshot, batch, rate).await?;
+                throttle::apply(admin, batch, rate, &mut undo).await?.iter().for_each(|skipped| progress.warn_once(skipped.to_string()));
             }
             reassign(admin, batch, |change| Some(change.to.clone())).await.context("cannot start the moves")?;
             wait_for_batch(admin, snapshot, batch, &mut progress).await
@@ -62,7 +62,7 @@ pub(super) async fn run(admin: &Admin, snapshot: &Snapshot, moves: &[Move], limi
         };
         let cleanup = async {
             let cancelled = if result.is_ok() { Ok(()) } else { cancel(admin, batch, &progress).await };
-            throttle.remove(admin).await.and(cancelled)
+            throttle::remove(admin, undo).await.and(cancelled)
         };
         let cleaned = tokio::select! {
             biased;
@@ -169,6 +169,7 @@ struct Progress {
     finished_moves: usize,
     finished_bytes: u64,
     next_report: Duration,
+    warnings: BTreeSet<String>,
 }
 
 impl Progress {
@@ -176,7 +177,21 @@ impl Progress {
         let style = ProgressStyle::with_template("[{bar:30}] {bytes}/{total_bytes}, {msg}, {eta} left").expect("the template is valid");
         let bar =
             ProgressBar::new(moves.iter().map(|change| bytes_to_copy(snapshot, change)).sum()).with_style(style.progress_chars("=> "));
-        Self { bar, moves: moves.len(), finished_moves: 0, finished_bytes: 0, next_report: Clock::Real.monotonic() + REPORT_INTERVAL }
+        Self {
+            bar,
+            moves: moves.len(),
+            finished_moves: 0,
+            finished_bytes: 0,
+            next_report: Clock::Real.monotonic() + REPORT_INTERVAL,
+            warnings: BTreeSet::new(),
+        }
+    }
+
+    /// Every batch would repeat the warning about an offline broker.
+    fn warn_once(&mut self, warning: String) {
+        if self.warnings.insert(warning.clone()) {
+            self.bar.suspend(|| eprintln!("milena: {warning}"));
+        }
     }
 
     fn show(&mut self, unfinished_bytes: u64, unreachable: &[i32]) {

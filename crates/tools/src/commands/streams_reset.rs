@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use milena_admin::offset_reset::{self, Activity, GroupKind};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
 use milena_protocol::ErrorCode;
 
-use super::consumer_groups::reset::Scenario;
+use super::consumer_groups::reset::{Scenario, first_commit_error};
 use crate::arguments::{join, renamed};
 use crate::connect::Connection;
 use crate::context::Context;
@@ -72,9 +73,8 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
         for member in &members {
             admin.remove_member(application, member).await?;
         }
-        if !offsets.is_empty() {
-            admin.alter_group_offsets(application, &offsets).await?.into_values().collect::<milena_client::Result<()>>()?;
-        }
+        let committed = offset_reset::commit(&admin, application, GroupKind::Consumer, &offsets).await;
+        committed.map_err(|error| first_commit_error(application, error, context).1)?;
     }
     if !offsets.is_empty() {
         outln!(context, "Done.");
@@ -101,9 +101,11 @@ async fn members(admin: &Admin, group: &str) -> Result<Vec<String>> {
 
 /// The protocol of streams groups has no request that removes members, so --force does not help.
 async fn refuse_active_streams_group(admin: &Admin, group: &str) -> Result<()> {
-    match super::streams_groups::active_state(admin, group).await? {
-        Some(_) => rejected(format!("streams group '{group}' still has members; stop them, or wait until their sessions expire")),
-        None => Ok(()),
+    match offset_reset::activity(admin, group, GroupKind::Consumer).await? {
+        Activity::Active { .. } => {
+            rejected(format!("streams group '{group}' still has members; stop them, or wait until their sessions expire"))
+        }
+        Activity::Missing(_) | Activity::Empty => Ok(()),
     }
 }
 

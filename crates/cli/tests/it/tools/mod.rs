@@ -8,6 +8,7 @@ mod files;
 mod interruptions;
 mod json;
 mod links;
+mod partial_failures;
 mod queues;
 mod records;
 mod streams_groups;

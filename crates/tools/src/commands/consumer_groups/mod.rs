@@ -5,6 +5,7 @@ pub(super) mod reset;
 
 use std::collections::BTreeSet;
 
+use milena_admin::partitions::all_partitions;
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing};
 use serde_json::json;
@@ -140,11 +141,6 @@ pub(super) fn topic_choice(option: &str, text: &str) -> Result<TopicChoice> {
         Some((topic, partitions)) => Ok((topic.to_owned(), Some(integers(option, partitions)?))),
         None => Ok((text.to_owned(), None)),
     }
-}
-
-pub(super) async fn all_partitions(admin: &Admin, topic: &str) -> milena_client::Result<Vec<TopicPartition>> {
-    let described = admin.describe_topics(&[topic.to_owned()]).await?.remove(topic).expect("every requested topic has a result")?;
-    Ok(described.partitions.iter().map(|partition| TopicPartition::new(topic, partition.index)).collect())
 }
 
 fn validate_regex(pattern: &str, context: &mut Context) -> Result<()> {

@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use milena_admin::offset_reset::{self, Activity, Adjustment, CommitError, GroupKind, Plan, PlanError, Target};
+use milena_admin::partitions::{Offsets, all_partitions};
 use milena_client::TopicPartition;
-use milena_client::admin::{Admin, OffsetSpec};
-use milena_protocol::ErrorCode;
+use milena_client::admin::Admin;
 use serde_json::json;
 
-use super::{Arguments, TopicChoice, all_partitions};
+use super::{Arguments, TopicChoice};
 use crate::arguments::join;
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected, usage};
 use crate::table::Table;
 use crate::{files, time};
-
-pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -101,7 +100,7 @@ impl Options {
         let offsets = listed.ok_or_else(|| files::invalid(path, format!("it has no offsets for group '{group}'")))?;
         match offsets.keys().find(|partition| !is_chosen(topics, partition)) {
             Some(outside) => Err(files::invalid(path, format!("{outside} is not among the chosen input topics of group '{group}'"))),
-            None => within_log(admin, offsets, context).await,
+            None => within_log(admin, group, &offsets, context).await,
         }
     }
 
@@ -152,7 +151,20 @@ impl Scenario {
         for (partition, offset) in &mut offsets {
             *offset = *listed.get(partition).ok_or_else(|| files::invalid(path, format!("it has no offset for {partition}")))?;
         }
-        within_log(admin, offsets, context).await
+        within_log(admin, group, &offsets, context).await
+    }
+
+    /// `--from-file` has no single target, and counts as `--to-latest` here.
+    fn target(&self) -> Result<Target> {
+        Ok(match self {
+            Self { to_earliest: true, .. } => Target::Earliest,
+            Self { to_current: true, .. } => Target::Current,
+            Self { to_offset: Some(offset), .. } => Target::Offset(*offset),
+            Self { shift_by: Some(shift), .. } => Target::Shift(*shift),
+            Self { to_datetime: Some(text), .. } => Target::Timestamp(time::datetime_ms(text)?),
+            Self { by_duration: Some(text), .. } => Target::Timestamp(time::now_ms() - time::duration_ms(text)?),
+            _ => Target::Latest,
+        })
     }
 }
 
@@ -172,18 +184,18 @@ pub(super) async fn run(
     }
     let mut plans = BTreeMap::new();
     for group in groups {
-        if let Some(state) = active_state(admin, group).await? {
+        if let Activity::Active { state } = offset_reset::activity(admin, group, GroupKind::Consumer).await? {
             context.problem(format!("\nError: group '{group}' is {state}; stop its consumers before you reset its offsets"));
             continue;
         }
         match from_file.as_ref().map(|plans| plans.get(group)) {
             Some(None) => context.problem(format!("\nError: the file has no offsets for group '{group}'")),
-            Some(Some(offsets)) => drop(plans.insert(group, within_log(admin, offsets.clone(), context).await?)),
+            Some(Some(offsets)) => drop(plans.insert(group, within_log(admin, group, offsets, context).await?)),
             None => drop(plans.insert(group, plan(&options.scenario, admin, group, topics, context).await?)),
         }
     }
     let mut failed = Vec::new();
-    for (group, offsets) in plans.iter().filter(|(_, offsets)| options.execute && !offsets.is_empty()) {
+    for (group, offsets) in plans.iter().filter(|_| options.execute) {
         match commit(admin, group, offsets, context).await {
             // The table must show the groups that were reset, or a second run would shift them again.
             Err(failure) if plans.len() > 1 => {
@@ -207,84 +219,75 @@ fn is_chosen(topics: &[TopicChoice], partition: &TopicPartition) -> bool {
     topics.is_empty() || topics.iter().any(|(topic, indexes)| topic == partition.topic() && indexes.as_ref().is_none_or(has_index))
 }
 
-pub(crate) async fn commit(admin: &Admin, group: &str, offsets: &Offsets, context: &Context) -> Result<()> {
-    let failure = |what: &str, error| Failure::Rejected(format!("cannot reset {what}group '{group}': {}", context.explain(&error)));
-    for (partition, committed) in admin.alter_group_offsets(group, offsets).await.map_err(|error| failure("", error))? {
-        committed.map_err(|error| failure(&format!("{partition} of "), error))?;
-    }
-    Ok(())
+pub(crate) async fn commit(admin: &Admin, group: &str, offsets: &Offsets, context: &mut Context) -> Result<()> {
+    let Err(error) = offset_reset::commit(admin, group, GroupKind::Consumer, offsets).await else { return Ok(()) };
+    let (partition, error) = first_commit_error(group, error, context);
+    let what = partition.map_or_else(String::new, |partition| format!("{partition} of "));
+    rejected(format!("cannot reset {what}group '{group}': {}", context.explain(&error)))
 }
 
-async fn active_state(admin: &Admin, group: &str) -> Result<Option<String>> {
-    match admin.describe_group(group).await {
-        Ok(description) => Ok(Some(description.state).filter(|state| state != "Empty")),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => crate::commands::streams_groups::active_state(admin, group).await,
-        Err(error) => Err(error.into()),
+/// After a partial commit, also warns with both sets of partitions: a second run would shift those that were reset again.
+pub(crate) fn first_commit_error(group: &str, error: CommitError, context: &mut Context) -> (Option<TopicPartition>, milena_client::Error) {
+    match error {
+        CommitError::Client(error) => (None, error),
+        CommitError::Partitions { mut failed, reset } => {
+            if !reset.is_empty() {
+                let unchanged = join(failed.iter().map(|(partition, _)| partition), ", ");
+                context.warn(format!("group '{group}' was reset in {}, but not in {unchanged}", join(reset, ", ")));
+            }
+            let (partition, error) = failed.swap_remove(0);
+            (Some(partition), error)
+        }
     }
 }
 
 /// The new offsets of one group. No `topics` means all that it has offsets for.
 async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicChoice], context: &mut Context) -> Result<Offsets> {
     let committed: Offsets = admin.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
-    let mut partitions: Vec<TopicPartition> = if topics.is_empty() { committed.keys().cloned().collect() } else { Vec::new() };
+    let partitions = if topics.is_empty() { committed.keys().cloned().collect() } else { chosen_partitions(admin, topics).await? };
+    planned_offsets(group, offset_reset::plan(admin, &partitions, &committed, scenario.target()?).await, context)
+}
+
+pub(crate) async fn chosen_partitions(admin: &Admin, topics: &[TopicChoice]) -> Result<Vec<TopicPartition>> {
+    let mut partitions = Vec::new();
     for (topic, indexes) in topics {
         match indexes {
             Some(indexes) => partitions.extend(indexes.iter().map(|index| TopicPartition::new(topic.as_str(), *index))),
             None => partitions.extend(all_partitions(admin, topic).await?),
         }
     }
-    if let Some(offset) = scenario.to_offset {
-        return within_log(admin, partitions.into_iter().map(|partition| (partition, offset)).collect(), context).await;
-    }
-    if let Some(shift) = scenario.shift_by {
-        let shifted = partitions.into_iter().map(|partition| match committed.get(&partition) {
-            Some(offset) => Ok((partition, offset.saturating_add(shift))),
-            None => rejected(format!("group '{group}' has no offset for {partition} that could be shifted")),
-        });
-        return within_log(admin, shifted.collect::<Result<_>>()?, context).await;
-    }
-    let mut offsets = look_up(admin, &partitions, if scenario.to_earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest }).await?;
-    let since = match (&scenario.to_datetime, &scenario.by_duration) {
-        (Some(text), _) => Some(time::datetime_ms(text)?),
-        (_, Some(text)) => Some(time::now_ms() - time::duration_ms(text)?),
-        _ => None,
-    };
-    if let Some(since) = since {
-        let found = look_up(admin, &partitions, OffsetSpec::Timestamp(since.max(0))).await?;
-        if found.len() < offsets.len() {
-            let late = join(offsets.keys().filter(|partition| !found.contains_key(partition)), ", ");
-            context.warn(format!("no record at or after that time in {late}; using the end of the log"));
-        }
-        offsets.extend(found);
-    } else if scenario.to_current {
-        offsets.iter_mut().for_each(|(partition, offset)| *offset = committed.get(partition).copied().unwrap_or(*offset));
-    }
-    Ok(offsets)
-}
-
-pub(crate) async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
-    let mut offsets = Offsets::new();
-    for (partition, listed) in admin.list_offsets(partitions, spec).await? {
-        offsets.extend(listed?.map(|listed| (partition, listed.offset)));
-    }
-    Ok(offsets)
+    Ok(partitions)
 }
 
 /// Moves each offset that is outside its log to the nearest end.
-async fn within_log(admin: &Admin, mut offsets: Offsets, context: &mut Context) -> Result<Offsets> {
-    let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
-    let (starts, ends) = (look_up(admin, &partitions, OffsetSpec::Earliest).await?, look_up(admin, &partitions, OffsetSpec::Latest).await?);
-    for (partition, offset) in &mut offsets {
-        let (Some(start), Some(end)) = (starts.get(partition), ends.get(partition)) else {
-            return rejected(format!("the leader of {partition} did not report its offsets"));
-        };
-        let nearest = (*offset).max(*start).min(*end);
-        if nearest != *offset {
-            context.warn(format!("offset {offset} is outside {partition}, which has {start} to {end}; using {nearest}"));
-            *offset = nearest;
+async fn within_log(admin: &Admin, group: &str, offsets: &Offsets, context: &mut Context) -> Result<Offsets> {
+    planned_offsets(group, offset_reset::plan_offsets(admin, offsets).await, context)
+}
+
+/// Warns of each offset that is not the requested one.
+pub(crate) fn planned_offsets(group: &str, plan: std::result::Result<Plan, PlanError>, context: &mut Context) -> Result<Offsets> {
+    let plan = plan.map_err(|error| match error {
+        PlanError::NothingToShift(partition) => {
+            Failure::Rejected(format!("group '{group}' has no offset for {partition} that could be shifted"))
+        }
+        PlanError::UnknownBounds(_) => Failure::Rejected(error.to_string()),
+        PlanError::Client(error) => Failure::Client(error),
+    })?;
+    let mut late = Vec::new();
+    for (partition, new) in &plan {
+        match new.adjustment {
+            Some(Adjustment::OutOfRange { requested }) => context.warn(format!(
+                "offset {requested} is outside {partition}, which has {} to {}; using {}",
+                new.log_start, new.log_end, new.offset
+            )),
+            Some(Adjustment::AfterLastRecord) => late.push(partition),
+            None => {}
         }
     }
-    Ok(offsets)
+    if !late.is_empty() {
+        context.warn(format!("no record at or after that time in {}; using the end of the log", join(late, ", ")));
+    }
+    Ok(plan.into_iter().map(|(partition, new)| (partition, new.offset)).collect())
 }
 
 fn read_plan(path: &Path, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>> {

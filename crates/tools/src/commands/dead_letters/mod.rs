@@ -3,31 +3,25 @@
 //! Replay is at least once. Its progress is the committed offsets of a consumer group, which advance only after the copies are
 //! acknowledged. A run ends at the end offsets that it started with, so records that fail again are left for the next one.
 
-mod letter;
-mod replay;
-
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_client::admin::{Admin, ConfigResource, ConfigResourceType, OffsetSpec};
-use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, ErrorCode, SeekTo, TopicPartition};
+use milena_admin::dead_letters::{self, Cause, DeadLetter, PRODUCER_DEFAULTS, ReplayError, Replayer, TOPIC_OPTION};
+use milena_admin::partitions::{Offsets, all_partitions, look_up};
+use milena_admin::reader::{ReadError, RecordReader};
+use milena_client::admin::{Admin, OffsetSpec};
+use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, Producer, ProducerConfig, SeekTo, TopicPartition};
 use serde_json::json;
 
-use self::letter::Cause;
-use self::replay::Replayer;
-use super::consumer_groups::all_partitions;
-use super::consumer_groups::reset::look_up;
 use crate::arguments::{ActionTable, Actions, Output, plural};
 use crate::connect::{Connection, setup};
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected};
 use crate::signals::Signals;
 
-const TOPIC_OPTION: &str = "errors.deadletterqueue.topic.name";
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+/// For the record of a dead letter that has no copy.
+const SOURCE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const ACTIONS: ActionTable = &[("list", &["output"]), ("replay", &["to_topic", "source_topic"])];
-
-type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// List the dead letters of a share group, or send them back for another attempt.
 #[derive(Debug, clap::Parser)]
@@ -106,12 +100,12 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     let config = settings.configure_quietly::<ConsumerConfig>(context.mode)?.0;
     let mut replayer = None;
     if arguments.replay {
-        let read = admin.list_share_group_offsets(&arguments.group).await.or_else(|error| match error.code() {
-            Some(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
-            _ => Err(error),
-        })?;
-        let sources: BTreeSet<String> = read.keys().map(|it| it.topic().to_owned()).chain(arguments.source_topic.clone()).collect();
-        replayer = Some(Replayer::new(&settings, &config, admin.clone(), sources, context.mode)?);
+        let mut sources = dead_letters::share_group_topics(&admin, &arguments.group).await?;
+        sources.extend(arguments.source_topic.iter().cloned());
+        PRODUCER_DEFAULTS.into_iter().for_each(|(name, value)| settings.set_default(name, value));
+        let producer = Producer::new(settings.configure_quietly::<ProducerConfig>(context.mode)?.0).map_err(setup)?;
+        let reader = RecordReader::new(config.clone(), SOURCE_READ_TIMEOUT).map_err(setup)?;
+        replayer = Some(Replayer::new(admin.clone(), producer, reader, sources));
     }
     let mut consumer = Consumer::new(config).map_err(setup)?;
     consumer.assign(next.keys().cloned())?;
@@ -138,11 +132,26 @@ async fn dead_letter_topic(arguments: &Arguments, admin: &Admin) -> Result<Strin
     if let Some(topic) = &arguments.topic {
         return Ok(topic.clone());
     }
-    let resource = ConfigResource::new(ConfigResourceType::Group, &arguments.group);
-    let options = admin.describe_configs(std::slice::from_ref(&resource)).await?.remove(&resource).transpose()?.unwrap_or_default();
-    match options.into_iter().find(|option| option.name == TOPIC_OPTION).and_then(|option| option.value) {
-        Some(topic) if !topic.is_empty() => Ok(topic),
-        _ => rejected(format!("group '{}' has no {TOPIC_OPTION}; name the dead-letter topic with --topic", arguments.group)),
+    match dead_letters::configured_topic(admin, &arguments.group).await? {
+        Some(topic) => Ok(topic),
+        None => rejected(format!("group '{}' has no {TOPIC_OPTION}; name the dead-letter topic with --topic", arguments.group)),
+    }
+}
+
+/// `Failure::Rejected` concerns only one dead letter. The other failures end the run.
+fn replay_failure(error: ReplayError) -> Failure {
+    match error {
+        ReplayError::UntrustedSource(_) => Failure::Rejected(format!("{error}, and --source-topic does not name it")),
+        ReplayError::Cause(_)
+        | ReplayError::InternalSource(_)
+        | ReplayError::UnknownSource(_)
+        | ReplayError::RecordDeleted { .. }
+        | ReplayError::HeaderName
+        | ReplayError::Refused(_) => Failure::Rejected(error.to_string()),
+        ReplayError::UnknownDestination(_) | ReplayError::InternalDestination(_) | ReplayError::Read(ReadError::Timeout { .. }) => {
+            Failure::Setup(error.to_string())
+        }
+        ReplayError::Client(error) | ReplayError::Read(ReadError::Client(error)) => Failure::Client(error),
     }
 }
 
@@ -173,8 +182,8 @@ impl Run<'_> {
                 continue;
             }
             // A dead-letter topic can serve several groups.
-            if letter::belongs_to(record, &self.arguments.group) {
-                match self.handle(record, context).await {
+            if let Some(letter) = DeadLetter::of_share_group(record, &self.arguments.group) {
+                match self.handle(record, letter, context).await {
                     Ok(()) => self.handled += 1,
                     Err(Failure::Rejected(problem)) => {
                         let problem = format!("offset {} of {}: {problem}", record.offset(), record.topic_partition());
@@ -193,12 +202,11 @@ impl Run<'_> {
     }
 
     /// `Failure::Rejected` concerns only this dead letter.
-    async fn handle(&mut self, record: &ConsumerRecord, context: &mut Context) -> Result<()> {
-        let cause = Cause::of(record)?;
+    async fn handle(&mut self, record: &ConsumerRecord, letter: DeadLetter<'_>, context: &mut Context) -> Result<()> {
         if let Some(replayer) = &mut self.replayer {
-            return replayer.send(record, &cause, self.arguments.to_topic.as_deref()).await;
+            return replayer.send(letter, self.arguments.to_topic.as_deref()).await.map(drop).map_err(replay_failure);
         }
-        let Cause { source, offset, delivery_count, message } = &cause;
+        let Cause { source, offset, delivery_count, message } = &letter.cause().or_else(|error| rejected(error.to_string()))?;
         if self.arguments.output.is_json() {
             let cause = json!({
                 "topic": source.topic(), "partition": source.partition(), "offset": offset, "delivery_count": delivery_count, "message": message,

@@ -31,7 +31,7 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, plan: &Plan, conte
 
     let moves = plan::moves(plan);
     // As in Kafka, -1 means no throttle.
-    let [rate, directory_rate] = [arguments.throttle, arguments.replica_alter_log_dirs_throttle].map(|rate| rate.filter(|rate| *rate >= 0));
+    let [rate, directory_rate] = [arguments.throttle, arguments.replica_alter_log_dirs_throttle].map(|rate| u64::try_from(rate?).ok());
     if rate.is_some() || directory_rate.is_some() {
         context.warn("the throttle stays in place until --verify finds the reassignment completed");
     }

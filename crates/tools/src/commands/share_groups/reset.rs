@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_client::admin::{Admin, OffsetSpec};
-use milena_client::{ErrorCode, TopicPartition};
+use milena_admin::offset_reset::{self, Activity, CommitError, GroupKind, Target};
+use milena_admin::partitions::Offsets;
+use milena_client::admin::Admin;
 use serde_json::json;
 
 use super::Arguments;
-use crate::arguments::join;
-use crate::commands::consumer_groups::reset::look_up;
-use crate::commands::consumer_groups::{all_partitions, topic_choice};
+use crate::commands::consumer_groups::reset::{chosen_partitions, planned_offsets};
+use crate::commands::consumer_groups::topic_choice;
 use crate::context::Context;
 use crate::failure::{Failure, Result, usage};
 use crate::table::Table;
 use crate::time;
-
-type Offsets = BTreeMap<TopicPartition, i64>;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -52,25 +50,26 @@ impl Options {
 pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<String>, context: &mut Context) -> Result<()> {
     let mut plans = BTreeMap::new();
     for group in groups {
-        match admin.describe_share_group(group).await {
+        match offset_reset::activity(admin, group, GroupKind::Share).await? {
             // Kafka's tool prints this failure, unlike its others, to standard error and exits with 1.
-            Ok(described) if !described.members.is_empty() => {
+            Activity::Active { .. } => {
                 context.note(format!("Share group '{group}' is not empty."));
                 return Err(Failure::Setup("stop the group's members before resetting its offsets".to_owned()));
             }
-            Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) || arguments.all_topics => return Err(error.into()),
-            _ => drop(plans.insert(group, plan(arguments, admin, group, context).await?)),
+            Activity::Missing(error) if arguments.all_topics => return Err(error.into()),
+            Activity::Missing(_) | Activity::Empty => drop(plans.insert(group, plan(arguments, admin, group, context).await?)),
         }
     }
     let mut failed = 0;
-    for (group, offsets) in plans.iter_mut().filter(|(_, offsets)| arguments.reset.execute && !offsets.is_empty()) {
-        let results = match admin.alter_share_group_offsets(group, offsets).await {
-            Ok(results) => results,
-            Err(error) if groups.len() == 1 => return Err(error.into()),
-            Err(error) => offsets.keys().map(|partition| (partition.clone(), Err(error.clone()))).collect(),
+    for (group, offsets) in plans.iter_mut().filter(|_| arguments.reset.execute) {
+        let errors = match offset_reset::commit(admin, group, GroupKind::Share, offsets).await {
+            Ok(()) => continue,
+            Err(CommitError::Partitions { failed, .. }) => failed,
+            Err(CommitError::Client(error)) if groups.len() == 1 => return Err(error.into()),
+            Err(CommitError::Client(error)) => offsets.keys().map(|partition| (partition.clone(), error.clone())).collect(),
         };
         // The table shows only what was reset.
-        for (partition, error) in results.into_iter().filter_map(|(partition, result)| Some((partition, result.err()?))) {
+        for (partition, error) in errors {
             context.problem(format!("\nError: cannot reset {partition} of group '{group}': {}", context.explain(&error)));
             offsets.remove(&partition);
             failed += 1;
@@ -82,27 +81,17 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
 
 async fn plan(arguments: &Arguments, admin: &Admin, group: &str, context: &mut Context) -> Result<Offsets> {
     let options = &arguments.reset;
-    let since = options.to_datetime.as_deref().map(time::datetime_ms).transpose()?;
-    let mut partitions = Vec::new();
+    let target = match &options.to_datetime {
+        Some(text) => Target::Timestamp(time::datetime_ms(text)?),
+        None if options.to_earliest => Target::Earliest,
+        None => Target::Latest,
+    };
+    let topics = arguments.topic.iter().map(|text| topic_choice("--topic", text)).collect::<Result<Vec<_>>>()?;
+    let mut partitions = chosen_partitions(admin, &topics).await?;
     if arguments.all_topics {
         partitions.extend(admin.list_share_group_offsets(group).await?.into_keys());
     }
-    for text in &arguments.topic {
-        match topic_choice("--topic", text)? {
-            (topic, Some(indexes)) => partitions.extend(indexes.into_iter().map(|index| TopicPartition::new(topic.as_str(), index))),
-            (topic, None) => partitions.extend(all_partitions(admin, &topic).await?),
-        }
-    }
-    let mut offsets = look_up(admin, &partitions, if options.to_earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest }).await?;
-    if let Some(since) = since {
-        let found = look_up(admin, &partitions, OffsetSpec::Timestamp(since.max(0))).await?;
-        if found.len() < offsets.len() {
-            let late = join(offsets.keys().filter(|partition| !found.contains_key(partition)), ", ");
-            context.warn(format!("no record at or after that time in {late}; using the end of the log"));
-        }
-        offsets.extend(found);
-    }
-    Ok(offsets)
+    planned_offsets(group, offset_reset::plan(admin, &partitions, &Offsets::new(), target).await, context)
 }
 
 fn print(arguments: &Arguments, plans: &BTreeMap<&String, Offsets>, context: &mut Context) {

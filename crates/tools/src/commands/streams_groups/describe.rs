@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_admin::partitions::look_up;
 use milena_client::admin::{Admin, OffsetSpec, StreamsGroupDescription, StreamsTasks};
 use milena_client::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
 use super::Arguments;
 use crate::arguments::join;
-use crate::commands::consumer_groups::reset::look_up;
 use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::table::{Table, or_dash};

@@ -5,8 +5,8 @@ mod reset;
 
 use std::collections::BTreeSet;
 
+use milena_client::ErrorCode;
 use milena_client::admin::{Admin, GroupListing, StreamsGroupDescription};
-use milena_client::{ErrorCode, ErrorKind};
 use serde_json::json;
 
 use super::consumer_groups::{self, TopicChoice, choices, topic_choice};
@@ -112,16 +112,6 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         reset::run(&arguments, &admin, &groups, &topics, context).await
     } else {
         delete_offsets(&admin, &arguments.group[0], topics, context).await
-    }
-}
-
-/// The state of a streams group that has members. The calls for consumer groups report such a group as unknown.
-pub(super) async fn active_state(admin: &Admin, group: &str) -> Result<Option<String>> {
-    match admin.describe_streams_group(group).await {
-        Ok(description) => Ok(Some(description.state).filter(|state| state != "Empty")),
-        Err(error) if error.kind() == ErrorKind::UnsupportedVersion => Ok(None),
-        Err(error) if matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) => Ok(None),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, StreamsGroupDescription};
 
 use super::{Arguments, committed_inputs, delete_topics, internal_topics, source_topics};
 use crate::arguments::join;
 use crate::commands::consumer_groups::TopicChoice;
-use crate::commands::consumer_groups::reset::{Offsets, commit};
+use crate::commands::consumer_groups::reset::commit;
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected};
 
@@ -42,7 +43,6 @@ pub(super) async fn run(
     for (id, offsets, internal) in plans {
         // After a failure the table must still show the groups that were reset, or a second run would shift them again.
         if options.execute
-            && !offsets.is_empty()
             && let Err(failure) = commit(admin, id, &offsets, context).await
         {
             context.problem(format!("\nError: {failure}"));

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use milena_admin::reader::ReadError;
 use milena_client::admin::Each;
 use milena_client::{ErrorCode, ErrorKind};
 use serde_json::{Value, json};
@@ -48,6 +49,15 @@ impl From<milena_client::Error> for Failure {
             _ => StatusCode::BAD_REQUEST,
         };
         Self::new(status, error)
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Timeout { .. } => Self::new(StatusCode::GATEWAY_TIMEOUT, error),
+            ReadError::Client(error) => error.into(),
+        }
     }
 }
 

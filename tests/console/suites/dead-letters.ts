@@ -34,6 +34,17 @@ export function deadLetters(): void {
     assert.equal(replayed, "unit:celsius\tnot json\n");
   });
 
+  it("refuses a record that names a connector but is not in its dead-letter topic", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("forged");
+    const cause = { topic: "readings", partition: 0, offset: 0, "connector.name": "archive" };
+    const headers = Object.entries(cause).map(([name, value]) => `__connect.errors.${name}:${value}`);
+    await cluster.produce("forged", [[headers.join(), "sensor-1", "forged"]]);
+    const response = await fetch(`${cluster.url}/api/dead-letters/replay?name=forged&partition=0&offset=0`, { method: "POST" });
+    assert.match(await response.text(), /forged is not the dead-letter topic of connector/);
+    assert.equal(response.status, 400);
+  });
+
   it("shows a share group's dead letters, members and lag, and resets its offsets", async () => {
     const cluster = await Cluster.get();
     await cluster.createTopic("mail");
@@ -66,6 +77,9 @@ export function deadLetters(): void {
     const cluster = await Cluster.get();
     await Promise.all([cluster.createTopic("jobs"), cluster.createTopic("dlq.jobs")]);
     await cluster.produce("jobs", [["", "job-1", "resize"]]);
+    await cluster.tool("configs --alter --group workers --add-config errors.deadletterqueue.topic.name=dlq.jobs");
+    await cluster.expectOutput("configs --describe --group workers", /dlq.jobs/);
+    await cluster.tool("share-groups --reset-offsets --group workers --topic jobs --to-latest --execute");
     const cause = { topic: "jobs", partition: 0, offset: 0, group: "workers", "delivery.count": 5, message: MARKUP };
     const headers = Object.entries(cause).map(([name, value]) => `__dlq.errors.${name}:${value}`);
     await cluster.produce("dlq.jobs", [[headers.join(), "NULL", "NULL"]]);

@@ -1,28 +1,21 @@
 //! Finding dead-letter topics, and sending a dead letter back to its source topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use milena_client::admin::{Admin, ConfigResource, ConfigResourceType, OffsetSpec, TopicDescription};
-use milena_client::{ProducerRecord, TopicPartition};
+use axum::http::StatusCode;
+use milena_admin::dead_letters::{self, DeadLetter, ReplayError, TOPIC_OPTION, Writer};
+use milena_client::admin::{Admin, ConfigResourceType, OffsetSpec, TopicDescription};
 use serde_json::{Value, json};
 
 use super::records::Address;
-use super::topics::user_topic;
 use super::{PAGE_SIZE, connectors};
 use crate::failure::{Failure, Reply, Result};
-use crate::records::view::{cause, cause_name};
 use crate::session::{Session, User};
 use crate::survey::{offsets, sum};
 use crate::{App, records};
-
-/// The option of both share groups (KIP-1191) and sink connectors.
-const TOPIC_OPTION: &str = "errors.deadletterqueue.topic.name";
-
-/// A replay is due at once. An invalid delay would also make it a dead letter again.
-const DELAY_HEADERS: [&[u8]; 2] = [b"milena.deliver.at", b"milena.delay.ms"];
 
 /// Dead-letter topics, each with the name of a group or connector that writes to it.
 type Sources = Vec<(String, String)>;
@@ -54,26 +47,62 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
 /// Produces the record to the topic and partition that its cause headers name, without those and its delay headers.
 pub(super) async fn replay(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    let mut letter = address.read(&session).await?;
-    let topic = cause(&letter, "topic").ok_or_else(|| Failure::invalid("the record has no header that names its source topic"))?;
-    let partitions = user_topic(&session, &topic).await?.partitions;
-    let partition = cause(&letter, "partition")
-        .and_then(|text| text.parse::<i32>().ok())
-        .filter(|index| partitions.iter().any(|it| it.index == *index));
-    // Unless a share group is configured to copy records, its dead letters have only the cause headers.
-    if letter.key().is_none() && letter.value().is_none() {
-        let origin = partition.zip(cause(&letter, "offset").and_then(|text| text.parse().ok()));
-        let (partition, offset) =
-            origin.ok_or_else(|| Failure::invalid("the record has neither content nor the offset of its original"))?;
-        letter = records::read_one(&session.client, TopicPartition::new(&topic, partition), offset).await?;
+    let record = address.read(&session).await?;
+    let letter = DeadLetter::detect(&record).ok_or_else(|| Failure::invalid("the record has no header that names its source topic"))?;
+    let name = letter.writer_name().map_err(Failure::invalid)?;
+    let sources = match letter.writer() {
+        Writer::ShareGroup => group_inputs(&session.admin, &name, record.topic()).await?,
+        Writer::Connector => connector_inputs(&app, &session, &name, record.topic()).await?,
+    };
+    let stored = records::replayer(&session, sources)?.send(letter, None).await;
+    records::stored(&stored.map_err(|error| replay_failure(error, letter.writer(), &name))?)
+}
+
+/// The topics that a dead letter of `group` may name. The group's name comes from a header too, so `topic` must be its dead-letter topic.
+async fn group_inputs(admin: &Admin, group: &str, topic: &str) -> Result<BTreeSet<String>> {
+    if dead_letters::configured_topic(admin, group).await?.as_deref() != Some(topic) {
+        return Err(Failure::invalid(format_args!(
+            "{topic} is not the dead-letter topic of group {group:?}; if it was earlier, replay with `milena dead-letters --topic`"
+        )));
     }
-    let mut record = letter.key().into_iter().fold(ProducerRecord::new(&topic), ProducerRecord::key);
-    record = letter.value().into_iter().fold(record, ProducerRecord::value);
-    record = partition.into_iter().fold(record, ProducerRecord::partition);
-    for (name, value) in letter.headers().filter(|(name, _)| cause_name(name).is_none() && !DELAY_HEADERS.contains(name)) {
-        record = record.header(std::str::from_utf8(name).map_err(|_| Failure::invalid("a header name is not UTF-8"))?, value);
+    Ok(dead_letters::share_group_topics(admin, group).await?)
+}
+
+/// Like [`group_inputs`]. Without access to Connect, only the topics of the connector's default consumer group can be checked.
+async fn connector_inputs(app: &App, session: &Session, name: &str, topic: &str) -> Result<BTreeSet<String>> {
+    let mut group = format!("connect-{name}");
+    match connectors::expanded(app, session).await {
+        Ok(connectors) => {
+            let connector = connectors.get(name).filter(|connector| option(connector, TOPIC_OPTION) == Some(topic));
+            let connector =
+                connector.ok_or_else(|| Failure::invalid(format_args!("{topic} is not the dead-letter topic of connector {name:?}")))?;
+            group = option(connector, "consumer.override.group.id").map_or(group, str::to_owned);
+        }
+        Err(failure) if matches!(failure.status, StatusCode::NOT_IMPLEMENTED | StatusCode::FORBIDDEN) => {}
+        Err(failure) => return Err(failure),
     }
-    records::produce(&session.client, record).await
+    Ok(dead_letters::consumer_group_topics(&session.admin, &group).await?)
+}
+
+fn replay_failure(error: ReplayError, writer: Writer, name: &str) -> Failure {
+    let kind = match writer {
+        Writer::ShareGroup => "group",
+        Writer::Connector => "connector",
+    };
+    let message = format!("cannot replay the dead letter: {error}");
+    match error {
+        ReplayError::UntrustedSource(topic) => {
+            Failure::invalid(format_args!("cannot replay the dead letter: {kind} {name:?} does not read its topic {topic:?}"))
+        }
+        ReplayError::UnknownSource(_) | ReplayError::UnknownDestination(_) | ReplayError::RecordDeleted { .. } => {
+            Failure::not_found(message)
+        }
+        ReplayError::Cause(_) | ReplayError::InternalSource(_) | ReplayError::InternalDestination(_) | ReplayError::HeaderName => {
+            Failure::invalid(message)
+        }
+        ReplayError::Read(error) => error.into(),
+        ReplayError::Refused(error) | ReplayError::Client(error) => error.into(),
+    }
 }
 
 async fn of_groups(admin: &Admin) -> Result<Sources> {
@@ -85,10 +114,8 @@ async fn of_groups(admin: &Admin) -> Result<Sources> {
     };
     let mut sources = Sources::new();
     for ids in ids.chunks(PAGE_SIZE) {
-        let resources: Vec<_> = ids.iter().map(|id| ConfigResource::new(ConfigResourceType::Group, id)).collect();
-        for (group, entries) in admin.describe_configs(&resources).await? {
-            let topic = entries.into_iter().flatten().find(|entry| entry.name == TOPIC_OPTION).and_then(|entry| entry.value);
-            sources.extend(topic.filter(|topic| !topic.is_empty()).map(|topic| (topic, group.name)));
+        for (group, topic) in dead_letters::configured_topics(admin, ids).await? {
+            sources.extend(topic.ok().flatten().map(|topic| (topic, group)));
         }
     }
     Ok(sources)
@@ -100,8 +127,12 @@ async fn of_connectors(app: &App, session: &Session) -> Result<Sources> {
     }
     let mut sources = Sources::new();
     for (name, connector) in connectors::expanded(app, session).await? {
-        let topic = connector["info"]["config"][TOPIC_OPTION].as_str().map(str::trim).filter(|topic| !topic.is_empty());
-        sources.extend(topic.map(|topic| (topic.to_owned(), name)));
+        sources.extend(option(&connector, TOPIC_OPTION).map(|topic| (topic.to_owned(), name)));
     }
     Ok(sources)
+}
+
+/// An option of a connector from [`connectors::expanded`]; `None` if it is blank.
+fn option<'a>(connector: &'a Value, name: &str) -> Option<&'a str> {
+    connector["info"]["config"][name].as_str().map(str::trim).filter(|value| !value.is_empty())
 }

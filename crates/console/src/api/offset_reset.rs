@@ -1,16 +1,16 @@
 //! Resetting a group's offsets. The preview computes the offsets, and the reset commits exactly those that the user has seen.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::Query;
+use axum::http::StatusCode;
+use milena_admin::offset_reset::{self, Activity, CommitError, GroupKind, PlanError};
+use milena_admin::partitions::{Offsets, all_partitions};
 use milena_client::TopicPartition;
-use milena_client::admin::{Admin, OffsetSpec};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{Named, done};
-use crate::failure::{Failure, Reply, Result, all};
+use crate::failure::{Failure, Reply};
 use crate::groups::Group;
 use crate::session::User;
 
@@ -44,63 +44,79 @@ pub(super) async fn preview(User(session): User, Query(Named { name }): Query<Na
     let admin = &session.admin;
     let group = Group::load(admin, &name, None).await?;
     let mut partitions: Vec<TopicPartition> = match &plan.topic {
-        Some(topic) => session.topic(topic).await?.partitions.iter().map(|it| TopicPartition::new(topic, it.index)).collect(),
+        Some(topic) => all_partitions(admin, topic).await?,
         None => group.partitions.keys().cloned().collect(),
     };
     partitions.retain(|partition| plan.partition.is_none_or(|index| index == partition.partition()));
     if partitions.is_empty() {
         return Err(Failure::invalid("no partition matches the selection"));
     }
-    let (starts, ends) =
-        tokio::try_join!(look_up(admin, &partitions, OffsetSpec::Earliest), look_up(admin, &partitions, OffsetSpec::Latest))?;
-    let at_time = match plan.to {
-        Target::Time(time) => look_up(admin, &partitions, OffsetSpec::Timestamp(time)).await?,
-        _ => BTreeMap::new(),
-    };
-    let mut rows = Vec::new();
-    for partition in &partitions {
-        let current = group.partitions.get(partition).and_then(|position| position.committed);
-        let (start, end) = (starts.get(partition).copied().unwrap_or(0), ends.get(partition).copied().unwrap_or(0));
-        let wanted = match plan.to {
-            Target::Earliest => start,
-            Target::Latest => end,
-            Target::Time(_) => at_time.get(partition).copied().unwrap_or(end),
-            Target::Offset(offset) => offset,
-            Target::Shift(by) => {
-                current.ok_or_else(|| Failure::invalid(format_args!("{partition} has no committed offset to shift")))?.saturating_add(by)
-            }
-        };
-        let offset = wanted.min(end).max(start);
-        let (topic, partition) = (partition.topic(), partition.partition());
-        rows.push(json!({ "topic": topic, "partition": partition, "current": current, "offset": offset, "end": end, "clamped": offset != wanted }));
-    }
-    Ok(Json(rows.into()))
+    let committed: Offsets = group.partitions.iter().filter_map(|(partition, it)| Some((partition.clone(), it.committed?))).collect();
+    let planned = offset_reset::plan(admin, &partitions, &committed, plan.to.into()).await.map_err(plan_failure)?;
+    let rows = planned.iter().map(|(partition, new)| {
+        json!({
+            "topic": partition.topic(),
+            "partition": partition.partition(),
+            "current": committed.get(partition),
+            "offset": new.offset,
+            "end": new.log_end,
+            "clamped": new.adjustment.is_some(),
+        })
+    });
+    Ok(Json(rows.collect()))
 }
 
-pub(super) async fn apply(User(session): User, Query(Named { name }): Query<Named>, Json(offsets): Json<Vec<NewOffset>>) -> Reply {
-    if offsets.is_empty() || offsets.iter().any(|it| it.offset < 0) {
+pub(super) async fn apply(User(session): User, Query(Named { name }): Query<Named>, Json(rows): Json<Vec<NewOffset>>) -> Reply {
+    if rows.is_empty() || rows.iter().any(|it| it.offset < 0) {
         return Err(Failure::invalid("expected at least one offset, and no negative one"));
     }
-    let admin = &session.admin;
-    let group = Group::load(admin, &name, None).await?;
-    if !group.is_empty() {
-        return Err(Failure::invalid(format_args!("group {name} has members; stop its consumers before resetting its offsets")));
+    let mut offsets = Offsets::new();
+    for row in rows {
+        let partition = TopicPartition::new(row.topic, row.partition);
+        if offsets.insert(partition.clone(), row.offset).is_some() {
+            return Err(Failure::invalid(format_args!("{partition} is listed more than once")));
+        }
     }
-    let offsets: BTreeMap<_, _> = offsets.into_iter().map(|it| (TopicPartition::new(it.topic, it.partition), it.offset)).collect();
-    let results = if group.is_share() {
-        admin.alter_share_group_offsets(&name, &offsets).await
-    } else {
-        admin.alter_group_offsets(&name, &offsets).await
-    };
-    all(results?)?;
+    let admin = &session.admin;
+    let kind = if Group::load(admin, &name, None).await?.is_share() { GroupKind::Share } else { GroupKind::Consumer };
+    match offset_reset::activity(admin, &name, kind).await? {
+        Activity::Empty => offset_reset::commit(admin, &name, kind, &offsets).await.map_err(commit_failure)?,
+        Activity::Missing(error) => return Err(error.into()),
+        Activity::Active { .. } => {
+            return Err(Failure::invalid(format_args!("group {name} has members; stop its consumers before resetting its offsets")));
+        }
+    }
     done()
 }
 
-/// Fails if any partition does: a guessed offset would skip or repeat records.
-async fn look_up(admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<BTreeMap<TopicPartition, i64>> {
-    let mut offsets = BTreeMap::new();
-    for (partition, listed) in admin.list_offsets(partitions, spec).await? {
-        offsets.extend(listed?.map(|listed| (partition, listed.offset)));
+impl From<Target> for offset_reset::Target {
+    fn from(target: Target) -> Self {
+        match target {
+            Target::Earliest => Self::Earliest,
+            Target::Latest => Self::Latest,
+            Target::Time(time_ms) => Self::Timestamp(time_ms),
+            Target::Offset(offset) => Self::Offset(offset),
+            Target::Shift(shift) => Self::Shift(shift),
+        }
     }
-    Ok(offsets)
+}
+
+fn plan_failure(error: PlanError) -> Failure {
+    match error {
+        PlanError::NothingToShift(_) => Failure::invalid(error),
+        PlanError::UnknownBounds(_) => Failure::new(StatusCode::BAD_GATEWAY, error),
+        PlanError::Client(error) => error.into(),
+    }
+}
+
+/// Names every partition that was not reset, and gives the reason and the status of the first.
+fn commit_failure(error: CommitError) -> Failure {
+    match &error {
+        CommitError::Client(error) => error.clone().into(),
+        CommitError::Partitions { failed, .. } => {
+            let (first, reason) = &failed[0];
+            let names: Vec<String> = failed.iter().map(|(partition, _)| partition.to_string()).collect();
+            Failure::new(Failure::from(reason.clone()).status, format_args!("{error} ({}). {first}: {reason}", names.join(", ")))
+        }
+    }
 }

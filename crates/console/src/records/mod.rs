@@ -7,20 +7,23 @@ mod page;
 pub(crate) mod scan;
 pub(crate) mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use milena_admin::dead_letters::{PRODUCER_DEFAULTS, Replayer};
+use milena_admin::reader::RecordReader;
 use milena_client::{
-    ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord, SeekTo,
-    TopicPartition,
+    ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord,
+    RecordMetadata, SeekTo, TopicPartition,
 };
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::App;
 use crate::failure::{Failure, Reply, Result};
+use crate::session::Session;
 
 /// Each reader buffers about `FETCH_BYTES`, or one larger batch, for each broker.
 pub(crate) const MAX_READERS: usize = 8;
@@ -50,16 +53,7 @@ pub(crate) async fn tail_permit(app: &App) -> Result<OwnedSemaphorePermit> {
 
 pub(crate) async fn read_one(client: &ClientConfig, partition: TopicPartition, offset: i64) -> Result<ConsumerRecord> {
     let absent = Failure::not_found(format_args!("{partition} has no record at offset {offset}; it may have been deleted or compacted"));
-    let mut consumer = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT)?;
-    let end = consumer.end_offsets(std::slice::from_ref(&partition)).await?.remove(&partition).unwrap_or(0);
-    if !(0..end).contains(&offset) {
-        return Err(absent);
-    }
-    let (ranges, mut found) = (BTreeMap::from([(partition, offset..offset + 1)]), None);
-    let reading = read_first(&mut consumer, ranges, |_, record| found = record.filter(|record| record.offset() == offset));
-    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, format_args!("the record did not arrive within {READ_TIMEOUT:?}"));
-    tokio::time::timeout(READ_TIMEOUT, reading).await.map_err(late)??;
-    found.ok_or(absent)
+    reader(client)?.read(&partition, offset).await?.ok_or(absent)
 }
 
 /// The timestamp of the first record in each range, or `None` for a range of only transaction markers. Omits the partitions that could
@@ -81,13 +75,20 @@ pub(crate) async fn first_timestamps(
 
 /// Sends one record, and returns its partition and offset.
 pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -> Reply {
-    let config = ProducerConfig::from(client.clone().request_timeout(DELIVERY_TIMEOUT / 2))
-        .linger(Duration::ZERO)
-        .max_block(READ_TIMEOUT)
-        .delivery_timeout(DELIVERY_TIMEOUT);
-    let producer = Producer::new(config.set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
-    let stored = producer.send(record).await?.await?;
-    Ok(json!({ "partition": stored.partition, "offset": stored.offset }).into())
+    let producer = Producer::new(producer_config(client).set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
+    stored(&producer.send(record).await?.await?)
+}
+
+/// The response for a record that was produced.
+pub(crate) fn stored(record: &RecordMetadata) -> Reply {
+    Ok(json!({ "partition": record.partition, "offset": record.offset }).into())
+}
+
+/// Replays dead letters that name one of `sources`. The caller must hold a reader permit.
+pub(crate) fn replayer(session: &Session, sources: BTreeSet<String>) -> Result<Replayer> {
+    let config =
+        PRODUCER_DEFAULTS.into_iter().try_fold(producer_config(&session.client), |config, (name, value)| config.set(name, value))?;
+    Ok(Replayer::new(session.admin.clone(), Producer::new(config)?, reader(&session.client)?, sources))
 }
 
 async fn permit(permits: &Arc<Semaphore>, holders: String) -> Result<OwnedSemaphorePermit> {
@@ -97,15 +98,29 @@ async fn permit(permits: &Arc<Semaphore>, holders: String) -> Result<OwnedSemaph
     }
 }
 
+fn producer_config(client: &ClientConfig) -> ProducerConfig {
+    ProducerConfig::from(client.clone().request_timeout(DELIVERY_TIMEOUT / 2))
+        .linger(Duration::ZERO)
+        .max_block(READ_TIMEOUT)
+        .delivery_timeout(DELIVERY_TIMEOUT)
+}
+
+fn reader(client: &ClientConfig) -> Result<RecordReader> {
+    Ok(RecordReader::new(consumer_config(client, IsolationLevel::ReadUncommitted, FETCH_WAIT)?, READ_TIMEOUT)?)
+}
+
 fn consumer(client: &ClientConfig, isolation: IsolationLevel, fetch_wait: Duration) -> Result<Consumer> {
-    let config = ConsumerConfig::from(client.clone())
+    Ok(Consumer::new(consumer_config(client, isolation, fetch_wait)?)?)
+}
+
+fn consumer_config(client: &ClientConfig, isolation: IsolationLevel, fetch_wait: Duration) -> milena_client::Result<ConsumerConfig> {
+    ConsumerConfig::from(client.clone())
         .auto_offset_reset(OffsetReset::Earliest)
         .isolation_level(isolation)
         .set("allow.auto.create.topics", "false")?
         .set("fetch.max.bytes", FETCH_BYTES.to_string())?
         .set("max.partition.fetch.bytes", PARTITION_FETCH_BYTES.to_string())?
-        .set("fetch.max.wait.ms", fetch_wait.as_millis().to_string())?;
-    Ok(Consumer::new(config)?)
+        .set("fetch.max.wait.ms", fetch_wait.as_millis().to_string())
 }
 
 /// Passes the first record of each range to `found`.

@@ -2,11 +2,10 @@
 
 use std::fmt::Write;
 
+use milena_admin::dead_letters::{DeadLetter, Field};
 use milena_client::ConsumerRecord;
 use serde_json::{Value, json};
 
-/// The prefixes of the headers that say where a dead letter came from: a share group (KIP-1191) or a Connect sink.
-const CAUSE_PREFIXES: [&str; 2] = ["__dlq.errors.", "__connect.errors."];
 const MAX_CAUSE_BYTES: usize = 500;
 
 /// How much of a record to show.
@@ -30,26 +29,21 @@ pub(crate) fn record_json(record: &ConsumerRecord, limits: &Limits) -> Value {
         "value": field(record.value(), limits.field_bytes),
         "headerCount": record.headers().len(),
         "headers": record.headers().take(limits.headers).map(header).collect::<Value>(),
-        "cause": cause(record, "topic").map(|topic| json!({
-            "topic": topic,
-            "partition": cause(record, "partition"),
-            "offset": cause(record, "offset"),
-            "source": cause(record, "group").or_else(|| cause(record, "connector.name")),
-            "deliveries": cause(record, "delivery.count"),
-            "message": cause(record, "message").or_else(|| cause(record, "exception.message")),
-        })),
+        "cause": DeadLetter::detect(record).and_then(cause_json),
     })
 }
 
-/// The last cause header called `name`. A record that failed twice may have two.
-pub(crate) fn cause(record: &ConsumerRecord, name: &str) -> Option<String> {
-    let (_, value) = record.headers().filter(|(header, _)| cause_name(header) == Some(name.as_bytes())).last()?;
-    value.map(|value| String::from_utf8_lossy(&value[..value.len().min(MAX_CAUSE_BYTES)]).into_owned())
-}
-
-/// The name of a cause header without its prefix; `None` for other headers.
-pub(crate) fn cause_name(header: &[u8]) -> Option<&[u8]> {
-    CAUSE_PREFIXES.iter().find_map(|prefix| header.strip_prefix(prefix.as_bytes()))
+/// The headers are shown as they are, even if a replay would reject them.
+fn cause_json(letter: DeadLetter<'_>) -> Option<Value> {
+    let text = |field| letter.header(field).map(|value| String::from_utf8_lossy(&value[..value.len().min(MAX_CAUSE_BYTES)]));
+    Some(json!({
+        "topic": text(Field::Topic)?,
+        "partition": text(Field::Partition),
+        "offset": text(Field::Offset),
+        "source": text(Field::WriterName),
+        "deliveries": text(Field::DeliveryCount),
+        "message": text(Field::Message),
+    }))
 }
 
 /// At most `limit` bytes of text, or of hexadecimal digits if the bytes are not printable UTF-8.

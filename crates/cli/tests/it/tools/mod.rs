@@ -4,6 +4,7 @@
 
 mod bad_servers;
 mod cluster;
+mod console;
 mod files;
 mod interruptions;
 mod json;

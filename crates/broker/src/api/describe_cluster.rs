@@ -45,7 +45,9 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
             (candidates.find(|id| image.is_live(*id)), brokers(context, &image, request.include_fenced_brokers))
         }
         (CONTROLLERS, ListenerKind::Controller) => {
-            (cluster.controller.active().borrow().as_ref().map(|active| active.node), controllers(context))
+            // The borrow ends here, because `controllers` borrows the same value.
+            let active = cluster.controller.active().borrow().as_ref().map(|active| active.node);
+            (active, controllers(context))
         }
         (CONTROLLERS, ListenerKind::Broker) => {
             return refused(ErrorCode::MismatchedEndpointType, "this listener knows brokers; ask a controller's listener for controllers");

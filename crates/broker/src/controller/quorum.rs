@@ -215,14 +215,16 @@ impl Quorum {
     pub(super) async fn wait_for<T>(&self, mut check: impl FnMut(&RaftServerMetrics<Types>) -> Option<T>) -> Result<T, QuorumStopped> {
         let mut metrics = self.raft.server_metrics();
         loop {
-            if let Some(found) = check(&metrics.borrow_and_update().clone()) {
+            // The borrow ends before `check`, which may read the same metrics again.
+            let server = metrics.borrow_and_update().clone();
+            if let Some(found) = check(&server) {
                 return Ok(found);
             }
             metrics.changed().await.map_err(|_| self.failure())?;
         }
     }
 
-    /// As [`Quorum::wait_for`], but checks after every event.
+    /// As [`Quorum::wait_for`], but checks after every event. `check` runs under the metrics' lock, and must not call the quorum.
     pub(super) async fn wait_for_progress(&self, mut check: impl FnMut(&RaftMetrics<Types>) -> bool) -> Result<(), QuorumStopped> {
         let mut metrics = self.raft.metrics();
         while !check(&metrics.borrow_and_update()) {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use openraft_rt::AsyncRuntime;
 use openraft_rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft_rt_tokio::TokioRuntime;
-use tokio::sync::watch::Ref;
 
 use crate::runtime::watch;
 
@@ -71,7 +70,7 @@ pub(super) struct OrderedWatch;
 impl Watch for OrderedWatch {
     type Sender<T: Send + Sync> = watch::Sender<T>;
     type Receiver<T: Send + Sync> = watch::Receiver<T>;
-    type Ref<'a, T: Send + 'a> = Ref<'a, T>;
+    type Ref<'a, T: Send + 'a> = watch::Ref<'a, T>;
 
     fn channel<T: Send + Sync>(value: T) -> (Self::Sender<T>, Self::Receiver<T>) {
         watch::channel(value)

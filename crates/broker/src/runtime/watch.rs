@@ -2,12 +2,22 @@
 //!
 //! tokio spreads the waiting receivers over several lists at random, and that generator can be seeded only in its unstable API. A
 //! simulation would not repeat, so this wrapper keeps the value in tokio's channel and the waiters in one list.
+//!
+//! A borrow holds a read lock. A thread that borrows the same value again deadlocks if a sender asks for the lock in between. Debug builds
+//! panic on every nested borrow, so a test finds it without that race.
 
+use std::cell::RefCell;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::sync::watch::error::{RecvError, SendError};
-use tokio::sync::watch::{self, Ref};
+
+thread_local! {
+    /// The addresses of the values that this thread has borrowed. Empty in release builds.
+    static BORROWED: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+}
 
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let sender = Sender::new(value);
@@ -28,6 +38,10 @@ pub(crate) struct Receiver<T> {
     waiters: Arc<Notify>,
 }
 
+/// A borrowed value. Senders block until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Ref<'a, T>(watch::Ref<'a, T>);
+
 impl<T> Sender<T> {
     pub(crate) fn new(value: T) -> Self {
         Self { value: watch::Sender::new(value), waiters: WakeOnDrop::default() }
@@ -38,7 +52,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
-        self.value.borrow()
+        Ref::new(self.value.borrow())
     }
 
     /// Fails if there is no receiver.
@@ -63,11 +77,11 @@ impl<T> Sender<T> {
 
 impl<T> Receiver<T> {
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
-        self.value.borrow()
+        Ref::new(self.value.borrow())
     }
 
     pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        self.value.borrow_and_update()
+        Ref::new(self.value.borrow_and_update())
     }
 
     pub(crate) fn mark_unchanged(&mut self) {
@@ -76,7 +90,7 @@ impl<T> Receiver<T> {
 
     /// Waits for a value that this receiver has not seen. Fails when there is none and all senders are gone.
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
-        self.wait(|value| value.has_changed()).await
+        self.wait(|value| value.0.has_changed()).await
     }
 
     /// Waits until `accept` accepts the value, which may be the current one. Fails when it does not and all senders are gone.
@@ -89,11 +103,43 @@ impl<T> Receiver<T> {
             // In this order, neither a change nor a last value before the close can be missed.
             let woken = self.waiters.notified();
             let open = self.value.has_changed();
-            if accept(&self.value.borrow_and_update()) {
+            if accept(&Ref::new(self.value.borrow_and_update())) {
                 return Ok(());
             }
             open?;
             woken.await;
+        }
+    }
+}
+
+impl<'a, T> Ref<'a, T> {
+    fn new(value: watch::Ref<'a, T>) -> Self {
+        let borrowed = Self(value);
+        if cfg!(debug_assertions) {
+            let is_nested = BORROWED.with_borrow(|addresses| addresses.contains(&borrowed.address()));
+            assert!(!is_nested, "this thread has already borrowed the watched {}", std::any::type_name::<T>());
+            BORROWED.with_borrow_mut(|addresses| addresses.push(borrowed.address()));
+        }
+        borrowed
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref::<T>(&self.0).addr()
+    }
+}
+
+impl<T> Deref for Ref<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T> Drop for Ref<'_, T> {
+    fn drop(&mut self) {
+        if cfg!(debug_assertions) {
+            BORROWED.with_borrow_mut(|addresses| addresses.retain(|address| *address != self.address()));
         }
     }
 }
@@ -141,6 +187,15 @@ mod tests {
         tokio::task::yield_now().await;
         sender.send_replace(true);
         assert_eq!(tasks.join_all().await, (0..20).collect::<Vec<_>>());
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "already borrowed the watched")]
+    fn a_temporary_borrow_around_a_callback_is_detected() {
+        let (sender, mut receiver) = channel(String::new());
+        let check = |copy: &String| *sender.borrow() == *copy;
+        assert!(check(&receiver.borrow_and_update().clone()));
     }
 
     #[tokio::test]

@@ -49,17 +49,20 @@ type Values = Vec<(&'static str, String)>;
 /// Limits what the brokers of `transfers` send and receive for them. Returns the resources that were skipped.
 ///
 /// This replaces each topic's lists of throttled replicas, so `transfers` must include the topic's reassignments in progress. If the
-/// call fails or is cancelled, `undo` covers the part that was set.
+/// call fails or is cancelled, `undo` covers the part that was set. The brokers in `down` get no request, which could wait for a timeout.
 pub async fn limit_replication(
     admin: &Admin,
     transfers: &Transfers,
+    down: &BTreeSet<i32>,
     bytes_per_second: u64,
     undo: Option<&mut Undo>,
 ) -> Result<Vec<ThrottleError>, ThrottleError> {
     let brokers: BTreeSet<i32> = transfers.values().flat_map(|transfer| transfer.sources.union(&transfer.destinations)).copied().collect();
     let mut settings = throttled_replicas(transfers);
-    settings.extend(rates(&brokers, &REPLICATION_RATES, bytes_per_second));
-    set_all(admin, settings, undo).await
+    settings.extend(rates(&(&brokers - down), &REPLICATION_RATES, bytes_per_second));
+    let mut skipped = set_all(admin, settings, undo).await?;
+    skipped.extend(brokers.intersection(down).map(|id| ThrottleError::new(Resource::Broker(*id), ErrorCode::BrokerNotAvailable.into())));
+    Ok(skipped)
 }
 
 /// Limits moves between the log directories of each of `brokers`. Returns the brokers that were skipped.

@@ -42,7 +42,7 @@ async fn offline_brokers_and_deleted_topics_are_skipped_and_reported() {
     let (_broker, admin) = start().await;
     let transfers = Transfers::from([transfer("gone", 0, &[0], &[1]), transfer("t", 0, &[0], &[0, 1]), transfer("t", 1, &[1], &[0])]);
     for undo in [None, Some(&mut Undo::default())] {
-        let skipped = throttle::limit_replication(&admin, &transfers, 500, undo).await.unwrap();
+        let skipped = throttle::limit_replication(&admin, &transfers, &BTreeSet::new(), 500, undo).await.unwrap();
         assert_eq!(
             messages(&skipped),
             ["topic gone does not exist, so it has no throttle", "broker 0 is offline, so its throttle is unchanged"]
@@ -58,6 +58,15 @@ async fn offline_brokers_and_deleted_topics_are_skipped_and_reported() {
 }
 
 #[tokio::test]
+async fn a_broker_that_is_known_to_be_down_is_reported_without_a_request() {
+    let (_broker, admin) = start().await;
+    let transfers = Transfers::from([transfer("t", 0, &[1], &[1])]);
+    let skipped = throttle::limit_replication(&admin, &transfers, &BTreeSet::from([1, 9]), 500, None).await.unwrap();
+    assert_eq!(messages(&skipped), ["broker 1 is offline, so its throttle is unchanged"]);
+    assert!(!overrides(&admin).await.iter().any(|option| option.contains(".rate=")));
+}
+
+#[tokio::test]
 async fn undo_restores_own_values_and_does_not_copy_inherited_ones() {
     let (_broker, admin) = start().await;
     admin.alter_configs(&ConfigResource::broker(1), &[ConfigChange::set(LEADER_RATE, "7")]).await.unwrap();
@@ -68,7 +77,9 @@ async fn undo_restores_own_values_and_does_not_copy_inherited_ones() {
     admin.alter_configs(&ConfigResource::topic("t"), &[ConfigChange::set("leader.replication.throttled.replicas", "*")]).await.unwrap();
     let (before, mut undo) = (overrides(&admin).await, Undo::default());
     for rate in [500, 600] {
-        throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), rate, Some(&mut undo)).await.unwrap();
+        throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), &BTreeSet::new(), rate, Some(&mut undo))
+            .await
+            .unwrap();
     }
     assert!(overrides(&admin).await.contains(&format!("{LEADER_RATE}=600")));
     assert_eq!(messages(&undo.restore(&admin).await), [""; 0]);
@@ -80,7 +91,9 @@ async fn undo_covers_the_part_that_was_set_before_a_failure() {
     let (_broker, admin) = start().await;
     let mut undo = Undo::default();
     // The broker refuses a rate that does not fit an i64.
-    let result = throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), u64::MAX, Some(&mut undo)).await;
+    let result =
+        throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), &BTreeSet::new(), u64::MAX, Some(&mut undo))
+            .await;
     assert!(result.unwrap_err().to_string().starts_with("cannot change the throttle of broker 1: "));
     assert!(!overrides(&admin).await.is_empty());
     assert_eq!(messages(&undo.restore(&admin).await), [""; 0]);
@@ -90,7 +103,7 @@ async fn undo_covers_the_part_that_was_set_before_a_failure() {
 #[tokio::test]
 async fn clearing_continues_after_a_failure_and_reports_each() {
     let (_broker, admin) = start().await;
-    throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), 500, None).await.unwrap();
+    throttle::limit_replication(&admin, &Transfers::from([transfer("t", 0, &[1], &[2])]), &BTreeSet::new(), 500, None).await.unwrap();
     throttle::limit_log_dir_moves(&admin, &BTreeSet::from([1]), 300).await.unwrap();
     assert!(overrides(&admin).await.contains("replica.alter.log.dirs.io.max.bytes.per.second=300"));
     let brokers = throttle::clear_brokers(&admin, &BTreeSet::from([0, 1])).await;

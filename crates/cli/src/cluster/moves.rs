@@ -50,7 +50,10 @@ pub(super) async fn run(admin: &Admin, snapshot: &Snapshot, moves: &[Move], limi
         let mut undo = Undo::default();
         let work = async {
             if let Some(rate) = limits.bytes_per_second {
-                throttle::apply(admin, batch, rate, &mut undo).await?.iter().for_each(|skipped| progress.warn_once(skipped.to_string()));
+                throttle::apply(admin, snapshot, batch, rate, &mut undo)
+                    .await?
+                    .iter()
+                    .for_each(|skipped| progress.warn_once(skipped.to_string()));
             }
             reassign(admin, batch, |change| Some(change.to.clone())).await.context("cannot start the moves")?;
             wait_for_batch(admin, snapshot, batch, &mut progress).await

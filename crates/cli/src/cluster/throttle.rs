@@ -5,11 +5,13 @@ use milena_admin::throttle::{self, ThrottleError, Transfer, Transfers, Undo};
 use milena_client::admin::Admin;
 
 use super::moves::partition_of;
-use super::plan::Move;
+use super::plan::{BrokerState, Move};
+use super::snapshot::Snapshot;
 
 /// Returns the offline brokers and deleted topics that were skipped. If this fails or is cancelled, [`remove`] undoes the part that was set.
 pub(super) async fn apply(
     admin: &Admin,
+    snapshot: &Snapshot,
     moves: &[Move],
     bytes_per_second: u64,
     undo: &mut Undo,
@@ -18,7 +20,8 @@ pub(super) async fn apply(
     for change in moves.iter().filter(|change| change.added().next().is_some()) {
         transfers.entry(partition_of(change)).or_insert_with(|| Transfer::from_replicas(&change.from)).move_to(&change.to);
     }
-    throttle::limit_replication(admin, &transfers, bytes_per_second, Some(undo)).await
+    let down = snapshot.brokers.iter().filter(|(_, broker)| broker.state() == BrokerState::Down).map(|(id, _)| *id).collect();
+    throttle::limit_replication(admin, &transfers, &down, bytes_per_second, Some(undo)).await
 }
 
 /// A topic that has been deleted needs no change.

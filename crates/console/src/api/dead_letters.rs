@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
 use milena_admin::dead_letters::{self, DeadLetter, ReplayError, TOPIC_OPTION, Writer};
 use milena_client::admin::{Admin, ConfigResourceType, OffsetSpec, TopicDescription};
 use serde_json::{Value, json};
@@ -68,20 +67,27 @@ async fn group_inputs(admin: &Admin, group: &str, topic: &str) -> Result<BTreeSe
     Ok(dead_letters::share_group_topics(admin, group).await?)
 }
 
-/// Like [`group_inputs`]. Without access to Connect, only the topics of the connector's default consumer group can be checked.
+/// Like [`group_inputs`]. Without the connector's options, only the topics of its default consumer group can be checked.
 async fn connector_inputs(app: &App, session: &Session, name: &str, topic: &str) -> Result<BTreeSet<String>> {
-    let mut group = format!("connect-{name}");
-    match connectors::expanded(app, session).await {
-        Ok(connectors) => {
-            let connector = connectors.get(name).filter(|connector| option(connector, TOPIC_OPTION) == Some(topic));
-            let connector =
-                connector.ok_or_else(|| Failure::invalid(format_args!("{topic} is not the dead-letter topic of connector {name:?}")))?;
-            group = option(connector, "consumer.override.group.id").map_or(group, str::to_owned);
-        }
-        Err(failure) if matches!(failure.status, StatusCode::NOT_IMPLEMENTED | StatusCode::FORBIDDEN) => {}
-        Err(failure) => return Err(failure),
+    // Connect may be absent, forbidden to this user or down, and the connector may have been deleted.
+    let connectors = connectors::expanded(app, session).await.ok();
+    let connector = connectors.as_ref().and_then(|connectors| connectors.get(name));
+    let (group, mut topics) = declared_inputs(connector, name, topic)?;
+    topics.extend(dead_letters::consumer_group_topics(&session.admin, &group).await?);
+    Ok(topics)
+}
+
+/// The consumer group and the topics that a connector's options name. Connect does not resolve placeholders, so those count as unknown.
+fn declared_inputs(connector: Option<&Value>, name: &str, topic: &str) -> Result<(String, BTreeSet<String>)> {
+    let default_group = format!("connect-{name}");
+    let Some(connector) = connector else { return Ok((default_group, BTreeSet::new())) };
+    let is_placeholder = |value: &str| value.contains("${");
+    if !option(connector, TOPIC_OPTION).is_some_and(|configured| configured == topic || is_placeholder(configured)) {
+        return Err(Failure::invalid(format_args!("{topic} is not the dead-letter topic of connector {name:?}")));
     }
-    Ok(dead_letters::consumer_group_topics(&session.admin, &group).await?)
+    let group = option(connector, "consumer.override.group.id").filter(|group| !is_placeholder(group));
+    let topics = milena_config::property::list(option(connector, "topics").unwrap_or_default());
+    Ok((group.map_or(default_group, str::to_owned), topics.map(str::to_owned).collect()))
 }
 
 fn replay_failure(error: ReplayError, writer: Writer, name: &str) -> Failure {
@@ -135,4 +141,21 @@ async fn of_connectors(app: &App, session: &Session) -> Result<Sources> {
 /// An option of a connector from [`connectors::expanded`]; `None` if it is blank.
 fn option<'a>(connector: &'a Value, name: &str) -> Option<&'a str> {
     connector["info"]["config"][name].as_str().map(str::trim).filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_in_a_connectors_options_do_not_prevent_a_replay() {
+        let inputs = |config: Value| declared_inputs(Some(&serde_json::json!({ "info": { "config": config } })), "c", "dead").ok();
+        let options =
+            |dead: &str, group: &str| serde_json::json!({ TOPIC_OPTION: dead, "consumer.override.group.id": group, "topics": "a, b" });
+        let expected = |group: &str| Some((group.to_owned(), BTreeSet::from(["a".to_owned(), "b".to_owned()])));
+        assert_eq!(inputs(options("dead", "g")), expected("g"));
+        assert_eq!(inputs(options("${env:DLQ}", "${env:GROUP}")), expected("connect-c"));
+        assert_eq!(inputs(options("other", "g")), None);
+        assert_eq!(inputs(options("", "g")), None);
+    }
 }

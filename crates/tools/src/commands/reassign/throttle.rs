@@ -21,7 +21,7 @@ pub(super) fn transfers(ongoing: &BTreeMap<TopicPartition, Reassignment>, curren
 }
 
 pub(super) async fn limit_replication(admin: &Admin, transfers: &Transfers, rate: u64, context: &mut Context) -> Result<()> {
-    report_set(throttle::limit_replication(admin, transfers, rate, None).await, context)
+    report_set(throttle::limit_replication(admin, transfers, &BTreeSet::new(), rate, None).await, context)
 }
 
 pub(super) async fn limit_directory_moves(admin: &Admin, moves: &Moves, rate: u64, context: &mut Context) -> Result<()> {

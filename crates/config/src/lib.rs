@@ -6,7 +6,7 @@
 //!
 //! Not here: reading a file or the environment (the caller hands over bytes), storing what is changed at run time, wire codes.
 //!
-//! Reading order: [`option`] (a row) · [`value`] (a value and its text) · [`properties`] (the file) · `environment` (its variables) ·
+//! Reading order: [`property`] (readers that all components share) · [`option`] (a row) · [`value`] (a value and its text) · [`properties`] (the file) · `environment` (its variables) ·
 //! [`sources`] (their precedence) · [`broker`], [`topic`],
 //! [`group`], [`client_metrics`] (the tables) · [`retired`] (old names) · [`settings`] (what was given) · [`dynamic`] (the levels over
 //! the file, and what may change live) · [`broker_config`], [`topic_config`] and [`group_config`] (the typed views that the other rooms
@@ -30,6 +30,7 @@ pub mod listener;
 pub mod option;
 pub mod print;
 pub mod properties;
+pub mod property;
 mod reasons;
 pub mod releases;
 pub mod retired;

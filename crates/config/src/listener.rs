@@ -49,13 +49,17 @@ pub enum ListenerError {
 impl HostPort {
     /// Reads `host:port` or `[v6]:port`. The host may be empty.
     pub fn parse(text: &str) -> Result<Self, ListenerError> {
+        if !text.trim().starts_with('[') && text.matches(':').count() > 1 {
+            return Err(ListenerError::NoHostPort { text: text.to_owned() });
+        }
+        Self::parse_lenient(text)
+    }
+
+    /// As [`HostPort::parse`], but an IPv6 address may lack its brackets, as in the bootstrap list of a Kafka client.
+    pub fn parse_lenient(text: &str) -> Result<Self, ListenerError> {
         let no_place = || ListenerError::NoHostPort { text: text.to_owned() };
         let (host, port) = text.trim().rsplit_once(':').ok_or_else(no_place)?;
-        let host = match host.strip_prefix('[') {
-            Some(bracketed) => bracketed.strip_suffix(']').ok_or_else(no_place)?,
-            None if host.contains(':') => return Err(no_place()),
-            None => host,
-        };
+        let host = host.strip_prefix('[').map_or(Some(host), |bracketed| bracketed.strip_suffix(']')).ok_or_else(no_place)?;
         let port: i32 = port.parse().map_err(|_| no_place())?;
         let port = u16::try_from(port).map_err(|_| ListenerError::BadPort { text: text.to_owned() })?;
         Ok(Self { host: host.to_owned(), port })
@@ -64,8 +68,13 @@ impl HostPort {
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') { write!(f, "[{}]:{}", self.host, self.port) } else { write!(f, "{}:{}", self.host, self.port) }
+        f.write_str(&join_address(&self.host, self.port))
     }
+}
+
+/// `host:port`, with an IPv6 address in brackets.
+pub fn join_address(host: &str, port: impl fmt::Display) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 impl fmt::Display for Listener {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::option::{Kind, Valid};
+use crate::property;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
@@ -66,7 +67,7 @@ impl Value {
         let trimmed = text.trim();
         let not_number = |_| ValueError::NotNumber { kind };
         Ok(match kind {
-            Kind::Boolean => Self::Boolean(parse_boolean(trimmed)?),
+            Kind::Boolean => Self::Boolean(property::boolean(trimmed).map_err(|_| ValueError::NotBoolean)?),
             Kind::Short => Self::Short(trimmed.parse().map_err(not_number)?),
             Kind::Int => Self::Int(trimmed.parse().map_err(not_number)?),
             Kind::Long => Self::Long(trimmed.parse().map_err(not_number)?),
@@ -155,7 +156,8 @@ impl Valid {
             (Self::OneOfAnyCase(words), Value::Text(text)) => words.iter().any(|word| word.eq_ignore_ascii_case(text)),
             (Self::NotEmpty, Value::Text(text)) => !text.is_empty(),
             (Self::OffsetReset, Value::Text(text)) => {
-                matches!(text.as_str(), "latest" | "earliest") || text.strip_prefix("by_duration:").is_some_and(is_duration)
+                matches!(text.as_str(), "latest" | "earliest")
+                    || text.strip_prefix("by_duration:").and_then(property::iso_duration).is_some()
             }
             (_, Value::List(elements)) => return self.check_list(elements),
             (_, value) => match value.integer() {
@@ -224,50 +226,8 @@ fn range_of(kind: Kind) -> &'static str {
     }
 }
 
-fn parse_boolean(text: &str) -> Result<bool, ValueError> {
-    if text.eq_ignore_ascii_case("true") {
-        Ok(true)
-    } else if text.eq_ignore_ascii_case("false") {
-        Ok(false)
-    } else {
-        Err(ValueError::NotBoolean)
-    }
-}
-
 fn is_replica_pair(pair: &str) -> bool {
     pair.split_once(':').is_some_and(|(partition, broker)| partition.parse::<i32>().is_ok() && broker.parse::<i32>().is_ok())
-}
-
-/// ISO 8601 as Java reads it: `PnDTnHnMn.nS`, each part optional, not negative, at least one part.
-fn is_duration(text: &str) -> bool {
-    let Some(rest) = text.strip_prefix(['P', 'p']) else { return false };
-    let (days, time) = match rest.split_once(['T', 't']) {
-        Some((days, time)) => (days, Some(time)),
-        None => (rest, None),
-    };
-    let days_good = days.is_empty() || days.strip_suffix(['D', 'd']).is_some_and(is_digits);
-    let time_good = time.is_none_or(|time| !time.is_empty() && is_time(time));
-    days_good && time_good && !(days.is_empty() && time.is_none())
-}
-
-fn is_time(mut text: &str) -> bool {
-    for unit in [['H', 'h'], ['M', 'm']] {
-        if let Some((number, rest)) = text.split_once(unit) {
-            if !is_digits(number) {
-                return false;
-            }
-            text = rest;
-        }
-    }
-    let Some(seconds) = text.strip_suffix(['S', 's']) else { return text.is_empty() };
-    match seconds.split_once('.') {
-        Some((whole, part)) => is_digits(whole) && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit()),
-        None => is_digits(seconds),
-    }
-}
-
-fn is_digits(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// A double as Java's `Double.toString` writes it: `0.5`, `1.0E10`, `1.7976931348623157E308`.
@@ -321,16 +281,6 @@ mod tests {
     fn a_secret_does_not_print() {
         let value = Value::parse(Kind::Password, "hunter2").unwrap();
         assert_eq!((value.to_string(), format!("{value:?}")), ("[hidden]".to_owned(), "Password([hidden])".to_owned()));
-    }
-
-    #[test]
-    fn durations() {
-        for good in ["PT1H", "P1D", "P1DT2H3M4.5S", "PT0S", "PT15M"] {
-            assert!(is_duration(good), "{good}");
-        }
-        for bad in ["", "P", "PT", "1H", "PT-1H", "P1H", "PT1D", "PTxS"] {
-            assert!(!is_duration(bad), "{bad}");
-        }
     }
 
     #[test]

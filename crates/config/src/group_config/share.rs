@@ -42,7 +42,10 @@ impl ShareConfig {
         let values = Values { overrides, broker };
         let offset_reset = match values.get(group::SHARE_AUTO_OFFSET_RESET).as_str() {
             "earliest" => OffsetReset::Earliest,
-            text => text.strip_prefix("by_duration:").map_or(OffsetReset::Latest, |text| OffsetReset::ByDuration(iso_duration(text))),
+            text => text
+                .strip_prefix("by_duration:")
+                .and_then(crate::property::iso_duration)
+                .map_or(OffsetReset::Latest, OffsetReset::ByDuration),
         };
         let delay_max = Duration::from_millis(values.get(group::SHARE_DELAY_MAX_MS).unsigned_abs());
         Self {
@@ -91,32 +94,9 @@ pub(super) fn check_dead_letter_topic(overrides: &Overrides) -> Result<(), BadVa
     Err(BadValue::new(row, name, ValueError::NotAllowed { allowed: "a topic name that does not start with __".to_owned() }))
 }
 
-/// `text` has been validated as `PnDTnHnMn.nS`.
-fn iso_duration(text: &str) -> Duration {
-    let seconds = text.split_inclusive(|c: char| c.is_ascii_alphabetic()).filter_map(|part| {
-        let (number, unit) = part.split_at_checked(part.len() - 1)?;
-        let factor = match unit {
-            "D" | "d" => 86_400.0,
-            "H" | "h" => 3600.0,
-            "M" | "m" => 60.0,
-            _ => 1.0,
-        };
-        Some(number.parse::<f64>().ok()? * factor)
-    });
-    Duration::try_from_secs_f64(seconds.fold(0.0, |sum, part| sum + part)).unwrap_or(Duration::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_are_parsed() {
-        for (text, ms) in [("PT0S", 0), ("P1DT2H3M4.5S", 93_784_500), ("pt90m", 5_400_000)] {
-            assert_eq!(iso_duration(text), Duration::from_millis(ms), "{text}");
-        }
-        assert_eq!(iso_duration("P99999999999999999999999D"), Duration::MAX);
-    }
 
     #[test]
     fn dead_letter_topic_names_are_checked() {

@@ -18,6 +18,24 @@ use crate::log_queue::QUEUE;
 /// Takes new directives while lines are written.
 pub(crate) type Reload = Box<dyn Fn(&str) + Send + Sync>;
 
+/// The logging flags of commands that have no `server.properties`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Log {
+    /// The least severe level to log.
+    #[arg(long, default_value = "info", value_parser = ["off", "error", "warn", "info", "debug", "trace"])]
+    pub(crate) log_level: String,
+    /// The format of the log on standard error.
+    #[arg(long, default_value = "text", value_parser = ["text", "json"])]
+    log_format: String,
+}
+
+impl Log {
+    #[cfg(any(feature = "connect", feature = "console"))]
+    pub(crate) fn start(&self) -> anyhow::Result<Reload> {
+        start_with_format(self.log_format == "json", EnvFilter::new(&self.log_level))
+    }
+}
+
 /// What `log.level` lets through. Errors: its value is none.
 pub(crate) fn filter(config: &BrokerConfig) -> anyhow::Result<EnvFilter> {
     let directives = Loggers::directives_of(&config.settings.get(LOG_LEVEL))?;

@@ -75,6 +75,14 @@ fn main() -> ExitCode {
     }
 }
 
+/// The error of a command or flag that this build omits.
+#[cfg(not(all(feature = "console", feature = "mirror")))]
+fn missing_feature(feature: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "this build lacks the Cargo feature `{feature}`; build milena with `--features {feature}`, or with its default features"
+    )
+}
+
 /// A failure of which standard output has told already.
 #[derive(Debug, thiserror::Error)]
 #[error("")]

@@ -1,4 +1,5 @@
 //! The error type of every client operation.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
 use std::sync::Arc;

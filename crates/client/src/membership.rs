@@ -1,4 +1,5 @@
 //! Membership of a classic group with a protocol other than the consumer's, such as that of Connect workers.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

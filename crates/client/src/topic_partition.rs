@@ -1,4 +1,5 @@
 //! The name of a partition.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,7 +3,8 @@
 //!
 //! The `milena` binary runs a worker with the [built-in plugins](Plugins::builtin). For a connector of your own, implement
 //! [`SourceConnector`] and [`Source`], or [`SinkConnector`] and [`Sink`], and start a [`Worker`] with it, as `examples/custom_worker.rs`
-//! does.
+//! does. With `default-features = false`, the worker has no built-in connectors; the features `files`, `mirror`, `mysql`, `postgres` and
+//! `s3` add them.
 //!
 //! Invariants
 //! - C1: a source offset is stored only after all records before it are acknowledged, or in the same transaction as they are.
@@ -13,73 +14,33 @@
 //! - C5: a transactional task reads its offsets only after all producers of earlier tasks are fenced.
 //! - C6: resolved placeholders are never written to a topic, a status or a response.
 //!
-//! Reading order: `data`, `connector`, `source` and `sink` (what plugins see); `storage` (the internal topics); `runtime`; `rest`.
-//! `convert`, `transform`, `files`, `objects` and `mirror` are the built-in plugins.
+//! Reading order: `milena-connect-api` (what plugins see); `storage` (the internal topics); `runtime`; `rest`. The built-in plugins are
+//! `convert`, `transform`, `files` and `mirror`, and the crates `milena-connect-database` and `milena-connect-s3`.
+
+#![warn(missing_docs)]
 
 mod config;
-mod connector;
 mod convert;
-mod data;
-mod database;
-mod error;
+#[cfg(feature = "files")]
 mod files;
+#[cfg(feature = "mirror")]
 mod mirror;
-mod objects;
 mod plugins;
 mod rest;
 mod runtime;
-mod sink;
-mod source;
 mod storage;
 mod transform;
 mod worker;
 
-/// The attribute that implementations of this crate's async traits need.
-pub use async_trait::async_trait;
-pub use bytes::Bytes;
-pub use milena_client::{RecordMetadata, TopicPartition};
-pub use serde_json::{Value as Json, json};
+use milena_connect_api::support::{OwnedTask, lossy_text, stable_hash, wall_clock_ms};
+pub use milena_connect_api::{
+    Bytes, Config, Connector, Converter, Data, Decimal, Encoded, Error, ErrorKind, Feedback, Field, FlushReason, Header, Json, Key, Kind,
+    Planner, Predicate, Problem, Properties, Record, RecordMetadata, Result, Schema, Sink, SinkConnector, SinkOffsets, SinkRecord, Source,
+    SourceBatch, SourceConnector, SourceOffsets, Struct, TaskContext, TopicPartition, Transform, Type, Value, async_trait, json,
+};
 
-pub use self::config::{Config, Key, Kind, Problem, Properties, read_properties};
-pub use self::connector::{Connector, Planner, TaskContext};
-pub use self::convert::{Converter, Encoded};
-pub use self::data::{Data, Decimal, Field, Header, Record, Schema, Struct, Type, Value};
-pub use self::error::{Error, ErrorKind, Result};
+pub use self::config::read_properties;
+#[cfg(feature = "mirror")]
 pub use self::mirror::MirrorMaker;
 pub use self::plugins::Plugins;
-pub use self::sink::{Feedback, FlushReason, Sink, SinkConnector, SinkOffsets, SinkRecord};
-pub use self::source::{Source, SourceBatch, SourceConnector, SourceOffsets};
-pub use self::transform::{Predicate, Transform};
 pub use self::worker::{Worker, WorkerBuilder};
-
-/// Replaces invalid UTF-8 with U+FFFD. `from_utf8_lossy` alone is several times slower on valid text.
-fn lossy_text(bytes: &[u8]) -> String {
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
-}
-
-/// FNV-1a. It is stored in topics and files, so it must not change.
-fn stable_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
-    let bytes = parts.into_iter().flat_map(|part| part.iter().chain(&[0xff]));
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
-}
-
-/// Milliseconds since 1970.
-fn wall_clock_ms() -> i64 {
-    chrono::Utc::now().timestamp_millis()
-}
-
-/// A spawned task that ends when its owner is dropped.
-#[derive(Debug)]
-struct OwnedTask<T>(tokio::task::JoinHandle<T>);
-
-impl<T: Send + 'static> OwnedTask<T> {
-    fn spawn(future: impl Future<Output = T> + Send + 'static) -> Self {
-        Self(tokio::spawn(future))
-    }
-}
-
-impl<T> Drop for OwnedTask<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}

@@ -3,8 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use milena_connect_api::support::simple_name;
+
 use crate::{Config, Connector, Converter, Error, Key, Predicate, Result, SinkConnector, SourceConnector, Transform};
-use crate::{convert, database, files, mirror, transform};
+use crate::{convert, transform};
 
 /// What replaces a well-known Java plugin, by a part of its class name.
 const ALTERNATIVES: &[(&str, &str)] = &[
@@ -18,6 +20,22 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("avro", "ByteArrayConverter, which passes the bytes through"),
     ("protobuf", "ByteArrayConverter, which passes the bytes through"),
     ("jsonschema", "JsonConverter"),
+];
+
+/// The built-in classes that need a Cargo feature, by their shortest name, with that feature and whether this build has it.
+const OPTIONAL: &[(&str, &str, bool)] = &[
+    ("FileStreamSource", "files", cfg!(feature = "files")),
+    ("FileStreamSink", "files", cfg!(feature = "files")),
+    ("LogFileSource", "files", cfg!(feature = "files")),
+    ("MirrorSource", "mirror", cfg!(feature = "mirror")),
+    ("MirrorCheckpoint", "mirror", cfg!(feature = "mirror")),
+    ("MirrorHeartbeat", "mirror", cfg!(feature = "mirror")),
+    ("Postgres", "postgres", cfg!(feature = "postgres")),
+    ("MySql", "mysql", cfg!(feature = "mysql")),
+    ("MariaDb", "mysql", cfg!(feature = "mysql")),
+    ("JdbcSink", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
+    ("ExtractNewRecordState", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
+    ("S3Sink", "s3", cfg!(feature = "s3")),
 ];
 
 /// The plugins of a worker. Java plugins cannot be loaded; add your own here and build a custom worker.
@@ -53,22 +71,28 @@ pub(crate) struct Factory<T: ?Sized> {
 }
 
 impl Plugins {
-    /// The plugins of the `milena` binary.
+    /// The built-in converters and transforms, and the connectors of the enabled Cargo features.
     pub fn builtin() -> Self {
         let mut plugins = Self { connectors: Vec::new(), converters: Vec::new(), transforms: Vec::new(), predicates: Vec::new() };
-        files::register(&mut plugins);
-        mirror::register(&mut plugins);
-        database::register(&mut plugins);
-        crate::objects::register(&mut plugins);
+        #[cfg(feature = "files")]
+        crate::files::register(&mut plugins);
+        #[cfg(feature = "mirror")]
+        crate::mirror::register(&mut plugins);
+        #[cfg(any(feature = "mysql", feature = "postgres"))]
+        plugins.add_database_plugins();
+        #[cfg(feature = "s3")]
+        plugins.add_sink("io.confluent.connect.s3.S3SinkConnector", milena_connect_s3::connector());
         convert::register(&mut plugins);
         transform::register(&mut plugins);
         plugins
     }
 
+    /// Adds a source connector under the name `class`.
     pub fn add_source(&mut self, class: &str, connector: impl SourceConnector) {
         self.connectors.push(ConnectorPlugin { class: class.to_owned(), role: Role::Source(Arc::new(connector)) });
     }
 
+    /// Adds a sink connector under the name `class`.
     pub fn add_sink(&mut self, class: &str, connector: impl SinkConnector) {
         self.connectors.push(ConnectorPlugin { class: class.to_owned(), role: Role::Sink(Arc::new(connector)) });
     }
@@ -104,6 +128,19 @@ impl Plugins {
     ) {
         let build: Build<dyn Predicate> = Arc::new(move |config| Ok(Box::new(build(config)?)));
         self.predicates.push(Factory { class: class.to_owned(), options, build });
+    }
+
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
+    fn add_database_plugins(&mut self) {
+        use milena_connect_database as database;
+        #[cfg(feature = "postgres")]
+        self.add_source("io.debezium.connector.postgresql.PostgresConnector", database::postgres_connector());
+        #[cfg(feature = "mysql")]
+        for class in ["io.debezium.connector.mysql.MySqlConnector", "io.debezium.connector.mariadb.MariaDbConnector"] {
+            self.add_source(class, database::mysql_connector());
+        }
+        self.add_sink("io.debezium.connector.jdbc.JdbcSinkConnector", database::jdbc_sink_connector());
+        self.add_transform("io.debezium.transforms.ExtractNewRecordState", database::UNWRAP_OPTIONS, database::unwrap_transform);
     }
 
     pub(crate) fn connector(&self, name: &str) -> Result<&ConnectorPlugin> {
@@ -159,15 +196,15 @@ impl<T: ?Sized> Clone for Factory<T> {
     }
 }
 
-pub(crate) fn simple_name(class: &str) -> &str {
-    class.rsplit('.').next().unwrap_or(class)
-}
-
 /// A plugin that was added later hides an earlier one of the same name.
 fn find<'a, T>(plugins: &'a [T], class: fn(&T) -> &String, kind: &str, name: &str) -> Result<&'a T> {
     let is_alias = |class: &str| matches!(simple_name(class).strip_prefix(name), Some("" | "Connector" | "Converter"));
     if let Some(plugin) = plugins.iter().rfind(|plugin| class(plugin) == name || is_alias(class(plugin))) {
         return Ok(plugin);
+    }
+    let shortest = simple_name(name).trim_end_matches("Connector");
+    if let Some((_, feature, _)) = OPTIONAL.iter().find(|(class, _, is_built)| !is_built && *class == shortest) {
+        return Err(Error::config(format_args!("the {kind} class {name:?} needs the Cargo feature {feature}, which this build lacks")));
     }
     let known: Vec<&str> = plugins.iter().map(|plugin| simple_name(class(plugin))).collect();
     let lowercase = name.to_lowercase();
@@ -183,6 +220,14 @@ fn find<'a, T>(plugins: &'a [T], class: fn(&T) -> &String, kind: &str, name: &st
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_built_in_connector_has_a_feature() {
+        let plugins = Plugins::builtin();
+        let built = OPTIONAL.iter().filter(|(class, _, is_built)| *is_built && plugins.transform(class).is_err());
+        let connectors = plugins.connectors.iter().map(|plugin| simple_name(&plugin.class).trim_end_matches("Connector"));
+        assert_eq!(std::collections::BTreeSet::from_iter(built.map(|(class, ..)| *class)), connectors.collect());
+    }
 
     #[test]
     fn classes_have_short_names_and_unknown_ones_name_an_alternative() {

@@ -1,13 +1,17 @@
 //! Calls the REST API of a Connect cluster.
 
-use std::error::Error;
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode, header};
+use axum::http::{Method, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use milena_http::client::{Body, Client, Limits};
+use milena_security::tls::{pem_certificates, system_certificates};
 use milena_security::{Options, Secret, read_file};
-use reqwest::{Certificate, Client, Url};
 use serde_json::Value;
+use tokio::sync::Semaphore;
+use url::Url;
 
 use crate::StartError;
 use crate::failure::{Failure, Result};
@@ -17,14 +21,16 @@ const URL: &str = "console.connect.url";
 const USERNAME: &str = "console.connect.username";
 const PASSWORD: &str = "console.connect.password";
 const CA: &str = "console.connect.ca.location";
-const TIMEOUT: Duration = Duration::from_secs(60);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
+const LIMITS: Limits = Limits { connect_timeout: Duration::from_secs(5), total_timeout: Duration::from_secs(60), max_body_bytes: 4 << 20 };
+/// A call occupies a thread until it ends, even if the browser has left. Further calls wait.
+const MAX_CALLS: usize = 64;
 
 pub(crate) struct Connect {
     url: Url,
     client: Client,
-    login: Option<(String, Option<Secret>)>,
+    /// The value of the `Authorization` header.
+    authorization: Option<Secret>,
+    calls: Arc<Semaphore>,
 }
 
 impl Connect {
@@ -35,45 +41,31 @@ impl Connect {
         };
         let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()) && !url.authority().contains('@'));
         let url = url.ok_or_else(|| invalid(URL, "expected a URL without credentials, such as http://127.0.0.1:8083"))?;
-        let mut builder = Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
-        if let Some(path) = options.get(CA) {
-            let pem = read_file(Path::new(path)).map_err(|error| invalid(CA, format_args!("cannot read {path}: {error}")))?;
-            let certificates = Certificate::from_pem_bundle(pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&pem)).unwrap_or_default();
-            if certificates.is_empty() {
-                return Err(invalid(CA, format_args!("{path} has no PEM certificate")));
+        let trusted = match options.get(CA) {
+            Some(path) => {
+                let pem = read_file(path.as_ref()).map_err(|error| invalid(CA, format_args!("cannot read {path}: {error}")))?;
+                pem_certificates(&pem).ok_or_else(|| invalid(CA, format_args!("{path} has no PEM certificate")))?
             }
-            builder = builder.tls_certs_only(certificates);
-        } else if url.scheme() == "http" {
-            // The system's certificates are not needed, and a container may have none.
-            builder = builder.tls_certs_only([]);
-        }
-        let client = builder.timeout(TIMEOUT).connect_timeout(CONNECT_TIMEOUT).build().map_err(|error| invalid(URL, root_cause(&error)))?;
-        let login = match (options.get(USERNAME), options.get(PASSWORD)) {
-            (None, Some(_)) => return Err(invalid(PASSWORD, format_args!("needs {USERNAME}"))),
-            (user, password) => user.map(|user| (user.to_owned(), password.map(Secret::new))),
+            None if url.scheme() == "http" => Vec::new(),
+            None => Some(system_certificates())
+                .filter(|certificates| !certificates.is_empty())
+                .ok_or_else(|| invalid(URL, format_args!("this system has no trusted certificates; set {CA}")))?,
         };
-        Ok(Some(Self { url, client, login }))
+        let authorization = match (options.get(USERNAME), options.get(PASSWORD)) {
+            (None, Some(_)) => return Err(invalid(PASSWORD, format_args!("needs {USERNAME}"))),
+            (None, None) => None,
+            (Some(user), password) => {
+                Some(Secret::new(format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.unwrap_or_default())))))
+            }
+        };
+        Ok(Some(Self { url, client: Client::new(&trusted, LIMITS), authorization, calls: Arc::new(Semaphore::new(MAX_CALLS)) }))
     }
 
     /// Each element of `path` is one segment, whatever characters it has. An empty response is `null`.
     pub(crate) async fn call(&self, method: Method, path: &[&str], query: Option<&str>, body: Option<Value>) -> Result<Value> {
-        let mut request = self.client.request(method, self.url_of(path, query)?);
-        if let Some((user, password)) = &self.login {
-            request = request.basic_auth(user, password.as_ref().map(Secret::expose));
-        }
-        if let Some(body) = body {
-            request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
-        }
-        let mut response = request.send().await.map_err(|error| self.failed(&root_cause(&error)))?;
-        let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.failed(&root_cause(&error)))? {
-            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(self.failed(&format!("the response is larger than {MAX_RESPONSE_BYTES} bytes")));
-            }
-            bytes.extend_from_slice(&chunk);
-        }
+        let (status, bytes) = self.exchange(method, self.url_of(path, query)?, body.map(|body| body.to_string())).await?;
         let body = if bytes.is_empty() { Some(Value::Null) } else { serde_json::from_slice(&bytes).ok() };
-        match (response.status(), body) {
+        match (status, body) {
             // Passing the status on would end the user's console session.
             (StatusCode::UNAUTHORIZED, _) => Err(self.failed(&format!("the login was refused; check {USERNAME} and {PASSWORD}"))),
             (status, Some(body)) if status.is_success() => Ok(body),
@@ -82,6 +74,21 @@ impl Connect {
             }
             (status, _) => Err(self.failed(&format!("HTTP {status} is not a response of Connect's REST API"))),
         }
+    }
+
+    async fn exchange(&self, method: Method, url: Url, body: Option<String>) -> Result<(StatusCode, Vec<u8>)> {
+        let permit = tokio::time::timeout(LIMITS.total_timeout, Arc::clone(&self.calls).acquire_owned()).await;
+        let permit = permit.map_err(|_| self.failed(&format!("{MAX_CALLS} earlier calls have no response yet")))?;
+        let client = self.client.clone();
+        let authorization = self.authorization.clone();
+        let call = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let body = body.as_deref().map_or(Body::Empty, Body::Json);
+            let response = client.send(method, url.as_str(), authorization.as_ref().map(Secret::expose), body)?;
+            let status = response.status();
+            response.read_body().map(|bytes| (status, bytes))
+        });
+        call.await.map_err(|error| self.failed(&error.to_string()))?.map_err(|error| self.failed(&error.to_string()))
     }
 
     fn url_of(&self, path: &[&str], query: Option<&str>) -> Result<Url> {
@@ -97,10 +104,6 @@ impl Connect {
     fn failed(&self, cause: &str) -> Failure {
         Failure::new(StatusCode::BAD_GATEWAY, format_args!("Connect at {}: {cause}", self.url))
     }
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 #[cfg(test)]

@@ -1,58 +1,19 @@
-//! Accepts HTTP and HTTPS connections.
-
-use std::time::Duration;
+//! Serves the console's routes over HTTP or HTTPS.
 
 use axum::Router;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use milena_http::server::{CloseReason, Event, Mode, Server, Tls, TowerToHyperService};
+use tokio::net::TcpListener;
 
-/// Further connections wait in the listen backlog.
-const MAX_CONNECTIONS: usize = 256;
-/// The limit on a TLS handshake, on the head of a request, and on the idle time between requests.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_HEAD_BYTES: usize = 64 << 10;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Boxing the stream compiles the HTTP server once.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-pub(crate) async fn accept(socket: TcpListener, tls: Option<TlsAcceptor>, routes: Router) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(_) = connections.join_next() => {}
-            accepted = socket.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(serve(stream, tls.clone(), routes.clone()))),
-                Err(error) => {
-                    tracing::warn!(%error, "console_accept_failed");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            },
-        }
-    }
+pub(crate) async fn accept(socket: TcpListener, tls: Option<Tls>, routes: Router) {
+    Server::new(Mode::Persistent, log).tls(tls).serve(socket, TowerToHyperService::new(routes)).await;
 }
 
-async fn serve(stream: TcpStream, tls: Option<TlsAcceptor>, routes: Router) {
-    // Progress lines are small, and must not wait for an acknowledgement.
-    let _ = stream.set_nodelay(true);
-    let stream: Box<dyn Stream> = match tls {
-        None => Box::new(stream),
-        Some(tls) => match timeout(HEAD_TIMEOUT, tls.accept(stream)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(stream) => Box::new(stream),
-            Err(error) => return tracing::debug!(%error, "console_handshake_failed"),
-        },
-    };
-    let mut server = hyper::server::conn::http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
-    if let Err(error) = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)).await {
-        tracing::debug!(%error, "console_connection_failed");
+fn log(event: Event) {
+    match event {
+        Event::AcceptFailed(error) => tracing::warn!(%error, "console_accept_failed"),
+        Event::Closed { peer, reason: reason @ (CloseReason::HandshakeFailed(_) | CloseReason::HandshakeTimedOut) } => {
+            tracing::debug!(%peer, error = %reason, "console_handshake_failed");
+        }
+        Event::Closed { peer, reason } => tracing::debug!(%peer, error = %reason, "console_connection_failed"),
     }
 }

@@ -7,14 +7,16 @@ use std::time::Duration;
 use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
+use milena_config::property;
+use milena_http::server::Tls;
 use milena_security::sasl::Mechanism;
 use milena_security::tls::ServerTls;
 use milena_security::{Options, jaas, read_file};
-use tokio_rustls::TlsAcceptor;
 
 use crate::StartError;
 use crate::connect::Connect;
 
+const READ_ONLY: &str = "console.read.only";
 const OPTIONS: [&str; 7] = [
     "console.read.only",
     "console.allowed.hosts",
@@ -38,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) read_only: bool,
     /// In lower case.
     pub(crate) allowed_hosts: Vec<String>,
-    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<Tls>,
     pub(crate) connect: Option<Connect>,
     /// Replaces the embedded front end.
     pub(crate) assets: Option<PathBuf>,
@@ -65,13 +67,11 @@ impl Settings {
         let settings = Self {
             client,
             mechanisms: mechanisms(&options)?,
-            read_only: match options.get("console.read.only").map(str::to_ascii_lowercase).as_deref() {
-                None | Some("false") => false,
-                Some("true") => true,
-                Some(other) => return Err(invalid("console.read.only", format_args!("`{other}` is neither true nor false"))),
-            },
+            read_only: options.get(READ_ONLY).map_or(Ok(false), |text| {
+                property::boolean(text).map_err(|_| invalid(READ_ONLY, format_args!("`{text}` is neither true nor false")))
+            })?,
             allowed_hosts: allowed_hosts(listen, &options)?,
-            tls: tls.map_err(|error| invalid("console.ssl.*", error))?.map(|tls| tls.config().into()),
+            tls: tls.map_err(|error| invalid("console.ssl.*", error))?.map(|tls| tls.config()),
             connect: Connect::load(&options)?,
             assets: options.get("console.assets.dir").map(PathBuf::from),
             warnings,

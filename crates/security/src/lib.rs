@@ -5,6 +5,9 @@
 //!
 //! Deliberately absent: Kafka's request framing, stored credentials, access control, and Kerberos.
 //!
+//! The Cargo features `tls`, `keystores`, `oauth` and `scram` are on by default. `scram` also covers delegation tokens and the server
+//! side of PLAIN, which use the same cryptography library.
+//!
 //! Invariants
 //! - S1: no error message or `Debug` output contains a password, key or token.
 //! - S2: an option that cannot be honoured is an error, never a weaker setting.
@@ -13,11 +16,14 @@
 //! Reading order: [`Options`], [`ClientSecurity`], [`tls`], [`jaas`], [`sasl`], [`oauth`], [`delegation`].
 
 mod client;
+#[cfg(feature = "scram")]
 pub mod delegation;
 pub mod jaas;
+#[cfg_attr(not(feature = "oauth"), path = "oauth/disabled.rs")]
 pub mod oauth;
 mod options;
 pub mod sasl;
+#[cfg_attr(not(feature = "tls"), path = "tls/disabled.rs")]
 pub mod tls;
 
 pub use client::ClientSecurity;

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs};
 
+use milena_config::property;
+
 /// The largest key store, JAAS file, key set or token.
 pub const MAX_FILE_BYTES: u64 = 16 << 20;
 
@@ -31,6 +33,12 @@ impl ConfigError {
     /// `reason` must not contain a secret.
     pub fn new(option: &str, reason: impl fmt::Display) -> Self {
         Self { option: option.to_owned(), reason: reason.to_string() }
+    }
+
+    /// `option` asks for `what`, which this build omits.
+    #[cfg(not(all(feature = "oauth", feature = "scram")))]
+    pub(crate) fn missing_feature(option: &str, what: impl fmt::Display, feature: &str) -> Self {
+        Self::new(option, format_args!("{what} needs the Cargo feature `{feature}`, which this build lacks"))
     }
 }
 
@@ -70,8 +78,11 @@ impl Options {
 
     /// An integer that is not negative.
     pub fn number(&self, name: &str, default: u64) -> Result<u64, ConfigError> {
-        let parse = |text: &str| text.parse().map_err(|_| ConfigError::new(name, format_args!("`{text}` is not an integer of 0 or more")));
-        self.get(name).map_or(Ok(default), parse)
+        let read = |text| {
+            property::number(text, "an integer of 0 or more")
+                .map_err(|expected| ConfigError::new(name, format_args!("`{text}` is not {expected}")))
+        };
+        self.get(name).map_or(Ok(default), read)
     }
 
     pub fn millis(&self, name: &str, default: u64) -> Result<Duration, ConfigError> {
@@ -80,7 +91,7 @@ impl Options {
 
     /// The elements of a comma-separated list.
     pub fn list(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.get(name).unwrap_or_default().split(',').map(str::trim).filter(|element| !element.is_empty())
+        property::list(self.get(name).unwrap_or_default())
     }
 
     /// Fails if the option names a Java class or provider other than those in `built_in`, whose behaviour is implemented here.

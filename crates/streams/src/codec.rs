@@ -1,4 +1,5 @@
 //! How keys and values become bytes. The built-in encodings are those of Kafka's serdes.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};

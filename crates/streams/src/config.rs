@@ -1,11 +1,12 @@
 //! The settings of an application instance.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use milena_client::{ClientConfig, ConsumerConfig, ProducerConfig};
+use milena_config::property::{self, Expected, InvalidValue, Property, choice, number};
 
 use crate::topology::name_problem;
 use crate::{Error, ErrorKind, Result, Topology};
@@ -22,6 +23,29 @@ const RESERVED: &[&str] = &[
     "transactional.id",
     "enable.idempotence",
     "acks",
+];
+
+const PROPERTIES: &[Property<StreamsConfig>] = &[
+    ("application.id", |c, v| text(v).map(|v| c.application_id = v)),
+    ("client.id", |c, v| text(v).map(|v| c.client_id = Some(v))),
+    ("processing.guarantee", |c, v| choice(v, &[("at_least_once", false), ("exactly_once_v2", true)]).map(|v| c.exactly_once = v)),
+    ("state.dir", |c, v| text(v).map(|v| c.state_dir = v.into())),
+    ("num.stream.threads", |c, v| number(v, "a number of threads").map(|v| c.threads = v)),
+    ("num.standby.replicas", |c, v| number(v, "0 or more").map(|v| c.standby_replicas = v)),
+    ("commit.interval.ms", |c, v| capped_millis(v).map(|v| c.commit_interval = Some(v))),
+    ("statestore.cache.max.bytes", |c, v| number(v, "bytes, 0 or more").map(|v| c.cache_bytes = v)),
+    ("cache.max.bytes.buffering", |c, v| number(v, "bytes, 0 or more").map(|v| c.cache_bytes = v)),
+    ("application.server", |c, v| text(v).map(|v| c.application_server = Some(v).filter(|address| !address.is_empty()))),
+    ("replication.factor", |c, v| number(v, "a number of replicas, or -1 for the broker's default").map(|v| c.replication_factor = v)),
+    ("acceptable.recovery.lag", |c, v| number(v, "0 or more").map(|v| c.acceptable_recovery_lag = saturated(v))),
+    ("max.task.idle.ms", |c, v| (v != "-1").then(|| capped_millis(v)).transpose().map(|v| c.max_task_idle = v)),
+    ("task.timeout.ms", |c, v| capped_millis(v).map(|v| c.task_timeout = v)),
+    ("state.cleanup.delay.ms", |c, v| capped_millis(v).map(|v| c.cleanup_delay = v)),
+    ("repartition.purge.interval.ms", |c, v| capped_millis(v).map(|v| c.purge_interval = v)),
+    ("windowstore.changelog.additional.retention.ms", |c, v| capped_millis(v).map(|v| c.additional_retention = v)),
+    ("deserialization.exception.handler", |c, v| handler(v).map(|v| c.on_deserialization_error = v)),
+    ("default.deserialization.exception.handler", |c, v| handler(v).map(|v| c.on_deserialization_error = v)),
+    ("processing.exception.handler", |c, v| handler(v).map(|v| c.on_processing_error = v)),
 ];
 
 /// What happens to a record that cannot be decoded or processed. Skipped records are logged and counted.
@@ -167,33 +191,10 @@ impl StreamsConfig {
     /// The prefix `topic.` configures new internal topics.
     pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
         let value = value.as_ref().trim();
-        let millis = || parse(name, value, "milliseconds, 0 or more").map(|millis: u64| Duration::from_millis(millis.min(MAX_MILLIS)));
-        match name {
-            "application.id" => self.application_id = value.into(),
-            "client.id" => self.client_id = Some(value.into()),
-            "processing.guarantee" if value == "at_least_once" || value == "exactly_once_v2" => {
-                self.exactly_once = value != "at_least_once"
-            }
-            "processing.guarantee" => return Err(invalid(name, value, "at_least_once or exactly_once_v2")),
-            "state.dir" => self.state_dir = value.into(),
-            "num.stream.threads" => self.threads = parse(name, value, "a number of threads")?,
-            "num.standby.replicas" => self.standby_replicas = parse(name, value, "0 or more")?,
-            "commit.interval.ms" => self.commit_interval = Some(millis()?),
-            "statestore.cache.max.bytes" | "cache.max.bytes.buffering" => self.cache_bytes = parse(name, value, "bytes, 0 or more")?,
-            "application.server" => self.application_server = Some(value.to_owned()).filter(|address| !address.is_empty()),
-            "replication.factor" => self.replication_factor = parse(name, value, "a number of replicas, or -1 for the broker's default")?,
-            "acceptable.recovery.lag" => self.acceptable_recovery_lag = parse(name, value, "0 or more").map(saturated)?,
-            "max.task.idle.ms" => self.max_task_idle = (value != "-1").then(millis).transpose()?,
-            "task.timeout.ms" => self.task_timeout = millis()?,
-            "state.cleanup.delay.ms" => self.cleanup_delay = millis()?,
-            "repartition.purge.interval.ms" => self.purge_interval = millis()?,
-            "windowstore.changelog.additional.retention.ms" => self.additional_retention = millis()?,
-            "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
-                self.on_deserialization_error = handler(name, value)?;
-            }
-            "processing.exception.handler" => self.on_processing_error = handler(name, value)?,
-            "group.protocol" if value.eq_ignore_ascii_case("classic") => {}
-            _ => self.set_for_clients(name, value)?,
+        // The other protocols are refused below, among the reserved client properties.
+        let is_default_protocol = name == "group.protocol" && value.eq_ignore_ascii_case("classic");
+        if !is_default_protocol && !property::apply(PROPERTIES, &mut self, name, value).map_err(invalid)? {
+            self.set_for_clients(name, value)?;
         }
         Ok(self)
     }
@@ -282,18 +283,19 @@ impl StreamsConfig {
         if RESERVED.contains(&key) && (key, value) != ("acks", "all") {
             return Err(Error::new(ErrorKind::Config, format!("{name} cannot be set: the streams runtime manages it")));
         }
-        let for_all = ClientConfig::default().set(key, value)?.warnings().is_empty();
-        let for_consumer = matches!(prefix, "" | "consumer") && ConsumerConfig::new("").set(key, value)?.warnings().is_empty();
-        let for_producer = matches!(prefix, "" | "producer") && ProducerConfig::new("").set(key, value)?.warnings().is_empty();
+        let is_shared = ClientConfig::property_names().any(|known| known == key);
+        let for_consumer = matches!(prefix, "" | "consumer") && ConsumerConfig::property_names().any(|known| known == key);
+        let for_producer = matches!(prefix, "" | "producer") && ProducerConfig::property_names().any(|known| known == key);
+        // The clients are created later, so a default configuration checks the value now.
         match prefix {
-            "" if for_all => self.client = self.client.clone().set(key, value)?,
-            "admin" if for_all => self.admin.push(entry),
-            _ if for_consumer => self.consumer.push(entry),
-            _ if for_producer => self.producer.push(entry),
-            _ => self.warnings.push(format!("ignoring unknown property {name}")),
+            "" if is_shared => self.client = self.client.clone().set(key, value)?,
+            "admin" if is_shared => ClientConfig::default().set(key, value).map(|_| self.admin.push(entry))?,
+            _ if for_consumer => ConsumerConfig::new("").set(key, value).map(|_| self.consumer.push(entry))?,
+            _ if for_producer => ProducerConfig::new("").set(key, value).map(|_| self.producer.push(entry))?,
+            _ => self.warnings.push(property::unknown_warning(name, property::names(PROPERTIES))),
         }
         if for_producer && key == "max.request.size" {
-            self.max_record_bytes = parse(name, value, "a number of bytes")?;
+            self.max_record_bytes = number(value, "a number of bytes").map_err(|expected| invalid(expected.instead_of(name, value)))?;
         }
         Ok(())
     }
@@ -314,22 +316,26 @@ fn last<'a>(properties: &'a [(String, String)], name: &str) -> Option<&'a str> {
 }
 
 /// The equivalent of one of Kafka's handler classes, which may be named without its package.
-fn handler(name: &str, class: &str) -> Result<ErrorHandler> {
+fn handler(class: &str) -> Result<ErrorHandler, Expected> {
     match class.trim_start_matches("org.apache.kafka.streams.errors.") {
         "LogAndFailExceptionHandler" | "LogAndFailProcessingExceptionHandler" => Ok(ErrorHandler::Fail),
         "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Ok(ErrorHandler::Skip),
-        _ => Err(invalid(name, class, "LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
+        _ => Err(Expected("LogAndFailExceptionHandler or LogAndContinueExceptionHandler".to_owned())),
     }
+}
+
+fn capped_millis(value: &str) -> Result<Duration, Expected> {
+    number(value, "milliseconds, 0 or more").map(|millis: u64| Duration::from_millis(millis.min(MAX_MILLIS)))
+}
+
+fn text(value: &str) -> Result<String, Expected> {
+    Ok(value.to_owned())
 }
 
 fn saturated(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-fn parse<T: FromStr>(name: &str, value: &str, expected: &str) -> Result<T> {
-    value.parse().map_err(|_| invalid(name, value, expected))
-}
-
-fn invalid(name: &str, value: &str, expected: &str) -> Error {
-    Error::new(ErrorKind::Config, format!("invalid value `{value}` for {name}: expected {expected}"))
+fn invalid(error: InvalidValue) -> Error {
+    Error::new(ErrorKind::Config, error.to_string())
 }

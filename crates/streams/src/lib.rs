@@ -25,6 +25,8 @@
 //! The guide is `docs/manual/streams.md` in the repository. To read the code, start with `task`, then `operator`, `store` and
 //! `runtime`.
 
+#![warn(missing_docs)]
+
 mod codec;
 mod config;
 mod dsl;

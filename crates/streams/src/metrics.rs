@@ -1,4 +1,5 @@
 //! Counters and gauges of one instance.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

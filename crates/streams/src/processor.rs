@@ -1,4 +1,5 @@
 //! The Processor API: application code with its own stores and timers.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Records as processors and tests see them.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
 //! Runs a topology in the calling thread, without a broker.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

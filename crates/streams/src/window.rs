@@ -1,4 +1,5 @@
 //! Window definitions and windowed keys. All times are event time, in milliseconds since 1970.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::time::Duration;
 

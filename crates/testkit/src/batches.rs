@@ -1,4 +1,5 @@
 //! Making record batches, and reading what a fetch brought.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use bytes::Bytes;
 use milena_protocol::Records;

@@ -1,4 +1,5 @@
 //! A real broker inside the test process.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! One connection that sends a request struct in a version and gets the response struct.
 //!
 //! Not here: retries, metadata, batching; a test says what goes over the wire. Requests may be sent ahead: replies come in their order.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::io;
 use std::net::SocketAddr;

@@ -6,6 +6,8 @@
 //! Reading order: `broker` (starting one), `client` (one connection), `batches` (making and reading records), `call` (which response answers which request),
 //! `requests` (those that nearly every test sends).
 
+#![warn(missing_docs)]
+
 pub mod batches;
 pub mod broker;
 pub mod call;

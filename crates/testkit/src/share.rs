@@ -1,4 +1,5 @@
 //! Requests of a share consumer, and the decoding of its responses.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use milena_protocol::batch::{self, BatchBuilder, BatchOptions};
 use milena_protocol::messages::describe_share_group_offsets_request::{

@@ -1,4 +1,5 @@
 //! The requests of a transactional producer, and what a `read_committed` consumer keeps of a fetch response.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeSet;
 

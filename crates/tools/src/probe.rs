@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::wire::{self, Header, Login, LoginError, LoginStep, Request};
+use milena_config::HostPort;
+pub(crate) use milena_config::listener::join_address as address;
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
 use milena_protocol::{ApiKey, Encoder};
@@ -69,14 +71,10 @@ pub(crate) fn addresses(list: &str) -> Vec<String> {
     entries.map(|entry| entry.split_once("://").map_or(entry, |(_, address)| address).to_owned()).collect()
 }
 
-pub(crate) fn address(host: &str, port: impl std::fmt::Display) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 pub(crate) async fn resolve(address: &str, limit: Duration) -> Result<Vec<SocketAddr>, Problem> {
-    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).ok_or(Problem::Address)?;
-    let port: u16 = port.parse().map_err(|_| Problem::Address)?;
-    let resolved = timeout(limit, tokio::net::lookup_host((host.trim_matches(['[', ']']), port))).await;
+    let HostPort { host, port } =
+        HostPort::parse_lenient(address).ok().filter(|address| !address.host.is_empty()).ok_or(Problem::Address)?;
+    let resolved = timeout(limit, tokio::net::lookup_host((host, port))).await;
     Ok(resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(Problem::Resolve)?.collect())
 }
 

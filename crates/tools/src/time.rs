@@ -1,7 +1,6 @@
 //! The date and duration formats of the tools' options.
 
 use chrono::{DateTime, NaiveDateTime, Utc};
-use regex::Regex;
 
 use crate::failure::{Failure, Result};
 
@@ -22,17 +21,9 @@ pub(crate) fn datetime_ms(text: &str) -> Result<i64> {
 
 /// Milliseconds of an ISO 8601 duration in days, hours, minutes and seconds.
 pub(crate) fn duration_ms(text: &str) -> Result<i64> {
-    let pattern = r"^(?i-u)P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:[.,](\d{1,9}))?S)?)?$";
-    let parse = || {
-        let parts = Regex::new(pattern).expect("the pattern is valid").captures(text).filter(|_| !text.ends_with(['P', 'p', 'T', 't']))?;
-        let mut total: i64 = parts.get(5).map_or(Some(0), |fraction| format!("{:0<3.3}", fraction.as_str()).parse().ok())?;
-        for (group, unit_ms) in (1..).zip([86_400_000, 3_600_000, 60_000, 1000]) {
-            let count: i64 = parts.get(group).map_or(Some(0), |count| count.as_str().parse().ok())?;
-            total = total.checked_add(count.checked_mul(unit_ms)?)?;
-        }
-        Some(total)
-    };
-    parse().ok_or_else(|| Failure::Rejected(format!("'{text}' is not a duration such as PT30M or P1DT12H")))
+    // Java also takes a decimal comma.
+    let millis = milena_config::property::iso_duration(&text.replace(',', ".")).and_then(|duration| duration.as_millis().try_into().ok());
+    millis.ok_or_else(|| Failure::Rejected(format!("'{text}' is not a duration such as PT30M or P1DT12H")))
 }
 
 #[cfg(test)]

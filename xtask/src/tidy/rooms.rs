@@ -8,27 +8,48 @@ use serde_json::Value;
 use crate::command::cargo_output;
 
 /// A crate, and the crates of ours that it may use outside its tests.
-const MAY_USE: [(&str, &[&str]); 17] = [
+const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-config", &[]),
     ("milena-os", &["milena-config"]),
     ("milena-protocol", &["milena-config"]),
     ("milena-engine", &["milena-protocol", "milena-config"]),
-    ("milena-security", &["milena-config"]),
+    ("milena-http", &[]),
+    ("milena-security", &["milena-http", "milena-config"]),
     ("milena-client", &["milena-security", "milena-protocol", "milena-os", "milena-config"]),
-    ("milena-broker", &["milena-engine", "milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"]),
+    (
+        "milena-broker",
+        &["milena-engine", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"],
+    ),
     ("milena-admin", &["milena-client"]),
     ("milena-tools", &["milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-config"]),
     ("milena-streams", LIBRARIES),
-    ("milena-connect", LIBRARIES),
+    ("milena-connect-api", &["milena-client", "milena-config"]),
+    ("milena-connect-database", &["milena-connect-api", "milena-security"]),
+    ("milena-connect-s3", &["milena-connect-api"]),
+    (
+        "milena-connect",
+        &[
+            "milena-connect-api",
+            "milena-connect-database",
+            "milena-connect-s3",
+            "milena-client",
+            "milena-security",
+            "milena-http",
+            "milena-config",
+        ],
+    ),
     ("milena-registry", LIBRARIES),
-    ("milena-console", &["milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"]),
+    (
+        "milena-console",
+        &["milena-admin", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"],
+    ),
     ("milena", EVERYTHING),
     ("milena-testkit", EVERYTHING),
     ("milena-sim", EVERYTHING),
     ("xtask", &[]),
 ];
 
-const LIBRARIES: &[&str] = &["milena-client", "milena-security", "milena-protocol", "milena-os", "milena-config"];
+const LIBRARIES: &[&str] = &["milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
 const EVERYTHING: &[&str] = &[
     "milena-config",
     "milena-os",

@@ -1,29 +1,49 @@
-//! Lets hyper read and write an `os::net` stream.
+//! Adapts an `os::net` listener and its streams to the HTTP server.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use hyper::rt::{Read, ReadBufCursor, Write};
-use milena_os::net::Stream;
+use milena_http::server;
+use milena_os::clock::Clock;
+use milena_os::net::{Listener, Stream};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(super) struct HttpStream(pub(super) Stream);
+pub(super) struct HttpListener {
+    pub(super) listener: Listener,
+    pub(super) clock: Clock,
+}
 
-impl Read for HttpStream {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, mut buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        let mut piece = [0; 1024];
-        let wanted = buffer.remaining().min(piece.len());
+impl server::Listener for HttpListener {
+    async fn next_connection(&self) -> io::Result<(Box<dyn server::Stream>, SocketAddr)> {
+        let (stream, peer) = self.listener.accept().await?;
+        Ok((Box::new(HttpStream(stream)), peer))
+    }
+
+    fn timer(&self, duration: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let clock = self.clock.clone();
+        let deadline = clock.monotonic() + duration;
+        async move { clock.sleep_until(deadline).await }
+    }
+}
+
+struct HttpStream(Stream);
+
+impl AsyncRead for HttpStream {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(self.0.poll_readable(context))?;
-            match self.0.try_read(&mut piece[..wanted]) {
+            match self.0.try_read(buffer.initialize_unfilled()) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return Poll::Ready(result.map(|read| buffer.put_slice(&piece[..read]))),
+                result => return Poll::Ready(result.map(|read| buffer.advance(read))),
             }
         }
     }
 }
 
-impl Write for HttpStream {
+impl AsyncWrite for HttpStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.0.poll_writable(context))?;

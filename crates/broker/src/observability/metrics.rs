@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use milena_engine::group::Cause;
 use milena_engine::quota::QuotaKind;
+use milena_http::prometheus::{write_family, write_sample};
 use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
@@ -524,7 +525,7 @@ impl MetricRow {
     }
 
     fn write_head(&self, out: &mut String) {
-        let _ = writeln!(out, "# HELP {} {}\n# TYPE {} {}", self.name, self.doc(), self.name, self.kind.name());
+        write_family(out, self.name, self.kind.name(), &self.doc());
     }
 }
 
@@ -538,17 +539,12 @@ impl MetricKind {
     }
 }
 
-/// One line of the text. Writing to a string does not fail.
-fn line(out: &mut String, name: &str, labels: &str, value: impl std::fmt::Display) {
-    let _ = if labels.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{labels}}} {value}") };
-}
-
 impl Metric for Counter {
     const KIND: MetricKind = MetricKind::Counter;
     const LABEL: Option<&'static str> = None;
 
     fn write(&self, name: &str, labels: &str, out: &mut String) {
-        line(out, name, labels, self.get());
+        write_sample(out, name, labels, self.get());
     }
 }
 
@@ -557,7 +553,7 @@ impl Metric for Gauge {
     const LABEL: Option<&'static str> = None;
 
     fn write(&self, name: &str, labels: &str, out: &mut String) {
-        line(out, name, labels, self.get());
+        write_sample(out, name, labels, self.get());
     }
 }
 
@@ -573,13 +569,13 @@ impl Metric for Seconds {
             match BOUNDS.get(at) {
                 Some(bound) => {
                     let bound = Duration::from_micros(*bound).as_secs_f64();
-                    line(out, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), below);
+                    write_sample(out, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"{bound}\""), below);
                 }
-                None => line(out, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"+Inf\""), below),
+                None => write_sample(out, &format!("{name}_bucket"), &format!("{labels}{comma}le=\"+Inf\""), below),
             }
         }
-        line(out, &format!("{name}_sum"), labels, Duration::from_nanos(self.nanoseconds.load(Relaxed)).as_secs_f64());
-        line(out, &format!("{name}_count"), labels, below);
+        write_sample(out, &format!("{name}_sum"), labels, Duration::from_nanos(self.nanoseconds.load(Relaxed)).as_secs_f64());
+        write_sample(out, &format!("{name}_count"), labels, below);
     }
 }
 
@@ -656,7 +652,7 @@ impl Metric for Build {
     const LABEL: Option<&'static str> = Some("version");
 
     fn write(&self, name: &str, _labels: &str, out: &mut String) {
-        line(out, name, &format!("version=\"{}\"", env!("CARGO_PKG_VERSION")), 1);
+        write_sample(out, name, &format!("version=\"{}\"", env!("CARGO_PKG_VERSION")), 1);
     }
 }
 

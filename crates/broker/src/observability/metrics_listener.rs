@@ -1,33 +1,26 @@
 //! Serves `/metrics` and `/health` over HTTP/1.1, on a listener of their own.
 //!
 //! It answers GET and HEAD, one request per connection.
-//! Not here: what is measured (`metrics`); the console, which has a web server of its own.
-//!
-//! Limits: [`MAX_CONNECTIONS`] at one time, [`MAX_HEAD`] bytes of request, [`DEADLINE`] for the whole exchange. Who exceeds one is cut off.
+//! Not here: what is measured (`metrics`). [`Mode::SingleRequest`] sets the limits on connections, request size and time.
 
 use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
 
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode};
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::{Method, Response, StatusCode};
 use milena_config::HostPort;
+use milena_http::prometheus;
+use milena_http::server::{CloseReason, Event, IncomingRequest, Mode, Server, service_fn};
 use milena_os::Os;
-use milena_os::net::{BindError, ListenOptions, Listener, Stream};
-use tokio::task::JoinSet;
+use milena_os::net::{BindError, ListenOptions, Listener};
 
-use super::http_stream::HttpStream;
+use super::http_stream::HttpListener;
 
-const MAX_CONNECTIONS: usize = 16;
-const MAX_HEAD: usize = 8 << 10;
-/// As long as Prometheus waits.
-const DEADLINE: Duration = Duration::from_secs(10);
+const MODE: Mode = Mode::SingleRequest;
 
 /// How the broker fares, for who watches it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,51 +89,28 @@ pub async fn bind(os: &Os, place: &HostPort) -> Result<Listener, MetricsListener
 
 /// Serves until its task is dropped.
 pub async fn serve(os: Os, listener: Listener, exposed: Arc<Exposed>) {
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            biased;
-            Some(_ended) = connections.join_next() => continue, // whatever became of it concerns nobody else
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, peer)) if connections.len() < MAX_CONNECTIONS => {
-                let (os, exposed) = (os.clone(), Arc::clone(&exposed));
-                connections.spawn(async move {
-                    let deadline = os.clock.now().1 + DEADLINE;
-                    tokio::select! {
-                        biased;
-                        result = exchange(stream, &exposed) => if let Err(error) = result {
-                            tracing::debug!(%peer, %error, "metrics_request_failed");
-                        },
-                        () = os.clock.sleep_until(deadline) => tracing::debug!(%peer, "metrics_request_timed_out"),
-                    }
-                });
-            }
-            Ok((_refused, peer)) => tracing::debug!(%peer, limit = MAX_CONNECTIONS, "metrics_connection_refused"),
-            Err(error) => {
-                // Out of descriptors, most likely. A pause keeps this loop from spinning until some are free.
-                tracing::warn!(%error, "metrics_accept_failed");
-                os.clock.sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
+    let service = service_fn(move |request: IncomingRequest| {
+        let exposed = Arc::clone(&exposed);
+        async move { Ok::<_, Infallible>(answer(request.into_parts().0, &exposed).await) }
+    });
+    Server::new(MODE, log).serve(HttpListener { listener, clock: os.clock }, service).await;
 }
 
-/// Serves one request and closes the connection.
-async fn exchange(stream: Stream, exposed: &Exposed) -> hyper::Result<()> {
-    let service = service_fn(|request| async move { Ok::<_, Infallible>(answer(request.into_parts().0, exposed).await) });
-    let mut server = http1::Builder::new();
-    server.keep_alive(false).half_close(true).max_buf_size(MAX_HEAD).header_read_timeout(None);
-    // The Date header would read the clock outside `Os`.
-    server.auto_date_header(false).title_case_headers(true);
-    server.serve_connection(HttpStream(stream), service).await
+fn log(event: Event) {
+    match event {
+        Event::AcceptFailed(error) => tracing::warn!(%error, "metrics_accept_failed"),
+        Event::Closed { peer, reason } => match reason {
+            CloseReason::TooManyConnections => tracing::debug!(%peer, limit = MODE.max_connections(), "metrics_connection_refused"),
+            CloseReason::ExchangeTimedOut => tracing::debug!(%peer, "metrics_request_timed_out"),
+            error => tracing::debug!(%peer, %error, "metrics_request_failed"),
+        },
+    }
 }
 
 async fn answer(request: Parts, exposed: &Exposed) -> Response<String> {
     let (status, kind, body) = match (&request.method, request.uri.path()) {
         (&Method::GET | &Method::HEAD, "/metrics") => match exposed.metrics().await {
-            Some(text) => (StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text),
+            Some(text) => (StatusCode::OK, prometheus::CONTENT_TYPE, text),
             None => (StatusCode::SERVICE_UNAVAILABLE, "text/plain", "The metrics could not be made.\n".to_owned()),
         },
         (&Method::GET | &Method::HEAD, "/health") => health(&exposed.health()),
@@ -171,6 +141,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use milena_os::clock::Clock;
+    use milena_os::net::Stream;
+    use tokio::task::JoinSet;
 
     struct World {
         os: Os,
@@ -244,7 +216,7 @@ mod tests {
         assert!(ask(&world, b"POST /metrics HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405 "));
         assert!(ask(&world, b"HEAD /health HTTP/1.1\r\n\r\n").await.ends_with("\r\n\r\n"));
         assert!(ask(&world, b"nonsense\r\n\r\n").await.starts_with("HTTP/1.1 400 "));
-        let oversized = ask(&world, &[b'x'; MAX_HEAD + 1024]).await;
+        let oversized = ask(&world, &[b'x'; MODE.max_head_bytes() + 1024]).await;
         assert!(oversized.is_empty() || oversized.starts_with("HTTP/1.1 431 "), "{oversized}");
     }
 
@@ -257,7 +229,7 @@ mod tests {
     async fn one_connection_too_many_is_closed_and_the_next_is_served_when_one_has_ended() {
         let world = world().await;
         let mut silent = Vec::new();
-        for _ in 0..MAX_CONNECTIONS {
+        for _ in 0..MODE.max_connections() {
             silent.push(world.os.net.connect(world.address).await.unwrap());
         }
         let refused = world.os.net.connect(world.address).await.unwrap();
@@ -278,7 +250,7 @@ mod tests {
         silent.write_all(b"GET /metr").await.unwrap();
         // A request that is answered shows that the silent one, which came before it, has been let in.
         assert!(!ask(&world, b"GET /health HTTP/1.1\r\n\r\n").await.is_empty());
-        clock.advance(DEADLINE);
+        clock.advance(MODE.timeout());
         assert!(ends(&silent).await);
     }
 }

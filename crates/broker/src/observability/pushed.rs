@@ -7,11 +7,11 @@
 //! Labels are made before the lock is taken, and a scrape writes them after it has let it go: workers of the runtime never wait for either.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_engine::telemetry::InstanceId;
 use milena_engine::types::Monotonic;
+use milena_http::prometheus;
 use milena_protocol::Uuid;
 
 use super::otlp::Point;
@@ -107,23 +107,20 @@ impl Kept {
 }
 
 fn labels(id: InstanceId, client_id: &str, point: &Point) -> String {
-    let mut text = format!("metric=\"{}\",client_id=\"{}\",client_instance_id=\"{}\"", value(&point.name), value(client_id), Uuid(id));
+    let mut parts = vec![label("metric", &point.name), label("client_id", client_id), label("client_instance_id", &Uuid(id).to_string())];
     // One label of each name: two would cost the whole scrape. Of attributes that a label cannot tell apart the last is shown.
     let labels: BTreeMap<String, &str> = point.attributes.iter().map(|(name, value)| (label_name(name), value.as_str())).collect();
-    for (name, attribute) in labels {
-        // Writing to a string does not fail.
-        let _ = write!(text, ",attribute_{name}=\"{}\"", value(attribute));
-    }
-    text
+    parts.extend(labels.into_iter().map(|(name, attribute)| label(&format!("attribute_{name}"), attribute)));
+    parts.join(",")
 }
 
 fn label_name(name: &str) -> String {
     name.chars().take(TEXT_MAX).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Escaped as Prometheus wants it.
-fn value(text: &str) -> String {
-    text.chars().take(TEXT_MAX).collect::<String>().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+/// A label whose value is truncated to [`TEXT_MAX`] characters.
+fn label(name: &str, value: &str) -> String {
+    prometheus::label(name, &value.chars().take(TEXT_MAX).collect::<String>())
 }
 
 impl Metric for Pushed {
@@ -133,7 +130,7 @@ impl Metric for Pushed {
     fn write(&self, name: &str, _labels: &str, out: &mut String) {
         let shown: Vec<Arc<Numbers>> = self.kept().instances.values().map(|instance| Arc::clone(&instance.series)).collect();
         for (labels, value) in shown.iter().flat_map(|series| series.iter()) {
-            let _ = writeln!(out, "{name}{{{labels}}} {value}");
+            prometheus::write_sample(out, name, labels, value);
         }
     }
 }

@@ -1,4 +1,5 @@
 //! Access control lists.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
 

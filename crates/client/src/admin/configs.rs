@@ -1,4 +1,5 @@
 //! Describing and altering the configurations of topics, brokers, loggers, groups and client metrics subscriptions.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,18 +1,16 @@
 //! SCRAM credentials and delegation tokens.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
 use std::time::Duration;
 
 use milena_protocol::enums::ScramMechanism;
-use milena_protocol::messages::alter_user_scram_credentials_request::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
-};
+use milena_protocol::messages::alter_user_scram_credentials_request::{AlterUserScramCredentialsRequest, ScramCredentialDeletion};
 use milena_protocol::messages::create_delegation_token_request::{CreatableRenewers, CreateDelegationTokenRequest};
 use milena_protocol::messages::describe_delegation_token_request::{DescribeDelegationTokenOwner, DescribeDelegationTokenRequest};
 use milena_protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use milena_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
-use milena_security::sasl::scram::{self, Hash};
-use milena_security::sasl::{Mechanism, Nonce};
+use milena_security::sasl::{Hash, Mechanism};
 
 use super::Admin;
 use super::routing::{check, missing};
@@ -44,8 +42,12 @@ impl fmt::Debug for DelegationToken {
 impl Admin {
     /// Sets the password of `user` for `mechanism`, `SCRAM-SHA-256` or `SCRAM-SHA-512`. The password itself is not sent.
     ///
-    /// `iterations` is from 4096, the default, to 16384.
+    /// `iterations` is from 4096, the default, to 16384. Needs the Cargo feature `scram`.
+    #[cfg(feature = "scram")]
     pub async fn set_scram_password(&self, user: &str, mechanism: &str, password: &str, iterations: Option<u32>) -> Result<()> {
+        use milena_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+        use milena_security::sasl::{Nonce, scram};
+
         let ((hash, mechanism), iterations) = (scram_mechanism(mechanism)?, iterations.unwrap_or(scram::DEFAULT_ITERATIONS));
         if !scram::ITERATIONS.contains(&iterations) {
             return Err(invalid(format!("iterations must be from {} to {}", scram::ITERATIONS.start(), scram::ITERATIONS.end())));

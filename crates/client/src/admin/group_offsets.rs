@@ -1,4 +1,5 @@
 //! Reading, setting and deleting the committed offsets of a group.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

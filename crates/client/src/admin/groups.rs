@@ -1,4 +1,5 @@
 //! Listing, describing and deleting groups.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_describe_response::{Assignment, Member};

@@ -1,4 +1,5 @@
 //! The cluster's nodes, their API versions and the feature levels.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

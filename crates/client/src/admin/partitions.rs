@@ -1,4 +1,5 @@
 //! Calls that partition leaders serve: looking up offsets, deleting records and describing producers.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

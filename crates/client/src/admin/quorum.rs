@@ -1,4 +1,5 @@
 //! The metadata quorum: its state and its voters.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use milena_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
@@ -55,7 +56,7 @@ impl QuorumEndpoint {
 impl std::fmt::Display for QuorumEndpoint {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { listener, host, port } = self;
-        if host.contains(':') { write!(formatter, "{listener}://[{host}]:{port}") } else { write!(formatter, "{listener}://{host}:{port}") }
+        write!(formatter, "{listener}://{}", milena_config::listener::join_address(host, port))
     }
 }
 

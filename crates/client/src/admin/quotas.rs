@@ -1,4 +1,5 @@
 //! Client quotas, and the SCRAM credentials that are described together with a user's quotas.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Replica placement: reassignments, leader elections and log directories.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

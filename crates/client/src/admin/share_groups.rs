@@ -1,4 +1,5 @@
 //! Describing share groups, and reading, setting and deleting their start offsets.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Describing streams groups (KIP-1071). The calls for consumer groups list and delete them and manage their offsets.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Creating, listing, describing, growing and deleting topics.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
 //! Listing, describing and ending transactions.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::time::Duration;
 

@@ -1,12 +1,13 @@
 //! The cached view of the cluster, and the rules for merging responses into it.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_config::listener::join_address;
 use milena_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use milena_protocol::{ErrorCode, Uuid};
 
-use crate::config::join_address;
 use crate::{Error, ErrorKind, Result, TopicPartition};
 
 /// A broker or controller.

@@ -4,6 +4,7 @@ pub(crate) mod property;
 
 use std::time::Duration;
 
+use milena_config::HostPort;
 use milena_security::{ClientSecurity, Options, read_file};
 
 use self::property::{Expected, Property, choice, int32, integer, millis, size};
@@ -151,6 +152,11 @@ impl ClientConfig {
         Ok(self)
     }
 
+    /// The names that [`set`](Self::set) honours.
+    pub fn property_names() -> impl Iterator<Item = &'static str> {
+        property::names(PROPERTIES).chain(ClientSecurity::PROPERTIES.iter().copied())
+    }
+
     /// One message for each property that was ignored. They are also logged when a client is created.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -161,8 +167,7 @@ impl ClientConfig {
         if ClientSecurity::PROPERTIES.contains(&name) {
             self.security.set(name, value);
         } else if !property::apply(PROPERTIES, self, name, value)? {
-            let known = PROPERTIES.iter().map(|(name, _)| *name).chain(other.iter().map(|(name, _)| *name));
-            self.warnings.push(property::ignored(name, known));
+            self.warnings.push(property::ignored(name, property::names(PROPERTIES).chain(property::names(other))));
         }
         Ok(())
     }
@@ -202,14 +207,9 @@ impl ClientConfig {
 /// Accepts `host:port` and `[ipv6]:port`, with an optional listener prefix such as `PLAINTEXT://`.
 fn parse_address(entry: &str) -> Option<String> {
     let address = entry.split_once("://").map_or(entry, |(_, address)| address);
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let valid = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:%".contains(c));
-    valid.then_some(join_address(host, port.parse().ok()?))
-}
-
-pub(crate) fn join_address(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    let address = HostPort::parse_lenient(address).ok()?;
+    let valid = !address.host.is_empty() && address.host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:%".contains(c));
+    valid.then(|| address.to_string())
 }
 
 #[cfg(test)]

@@ -77,9 +77,9 @@ impl Driver {
     }
 
     pub(super) async fn run(mut self, stream: ClientStream, address: Arc<str>) {
-        let Err(error) = match stream {
-            ClientStream::Plain(mut stream) => self.serve(stream.split()).await,
-            encrypted @ ClientStream::Tls(_) => {
+        let Err(error) = match stream.into_plain() {
+            Ok(mut stream) => self.serve(stream.split()).await,
+            Err(encrypted) => {
                 self.queues.needs_flushes = true;
                 self.serve(tokio::io::split(encrypted)).await
             }

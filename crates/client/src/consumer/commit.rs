@@ -1,4 +1,5 @@
 //! Commits offsets to the group coordinator, and reads them back.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::Discriminant;

@@ -1,4 +1,5 @@
 //! Consumer settings.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -235,6 +236,11 @@ impl ConsumerConfig {
         Ok(self)
     }
 
+    /// The names that [`set`](Self::set) honours, including those of [`ClientConfig`].
+    pub fn property_names() -> impl Iterator<Item = &'static str> {
+        property::names(PROPERTIES).chain(ClientConfig::property_names())
+    }
+
     /// One message for each property that was ignored. They are also logged when the consumer is created.
     pub fn warnings(&self) -> &[String] {
         self.client.warnings()
@@ -311,30 +317,20 @@ fn assignor(name: &str) -> Result<Assignor, Expected> {
 
 fn offset_reset(value: &str) -> Result<OffsetReset, Expected> {
     let named = [("earliest", OffsetReset::Earliest), ("latest", OffsetReset::Latest), ("none", OffsetReset::None)];
-    let by_duration = value.strip_prefix("by_duration:").and_then(iso_duration).map(OffsetReset::ByDuration);
+    let by_duration = value.strip_prefix("by_duration:").and_then(lenient_duration);
     by_duration
+        .filter(|duration| *duration != Duration::MAX)
+        .map(OffsetReset::ByDuration)
         .or(choice(value, &named).ok())
         .ok_or_else(|| Expected("earliest, latest, none or a duration such as by_duration:P1DT2H".into()))
 }
 
-/// Parses `PnDTnHnMn.nS`, the part of ISO 8601 that Kafka accepts.
-fn iso_duration(text: &str) -> Option<Duration> {
-    let text = text.to_ascii_uppercase();
-    let text = text.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
-    let (days, time) = text.split_once('T').unwrap_or((text, ""));
-    let mut seconds = 0.0;
-    for (mut rest, units) in [(days, &[('D', 86_400.0)][..]), (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)])] {
-        for (unit, length) in units {
-            let Some((number, after)) = rest.split_once(*unit) else { continue };
-            let plain = number.chars().all(|c| c.is_ascii_digit() || (c == '.' && *unit == 'S'));
-            seconds += number.parse::<f64>().ok().filter(|_| plain)? * length;
-            rest = after;
-        }
-        if !rest.is_empty() {
-            return None;
-        }
-    }
-    Duration::try_from_secs_f64(seconds).ok()
+/// Unlike a broker, the client also takes seconds without a leading digit, or with more than nine decimals.
+fn lenient_duration(text: &str) -> Option<Duration> {
+    let Some((before, after)) = text.split_once('.') else { return property::iso_duration(text) };
+    let (fraction, unit) = after.split_at(after.bytes().take_while(u8::is_ascii_digit).count());
+    let zero = if fraction.is_empty() || before.ends_with(|c: char| c.is_ascii_digit()) { "" } else { "0" };
+    property::iso_duration(&format!("{before}{zero}.{fraction:.9}{unit}"))
 }
 
 #[cfg(test)]
@@ -342,15 +338,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_follow_iso_8601() {
-        for (text, millis) in [("P1D", 86_400_000), ("PT1H30M", 5_400_000), ("pt0.5s", 500), ("P1DT1S", 86_401_000)] {
-            assert_eq!(iso_duration(text), Some(Duration::from_millis(millis)), "{text}");
-        }
-        for text in
-            ["", "P", "PT", "1H", "P1H", "P1M", "PT-1S", "PT1S1M", "PT1.5H", "PTS", "P1DT", "PT1E9S", &format!("P{}D", "9".repeat(400))]
-        {
-            assert_eq!(iso_duration(text), None, "{text}");
-        }
+    fn a_reset_duration_must_be_valid_and_finite() {
+        assert_eq!(offset_reset("by_duration:PT1.5S"), Ok(OffsetReset::ByDuration(Duration::from_millis(1500))));
+        assert_eq!(offset_reset("by_duration:PT.5000000000001S"), Ok(OffsetReset::ByDuration(Duration::from_millis(500))));
+        assert!(offset_reset("by_duration:P1M").is_err() && offset_reset("by_duration:PT.S").is_err());
+        assert!(offset_reset(&format!("by_duration:P{}D", "9".repeat(400))).is_err());
     }
 
     #[test]

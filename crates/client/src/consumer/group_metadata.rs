@@ -1,4 +1,5 @@
 //! What a transactional producer needs from a consumer: its membership and its positions (KIP-447).
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
 //! Asks partition leaders for offsets: by time (ListOffsets) and by leader epoch (OffsetForLeaderEpoch).
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -247,6 +247,7 @@ impl Consumer {
         self.shared.set_paused(partitions, true)
     }
 
+    /// Fetches `partitions` again after a [`pause`](Self::pause).
     pub fn resume(&self, partitions: &[TopicPartition]) -> Result<()> {
         self.shared.set_paused(partitions, false)
     }

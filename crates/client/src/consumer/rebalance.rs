@@ -1,4 +1,5 @@
 //! Rebalance callbacks. The group task posts a notice, and the application's next poll runs the callback and acknowledges it.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,5 @@
 //! A received record: an index into a decoded batch.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
 use std::ops::Range;

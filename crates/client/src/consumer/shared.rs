@@ -1,4 +1,5 @@
 //! What the consumer, its tasks and its rebalance callbacks share, and the operations on positions.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
 use std::pin::pin;

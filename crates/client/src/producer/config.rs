@@ -1,4 +1,5 @@
 //! Producer settings.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::time::Duration;
 
@@ -220,6 +221,11 @@ impl ProducerConfig {
             self.client.set_or_warn(name, value.as_ref(), PROPERTIES)?;
         }
         Ok(self)
+    }
+
+    /// The names that [`set`](Self::set) honours, including those of [`ClientConfig`].
+    pub fn property_names() -> impl Iterator<Item = &'static str> {
+        property::names(PROPERTIES).chain(ClientConfig::property_names())
     }
 
     /// One message for each property that was ignored. They are also logged when the producer is created.

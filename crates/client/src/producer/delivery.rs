@@ -1,4 +1,5 @@
 //! Reports the fate of records. All records of a batch share one result, so a record costs no allocation.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};

@@ -1,4 +1,5 @@
 //! A record to send.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use milena_protocol::batch::builder::HeaderPair;
 

@@ -1,4 +1,5 @@
 //! The requests of a SASL login or re-authentication, without I/O.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::time::Duration;
 

@@ -15,8 +15,11 @@ pub use request::Request;
 /// The header fields that the sender chooses.
 #[derive(Debug, Clone)]
 pub struct Header {
+    /// The API version of the request.
     pub version: i16,
+    /// The server repeats it in the response.
     pub correlation_id: i32,
+    /// The `client.id` of the sender.
     pub client_id: Bytes,
 }
 
@@ -24,8 +27,15 @@ pub struct Header {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResponseError {
+    /// The response belongs to another request.
     #[error("response has correlation id {found}, expected {expected}")]
-    Correlation { expected: i32, found: i32 },
+    Correlation {
+        /// The ID of the request.
+        expected: i32,
+        /// The ID in the response.
+        found: i32,
+    },
+    /// The response is malformed.
     #[error("malformed response: {0}")]
     Decode(#[from] DecodeError),
 }

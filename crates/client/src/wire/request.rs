@@ -1,4 +1,5 @@
 //! Pairs each request type with its response type.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use milena_protocol::messages;
 use milena_protocol::{ApiKey, Cursor, DecodeError, EncodeError, Encoder};

@@ -3,8 +3,8 @@
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
 
-use super::{Config, Properties};
-use crate::Result;
+use super::Properties;
+use crate::{Config, Result};
 
 /// Prefixes of the properties that every kind of client takes.
 const CONNECTION_PREFIXES: &[&str] = &[
@@ -53,7 +53,7 @@ impl ClientProperties {
     /// Adds the options of `config` that start with `prefix`.
     pub(crate) fn layer(mut self, config: &Config, prefix: &str) -> Self {
         // `producer.override.acks` is not the property `override.acks` under `producer.`.
-        self.0.extend(config.section(prefix).values.into_iter().filter(|(name, _)| !name.starts_with("override.")));
+        self.0.extend(config.section(prefix).properties().clone().into_iter().filter(|(name, _)| !name.starts_with("override.")));
         self
     }
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-use super::{Config, Properties, read_file, read_properties};
-use crate::{Error, Result};
+use super::{Properties, read_file, read_properties};
+use crate::{Config, Error, Result};
 
 /// The providers that `config.providers` names.
 #[derive(Debug, Default)]

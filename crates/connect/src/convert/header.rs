@@ -5,8 +5,7 @@ use std::io::Write;
 use bytes::Bytes;
 
 use super::json_value::{Format, schemaless};
-use super::{Converter, Encoded};
-use crate::{Data, Error, Result, Schema, Type, Value};
+use crate::{Converter, Data, Encoded, Error, Result, Schema, Type, Value};
 
 pub(super) struct SimpleHeaderConverter;
 

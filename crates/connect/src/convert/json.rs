@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use super::json_schema::{read_schema, write_schema};
 use super::json_value::{Format, members, parse, schemaless};
-use super::{Converter, Encoded};
-use crate::{Config, Data, Error, Key, Kind, Result, Schema, Value};
+use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Schema, Value};
 
 pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("schemas.enable", Kind::Boolean, "true", "Whether each value is wrapped in an envelope with its schema."),

@@ -4,8 +4,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 
-use super::{Converter, Encoded};
-use crate::{Config, Data, Error, Key, Kind, Result, Schema, Type, Value};
+use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Schema, Type, Value};
 
 /// Writes any value as text, and reads optional strings.
 pub(super) struct StringConverter {

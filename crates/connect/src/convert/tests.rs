@@ -1,6 +1,6 @@
 use super::*;
 use crate::config::properties;
-use crate::{Config, ErrorKind, Schema, Struct, Value};
+use crate::{Bytes, Config, Converter, Data, Encoded, ErrorKind, Result, Schema, Struct, Value};
 
 /// As Kafka's JsonConverter writes it.
 const ENVELOPE: &str = concat!(

@@ -327,8 +327,7 @@ mod tests {
             if self.task.is_none() {
                 let paths = self.path(self.pattern).display().to_string();
                 let options = [("paths", &*paths), ("topic", "t"), ("batch.size", "2"), ("scan.interval.ms", "0"), ("rotate.wait.ms", "0")];
-                let context =
-                    TaskContext { exactly_once: false, connector: "c".into(), task: 0, config: Config::new(properties(&options), OPTIONS) };
+                let context = TaskContext::new("c", 0, Config::new(properties(&options), OPTIONS));
                 let mut stored = SourceOffsets::default();
                 self.offsets.iter().filter(|(_, offset)| !offset.is_null()).for_each(|(id, offset)| stored.set(id.clone(), offset.clone()));
                 self.task = Some(LogFileSource.start(context, stored).await.unwrap());

@@ -54,7 +54,9 @@ pub(super) fn read_checkpoint(mut key: &[u8], value: &[u8]) -> Result<(String, T
 
 fn record(topic: &str, key: Vec<u8>, value: Vec<u8>) -> Record {
     let bytes = |bytes| Data::schemaless(Bytes::from(bytes));
-    Record { partition: Some(0), ..Record::new(topic, bytes(value)).with_key(bytes(key)) }
+    let mut record = Record::new(topic, bytes(value)).with_key(bytes(key));
+    record.partition = Some(0);
+    record
 }
 
 fn string(text: &str) -> Result<Vec<u8>> {

@@ -60,6 +60,7 @@ impl MirrorMaker {
             .await
     }
 
+    /// Stops every flow, and waits for its tasks to commit their offsets.
     pub async fn stop(self) {
         self.workers.into_iter().map(Worker::stop).collect::<JoinSet<()>>().join_all().await;
     }

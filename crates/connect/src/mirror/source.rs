@@ -124,7 +124,8 @@ impl Source for Task {
             tracing::warn!(%error, "mirror_poll_failed");
             if error.is_retriable() { Ok(Vec::new()) } else { Err(error) }
         })?;
-        let (mut batch, mut runs) = (SourceBatch { records: Vec::with_capacity(consumed.len()), ..SourceBatch::default() }, Vec::new());
+        let (mut batch, mut runs) = (SourceBatch::default(), Vec::new());
+        batch.records.reserve(consumed.len());
         for run in consumed.chunk_by(|a, b| a.topic_partition() == b.topic_partition()) {
             let (last, (topic, id)) = (&run[run.len() - 1], &self.topics[run[0].topic()]);
             batch.records.extend(run.iter().map(|record| copy(topic, record)));
@@ -201,15 +202,11 @@ fn copy(topic: &Arc<str>, record: &ConsumerRecord) -> Record {
         name: crate::lossy_text(name),
         value: Data::schemaless(value.map(Bytes::copy_from_slice)),
     };
-    Record {
-        topic: topic.clone(),
-        partition: Some(record.partition()),
-        offset: None,
-        timestamp: Some(record.timestamp()).filter(|millis| *millis >= 0),
-        key: Data::schemaless(record.key_bytes()),
-        value: Data::schemaless(record.value_bytes()),
-        headers: record.headers().map(header).collect(),
-    }
+    let mut copy = Record::new(topic.clone(), Data::schemaless(record.value_bytes())).with_key(Data::schemaless(record.key_bytes()));
+    copy.partition = Some(record.partition());
+    copy.timestamp = Some(record.timestamp()).filter(|millis| *millis >= 0);
+    copy.headers = record.headers().map(header).collect();
+    copy
 }
 
 fn source_partition(flow: &Flow, partition: &TopicPartition) -> Json {

@@ -1,29 +1,17 @@
 //! The REST API's sockets.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use hyper::Request;
-use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
+use milena_config::HostPort;
+use milena_http::server::{CloseReason, Event, IncomingRequest, Mode, Server, Service, Tls, TowerToHyperService, service_fn};
+use tokio::net::TcpListener;
 
 use super::guard::{Users, guard, without_trailing_slash};
 use crate::runtime::Shared;
 use crate::{Config, Error, OwnedTask, Result};
 
 const DEFAULT_LISTENER: &str = "http://127.0.0.1:8083";
-/// Further connections wait in the listen backlog.
-const MAX_CONNECTIONS: usize = 256;
-/// The limit on a TLS handshake, on the head of a request, and on the idle time between requests.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_HEAD_BYTES: usize = 64 << 10;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Bound, but not yet serving.
 pub(crate) struct Listeners {
@@ -38,7 +26,7 @@ pub(crate) struct Listeners {
 
 struct Listener {
     socket: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Tls>,
 }
 
 impl Listeners {
@@ -77,14 +65,13 @@ async fn bind_all(config: &Config, option: &str, urls: &[&str], users: &Users) -
     for url in urls {
         let invalid = || config.invalid(option, "URLs such as http://127.0.0.1:8083 or https://:8443");
         let (scheme, address) = url.split_once("://").ok_or_else(invalid)?;
-        let (host, port) = address.trim_end_matches('/').rsplit_once(':').ok_or_else(invalid)?;
-        let port: u16 = port.parse().map_err(|_| invalid())?;
+        let HostPort { host, port } = HostPort::parse_lenient(address.trim_end_matches('/')).map_err(|_| invalid())?;
         let tls = match scheme.to_lowercase().as_str() {
             "http" => None,
             "https" => Some(acceptor(config, option)?),
             _ => return Err(invalid()),
         };
-        let host = if host.is_empty() { "0.0.0.0" } else { host.trim_matches(['[', ']']) };
+        let host = if host.is_empty() { "0.0.0.0" } else { &host };
         let socket =
             TcpListener::bind((host, port)).await.map_err(|error| Error::failed(format_args!("cannot listen on {url}: {error}")))?;
         if users.is_open() && !socket.local_addr().is_ok_and(|address| address.ip().is_loopback()) {
@@ -96,59 +83,35 @@ async fn bind_all(config: &Config, option: &str, urls: &[&str], users: &Users) -
 }
 
 /// As in Kafka, the `listeners.https.ssl.*` options replace all `ssl.*` options if there is any.
-fn acceptor(config: &Config, option: &str) -> Result<TlsAcceptor> {
+fn acceptor(config: &Config, option: &str) -> Result<Tls> {
     let sections = [format!("{option}.https."), "listeners.https.".to_owned()].map(|prefix| config.section(&prefix));
     let chosen = sections.iter().find(|section| section.iter().next().is_some()).unwrap_or(config);
     let mut options = milena_security::Options::default();
     chosen.iter().filter(|(name, _)| name.starts_with("ssl.")).for_each(|(name, value)| options.set(name, value));
     let tls = milena_security::tls::ServerTls::load(&options, &milena_security::read_file);
-    Ok(tls.map_err(|error| Error::config(error).context(option))?.config().into())
+    Ok(tls.map_err(|error| Error::config(error).context(option))?.config())
 }
 
 impl Listener {
     async fn accept(self, routes: Router) {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                biased;
-                Some(_) = connections.join_next() => {}
-                accepted = self.socket.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((stream, _)) => drop(connections.spawn(connect(stream, self.tls.clone(), routes.clone()))),
-                    Err(error) => {
-                        tracing::warn!(%error, "rest_accept_failed");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+        let routes = TowerToHyperService::new(routes);
+        let service = service_fn(move |mut request: IncomingRequest| {
+            if let Some(uri) = without_trailing_slash(request.uri()) {
+                *request.uri_mut() = uri;
             }
-        }
+            routes.call(request)
+        });
+        Server::new(Mode::Persistent, log).tls(self.tls).serve(self.socket, service).await;
     }
 }
 
-async fn connect(stream: TcpStream, tls: Option<TlsAcceptor>, routes: Router) {
-    let Some(tls) = tls else { return serve(Box::new(stream), routes).await };
-    match tokio::time::timeout(HEAD_TIMEOUT, tls.accept(stream)).await {
-        Ok(Ok(stream)) => serve(Box::new(stream), routes).await,
-        Ok(Err(error)) => tracing::debug!(%error, "rest_handshake_failed"),
-        Err(_) => tracing::debug!("rest_handshake_timed_out"),
-    }
-}
-
-/// Boxing the stream compiles the HTTP server once.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-async fn serve(stream: Box<dyn Stream>, routes: Router) {
-    let routes = TowerToHyperService::new(routes);
-    let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
-        if let Some(uri) = without_trailing_slash(request.uri()) {
-            *request.uri_mut() = uri;
-        }
-        routes.call(request)
-    });
-    let mut server = hyper::server::conn::http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
-    if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "rest_connection_failed");
+fn log(event: Event) {
+    match event {
+        Event::AcceptFailed(error) => tracing::warn!(%error, "rest_accept_failed"),
+        Event::Closed { peer, reason } => match reason {
+            CloseReason::HandshakeFailed(error) => tracing::debug!(%peer, %error, "rest_handshake_failed"),
+            CloseReason::HandshakeTimedOut => tracing::debug!(%peer, "rest_handshake_timed_out"),
+            error => tracing::debug!(%peer, %error, "rest_connection_failed"),
+        },
     }
 }

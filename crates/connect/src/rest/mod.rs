@@ -19,7 +19,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use serde_json::{Value as Json, json};
 
-pub(crate) use self::listeners::{Listeners, host_name};
+pub(crate) use self::listeners::Listeners;
+#[cfg(feature = "mirror")]
+pub(crate) use self::listeners::host_name;
 use crate::config::MAX_CONFIG_BYTES;
 use crate::runtime::Shared;
 use crate::runtime::control::Refusal;

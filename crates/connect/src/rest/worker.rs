@@ -28,7 +28,7 @@ pub(super) async fn health(State(shared): Worker) -> Reply {
 }
 
 pub(super) async fn metrics(State(shared): Worker) -> Reply {
-    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], crate::runtime::metrics::render(&shared)).into_response())
+    Ok(([(header::CONTENT_TYPE, milena_http::prometheus::CONTENT_TYPE)], crate::runtime::metrics::render(&shared)).into_response())
 }
 
 pub(super) async fn loggers(State(shared): Worker) -> Reply {

@@ -111,7 +111,9 @@ impl JobContext {
 
     pub(super) fn task_context(&self, setup: &Setup) -> TaskContext {
         let (connector, task) = (self.job.connector.clone(), self.job.task.unwrap_or_default());
-        TaskContext { connector, task, config: setup.config.clone(), exactly_once: self.shared.settings.exactly_once() }
+        let mut context = TaskContext::new(connector, task, setup.config.clone());
+        context.exactly_once = self.shared.settings.exactly_once();
+        context
     }
 
     /// Records that the connector uses `topics` (KIP-558). A failure is left to the next batch.

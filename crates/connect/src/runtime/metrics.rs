@@ -1,9 +1,10 @@
 //! The worker's metrics, in the Prometheus text format. A worker reports only the jobs that it runs.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use milena_http::prometheus::{label, write_family, write_sample};
 
 use super::{Health, Shared};
 use crate::storage::Job;
@@ -47,9 +48,6 @@ pub(super) struct JobMetrics {
 #[derive(Default)]
 pub(super) struct Metric(AtomicU64);
 
-/// The `connector` label, and for a task the `task` label.
-struct Labels<'a>(&'a Job);
-
 impl Metrics {
     pub(super) fn register(&self, job: &Job) -> Arc<JobMetrics> {
         let (metrics, mut jobs) = (Arc::default(), self.jobs.lock().unwrap_or_else(PoisonError::into_inner));
@@ -82,10 +80,9 @@ pub(crate) fn render(shared: &Shared) -> String {
     let (mut text, jobs) = (String::new(), shared.metrics.running());
     let mut family = |name: &str, help: &str, series: Vec<(String, u64)>| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let head = writeln!(text, "# HELP milena_connect_{name} {help}\n# TYPE milena_connect_{name} {kind}");
-        let written =
-            head.and_then(|()| series.iter().try_for_each(|(labels, value)| writeln!(text, "milena_connect_{name}{labels} {value}")));
-        written.expect("writing to a string cannot fail");
+        let name = format!("milena_connect_{name}");
+        write_family(&mut text, &name, kind, help);
+        series.iter().for_each(|(labels, value)| write_sample(&mut text, &name, labels, value));
     };
     let single = |value| vec![(String::new(), value)];
     family("worker_healthy", "1 while /health answers 200.", single((*shared.health.borrow() == Health::Healthy).into()));
@@ -95,9 +92,9 @@ pub(crate) fn render(shared: &Shared) -> String {
     let states = statuses
         .iter()
         .filter(|(_, status)| status.state != State::Unassigned)
-        .map(|(job, status)| (format!("{{{},state=\"{}\"}}", Labels(job), format!("{:?}", status.state).to_lowercase()), 1));
+        .map(|(job, status)| (format!("{},{}", labels(job), label("state", &format!("{:?}", status.state).to_lowercase())), 1));
     family("state", "1 for the current state of each connector and task on this worker.", states.collect());
-    let series = |job: &Job, metric: &Metric| (format!("{{{}}}", Labels(job)), metric.get());
+    let series = |job: &Job, metric: &Metric| (labels(job), metric.get());
     family("failures_total", "Failures of a connector or task.", jobs.iter().map(|(job, own)| series(job, &own.failures)).collect());
     for (name, help, metric) in OF_TASKS {
         family(name, help, jobs.iter().filter(|(job, _)| job.task.is_some()).map(|(job, own)| series(job, metric(own))).collect());
@@ -105,9 +102,8 @@ pub(crate) fn render(shared: &Shared) -> String {
     text
 }
 
-impl fmt::Display for Labels<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "connector=\"{}\"", self.0.connector.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))?;
-        self.0.task.map_or(Ok(()), |task| write!(f, ",task=\"{task}\""))
-    }
+/// The `connector` label, and for a task the `task` label.
+fn labels(job: &Job) -> String {
+    let connector = label("connector", &job.connector);
+    job.task.map_or_else(|| connector.clone(), |task| format!("{connector},task=\"{task}\""))
 }

@@ -89,15 +89,12 @@ impl Pipeline {
         let header = |(name, value): (&[u8], Option<&[u8]>)| {
             Ok(Header { name: crate::lossy_text(name), value: self.header.decode(topic, value.map(Bytes::copy_from_slice))? })
         };
-        let record = Record {
-            topic: self.topic.clone(),
-            partition: Some(consumed.partition()),
-            offset: Some(consumed.offset()),
-            timestamp: Some(consumed.timestamp()).filter(|millis| *millis >= 0),
-            key: self.key.decode(topic, consumed.key_bytes())?,
-            value: self.value.decode(topic, consumed.value_bytes())?,
-            headers: consumed.headers().map(header).collect::<Result<_, _>>()?,
-        };
+        let key = self.key.decode(topic, consumed.key_bytes())?;
+        let mut record = Record::new(self.topic.clone(), self.value.decode(topic, consumed.value_bytes())?).with_key(key);
+        record.partition = Some(consumed.partition());
+        record.offset = Some(consumed.offset());
+        record.timestamp = Some(consumed.timestamp()).filter(|millis| *millis >= 0);
+        record.headers = consumed.headers().map(header).collect::<Result<_, _>>()?;
         self.transform(record)
     }
 

@@ -34,10 +34,10 @@ pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
 async fn plan(context: &JobContext, setup: &Setup) -> Result<()> {
     let (sender, mut planned) = watch::channel(None::<Vec<Properties>>);
     let max_tasks = setup.config.number("tasks.max")?;
-    let planner = Planner { max_tasks, default_tasks: if setup.plugin.is_source() { 1 } else { max_tasks }, tasks: sender };
+    let planner = Planner::new(max_tasks, if setup.plugin.is_source() { 1 } else { max_tasks }, sender.clone());
     let connector = async {
         setup.plugin.connector().plan(&setup.config, &planner).await?;
-        planner.tasks.send_if_modified(|tasks| tasks.is_none() && tasks.replace(Vec::new()).is_none());
+        sender.send_if_modified(|tasks| tasks.is_none() && tasks.replace(Vec::new()).is_none());
         pending().await
     };
     let keep_stored = async {

@@ -103,7 +103,7 @@ impl Setup {
         }
         problems.extend(checks.into_iter().filter_map(|(option, result)| Some(Problem::new(option, result.err()?))));
         problems.extend(self.check_overrides(shared));
-        problems.into_iter().map(|problem| Problem { message: self.config.redact(&problem.message), ..problem }).collect()
+        problems.into_iter().map(|problem| Problem::new(problem.option, Error::config(self.config.redact(&problem.message)))).collect()
     }
 
     pub(super) fn name(&self) -> &str {

@@ -163,9 +163,7 @@ impl<'a> SinkTask<'a> {
         let (mut records, mut outcome, mut count) = (Vec::with_capacity(consumed.len()), Ok(()), 0);
         for original in consumed {
             match self.pipeline.deserialize(original) {
-                Ok(Some(record)) => {
-                    records.push(SinkRecord { record, origin: original.topic_partition().clone(), offset: original.offset() })
-                }
+                Ok(Some(record)) => records.push(SinkRecord::new(record, original.topic_partition().clone(), original.offset())),
                 Ok(None) => {}
                 Err(rejection) => outcome = self.reject(original, &rejection).await,
             }

@@ -125,7 +125,7 @@ impl<'a> SourceTask<'a> {
                 context.report(State::Running);
             }
             let Some(batch) = context.unless_stopped(self.poll()).await else { return Ok(()) };
-            let SourceBatch { records, offsets, commit, incomplete } = batch?;
+            let SourceBatch { records, offsets, commit, incomplete, .. } = batch?;
             if !records.is_empty() || !offsets.is_empty() {
                 self.send(records, offsets).await?;
                 self.incomplete = incomplete && self.in_transaction;

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::Entry;
-use crate::source::canonical;
 use crate::{Error, Result};
+use milena_connect_api::support::canonical;
 
 const VERSION: u32 = 1;
 const JAVA_SERIALIZATION_MAGIC: [u8; 2] = [0xac, 0xed];

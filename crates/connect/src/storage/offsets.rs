@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 
 use super::offset_file::OffsetFile;
 use super::{Entry, Log, Replay, parse_json};
-use crate::source::canonical;
 use crate::{Error, Result, SourceOffsets};
+use milena_connect_api::support::canonical;
 
 /// By connector, then by the canonical text of the partition.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
-use crate::data::Scalar;
 use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
+use milena_connect_api::support::Scalar;
 
 pub(super) struct Cast {
     whole: Option<Schema>,

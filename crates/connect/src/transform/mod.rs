@@ -8,26 +8,13 @@ mod headers;
 mod predicates;
 mod routing;
 mod structure;
-mod time_format;
 mod timestamp;
 
-pub(crate) use self::time_format::TimeFormat;
-use crate::{Config, Data, Error, Key, Kind, Plugins, Record, Result};
+use crate::{Config, Data, Error, Key, Kind, Plugins, Predicate, Record, Result, Transform};
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms";
 const NULL_TO_DEFAULT: Key =
     Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null field is replaced by its schema's default.");
-
-/// Changes or drops one record at a time.
-pub trait Transform: Send + 'static {
-    /// Returns `None` to drop the record.
-    fn apply(&mut self, record: Record) -> Result<Option<Record>>;
-}
-
-/// Selects the records to which a transform applies.
-pub trait Predicate: Send + 'static {
-    fn test(&mut self, record: &Record) -> bool;
-}
 
 /// The transforms of one task, in order.
 pub(crate) struct Chain(Vec<Step>);

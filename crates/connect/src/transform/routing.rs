@@ -3,9 +3,9 @@
 use regex::Regex;
 
 use super::fields::Fields;
-use super::time_format::TimeFormat;
 use super::{NULL_TO_DEFAULT, Transform, owned_list};
 use crate::{Config, Error, Key, Kind, Record, Result, Schema, Type, Value};
+use milena_connect_api::support::TimeFormat;
 
 pub(super) struct Filter;
 

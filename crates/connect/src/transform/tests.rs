@@ -22,7 +22,8 @@ fn json(envelope: bool) -> Box<dyn Converter> {
 
 fn apply(class: &str, options: &str, value: &str) -> Result<Option<Record>> {
     let value = json(value.contains("payload")).decode("", Some(value.to_owned().into())).unwrap();
-    let record = Record { partition: Some(2), offset: Some(9), timestamp: Some(86_400_000), ..Record::new("orders", value) };
+    let mut record = Record::new("orders", value);
+    (record.partition, record.offset, record.timestamp) = (Some(2), Some(9), Some(86_400_000));
     chain(class, options).unwrap().apply(record).map_err(|(_, error)| error)
 }
 

@@ -1,9 +1,9 @@
 //! `TimestampConverter`: converts between text, Unix times and the logical date and time types.
 
 use super::fields::{Fields, retype};
-use super::time_format::TimeFormat;
 use super::{NULL_TO_DEFAULT, Sided};
 use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
+use milena_connect_api::support::TimeFormat;
 
 const NANOS_PER_MILLI: i128 = 1_000_000;
 

@@ -1,37 +1,15 @@
 //! A `file:`, `http:` or `https:` URL of an identity provider.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use milena_http::client::{Body, Client, Limits, Method, Uri};
 
+use super::FetchError;
 use crate::{ConfigError, Options, ReadFile, tls};
 
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
-
-/// Why no key set or token could be obtained.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{option}: {reason}")]
-pub struct FetchError {
-    option: &'static str,
-    reason: String,
-    is_transient: bool,
-}
-
-impl FetchError {
-    /// Whether a later attempt may succeed without a change of configuration.
-    pub fn is_transient(&self) -> bool {
-        self.is_transient
-    }
-}
-
-impl From<FetchError> for ConfigError {
-    fn from(error: FetchError) -> Self {
-        Self::new(error.option, error.reason)
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -45,7 +23,7 @@ pub(super) struct Endpoint {
 #[derive(Debug)]
 enum Location {
     File(PathBuf),
-    Http { url: crate::Secret, agent: ureq::Agent },
+    Http { url: crate::Secret, client: Client },
 }
 
 /// The `Authorization` header and form fields of a POST request.
@@ -67,10 +45,9 @@ impl Endpoint {
         let url = options.get(option).ok_or_else(missing)?;
         let location = match url.split_once(':') {
             Some(("file", path)) => Location::File(path.strip_prefix("//").unwrap_or(path).into()),
-            Some((scheme @ ("http" | "https"), _)) if url.parse::<ureq::http::Uri>().is_ok() => {
+            Some((scheme @ ("http" | "https"), _)) if url.parse::<Uri>().is_ok() => {
                 let trusted = if scheme == "https" { tls::trusted_certificates(module, read)? } else { Vec::new() };
-                let trusted: Vec<_> = trusted.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-                Location::Http { url: crate::Secret::new(url), agent: agent(options, &trusted)? }
+                Location::Http { url: crate::Secret::new(url), client: Client::new(&trusted, limits(options)?) }
             }
             _ => return Err(ConfigError::new(option, "expected a URL that starts with https:, http: or file:")),
         };
@@ -98,21 +75,21 @@ impl Endpoint {
 
     /// Reads the file, or makes one request: a POST if `form` is given.
     pub(super) fn fetch(&self, form: Option<&Form<'_>>, read: ReadFile<'_>) -> Result<String, FetchError> {
-        let (url, agent) = match &self.location {
-            Location::Http { url, agent } => (url.expose(), agent),
+        let (url, client) = match &self.location {
+            Location::Http { url, client } => (url.expose(), client),
             Location::File(path) => {
                 let bytes = read(path).map_err(|error| self.invalid(format_args!("cannot read {}: {error}", path.display())))?;
                 return milena_config::decode_text(&bytes).map_err(|error| self.invalid(error));
             }
         };
         let response = match form {
-            Some(form) => agent.post(url).header("Authorization", form.authorization).send_form(form.fields.iter().copied()),
-            None => agent.get(url).call(),
+            Some(form) => client.send(Method::POST, url, Some(form.authorization), Body::Form(form.fields)),
+            None => client.send(Method::GET, url, None, Body::Empty),
         };
         let transient = |reason: String| FetchError { option: self.option, reason, is_transient: true };
-        let mut response = response.map_err(|error| transient(format!("the request failed: {error}")))?;
+        let response = response.map_err(|error| transient(format!("the request failed: {error}")))?;
         match response.status().as_u16() {
-            200 => response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_string().map_err(|error| self.invalid(error)),
+            200 => String::from_utf8(response.read_body().map_err(|error| self.invalid(error))?).map_err(|error| self.invalid(error)),
             status @ (408 | 429 | 500..) => Err(transient(format!("HTTP status {status}"))),
             status => Err(self.invalid(format_args!("HTTP status {status}"))),
         }
@@ -123,15 +100,8 @@ impl Endpoint {
     }
 }
 
-/// It follows no redirect and uses no proxy, so credentials go only where the option says.
-fn agent(options: &Options, trusted: &[Certificate<'static>]) -> Result<ureq::Agent, ConfigError> {
-    let connect = options.millis("sasl.login.connect.timeout.ms", DEFAULT_TIMEOUT_MS)?;
-    let read = options.millis("sasl.login.read.timeout.ms", DEFAULT_TIMEOUT_MS)?;
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(trusted))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-    let config = ureq::config::Config::builder().tls_config(tls.build()).proxy(None).max_redirects(0).http_status_as_error(false);
-    let limited = |timeout: Duration| Some(timeout.min(Duration::from_secs(3600)));
-    let config = config.timeout_connect(limited(connect)).timeout_global(limited(connect.saturating_add(read)));
-    Ok(config.accept("application/json").max_idle_connections(0).build().new_agent())
+fn limits(options: &Options) -> Result<Limits, ConfigError> {
+    let connect_timeout = options.millis("sasl.login.connect.timeout.ms", DEFAULT_TIMEOUT_MS)?;
+    let read_timeout = options.millis("sasl.login.read.timeout.ms", DEFAULT_TIMEOUT_MS)?;
+    Ok(Limits { connect_timeout, total_timeout: connect_timeout.saturating_add(read_timeout), max_body_bytes: MAX_RESPONSE_BYTES })
 }

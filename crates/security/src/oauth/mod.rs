@@ -3,11 +3,12 @@
 //! Nothing runs in the background. Keys and tokens are fetched by the login that needs them, and those calls block.
 
 mod endpoint;
+mod error;
 mod source;
 #[cfg(test)]
 mod tests;
 mod validator;
 
-pub use self::endpoint::FetchError;
+pub use self::error::FetchError;
 pub(crate) use self::source::TokenSource;
 pub use self::validator::{Subject, TokenError, Validator};

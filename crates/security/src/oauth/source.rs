@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::endpoint::{Endpoint, FetchError, Form};
+use super::FetchError;
+use super::endpoint::{Endpoint, Form};
 use crate::{ConfigError, Options, ReadFile, Secret};
 
 const RETRIEVERS: [&str; 3] = [
@@ -101,7 +102,7 @@ impl TokenSource {
 }
 
 fn authorization(options: &Options, module: &Options) -> Result<Secret, ConfigError> {
-    let encodes = options.get("sasl.oauthbearer.header.urlencode").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let encodes = options.get("sasl.oauthbearer.header.urlencode").map(milena_config::property::boolean) == Some(Ok(true));
     let value = |option: &str, name: &str| -> Result<String, ConfigError> {
         let missing = || ConfigError::new(option, format_args!("a token endpoint needs it, or {name} in the JAAS entry"));
         let value = options.get(option).or(module.get(name)).ok_or_else(missing)?;

@@ -7,7 +7,8 @@ use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use serde_json::Value;
 
-use super::endpoint::{Endpoint, FetchError};
+use super::FetchError;
+use super::endpoint::Endpoint;
 use crate::{ConfigError, Options, ReadFile, Secret};
 
 const URL_OPTION: &str = "sasl.oauthbearer.jwks.endpoint.url";

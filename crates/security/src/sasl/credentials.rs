@@ -1,9 +1,7 @@
 //! The client side of SASL: credentials from the options, and one exchange with them.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
-use super::scram::{self, Hash};
+#[cfg(feature = "scram")]
+use super::scram;
 use super::{Mechanism, Nonce, SaslError, oauthbearer};
 use crate::oauth::{FetchError, TokenSource};
 use crate::{ConfigError, Options, ReadFile, Secret, jaas};
@@ -19,9 +17,21 @@ pub struct Credentials(Kind);
 
 #[derive(Debug)]
 enum Kind {
-    Plain { user: String, password: Secret },
-    Scram { hash: Hash, user: String, password: Secret, is_token: bool },
-    OAuthBearer { source: Box<TokenSource>, extensions: Vec<(String, Secret)> },
+    Plain {
+        user: String,
+        password: Secret,
+    },
+    #[cfg(feature = "scram")]
+    Scram {
+        hash: scram::Hash,
+        user: String,
+        password: Secret,
+        is_token: bool,
+    },
+    OAuthBearer {
+        source: Box<TokenSource>,
+        extensions: Vec<(String, Secret)>,
+    },
 }
 
 impl Credentials {
@@ -39,6 +49,9 @@ impl Credentials {
         let (user, password) = (value("sasl.username", "username"), value("sasl.password", "password").map(Secret::new));
         Ok(Self(match mechanism {
             Mechanism::Plain => Kind::Plain { user: user?, password: password? },
+            #[cfg(not(feature = "scram"))]
+            Mechanism::Scram(_) => return Err(ConfigError::missing_feature("sasl.mechanism", mechanism, "scram")),
+            #[cfg(feature = "scram")]
             Mechanism::Scram(hash) => {
                 let is_token = module.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
                 Kind::Scram { hash, user: user?, password: password?, is_token }
@@ -52,6 +65,7 @@ impl Credentials {
     pub fn mechanism(&self) -> Mechanism {
         match &self.0 {
             Kind::Plain { .. } => Mechanism::Plain,
+            #[cfg(feature = "scram")]
             Kind::Scram { hash, .. } => Mechanism::Scram(*hash),
             Kind::OAuthBearer { .. } => Mechanism::OAuthBearer,
         }
@@ -63,11 +77,14 @@ impl Credentials {
     }
 
     /// Begins an exchange. `now_ms` is the wall clock.
+    #[cfg_attr(not(feature = "scram"), expect(unused_variables, reason = "only SCRAM uses the nonce"))]
     pub fn start(&self, now_ms: i64, nonce: &Nonce, read: ReadFile<'_>) -> Result<Exchange, FetchError> {
         let (state, first) = match &self.0 {
             Kind::Plain { user, password } => (State::Plain, format!("\0{user}\0{}", password.expose())),
+            #[cfg(feature = "scram")]
             Kind::Scram { hash, user, password, is_token } => {
-                let (client, first) = scram::Client::new(*hash, user, password.clone(), *is_token, URL_SAFE_NO_PAD.encode(nonce));
+                let nonce = base64::Engine::encode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, nonce);
+                let (client, first) = scram::Client::new(*hash, user, password.clone(), *is_token, nonce);
                 (State::Scram(client), first)
             }
             Kind::OAuthBearer { source, extensions } => {
@@ -101,6 +118,7 @@ pub struct Exchange {
 #[derive(Debug)]
 enum State {
     Plain,
+    #[cfg(feature = "scram")]
     Scram(scram::Client),
     OAuthBearer,
     TokenRefused,
@@ -119,6 +137,7 @@ impl Exchange {
     pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, SaslError> {
         match &mut self.state {
             State::Plain | State::OAuthBearer if message.is_empty() => Ok(None),
+            #[cfg(feature = "scram")]
             State::Scram(client) => Ok(client.step(message)?.map(String::into_bytes)),
             State::OAuthBearer => {
                 self.state = State::TokenRefused;

@@ -6,14 +6,15 @@
 
 mod credentials;
 pub mod oauthbearer;
+#[cfg(feature = "scram")]
 pub mod plain;
+#[cfg(feature = "scram")]
 pub mod scram;
 
 use std::fmt;
 use std::str::FromStr;
 
 pub use self::credentials::{Credentials, Exchange};
-use self::scram::Hash;
 
 /// Unpredictable bytes that are used for one exchange.
 pub type Nonce = [u8; 24];
@@ -23,6 +24,13 @@ pub enum Mechanism {
     Plain,
     Scram(Hash),
     OAuthBearer,
+}
+
+/// The hash function of a SCRAM mechanism.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hash {
+    Sha256,
+    Sha512,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

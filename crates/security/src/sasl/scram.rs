@@ -9,6 +9,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 
+pub use super::Hash;
 use super::{Nonce, SaslError, split_gs2_header, text, unescape_name};
 use crate::Secret;
 
@@ -22,12 +23,6 @@ const MAX_MESSAGE_BYTES: usize = 8 << 10;
 /// Kafka's tools write salts as 25 or so base-36 digits.
 const SALT_DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const SALT_BYTES: usize = 25;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hash {
-    Sha256,
-    Sha512,
-}
 
 /// What a server stores instead of a password.
 #[derive(Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ mod mapping;
 mod name;
 mod stores;
 mod stream;
-#[cfg(test)]
+#[cfg(all(test, feature = "keystores"))]
 mod tests;
 mod trust;
 
@@ -24,6 +24,7 @@ use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, Sup
 pub use self::mapping::{MappingError, MappingRules};
 use self::name::Identity;
 pub(crate) use self::stores::trusted_certificates;
+pub use self::stores::{pem_certificates, system_certificates};
 pub use self::stream::ClientStream;
 use self::trust::{ClientVerifier, ServerVerifier, Trust};
 use crate::{ConfigError, Options, ReadFile};
@@ -152,6 +153,11 @@ impl ClientTls {
     /// The client side of a new connection to `host`, a name or an IP address.
     pub fn connect(&self, host: &str) -> io::Result<Connection> {
         ClientConnection::new(Arc::clone(&self.0), server_name(host)?).map(Connection::from).map_err(io::Error::other)
+    }
+
+    async fn handshake(&self, stream: tokio::net::TcpStream, host: &str) -> io::Result<ClientStream> {
+        let connecting = tokio_rustls::TlsConnector::from(Arc::clone(&self.0)).connect(server_name(host)?, stream);
+        Ok(ClientStream::Tls(Box::new(Box::pin(connecting).await?)))
     }
 }
 

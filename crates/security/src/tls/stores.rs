@@ -2,14 +2,16 @@
 //!
 //! The contents decide the format, because Java opens a PKCS12 file under the default type JKS and many configurations rely on that.
 
-use aws_lc_rs::digest;
+#[cfg(feature = "keystores")]
+mod keystores;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use p12_keystore::Pkcs12Archive;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
+use self::keystores::{open_encrypted_key, open_jks, open_pkcs12};
 use super::name::{Identity, parse};
 use crate::{ConfigError, Options, ReadFile};
 
@@ -20,14 +22,18 @@ const DER_SEQUENCE: u8 = 0x30;
 enum StoreError {
     #[error("it is not in PEM, PKCS12 or JKS format")]
     Format,
+    #[cfg(feature = "keystores")]
     #[error("the store password is wrong or missing, or the file is corrupt")]
     StorePassword,
+    #[cfg(feature = "keystores")]
     #[error("cannot decrypt the private key; check ssl.key.password")]
     KeyPassword,
     #[error("a PEM block is incomplete or not in base64; an encrypted key must be in PKCS #8 format")]
     Pem,
+    #[cfg(feature = "keystores")]
     #[error("invalid PKCS12 file: {0}")]
     Pkcs12(p12_keystore::error::Error),
+    #[cfg(feature = "keystores")]
     #[error("invalid JKS file: {0}")]
     Jks(#[from] jks::KeyStoreError),
     #[error("it has no private key")]
@@ -38,8 +44,12 @@ enum StoreError {
     NoCertificate,
     #[error("it has no certificate")]
     Empty,
+    #[cfg(not(feature = "keystores"))]
+    #[error("{0} needs the Cargo feature `keystores`, which this build lacks; enable it, or use unencrypted PEM")]
+    MissingFeature(&'static str),
 }
 
+#[cfg_attr(not(feature = "keystores"), expect(dead_code, reason = "only key stores have passwords"))]
 struct Passwords<'a> {
     store: Option<&'a str>,
     key: Option<&'a str>,
@@ -85,7 +95,7 @@ pub(crate) fn trusted_certificates(options: &Options, read: ReadFile<'_>) -> Res
     const INLINE: &str = "ssl.truststore.certificates";
     check_type(options, "ssl.truststore.type")?;
     let (option, bytes) = match (options.get(INLINE), options.file(LOCATION, read)?) {
-        (None, None) => return Ok(rustls_native_certs::load_native_certs().certs),
+        (None, None) => return Ok(system_certificates()),
         (None, Some(bytes)) => (LOCATION, bytes),
         (Some(text), None) => (INLINE, text.as_bytes().to_vec()),
         (Some(_), Some(_)) => return Err(ConfigError::new(INLINE, "it cannot be combined with ssl.truststore.location")),
@@ -94,6 +104,19 @@ pub(crate) fn trusted_certificates(options: &Options, read: ReadFile<'_>) -> Res
     let mut trusted = open(&bytes, &passwords, Purpose::Trust).map_err(|error| ConfigError::new(option, error))?.trusted;
     trusted.retain(|certificate| parse(certificate).is_some());
     if trusted.is_empty() { Err(ConfigError::new(option, StoreError::Empty)) } else { Ok(trusted) }
+}
+
+/// The certificates that the operating system trusts.
+pub fn system_certificates() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// The valid certificates of a PEM file; `None` if it is malformed or has none.
+pub fn pem_certificates(bytes: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
+    let text = milena_config::decode_text(bytes).ok()?;
+    let mut trusted = open_pem(&text, &Passwords { store: None, key: None }, Purpose::Trust).ok()?.trusted;
+    trusted.retain(|certificate| parse(certificate).is_some());
+    Some(trusted).filter(|trusted| !trusted.is_empty())
 }
 
 fn check_type(options: &Options, option: &str) -> Result<(), ConfigError> {
@@ -142,10 +165,7 @@ fn open_pem(text: &str, passwords: &Passwords<'_>, purpose: Purpose) -> Result<C
             "PRIVATE KEY" => contents.key = Some(PrivateKeyDer::Pkcs8(der()?.into())),
             "RSA PRIVATE KEY" => contents.key = Some(PrivateKeyDer::Pkcs1(der()?.into())),
             "EC PRIVATE KEY" => contents.key = Some(PrivateKeyDer::Sec1(der()?.into())),
-            "ENCRYPTED PRIVATE KEY" => {
-                let der = der()?;
-                contents.key = Some(passwords.key.and_then(|password| decrypt_key(&der, password)).ok_or(StoreError::KeyPassword)?);
-            }
+            "ENCRYPTED PRIVATE KEY" => contents.key = Some(open_encrypted_key(&der()?, passwords)?),
             _ => {}
         }
     }
@@ -153,78 +173,20 @@ fn open_pem(text: &str, passwords: &Passwords<'_>, purpose: Purpose) -> Result<C
     Ok(contents)
 }
 
-fn decrypt_key(encrypted: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
-    match pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted).and_then(|key| key.decrypt(password)) {
-        Ok(key) => Some(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())),
-        // Older Java versions read no other scheme than PBE-SHA1-3DES, which only the PKCS12 library has.
-        Err(_) => open_pkcs12(&archive_of(encrypted), &Passwords { store: Some(password), key: None }).ok()?.key,
-    }
-}
+/// Stands in for the module of this name in a build without the feature.
+#[cfg(not(feature = "keystores"))]
+mod keystores {
+    use super::{Contents, Passwords, PrivateKeyDer, Purpose, StoreError};
 
-/// A PKCS12 file that holds nothing but this encrypted PKCS #8 key (RFC 7292, section 4).
-fn archive_of(encrypted: &[u8]) -> Vec<u8> {
-    const VERSION_3: &[u8] = b"\x02\x01\x03";
-    const DATA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
-    const SHROUDED_KEY_BAG_OID: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
-    const OCTET_STRING: u8 = 0x04;
-    const EXPLICIT_0: u8 = 0xa0;
-    let tagged = |tag: u8, value: &[u8]| {
-        let length: Vec<u8> = value.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
-        let long_form = u8::try_from(0x80 + length.len()).ok().filter(|_| value.len() >= 0x80);
-        [&[tag], long_form.as_slice(), &length, value].concat()
-    };
-    let typed = |oid: &[u8], value: &[u8]| tagged(DER_SEQUENCE, &[oid, &tagged(EXPLICIT_0, value)].concat());
-    let list_of = |item: &[u8]| typed(DATA_OID, &tagged(OCTET_STRING, &tagged(DER_SEQUENCE, item)));
-    let safes = list_of(&list_of(&typed(SHROUDED_KEY_BAG_OID, encrypted)));
-    tagged(DER_SEQUENCE, &[VERSION_3, &safes].concat())
-}
-
-fn open_pkcs12(bytes: &[u8], passwords: &Passwords<'_>) -> Result<Contents, StoreError> {
-    use p12_keystore::error::Error::{MacError, Pkcs5Error, UnpadError};
-    let archive = Pkcs12Archive::from_pkcs12(bytes, passwords.store.unwrap_or_default()).map_err(|error| match error {
-        MacError(_) | Pkcs5Error(_) | UnpadError => StoreError::StorePassword,
-        other => StoreError::Pkcs12(other),
-    })?;
-    let der = |bag: &p12_keystore::CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
-    // OpenSSL writes trust stores without Java's attribute for trusted certificates.
-    let trusted = archive.certs.iter().filter(|bag| bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty());
-    Ok(Contents {
-        key: archive.keys.first().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())),
-        chain: archive.certs.iter().map(der).collect(),
-        trusted: trusted.map(der).collect(),
-    })
-}
-
-/// Uses the library's decoder and not its `KeyStore`, which allocates by unverified lengths, cannot read a trust store without its
-/// password, and misreads passwords outside ASCII.
-fn open_jks(bytes: &[u8], passwords: &Passwords<'_>, purpose: Purpose) -> Result<Contents, StoreError> {
-    let utf16 = |password: &str| password.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
-    let (mut body, checksum) = bytes.split_last_chunk::<20>().ok_or(StoreError::Format)?;
-    if let Some(password) = passwords.store {
-        let signed = [&utf16(password), jks::common::WHITENER_MESSAGE, body].concat();
-        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &signed).as_ref() != checksum {
-            return Err(StoreError::StorePassword);
-        }
+    pub(super) fn open_encrypted_key(_: &[u8], _: &Passwords<'_>) -> Result<PrivateKeyDer<'static>, StoreError> {
+        Err(StoreError::MissingFeature("an encrypted key"))
     }
-    let mut header = jks::decoder::Decoder::new(&mut body);
-    let (_magic, version, count) = (header.read_u32()?, header.read_u32()?, header.read_u32()?);
-    let mut contents = Contents::default();
-    for _ in 0..count {
-        if passwords.store.is_none() && !body.starts_with(&jks::common::TRUSTED_CERT_TAG.to_be_bytes()) {
-            return Err(StoreError::StorePassword);
-        }
-        match jks::decoder::Decoder::new(&mut body).read_entry(version)?.1 {
-            jks::Entry::TrustedCertificate(entry) => contents.trusted.push(entry.certificate.content.into()),
-            jks::Entry::PrivateKey(entry) => {
-                let chain: Vec<CertificateDer<'_>> = entry.certificate_chain.into_iter().map(|link| link.content.into()).collect();
-                contents.trusted.extend(chain.first().cloned());
-                if purpose == Purpose::Key && contents.key.is_none() {
-                    let password = utf16(passwords.key.or(passwords.store).unwrap_or_default());
-                    let key = jks::keyprotector::decrypt(&entry.private_key, &password, <[u8]>::to_vec);
-                    (contents.key, contents.chain) = (Some(PrivateKeyDer::Pkcs8(key.map_err(|_| StoreError::KeyPassword)?.into())), chain);
-                }
-            }
-        }
+
+    pub(super) fn open_pkcs12(_: &[u8], _: &Passwords<'_>) -> Result<Contents, StoreError> {
+        Err(StoreError::MissingFeature("a PKCS12 store"))
     }
-    Ok(contents)
+
+    pub(super) fn open_jks(_: &[u8], _: &Passwords<'_>, _: Purpose) -> Result<Contents, StoreError> {
+        Err(StoreError::MissingFeature("a JKS store"))
+    }
 }

@@ -2,37 +2,50 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
-use super::{ClientTls, server_name};
+use super::ClientTls;
 
 /// With TLS, written bytes may stay in a buffer until the next flush.
 #[derive(Debug)]
 pub enum ClientStream {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    #[cfg(feature = "tls")]
+    Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
 }
 
 impl ClientStream {
     /// Performs the handshake if `tls` is given. `address` is the `host:port` that `stream` was connected to.
     pub async fn new(stream: TcpStream, address: &str, tls: Option<&ClientTls>) -> io::Result<Self> {
-        let Some(tls) = tls else { return Ok(Self::Plain(stream)) };
-        let name = server_name(address.rsplit_once(':').map_or(address, |(host, _)| host))?;
-        Ok(Self::Tls(Box::new(Box::pin(TlsConnector::from(Arc::clone(&tls.0)).connect(name, stream)).await?)))
+        match tls {
+            Some(tls) => tls.handshake(stream, address.rsplit_once(':').map_or(address, |(host, _)| host)).await,
+            None => Ok(Self::Plain(stream)),
+        }
+    }
+
+    /// The socket of a plaintext stream. An encrypted stream is returned as the error.
+    pub fn into_plain(self) -> Result<TcpStream, Self> {
+        match self {
+            Self::Plain(stream) => Ok(stream),
+            #[cfg(feature = "tls")]
+            encrypted @ Self::Tls(_) => Err(encrypted),
+        }
     }
 
     /// The negotiated protocol version and cipher suite.
     pub fn tls_parameters(&self) -> Option<String> {
-        let Self::Tls(stream) = self else { return None };
-        let (_, connection) = stream.get_ref();
-        let version = connection.protocol_version()?.as_str()?.replace('_', ".");
-        Some(format!("{version}, {}", connection.negotiated_cipher_suite()?.suite().as_str()?.replace("TLS13_", "TLS_")))
+        match self {
+            Self::Plain(_) => None,
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => {
+                let (_, connection) = stream.get_ref();
+                let version = connection.protocol_version()?.as_str()?.replace('_', ".");
+                Some(format!("{version}, {}", connection.negotiated_cipher_suite()?.suite().as_str()?.replace("TLS13_", "TLS_")))
+            }
+        }
     }
 }
 
@@ -40,6 +53,7 @@ macro_rules! delegate {
     ($stream:ident.$method:ident($($argument:expr),*)) => {
         match $stream.get_mut() {
             Self::Plain(stream) => Pin::new(stream).$method($($argument),*),
+            #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).$method($($argument),*),
         }
     };

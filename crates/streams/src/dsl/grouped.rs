@@ -1,4 +1,5 @@
 //! Streams that are grouped by key, and their aggregations.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -43,6 +43,7 @@ pub struct Materialized {
 }
 
 impl StreamsBuilder {
+    /// An empty topology.
     pub fn new() -> Self {
         Self(Builder(Arc::new(Mutex::default())))
     }
@@ -107,6 +108,7 @@ impl fmt::Debug for StreamsBuilder {
 }
 
 impl Materialized {
+    /// A store of this name, with the default settings.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), in_memory: false, logged: true, cached: true, retention: None }
     }

@@ -1,4 +1,5 @@
 //! `KStream` and its operators.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! `KTable`, `GlobalKTable` and their operators.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::marker::PhantomData;
 use std::sync::Arc;

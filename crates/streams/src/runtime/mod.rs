@@ -67,6 +67,7 @@ pub enum State {
     Starting,
     /// Some tasks are restoring their stores, while the others run. [`Metrics::restore_lag`] shows the progress.
     Restoring,
+    /// The instance is processing its tasks.
     Running,
 }
 
@@ -74,9 +75,11 @@ pub enum State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyLocation {
+    /// The partition of the store that holds the key.
     pub partition: i32,
     /// `None` while the task is moving, or if its instance has no `application.server`.
     pub active: Option<String>,
+    /// The `application.server` of each instance with a standby copy.
     pub standbys: Vec<String>,
 }
 
@@ -150,6 +153,7 @@ impl Streams {
         lock(&self.instance.failure).clone().map_or(Ok(()), Err)
     }
 
+    /// The current state of the instance.
     pub fn state(&self) -> State {
         if self.instance.is_stopping() {
             State::Stopped
@@ -158,6 +162,7 @@ impl Streams {
         }
     }
 
+    /// A snapshot of its counters and gauges.
     pub fn metrics(&self) -> Metrics {
         self.instance.environment.counters.snapshot()
     }

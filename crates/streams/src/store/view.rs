@@ -1,4 +1,5 @@
 //! Typed access to stores: writable for processors, read-only for interactive queries.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::cell::RefCell;
 use std::fmt;

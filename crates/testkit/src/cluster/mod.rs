@@ -79,6 +79,7 @@ impl TestCluster {
         Self::builder().combined(nodes).start().await
     }
 
+    /// Starts the description of a cluster.
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder::default()
     }
@@ -88,6 +89,7 @@ impl TestCluster {
         &self.os
     }
 
+    /// The IDs of all nodes.
     pub fn ids(&self) -> Vec<i32> {
         self.nodes.keys().copied().collect()
     }
@@ -97,10 +99,12 @@ impl TestCluster {
         self.nodes.values().filter(|node| node.roles != Roles::Controller).map(|node| node.id).collect()
     }
 
+    /// The roles of node `id`.
     pub fn roles(&self, id: i32) -> Roles {
         self.node(id).roles
     }
 
+    /// Whether node `id` is running.
     pub fn status(&self, id: i32) -> Status {
         self.node(id).status()
     }
@@ -110,6 +114,7 @@ impl TestCluster {
         self.node(id).address
     }
 
+    /// The address of node `id`'s controller listener.
     pub fn controller_address(&self, id: i32) -> SocketAddr {
         self.node(id).controller_address
     }
@@ -247,6 +252,7 @@ impl TestCluster {
         self.process(id).inspect(|process| process.set(State::Paused));
     }
 
+    /// Continues a node after a [`pause`](Self::pause).
     pub fn resume(&self, id: i32) {
         self.process(id).inspect(|process| process.set(State::Running));
     }

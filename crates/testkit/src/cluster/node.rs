@@ -1,4 +1,5 @@
 //! One node of a [`TestCluster`](super::TestCluster): its host and disk, and the server process that runs on them.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -214,12 +214,8 @@ fn controller_endpoints(options: &BTreeMap<String, String>) -> Result<Vec<Quorum
     let endpoint = |name: &str| {
         let (_, address) =
             listeners.iter().filter_map(|listener| listener.split_once("://")).find(|(it, _)| it.eq_ignore_ascii_case(name))?;
-        let (host, port) = address.rsplit_once(':')?;
-        Some(QuorumEndpoint::new(
-            name.to_uppercase(),
-            if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) },
-            port.parse().ok()?,
-        ))
+        let address = milena_config::HostPort::parse_lenient(address).ok()?;
+        Some(QuorumEndpoint::new(name.to_uppercase(), if address.host.is_empty() { "localhost" } else { &address.host }, address.port))
     };
     names
         .into_iter()

@@ -8,7 +8,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Metric, MetricKind, line};
+pub use milena_http::prometheus::label;
+use milena_http::prometheus::write_sample;
+
+use super::{Metric, MetricKind};
 
 /// One number for each of what there is. `K`: [`Numbers`] or [`Counts`]; `L`: what they are labelled with.
 pub struct Series<K, L> {
@@ -107,17 +110,9 @@ impl<K: Kind, L: Labelled> Metric for Series<K, L> {
 
     fn write(&self, name: &str, _labels: &str, out: &mut String) {
         for (labels, number) in self.take() {
-            line(out, name, &labels, number);
+            write_sample(out, name, &labels, number);
         }
     }
-}
-
-/// `name="value"`, escaped as Prometheus wants it.
-pub fn label(name: &str, value: &str) -> String {
-    if value.contains(['\\', '"', '\n']) {
-        return format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
-    }
-    format!("{name}=\"{value}\"")
 }
 
 #[cfg(test)]

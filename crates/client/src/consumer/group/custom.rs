@@ -1,4 +1,5 @@
 //! Assignors that the application supplies. No I/O.
+#![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

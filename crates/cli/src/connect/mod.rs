@@ -1,0 +1,59 @@
+//! `milena connect-standalone`, `connect-distributed` and `connect-mirror-maker`. A build without Connect parses them, and then refuses.
+
+#[cfg(feature = "connect")]
+mod worker;
+
+use std::path::PathBuf;
+
+#[cfg(feature = "mirror")]
+pub(crate) use self::worker::mirror;
+#[cfg(feature = "connect")]
+pub(crate) use self::worker::{distributed, standalone};
+use crate::logging::Log;
+
+/// Run Connect's connectors in one process, with source offsets in a local file.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Standalone {
+    /// The worker's properties file.
+    worker: PathBuf,
+    /// One properties or JSON file for each connector.
+    connectors: Vec<PathBuf>,
+    #[command(flatten)]
+    log: Log,
+}
+
+/// Run a Connect worker that shares connectors with the other workers of its group.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Distributed {
+    /// The worker's properties file.
+    worker: PathBuf,
+    #[command(flatten)]
+    log: Log,
+}
+
+/// Mirror topics and group offsets between clusters.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Mirror {
+    /// The mm2.properties file.
+    config: PathBuf,
+    /// Run only the flows into these clusters.
+    #[arg(long, num_args = 1.., value_name = "ALIAS")]
+    clusters: Vec<String>,
+    #[command(flatten)]
+    log: Log,
+}
+
+#[cfg(not(feature = "connect"))]
+pub(crate) fn standalone(_: &Standalone) -> anyhow::Result<()> {
+    Err(crate::missing_feature("connect"))
+}
+
+#[cfg(not(feature = "connect"))]
+pub(crate) fn distributed(_: &Distributed) -> anyhow::Result<()> {
+    Err(crate::missing_feature("connect"))
+}
+
+#[cfg(not(feature = "mirror"))]
+pub(crate) fn mirror(_: &Mirror) -> anyhow::Result<()> {
+    Err(crate::missing_feature("mirror"))
+}

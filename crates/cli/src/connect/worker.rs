@@ -1,0 +1,73 @@
+//! Runs a Connect worker until it fails or a signal arrives.
+
+use anyhow::Context;
+use milena_connect::{Worker, WorkerBuilder, read_properties};
+use milena_os::process::{TerminationSignals, raise_open_files_limit};
+
+use super::{Distributed, Standalone};
+use crate::logging::Log;
+
+pub(crate) fn standalone(Standalone { worker, connectors, log }: &Standalone) -> anyhow::Result<()> {
+    let builder = builder(worker, log)?;
+    let start = async {
+        let worker = builder.standalone().await?;
+        for path in connectors {
+            if let Err(error) = worker.add_connector_file(path).await {
+                worker.stop().await;
+                return Err(error);
+            }
+        }
+        Ok(worker)
+    };
+    serve(start, Worker::failure, Worker::stop)
+}
+
+pub(crate) fn distributed(Distributed { worker, log }: &Distributed) -> anyhow::Result<()> {
+    serve(builder(worker, log)?.distributed(), Worker::failure, Worker::stop)
+}
+
+#[cfg(feature = "mirror")]
+pub(crate) fn mirror(super::Mirror { config, clusters, log }: &super::Mirror) -> anyhow::Result<()> {
+    use milena_connect::MirrorMaker;
+
+    drop(log.start()?);
+    serve(MirrorMaker::start(&read_properties(config)?, clusters), MirrorMaker::failure, MirrorMaker::stop)
+}
+
+fn builder(file: &std::path::Path, log: &Log) -> anyhow::Result<WorkerBuilder> {
+    let reload = log.start()?;
+    Ok(Worker::builder(read_properties(file)?).log_control(&log.log_level, reload))
+}
+
+/// Runs what `start` returns until it fails or a signal arrives. A second signal cuts the stop short.
+fn serve<T>(
+    start: impl Future<Output = milena_connect::Result<T>>,
+    failure: impl AsyncFnOnce(&T) -> milena_connect::Error,
+    stop: impl AsyncFnOnce(T),
+) -> anyhow::Result<()> {
+    // Each task has its own connections and files.
+    let _ = raise_open_files_limit();
+    // Tasks have their own threads. This one serves the REST API, the group and the internal topics.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
+    let result = runtime.block_on(async {
+        let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
+        let running = tokio::select! {
+            biased;
+            _ = signals.next() => return Ok(()),
+            started = start => started?,
+        };
+        let result = tokio::select! {
+            biased;
+            _ = signals.next() => Ok(()),
+            error = failure(&running) => Err(error.into()),
+        };
+        tokio::select! {
+            biased;
+            () = stop(running) => result,
+            _ = signals.next() => Err(anyhow::anyhow!("a second signal ended the process before its tasks had stopped")),
+        }
+    });
+    // A DNS lookup cannot be cancelled, and must not delay the exit.
+    runtime.shutdown_background();
+    result
+}

@@ -1,0 +1,36 @@
+//! Replaces `serve` in a build without the feature `console`.
+
+use std::net::SocketAddr;
+
+use milena_config::BrokerConfig;
+use milena_config::properties::Properties;
+
+use super::{Arguments, Embedded};
+use crate::missing_feature;
+
+/// Has no values in this build.
+pub(crate) enum Pending {}
+
+pub(crate) fn run(_: &Arguments) -> anyhow::Result<()> {
+    Err(missing_feature("console"))
+}
+
+impl Embedded {
+    pub(crate) fn bind(&self, _: impl FnOnce() -> anyhow::Result<Properties>) -> anyhow::Result<Option<Pending>> {
+        if self.is_requested() { Err(missing_feature("console")) } else { Ok(None) }
+    }
+}
+
+impl Pending {
+    pub(crate) fn start(self, _: &str) -> anyhow::Result<(String, Vec<String>)> {
+        match self {}
+    }
+}
+
+pub(crate) fn properties_for(_: &BrokerConfig) -> anyhow::Result<Properties> {
+    Err(missing_feature("console"))
+}
+
+pub(crate) fn bootstrap_for(_: &BrokerConfig, _: &[SocketAddr]) -> Option<String> {
+    None
+}

@@ -1,0 +1,23 @@
+//! The interface of converters, which translate between [`Data`] and the bytes of a key, value or header.
+
+use bytes::Bytes;
+
+use crate::{Data, Result};
+
+/// Serializes and deserializes one of a task's keys, values or headers.
+pub trait Converter: Send + 'static {
+    /// Appends the serialized `data` to `out`. What it appended before an error is discarded.
+    fn encode(&mut self, topic: &str, data: &Data, out: &mut Vec<u8>) -> Result<Encoded>;
+
+    /// `None` is a null key or value.
+    fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data>;
+}
+
+/// Distinguishes null from zero bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encoded {
+    /// The key, value or header is null.
+    Null,
+    /// It consists of the appended bytes, of which there may be none.
+    Written,
+}

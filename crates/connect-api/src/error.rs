@@ -1,0 +1,99 @@
+//! The error type of connectors, converters, transforms and the worker.
+#![expect(missing_docs, reason = "this file predates the lint")]
+
+use std::fmt;
+
+use milena_client::ErrorKind as ClientErrorKind;
+
+/// The result of a Connect operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The category of an [`Error`], which decides how the runtime reacts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// An option is missing or invalid.
+    Config,
+    /// One record cannot be converted or transformed. `errors.tolerance=all` skips the record.
+    Data,
+    /// A system is temporarily unavailable. The task is restarted until it succeeds.
+    Retriable,
+    /// Any other failure. The task is restarted up to `errors.restart.max.attempts` times.
+    Failed,
+}
+
+/// A failure with a message for the operator. The message appears in the log and in the task's status.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    kind: ErrorKind,
+    message: String,
+}
+
+impl Error {
+    pub fn config(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Config, message)
+    }
+
+    pub fn data(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Data, message)
+    }
+
+    pub fn retriable(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Retriable, message)
+    }
+
+    pub fn failed(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Failed, message)
+    }
+
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Prefixes the message with the subject of the failure.
+    #[must_use]
+    pub fn context(self, subject: impl fmt::Display) -> Self {
+        Self::new(self.kind, format_args!("{subject}: {}", self.message))
+    }
+
+    #[doc(hidden)]
+    pub fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
+        Self { kind, message: message.to_string() }
+    }
+
+    /// A file error, with the path that `std::io::Error` omits.
+    #[doc(hidden)]
+    pub fn file(path: &std::path::Path, error: impl fmt::Display) -> Self {
+        Self::failed(format_args!("{}: {error}", path.display()))
+    }
+}
+
+impl From<milena_client::Error> for Error {
+    fn from(error: milena_client::Error) -> Self {
+        let kind = match error.kind() {
+            ClientErrorKind::Config => ErrorKind::Config,
+            // A restarted task gets a new producer, which resolves an aborted or fenced transaction.
+            _ if error.is_retriable() || error.requires_abort() || error.is_fenced() => ErrorKind::Retriable,
+            _ => ErrorKind::Failed,
+        };
+        Self::new(kind, error)
+    }
+}
+
+/// The library does not tell an outage from most refusals, so only those for lack of permission use up the task's restarts.
+#[cfg(feature = "object-store")]
+impl From<object_store::Error> for Error {
+    fn from(error: object_store::Error) -> Self {
+        // The message omits why a connection failed.
+        let root = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source()).last().map(ToString::to_string);
+        let mut message = error.to_string();
+        if let Some(root) = root.filter(|root| !message.contains(root)) {
+            message = format!("{message}: {root}");
+        }
+        match error {
+            object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => Self::failed(message),
+            _ => Self::retriable(message),
+        }
+    }
+}

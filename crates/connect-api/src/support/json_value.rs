@@ -1,0 +1,193 @@
+//! Values in JSON. With a schema, parsing follows the schema and works on the original text, so decimals keep every digit.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+
+use crate::{Decimal, Error, Result, Schema, Struct, Type, Value};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Format {
+    pub numeric_decimals: bool,
+    pub null_to_default: bool,
+}
+
+impl Format {
+    /// `value` must conform to `schema`.
+    pub fn write(self, value: &Value, schema: Option<&Schema>, out: &mut Vec<u8>) -> Result<()> {
+        match value {
+            Value::Null => match schema.and_then(|schema| self.default_for(schema)) {
+                Some(default) => self.write(default, schema, out),
+                None => write_json(&(), out),
+            },
+            Value::Boolean(value) => write_json(value, out),
+            Value::Int8(value) => write_json(value, out),
+            Value::Int16(value) => write_json(value, out),
+            Value::Int32(value) | Value::Date(value) | Value::Time(value) => write_json(value, out),
+            Value::Int64(value) | Value::Timestamp(value) => write_json(value, out),
+            Value::Float32(value) if value.is_finite() => write_json(value, out),
+            Value::Float32(value) => write_json(non_finite_name((*value).into()), out),
+            Value::Float64(value) if value.is_finite() => write_json(value, out),
+            Value::Float64(value) => write_json(non_finite_name(*value), out),
+            Value::String(value) => write_json(value, out),
+            Value::Bytes(value) => write_json(&BASE64_STANDARD.encode(value), out),
+            Value::Decimal(value) if self.numeric_decimals || schema.is_none() => {
+                out.extend_from_slice(value.to_string().as_bytes());
+                Ok(())
+            }
+            Value::Decimal(value) => write_json(&BASE64_STANDARD.encode(value.to_bytes()), out),
+            Value::Array(items) => {
+                let schema = if let Some(Type::Array(item)) = schema.map(Schema::kind) { Some(item) } else { None };
+                write_all(*b"[]", items, out, |item, out| self.write(item, schema, out))
+            }
+            Value::Map(entries) => self.write_map(entries, schema, out),
+            Value::Struct(value) => write_all(*b"{}", value.schema().fields().iter().zip(value.values()), out, |(field, value), out| {
+                write_json(&field.name, out)?;
+                out.push(b':');
+                self.write(value, Some(&field.schema), out)
+            }),
+        }
+    }
+
+    pub fn read(self, schema: &Schema, text: &str) -> Result<Value> {
+        let text = text.trim_ascii();
+        if text == "null" {
+            let value = self.default_for(schema).cloned().unwrap_or_default();
+            return value.check(schema).map(|()| value);
+        }
+        // The parser's own message would quote the record.
+        let mismatch = |_| Error::data(format_args!("expected a JSON value of type {}", schema.kind().name()));
+        let float = || typed::<String>(text).ok().and_then(|name| name.parse::<f64>().ok()).filter(|number| !number.is_finite());
+        match (schema.kind(), schema.name()) {
+            (Type::Int32, Some(Schema::DATE)) => typed(text).map(Value::Date),
+            (Type::Int32, Some(Schema::TIME)) => typed(text).map(Value::Time),
+            (Type::Int64, Some(Schema::TIMESTAMP)) => typed(text).map(Value::Timestamp),
+            (Type::Bytes, Some(Schema::DECIMAL)) => return read_decimal(schema, text).map(Value::Decimal),
+            (Type::Boolean, _) => typed(text).map(Value::Boolean),
+            (Type::Int8, _) => typed(text).map(Value::Int8),
+            (Type::Int16, _) => typed(text).map(Value::Int16),
+            (Type::Int32, _) => typed(text).map(Value::Int32),
+            (Type::Int64, _) => typed(text).map(Value::Int64),
+            (Type::Float32, _) => typed(text).or_else(|error| float().map(|number| number as f32).ok_or(error)).map(Value::Float32),
+            (Type::Float64, _) => typed(text).or_else(|error| float().ok_or(error)).map(Value::Float64),
+            (Type::String, _) => typed(text).map(Value::String),
+            (Type::Bytes, _) => return read_base64(text).map(|bytes| Value::Bytes(bytes.into())),
+            (Type::Array(item), _) => {
+                let items: Vec<&RawValue> = typed(text).map_err(mismatch)?;
+                return items.iter().map(|text| self.read(item, text.get())).collect::<Result<_>>().map(Value::Array);
+            }
+            (Type::Map(keys, values), _) if *keys.kind() == Type::String => {
+                let entries = members(text).map_err(mismatch)?.into_iter();
+                return entries.map(|(key, text)| Ok((key.into(), self.read(values, text.get())?))).collect::<Result<_>>().map(Value::Map);
+            }
+            (Type::Map(keys, values), _) => {
+                let pairs: Vec<(&RawValue, &RawValue)> = typed(text).map_err(mismatch)?;
+                let entries = pairs.iter().map(|(key, value)| Ok((self.read(keys, key.get())?, self.read(values, value.get())?)));
+                return entries.collect::<Result<_>>().map(Value::Map);
+            }
+            (Type::Struct(fields), _) => {
+                let members = members(text).map_err(mismatch)?;
+                let values = fields.iter().map(|field| {
+                    let text = members.get(&field.name).map_or("null", |text| text.get());
+                    self.read(&field.schema, text).map_err(|error| error.context(format_args!("field {}", field.name)))
+                });
+                return Struct::new(schema.clone(), values.collect::<Result<_>>()?).map(Value::Struct);
+            }
+        }
+        .map_err(mismatch)
+    }
+
+    /// What replaces a null. A required value takes its default in any case.
+    fn default_for(self, schema: &Schema) -> Option<&Value> {
+        schema.default_value().filter(|_| self.null_to_default || !schema.is_optional())
+    }
+
+    /// A map with string keys is an object; any other is an array of pairs.
+    fn write_map(self, entries: &[(Value, Value)], schema: Option<&Schema>, out: &mut Vec<u8>) -> Result<()> {
+        let (keys, values) = if let Some(Type::Map(keys, values)) = schema.map(Schema::kind) { Some((keys, values)) } else { None }.unzip();
+        let string_keys = entries.iter().all(|(key, _)| matches!(key, Value::String(_)));
+        let as_object = keys.map_or(string_keys, |keys| *keys.kind() == Type::String);
+        if as_object && !string_keys {
+            return Err(Error::data("a map with string keys has a null key"));
+        }
+        write_all(if as_object { *b"{}" } else { *b"[]" }, entries, out, |(key, value), out| {
+            out.extend((!as_object).then_some(b'['));
+            self.write(key, keys, out)?;
+            out.push(if as_object { b':' } else { b',' });
+            self.write(value, values, out)?;
+            out.extend((!as_object).then_some(b']'));
+            Ok(())
+        })
+    }
+}
+
+/// Fails beyond 128 levels of nesting.
+pub fn parse(text: &str) -> Result<Json> {
+    serde_json::from_str(text).map_err(|error| Error::data(format_args!("invalid JSON: {error}")))
+}
+
+pub fn members(text: &str) -> serde_json::Result<BTreeMap<String, &RawValue>> {
+    typed(text)
+}
+
+pub fn schemaless(json: Json) -> Result<Value> {
+    Ok(match json {
+        Json::Null => Value::Null,
+        Json::Bool(value) => Value::Boolean(value),
+        Json::Number(number) => match (number.as_i64(), number.as_f64().filter(|_| number.is_f64())) {
+            (Some(integer), _) => Value::Int64(integer),
+            (None, Some(float)) => Value::Float64(float),
+            (None, None) => Value::Decimal(number.to_string().parse()?),
+        },
+        Json::String(text) => Value::String(text),
+        Json::Array(items) => Value::Array(items.into_iter().map(schemaless).collect::<Result<_>>()?),
+        Json::Object(members) => {
+            Value::Map(members.into_iter().map(|(name, json)| Ok((name.into(), schemaless(json)?))).collect::<Result<_>>()?)
+        }
+    })
+}
+
+pub fn write_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) -> Result<()> {
+    serde_json::to_writer(out, value).map_err(Error::data)
+}
+
+fn write_all<T>(
+    [open, close]: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    out: &mut Vec<u8>,
+    mut write: impl FnMut(T, &mut Vec<u8>) -> Result<()>,
+) -> Result<()> {
+    out.push(open);
+    for (index, item) in items.into_iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        write(item, out)?;
+    }
+    out.push(close);
+    Ok(())
+}
+
+fn typed<'a, T: Deserialize<'a>>(text: &'a str) -> serde_json::Result<T> {
+    serde_json::from_str(text)
+}
+
+fn non_finite_name(number: f64) -> &'static str {
+    match number {
+        f64::INFINITY => "Infinity",
+        f64::NEG_INFINITY => "-Infinity",
+        _ => "NaN",
+    }
+}
+
+fn read_base64(text: &str) -> Result<Vec<u8>> {
+    let decoded = typed::<String>(text).ok().and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
+    decoded.ok_or_else(|| Error::data("expected a Base64 string"))
+}
+
+fn read_decimal(schema: &Schema, text: &str) -> Result<Decimal> {
+    let scale = schema.scale().ok_or_else(|| Error::data("the schema of a decimal has no valid \"scale\" parameter"))?;
+    if text.starts_with('"') { Decimal::from_bytes(&read_base64(text)?, scale) } else { text.parse::<Decimal>()?.with_scale(scale) }
+}

@@ -1,0 +1,75 @@
+//! Code that the runtime shares with the built-in connectors. It is not part of the API, and may change in any release.
+
+pub mod json_value;
+mod time_format;
+
+use std::io::Read;
+use std::path::Path;
+
+pub use self::time_format::TimeFormat;
+pub use crate::data::Scalar;
+pub use crate::source::canonical;
+use crate::{Data, Error, Properties, Result};
+
+/// The limit on a configuration file, a secret's file and a REST request body.
+pub const MAX_CONFIG_BYTES: usize = 1 << 20;
+/// Replaces a secret in a message.
+pub const HIDDEN: &str = "[hidden]";
+
+/// Reads a file of at most [`MAX_CONFIG_BYTES`].
+pub fn read_file(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let limit = MAX_CONFIG_BYTES as u64 + 1;
+    std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes)).map_err(|error| Error::file(path, error))?;
+    if bytes.len() > MAX_CONFIG_BYTES {
+        return Err(Error::file(path, format_args!("the file is larger than the limit of {MAX_CONFIG_BYTES} bytes")));
+    }
+    Ok(bytes)
+}
+
+/// Properties from literals.
+pub fn properties(pairs: &[(&str, &str)]) -> Properties {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+/// A class name without its package.
+pub fn simple_name(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}
+
+/// Appends `data` as JSON without its schema, and with decimals as numbers.
+pub fn write_plain_json(data: &Data, out: &mut Vec<u8>) -> Result<()> {
+    json_value::Format { numeric_decimals: true, null_to_default: false }.write(&data.value, data.schema.as_ref(), out)
+}
+
+/// Replaces invalid UTF-8 with U+FFFD. `from_utf8_lossy` alone is several times slower on valid text.
+pub fn lossy_text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
+}
+
+/// FNV-1a. It is stored in topics and files, so it must not change.
+pub fn stable_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let bytes = parts.into_iter().flat_map(|part| part.iter().chain(&[0xff]));
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// Milliseconds since 1970.
+pub fn wall_clock_ms() -> i64 {
+    chrono::Utc::now().timestamp_millis()
+}
+
+/// A spawned task that ends when its owner is dropped.
+#[derive(Debug)]
+pub struct OwnedTask<T>(pub tokio::task::JoinHandle<T>);
+
+impl<T: Send + 'static> OwnedTask<T> {
+    pub fn spawn(future: impl Future<Output = T> + Send + 'static) -> Self {
+        Self(tokio::spawn(future))
+    }
+}
+
+impl<T> Drop for OwnedTask<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

@@ -1,0 +1,62 @@
+//! A connection to MySQL or MariaDB, for both sources and the sink.
+
+use milena_connect_api::{Error, Result};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, DriverError, IoError, OptsBuilder, SslOpts};
+
+use crate::endpoint::{Endpoint, KEEPALIVE, TlsMode};
+pub(super) use crate::quoting::mysql as quote;
+
+/// The protocol's limit. An event of the binary log can exceed the server's `max_allowed_packet`.
+const MAX_PACKET_BYTES: usize = 1 << 30;
+/// The timeouts let a task pause, or wait for its broker, in the middle of a result.
+const SESSION: &str = "SET time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION', \
+    net_write_timeout = 86400, wait_timeout = 86400";
+
+pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Conn> {
+    let options = OptsBuilder::default().ip_or_hostname(&endpoint.host).tcp_port(endpoint.port).prefer_socket(false);
+    let options = options.user(Some(&endpoint.user)).pass(Some(&endpoint.password)).db_name(endpoint.database.as_ref());
+    let options = options.tcp_keepalive(Some(KEEPALIVE)).max_allowed_packet(Some(MAX_PACKET_BYTES)).client_found_rows(true);
+    let (options, tls) = (options.stmt_cache_size(128), tls_options(endpoint)?);
+    let connecting = async {
+        let connected = match Conn::new(options.clone().ssl_opts(tls)).await {
+            Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if endpoint.tls == TlsMode::Prefer => {
+                Conn::new(options).await
+            }
+            connected => connected,
+        };
+        let mut connection = connected.map_err(error)?;
+        connection.query_drop(SESSION).await.map_err(error)?;
+        Ok(connection)
+    };
+    endpoint.connect_within(Box::pin(connecting)).await
+}
+
+pub(crate) fn error(error: mysql_async::Error) -> Error {
+    match &error {
+        mysql_async::Error::Server(reported) => match (reported.code, reported.state.get(..2).unwrap_or_default()) {
+            // Disk or table full, too many connections, lock timeout, read-only, interrupted, altered during a snapshot, killed.
+            (1021 | 1040 | 1114 | 1205 | 1290 | 1317 | 1412 | 1836 | 1927 | 4031, _) | (_, "08" | "40") => Error::retriable(reported),
+            // Truncated, no default, invalid string, failed check, text that the column's character set lacks.
+            (1265 | 1364 | 1366 | 3819 | 3854 | 3988, _) | (_, "22" | "23") => Error::data(reported),
+            _ => Error::failed(reported),
+        },
+        mysql_async::Error::Io(IoError::Io(io)) if !milena_security::tls::is_refusal(io) => {
+            Error::retriable(io).context("the database connection failed")
+        }
+        mysql_async::Error::Driver(DriverError::ConnectionClosed) => Error::retriable(error),
+        _ => Error::failed(error),
+    }
+}
+
+fn tls_options(endpoint: &Endpoint) -> Result<Option<SslOpts>> {
+    let Some(path) = &endpoint.roots else {
+        return Ok((endpoint.tls != TlsMode::Disable).then(|| SslOpts::default().with_danger_accept_invalid_certs(true)));
+    };
+    let pem = milena_connect_api::support::read_file(path.as_ref())?;
+    if !milena_connect_api::support::lossy_text(&pem).contains("-----BEGIN CERTIFICATE-----") {
+        return Err(Error::file(path.as_ref(), "expected certificates in PEM format"));
+    }
+    let options = SslOpts::default().with_root_certs(vec![pem.into()]).with_disable_built_in_roots(true);
+    Ok(Some(options.with_danger_skip_domain_validation(endpoint.tls == TlsMode::VerifyCa)))
+}

@@ -1,0 +1,276 @@
+//! Decodes the rows of a row event by the preceding table map event.
+//!
+//! The library's own row reader parses the table's metadata again for each row. Its values need corrections too: it does not extend
+//! the sign of a `MEDIUMINT`, reads the year 0 as 1900, and overflows on a negative `TIME` with hundredths of a second.
+
+use std::io;
+
+use chrono::{DateTime, Datelike, Timelike};
+use milena_connect_api::{Error, Json, Result, Value};
+use mysql_async::Value as Sql;
+use mysql_common::binlog::events::{OptionalMetaExtractor, OptionalMetadataField, TableMapEvent};
+use mysql_common::binlog::jsonb::{JsonContainer, JsonDom, JsonNumber, JsonScalar};
+use mysql_common::binlog::misc::{my_timestamp_from_binary, time_from_packed};
+use mysql_common::binlog::value::BinlogValue;
+use mysql_common::constants::ColumnType;
+use mysql_common::io::ParseBuf;
+
+use super::charset::Charset;
+use super::values::{SqlType, convert};
+use super::{BinlogPosition, MySql};
+use crate::capture::mapping::Mapping;
+use crate::capture::table::{Column, Row, Table, TableName};
+
+/// A captured table, with the encodings of its columns.
+pub(super) struct Layout {
+    pub(super) table: Table,
+    encodings: Vec<Encoding>,
+}
+
+#[derive(Debug)]
+struct Encoding {
+    wire_type: ColumnType,
+    /// Lengths or precisions, as the type defines them.
+    metadata: Vec<u8>,
+    sql_type: SqlType,
+}
+
+/// The labels of each enum or set, in its character set.
+type Labels = std::vec::IntoIter<Vec<Vec<u8>>>;
+
+impl Layout {
+    pub(super) fn new(server: &MySql, name: TableName, map: &TableMapEvent<'_>) -> Result<Self> {
+        let metadata = OptionalMetaExtractor::new(map.iter_optional_meta()).map_err(malformed)?;
+        let names: Vec<String> =
+            metadata.iter_column_name().map(|it| it.map(|name| name.name().into_owned())).collect::<io::Result<_>>().map_err(malformed)?;
+        if names.len() as u64 != map.columns_count() {
+            return Err(Error::failed(format_args!(
+                "a change of {name} was logged without binlog_row_metadata=FULL; {}",
+                super::START_OVER
+            )));
+        }
+        let key: Vec<u64> = metadata.iter_primary_key().collect::<io::Result<_>>().map_err(malformed)?;
+        // Each of these lists has an entry only for the columns of certain types.
+        let (mut signs, mut texts, mut label_texts) =
+            (metadata.iter_signedness(), metadata.iter_charset(), metadata.iter_enum_and_set_charset());
+        let (mut enums, mut sets) = labels(map).map_err(malformed)?;
+        let (mut columns, mut encodings) = (Vec::new(), Vec::new());
+        for (index, column) in names.into_iter().enumerate() {
+            let about = |error: Error| error.context(format_args!("column {column} of {name}"));
+            let wire_type = map.get_column_type(index).ok().flatten().ok_or_else(|| about(Error::failed("its type is not supported")))?;
+            let has_charset = wire_type.is_character_type()
+                || wire_type == ColumnType::MYSQL_TYPE_VECTOR
+                || server.is_mariadb && wire_type.is_geometry_type();
+            let collation = if has_charset { texts.next() } else { wire_type.is_enum_or_set_type().then(|| label_texts.next()).flatten() };
+            let charset = collation.transpose().map_err(malformed)?.map_or(Charset::Binary, |id| server.charsets.of_collation(id));
+            let unsigned = wire_type.is_numeric_type() && signs.next() == Some(true);
+            let labels = if wire_type.is_enum_type() { enums.next() } else { wire_type.is_set_type().then(|| sets.next()).flatten() };
+            let metadata = map.get_column_metadata(index).unwrap_or_default();
+            let encoding = Encoding::new(wire_type, metadata, unsigned, charset, labels.unwrap_or_default()).map_err(about)?;
+            // MariaDB adds a hidden column for each unique index on a long value.
+            let in_value = server.settings.captures_column(&name, &column) && !column.starts_with("DB_ROW_HASH_");
+            let in_key = key.contains(&(index as u64));
+            let mapping =
+                if in_key || in_value { encoding.sql_type.mapping(server.settings.modes).map_err(about)? } else { Mapping::Bytes };
+            columns.push(Column { name: column, mapping, in_key, in_value });
+            encodings.push(encoding);
+        }
+        Ok(Self { table: Table::new::<BinlogPosition>(&server.settings, name, columns)?, encodings })
+    }
+
+    /// Reads one image that has all columns.
+    pub(super) fn read<'a>(&'a self, data: &mut ParseBuf<'a>) -> Result<Row> {
+        let nulls: &[u8] = data.parse(self.encodings.len().div_ceil(8)).map_err(malformed)?;
+        let values = self.table.columns.iter().zip(&self.encodings).enumerate().map(|(index, (column, encoding))| {
+            if (nulls[index / 8] >> (index % 8)) & 1 == 1 {
+                return Ok(Value::Null);
+            }
+            let value = match encoding.read(data).map_err(malformed) {
+                Ok(value) if column.is_used() => encoding.as_queried(value).and_then(|value| convert(&column.mapping, value)),
+                skipped => skipped.map(|_| Value::Null),
+            };
+            value.map_err(|error| self.table.blame(column, error))
+        });
+        values.collect()
+    }
+}
+
+impl Encoding {
+    fn new(wire_type: ColumnType, metadata: &[u8], unsigned: bool, charset: Charset, labels: Vec<Vec<u8>>) -> Result<Self> {
+        use ColumnType::*;
+        let labels = || labels.into_iter().map(|label| charset.decode(label)).collect::<Result<Vec<_>>>();
+        let sql_type = match (wire_type, metadata) {
+            (MYSQL_TYPE_TINY, _) => SqlType::Integer { bytes: 1, unsigned },
+            (MYSQL_TYPE_SHORT, _) => SqlType::Integer { bytes: 2, unsigned },
+            (MYSQL_TYPE_INT24, _) => SqlType::Integer { bytes: 3, unsigned },
+            (MYSQL_TYPE_LONG, _) => SqlType::Integer { bytes: 4, unsigned },
+            (MYSQL_TYPE_LONGLONG, _) => SqlType::Integer { bytes: 8, unsigned },
+            (MYSQL_TYPE_FLOAT, _) => SqlType::Float,
+            (MYSQL_TYPE_DOUBLE, _) => SqlType::Double,
+            (MYSQL_TYPE_NEWDECIMAL, &[precision, scale]) if scale <= precision => SqlType::Decimal { scale },
+            (MYSQL_TYPE_BIT, &[bits @ ..8, bytes @ ..=8]) => SqlType::Bit { length: bytes * 8 + bits },
+            (MYSQL_TYPE_YEAR, _) => SqlType::Year,
+            (MYSQL_TYPE_NEWDATE, _) => SqlType::Date,
+            (MYSQL_TYPE_TIME2, &[..=6]) => SqlType::Time,
+            (MYSQL_TYPE_DATETIME2, &[digits @ ..=6]) => SqlType::DateTime { digits },
+            (MYSQL_TYPE_TIMESTAMP2, &[digits @ ..=6]) => SqlType::Timestamp { digits },
+            (MYSQL_TYPE_STRING | MYSQL_TYPE_VARCHAR, [_, _]) | (MYSQL_TYPE_BLOB | MYSQL_TYPE_VECTOR, [_]) => {
+                SqlType::String(charset.clone())
+            }
+            (MYSQL_TYPE_ENUM, [_, _]) => SqlType::Enum(labels()?),
+            (MYSQL_TYPE_SET, [_, _]) => SqlType::Set(labels()?),
+            (MYSQL_TYPE_JSON, [_]) => SqlType::Json,
+            (MYSQL_TYPE_GEOMETRY, [_]) => SqlType::Geometry,
+            _ => return Err(Error::failed(format_args!("{wire_type:?} is not supported; ALTER TABLE with FORCE upgrades an old format"))),
+        };
+        Ok(Self { wire_type, metadata: metadata.to_vec(), sql_type })
+    }
+
+    fn read<'a>(&'a self, data: &mut ParseBuf<'a>) -> io::Result<BinlogValue<'a>> {
+        let value = match self.sql_type {
+            SqlType::Time => {
+                // An offset binary number of seconds, with a fraction that counts in the same direction.
+                let fraction_bytes = usize::from(self.metadata[0].div_ceil(2));
+                let bytes: &[u8] = data.parse(3 + fraction_bytes)?;
+                let number = bytes.iter().fold(0i64, |number, byte| (number << 8) | i64::from(*byte)) - (0x80_0000 << (8 * fraction_bytes));
+                let (seconds, fraction) = (number.abs() >> (8 * fraction_bytes), number.abs() & ((1 << (8 * fraction_bytes)) - 1));
+                time_from_packed(number.signum() * ((seconds << 24) + fraction * [0, 10_000, 100, 1][fraction_bytes]))
+            }
+            SqlType::Timestamp { digits } => {
+                let (seconds, micros) = my_timestamp_from_binary(&mut *data, digits)?;
+                let time = DateTime::from_timestamp(seconds.cast_unsigned().into(), 0).filter(|_| (seconds, micros) != (0, 0));
+                time.map_or(Sql::NULL, |time| {
+                    let [month, day, hour, minute, second] =
+                        [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(|it| it as u8);
+                    Sql::Date(time.year() as u16, month, day, hour, minute, second, micros.cast_unsigned())
+                })
+            }
+            SqlType::Year => Sql::Int(Some(i64::from(data.parse::<&[u8]>(1)?[0])).filter(|year| *year != 0).map_or(0, |year| 1900 + year)),
+            _ => {
+                let unsigned = matches!(self.sql_type, SqlType::Integer { unsigned: true, .. });
+                return data.parse((self.wire_type, &self.metadata[..], unsigned, false));
+            }
+        };
+        Ok(BinlogValue::Value(value))
+    }
+
+    /// The value as a query returns it.
+    fn as_queried(&self, value: BinlogValue<'_>) -> Result<Sql> {
+        let value = match value {
+            BinlogValue::Value(value) => value,
+            BinlogValue::Jsonb(json) => json_text(json.parse().map_err(malformed)?).into(),
+            BinlogValue::JsonDiff(_) => return Err(Error::failed("partial JSON updates are not supported")),
+        };
+        Ok(match (&self.sql_type, value) {
+            (SqlType::Integer { bytes: 3, unsigned: false }, Sql::Int(number)) => Sql::Int((number << 40) >> 40),
+            // Labels count from 1. The value 0 is the empty string that stands for an invalid one.
+            (SqlType::Enum(labels), Sql::Int(number)) => {
+                usize::try_from(number - 1).ok().and_then(|index| labels.get(index)).map_or("", String::as_str).into()
+            }
+            (SqlType::Set(labels), Sql::Bytes(bits)) => {
+                let members =
+                    labels.iter().enumerate().filter(|(index, _)| bits.get(index / 8).is_some_and(|byte| (byte >> (index % 8)) & 1 == 1));
+                members.map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(",").into()
+            }
+            (SqlType::String(Charset::Binary), Sql::Bytes(mut bytes)) => {
+                // The log omits the padding of `BINARY(n)`.
+                if let (ColumnType::MYSQL_TYPE_STRING, &[_, length]) = (self.wire_type, &self.metadata[..]) {
+                    bytes.resize(bytes.len().max(length.into()), 0);
+                }
+                Sql::Bytes(bytes)
+            }
+            (SqlType::String(charset), Sql::Bytes(bytes)) if *charset != Charset::Utf8 => charset.decode(bytes)?.into(),
+            (_, value) => value,
+        })
+    }
+}
+
+pub(super) fn malformed(error: io::Error) -> Error {
+    Error::failed(format_args!("malformed event in the binary log: {error}"))
+}
+
+/// The text that the server would print. The library's own conversion turns decimals into strings.
+fn json_text(json: JsonDom) -> String {
+    match json {
+        JsonDom::Container(JsonContainer::Array(items)) => format!("[{}]", items.into_iter().map(json_text).collect::<Vec<_>>().join(", ")),
+        JsonDom::Container(JsonContainer::Object(members)) => {
+            let mut members: Vec<_> = members.into_iter().collect();
+            members.sort_by_key(|(name, _)| name.len());
+            let members = members.into_iter().map(|(name, value)| format!("{}: {}", Json::from(name), json_text(value)));
+            format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
+        }
+        JsonDom::Scalar(JsonScalar::Number(JsonNumber::Decimal(number))) => number.to_string(),
+        JsonDom::Scalar(scalar) => Json::from(scalar).to_string(),
+    }
+}
+
+fn labels(map: &TableMapEvent<'_>) -> io::Result<(Labels, Labels)> {
+    let (mut enums, mut sets) = (Vec::new(), Vec::new());
+    for field in map.iter_optional_meta() {
+        match field? {
+            OptionalMetadataField::EnumStrValue(columns) => {
+                for column in columns.iter_values() {
+                    enums.push(column?.values().iter().map(|label| label.value_raw().to_vec()).collect());
+                }
+            }
+            OptionalMetadataField::SetStrValue(columns) => {
+                for column in columns.iter_values() {
+                    sets.push(column?.values().iter().map(|label| label.value_raw().to_vec()).collect());
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok((enums.into_iter(), sets.into_iter()))
+}
+
+#[cfg(test)]
+mod tests {
+    use ColumnType::*;
+
+    use super::*;
+    use crate::capture::mapping::Modes;
+
+    fn decode(wire_type: ColumnType, metadata: &[u8], charset: Charset, bytes: &[u8]) -> Result<String> {
+        let encoding = Encoding::new(wire_type, metadata, false, charset, vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()])?;
+        let (mut data, mapping) = (ParseBuf(bytes), encoding.sql_type.mapping(Modes::default())?);
+        let value = convert(&mapping, encoding.as_queried(encoding.read(&mut data).map_err(malformed)?)?)?;
+        assert!(data.is_empty(), "{wire_type:?} left bytes unread");
+        value.check(&mapping.schema().optional()).map(|()| value.to_string())
+    }
+
+    #[test]
+    fn values_are_decoded_and_short_input_is_an_error() {
+        let cases: &[(ColumnType, &[u8], &[u8], &str)] = &[
+            (MYSQL_TYPE_INT24, &[], &[0xfe, 0xff, 0xff], "-2"),
+            (MYSQL_TYPE_YEAR, &[], &[0], "0"),
+            (MYSQL_TYPE_YEAR, &[], &[124], "2024"),
+            (MYSQL_TYPE_NEWDATE, &[], &[0, 0, 0], "null"),
+            (MYSQL_TYPE_NEWDECIMAL, &[4, 2], &[0x73, 0xcd], "-12.50"),
+            (MYSQL_TYPE_TIME2, &[0], &[0x80, 0x10, 0x00], "3600000000"),
+            (MYSQL_TYPE_TIME2, &[2], &[0x7f, 0xff, 0xfe, 0xff], "-1010000"),
+            (MYSQL_TYPE_TIME2, &[6], &[0x7f, 0xff, 0xff, 0xff, 0xff, 0xff], "-1"),
+            (MYSQL_TYPE_TIMESTAMP2, &[2], &[0x80, 0, 0, 0, 50], "2038-01-19T03:14:08.50Z"),
+            (MYSQL_TYPE_TIMESTAMP2, &[0], &[0, 0, 0, 0], "null"),
+            (MYSQL_TYPE_BIT, &[2, 1], &[2, 1], "AQI="),
+            (MYSQL_TYPE_STRING, &[254, 3], &[1, 0xff], "/wAA"),
+            (MYSQL_TYPE_ENUM, &[247, 1], &[2], "b"),
+            (MYSQL_TYPE_SET, &[248, 1], &[5], "a,c"),
+            (MYSQL_TYPE_JSON, &[4], &[13, 0, 0, 0, 0, 1, 0, 12, 0, 11, 0, 1, 0, 5, 7, 0, b'k'], r#"{"k": 7}"#),
+            (MYSQL_TYPE_JSON, &[4], &[7, 0, 0, 0, 0x0f, 246, 4, 4, 2, 0x8c, 0x32], "12.50"),
+        ];
+        for (wire_type, metadata, bytes, expected) in cases {
+            assert_eq!(decode(*wire_type, metadata, Charset::Binary, bytes).unwrap(), *expected, "{wire_type:?}");
+            assert!(decode(*wire_type, metadata, Charset::Binary, &bytes[..bytes.len() - 1]).is_err(), "{wire_type:?}");
+        }
+    }
+
+    #[test]
+    fn text_is_decoded_by_its_character_set() {
+        let text = |charset, bytes: &[u8]| decode(MYSQL_TYPE_VARCHAR, &[9, 0], charset, bytes);
+        assert_eq!(text(Charset::SingleByte((0..=u8::MAX).map(char::from).collect()), &[1, 0xe9]).unwrap(), "é");
+        assert_eq!(text(Charset::Utf16 { big_endian: true }, &[4, 0xd8, 0x3d, 0xde, 0x00]).unwrap(), "😀");
+        assert!(text(Charset::Utf8, &[1, 0xe9]).is_err());
+        assert!(text(Charset::Unsupported("sjis".into()), &[0]).unwrap_err().to_string().contains("sjis"));
+    }
+}

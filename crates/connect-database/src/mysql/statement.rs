@@ -1,0 +1,166 @@
+//! Classifies the SQL statements in the binary log by their first words.
+
+use crate::capture::table::TableName;
+
+/// A statement's kind and subject are within this many tokens of its start.
+const MAX_TOKENS: usize = 24;
+const MODIFIERS: &[&str] = &[
+    "LOW_PRIORITY",
+    "HIGH_PRIORITY",
+    "DELAYED",
+    "QUICK",
+    "IGNORE",
+    "INTO",
+    "FROM",
+    "TABLE",
+    "OR",
+    "REPLACE",
+    "ONLINE",
+    "UNIQUE",
+    "FULLTEXT",
+    "SPATIAL",
+    "IF",
+    "NOT",
+    "EXISTS",
+];
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Statement {
+    Begin,
+    /// The rows of an XA transaction are logged when it is prepared.
+    BeginXa,
+    Commit,
+    Rollback,
+    RollbackToSavepoint,
+    Truncate(TableName),
+    /// A change of rows, logged as a statement. It names its first table.
+    Write(TableName),
+    /// DDL for a table, or for a database if the table's name is empty.
+    Define(TableName),
+    Other,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Token {
+    Word(String),
+    Quoted(String),
+    Symbol(char),
+}
+
+/// `database` is the session's default.
+pub(super) fn classify(sql: &str, database: &str) -> Statement {
+    let tokens = tokens(sql);
+    // MariaDB logs `SET STATEMENT option = value FOR statement` as it was written.
+    let start = tokens.iter().position(|token| token.is("FOR")).filter(|_| tokens[0].is("SET")).map_or(0, |index| index + 1);
+    let [Token::Word(verb), rest @ ..] = &tokens[start..] else { return Statement::Other };
+    let skipped = rest.iter().take_while(|token| MODIFIERS.iter().any(|word| token.is(word))).count();
+    let (modifiers, subject) = rest.split_at(skipped);
+    let starts_with = |words: &[&str]| subject.first().is_some_and(|token| words.iter().any(|word| token.is(word)));
+    let statement = match verb.to_ascii_uppercase().as_str() {
+        "BEGIN" => Some(Statement::Begin),
+        "XA" if starts_with(&["START", "BEGIN"]) => Some(Statement::BeginXa),
+        "COMMIT" => Some(Statement::Commit),
+        "ROLLBACK" => Some(if starts_with(&["TO"]) { Statement::RollbackToSavepoint } else { Statement::Rollback }),
+        "TRUNCATE" => table_name(subject, database).map(Statement::Truncate),
+        "INSERT" | "REPLACE" | "UPDATE" | "DELETE" => table_name(subject, database).map(Statement::Write),
+        "CREATE" | "ALTER" | "DROP" | "RENAME" => match subject {
+            _ if modifiers.iter().any(|token| token.is("TABLE")) => table_name(subject, database),
+            _ if starts_with(&["INDEX"]) => {
+                subject.iter().position(|token| token.is("ON")).and_then(|on| table_name(&subject[on + 1..], database))
+            }
+            [_, rest @ ..] if starts_with(&["DATABASE", "SCHEMA"]) => {
+                let name = rest.iter().find(|token| !["IF", "NOT", "EXISTS"].iter().any(|word| token.is(word)));
+                name.and_then(Token::name).map(|name| TableName::new(name, ""))
+            }
+            _ => None,
+        }
+        .map(Statement::Define),
+        _ => None,
+    };
+    statement.unwrap_or(Statement::Other)
+}
+
+impl Token {
+    fn is(&self, keyword: &str) -> bool {
+        matches!(self, Self::Word(word) if word.eq_ignore_ascii_case(keyword))
+    }
+
+    fn name(&self) -> Option<&str> {
+        match self {
+            Self::Word(name) | Self::Quoted(name) => Some(name),
+            Self::Symbol(_) => None,
+        }
+    }
+}
+
+fn table_name(tokens: &[Token], database: &str) -> Option<TableName> {
+    match tokens {
+        [database, Token::Symbol('.'), table, ..] => Some(TableName::new(database.name()?, table.name()?)),
+        _ => Some(TableName::new(database, tokens.first()?.name()?)),
+    }
+}
+
+fn tokens(mut rest: &str) -> Vec<Token> {
+    let is_word = |character: char| character.is_alphanumeric() || "_$".contains(character);
+    let mut tokens = Vec::new();
+    while let Some(first) = rest.chars().next().filter(|_| tokens.len() < MAX_TOKENS) {
+        let (token, tail) = match first {
+            // The server executes the contents of these comments, after an optional version.
+            _ if rest.starts_with("/*!") => (None, rest[3..].trim_start_matches(|it: char| it.is_ascii_digit())),
+            _ if rest.starts_with("*/") => (None, &rest[2..]),
+            _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/").map_or("", |(_, tail)| tail)),
+            _ if first == '#' || rest.starts_with("--") => (None, rest.split_once('\n').map_or("", |(_, tail)| tail)),
+            _ if first.is_whitespace() => (None, rest.trim_start()),
+            '`' | '"' => {
+                let (mut name, mut characters) = (String::new(), rest[1..].chars());
+                while let Some(character) = characters.next().filter(|it| *it != first || characters.as_str().starts_with(first)) {
+                    name.push(character);
+                    if character == first {
+                        characters.next();
+                    }
+                }
+                (Some(Token::Quoted(name)), characters.as_str())
+            }
+            _ if is_word(first) => {
+                let (word, tail) = rest.split_at(rest.find(|it| !is_word(it)).unwrap_or(rest.len()));
+                (Some(Token::Word(word.to_owned())), tail)
+            }
+            _ => (Some(Token::Symbol(first)), &rest[first.len_utf8()..]),
+        };
+        tokens.extend(token);
+        rest = tail;
+    }
+    tokens
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capture::tests::mutate;
+
+    #[test]
+    fn statements_are_classified_and_corrupt_ones_do_not_panic() {
+        let table = |database, name| TableName::new(database, name);
+        let cases = [
+            ("BEGIN", Statement::Begin),
+            ("XA START X'61',X'',1", Statement::BeginXa),
+            ("ROLLBACK TO `a`", Statement::RollbackToSavepoint),
+            ("/* app */ truncate table `a``b` . `c d`", Statement::Truncate(table("a`b", "c d"))),
+            ("-- note\nINSERT IGNORE INTO größe VALUES (1)", Statement::Write(table("db", "größe"))),
+            ("SET STATEMENT lock_wait_timeout=1 FOR ALTER TABLE t ADD x INT", Statement::Define(table("db", "t"))),
+            ("DROP TABLE IF EXISTS `t` /* generated by server */", Statement::Define(table("db", "t"))),
+            ("CREATE UNIQUE INDEX i ON other.t (x)", Statement::Define(table("other", "t"))),
+            ("CREATE DATABASE /*!32312 IF NOT EXISTS*/ `shop`", Statement::Define(table("shop", ""))),
+            ("CREATE USER u IDENTIFIED BY 'table'", Statement::Other),
+            ("DROP TEMPORARY TABLE t", Statement::Other),
+            ("", Statement::Other),
+        ];
+        let mut random = fastrand::Rng::with_seed(1);
+        for (sql, expected) in cases {
+            assert_eq!(classify(sql, "db"), expected, "{sql}");
+            for _ in 0..300 {
+                classify(&milena_connect_api::support::lossy_text(&mutate(&mut random, sql.as_bytes())), "db");
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! An ordinary connection to PostgreSQL, for catalogs, snapshots and the sink.
+
+use std::error::Error as _;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use milena_connect_api::support::OwnedTask;
+use milena_connect_api::{Error, Result};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::types::{Format, IsNull, ToSql, to_sql_checked};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::{self, DigitallySignedStruct, RootCertStore};
+
+use crate::endpoint::{Endpoint, KEEPALIVE, TlsMode};
+pub(super) use crate::quoting::postgres as quote;
+
+/// Fixes the text form of values, whatever the defaults of the server, database or role.
+pub(super) const SESSION: &str = "SET DateStyle = ISO; SET TimeZone = 'UTC'; SET IntervalStyle = iso_8601; SET extra_float_digits = 3; \
+    SET bytea_output = hex; SET lc_monetary = 'C'";
+
+pub(crate) struct Client {
+    client: tokio_postgres::Client,
+    _connection: OwnedTask<()>,
+}
+
+/// A parameter in text form, which the server parses as the type that the statement implies.
+#[derive(Debug)]
+pub(crate) struct Text(pub(crate) Option<String>);
+
+/// Checks what the TLS mode asks for.
+#[derive(Debug)]
+struct Verifier {
+    roots: Option<RootCertStore>,
+    checks_host: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Client {
+    pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Self> {
+        let mut config = tokio_postgres::Config::new();
+        config.host(&endpoint.host).port(endpoint.port).user(&endpoint.user).password(&endpoint.password);
+        config.dbname(endpoint.database.as_ref().unwrap_or(&endpoint.user)).application_name("milena-connect");
+        config.keepalives_idle(KEEPALIVE).keepalives_interval(KEEPALIVE / 3).keepalives_retries(3).tcp_user_timeout(KEEPALIVE * 2);
+        config.ssl_mode(match endpoint.tls {
+            TlsMode::Disable => SslMode::Disable,
+            TlsMode::Prefer => SslMode::Prefer,
+            TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
+        });
+        let tls = MakeRustlsConnect::new(tls_config(endpoint)?);
+        let connecting = async {
+            let (client, connection) = config.connect(tls).await.map_err(error)?;
+            // The client's next call reports a failure of the connection.
+            let connection = OwnedTask::spawn(async { drop(connection.await) });
+            client.batch_execute(SESSION).await.map_err(error)?;
+            Ok(Self { client, _connection: connection })
+        };
+        endpoint.connect_within(Box::pin(connecting)).await
+    }
+}
+
+impl std::ops::Deref for Client {
+    type Target = tokio_postgres::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.client
+    }
+}
+
+impl ToSql for Text {
+    fn to_sql(&self, _: &tokio_postgres::types::Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+        let Some(text) = &self.0 else { return Ok(IsNull::Yes) };
+        out.extend_from_slice(text.as_bytes());
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &tokio_postgres::types::Type) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &tokio_postgres::types::Type) -> Format {
+        Format::Text
+    }
+
+    to_sql_checked!();
+}
+
+/// Classifies an error by its SQLSTATE. The server's detail is left out, because it quotes whole rows.
+pub(crate) fn error(error: tokio_postgres::Error) -> Error {
+    let Some(reported) = error.as_db_error() else {
+        let io = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>());
+        let is_outage = error.is_closed() || io.is_some_and(|io| !milena_security::tls::is_refusal(io));
+        let message = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+        return if is_outage { Error::retriable(message) } else { Error::failed(message) };
+    };
+    let code = reported.code().code();
+    let message = format!("{} (SQLSTATE {code})", reported.message());
+    match (code.get(..2).unwrap_or_default(), code) {
+        // Connection, rollback, resources, shutdown; read-only after a failover, object in use, lock timeout.
+        ("08" | "40" | "53" | "57", _) | (_, "25006" | "55006" | "55P03") => Error::retriable(message),
+        // Cardinality, invalid value, constraint, size limit.
+        ("21" | "22" | "23" | "54", _) => Error::data(message),
+        _ => Error::failed(message),
+    }
+}
+
+fn tls_config(endpoint: &Endpoint) -> Result<rustls::ClientConfig> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let load = |path: &String| {
+        let (path, mut roots) = (std::path::Path::new(path), RootCertStore::empty());
+        let pem = milena_connect_api::support::read_file(path)?;
+        let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
+        if added > 0 { Ok(roots) } else { Err(Error::file(path, "expected certificates in PEM format")) }
+    };
+    let verifier = Verifier {
+        roots: endpoint.roots.as_ref().map(load).transpose()?,
+        checks_host: endpoint.tls == TlsMode::VerifyFull,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(Error::failed)?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if let Some(roots) = &self.roots {
+            let parsed = rustls::server::ParsedCertificate::try_from(certificate)?;
+            rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
+            if self.checks_host {
+                rustls::client::verify_server_name(&parsed, name)?;
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,168 @@
+//! Converts the values of records, with Kafka's and Debezium's logical types, to statement parameters.
+
+use std::fmt::Write;
+
+use chrono::{DateTime, Datelike};
+use milena_connect_api::{Decimal, Error, Json, Result, Schema, Struct, Type, Value};
+
+use super::sql::Dialect;
+use crate::capture::mapping::{INFINITE_TIMESTAMPS, MICROS_PER_DAY, names};
+
+const DATE: &str = "%m-%d";
+const DATE_TIME: &str = "%m-%d %H:%M:%S%.6f";
+
+/// The server converts a parameter to the type of its column.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Parameter {
+    Null,
+    Integer(i64),
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+impl Parameter {
+    pub(super) fn new(dialect: Dialect, schema: &Schema, value: &Value) -> Result<Self> {
+        let is_postgres = dialect == Dialect::Postgres;
+        let text = match (value, schema.name().unwrap_or_default()) {
+            (Value::Null, _) => return Ok(Self::Null),
+            (Value::Boolean(value), _) => return Ok(Self::Integer((*value).into())),
+            (Value::Int8(value), _) => return Ok(Self::Integer((*value).into())),
+            (Value::Int16(value), _) => return Ok(Self::Integer((*value).into())),
+            (Value::Int32(value) | Value::Date(value) | Value::Time(value), name) => return integer(dialect, name, (*value).into()),
+            (Value::Int64(value) | Value::Timestamp(value), name) => return integer(dialect, name, *value),
+            // MySQL parses a double first, and refuses the shortest form of the largest float as too large.
+            (Value::Float32(value), _) if !is_postgres => format!("{:?}", f64::from(*value)),
+            (Value::Float32(_) | Value::Float64(_), _) => value.to_string(),
+            (Value::Decimal(value), _) => value.to_string(),
+            (Value::String(text), names::ZONED_TIMESTAMP) if !text.ends_with("infinity") => {
+                let time = DateTime::parse_from_str(&text.replace('Z', "+00:00"), "%Y-%m-%dT%H:%M:%S%.f%:z");
+                instant(dialect, time.ok().map(|time| time.timestamp_micros()), DATE_TIME)?
+            }
+            (Value::String(text), _) => text.clone(),
+            (Value::Bytes(bytes), names::BITS) if is_postgres => bit_string(schema, bytes),
+            (Value::Bytes(bytes), names::BITS) => return Ok(Self::Bytes(bytes.iter().rev().copied().collect())),
+            (Value::Bytes(bytes), _) => return Ok(Self::Bytes(bytes.to_vec())),
+            (Value::Struct(value), names::VARIABLE_DECIMAL) => variable_decimal(value)?.to_string(),
+            (Value::Struct(value), names::GEOMETRY) => return geometry(dialect, value),
+            (Value::Array(items), _) if is_postgres && is_flat_array(schema) => array_literal(schema, items)?,
+            (Value::Array(_) | Value::Map(_) | Value::Struct(_), _) => json(schema, value)?.to_string(),
+        };
+        Ok(Self::Text(text))
+    }
+
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Null | Self::Integer(_) => size_of::<i64>(),
+            Self::Text(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
+        }
+    }
+
+    /// PostgreSQL's text form.
+    pub(super) fn text(&self) -> Option<String> {
+        match self {
+            Self::Null => None,
+            Self::Integer(number) => Some(number.to_string()),
+            Self::Text(text) => Some(text.clone()),
+            Self::Bytes(bytes) => Some(bytes.iter().fold("\\x".to_owned(), |mut text, byte| {
+                let _ = write!(text, "{byte:02x}");
+                text
+            })),
+        }
+    }
+}
+
+/// Whether it is an array whose items are not arrays. Others are written as JSON.
+pub(super) fn is_flat_array(schema: &Schema) -> bool {
+    matches!(schema.kind(), Type::Array(item) if !matches!(item.kind(), Type::Array(_)))
+}
+
+fn integer(dialect: Dialect, logical_type: &str, number: i64) -> Result<Parameter> {
+    let infinity = |bounds: [i64; 2]| bounds.into_iter().zip(["-infinity", "infinity"]).find(|(bound, _)| *bound == number);
+    let point = |bounds, micros_per_unit, format| match infinity(bounds) {
+        Some((_, text)) => Ok(text.to_owned()),
+        None => instant(dialect, number.checked_mul(micros_per_unit), format),
+    };
+    Ok(Parameter::Text(match logical_type {
+        Schema::DATE | names::DATE => point([i32::MIN.into(), i32::MAX.into()], MICROS_PER_DAY, DATE)?,
+        Schema::TIMESTAMP | names::TIMESTAMP => point(INFINITE_TIMESTAMPS, 1000, DATE_TIME)?,
+        names::MICRO_TIMESTAMP => point(INFINITE_TIMESTAMPS, 1, DATE_TIME)?,
+        names::NANO_TIMESTAMP => instant(dialect, Some(number.div_euclid(1000)), DATE_TIME)?,
+        Schema::TIME | names::TIME => clock(number.saturating_mul(1000)),
+        names::MICRO_TIME => clock(number),
+        names::NANO_TIME => clock(number / 1000),
+        names::MICRO_DURATION if dialect == Dialect::Postgres => clock(number),
+        _ => return Ok(Parameter::Integer(number)),
+    }))
+}
+
+/// In UTC, which is the time zone of the session.
+fn instant(dialect: Dialect, micros: Option<i64>, format: &str) -> Result<String> {
+    let time = micros.and_then(DateTime::from_timestamp_micros).ok_or_else(|| Error::data("the date is invalid or out of range"))?;
+    Ok(match time.year() {
+        year @ ..=0 if dialect == Dialect::Postgres => format!("{:04}-{} BC", 1 - year, time.format(format)),
+        year => format!("{year:04}-{}", time.format(format)),
+    })
+}
+
+/// It may be negative or exceed a day, as MySQL's times and PostgreSQL's intervals do.
+fn clock(micros: i64) -> String {
+    let (sign, seconds, fraction) =
+        (if micros < 0 { "-" } else { "" }, micros.unsigned_abs() / 1_000_000, micros.unsigned_abs() % 1_000_000);
+    format!("{sign}{:02}:{:02}:{:02}.{fraction:06}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// The declared length, if a column could have it.
+pub(super) fn bit_length(schema: &Schema) -> Option<usize> {
+    schema.parameters().get("length")?.parse().ok().filter(|length| (1..=1 << 20).contains(length))
+}
+
+fn bit_string(schema: &Schema, bytes: &[u8]) -> String {
+    let bit = |index: usize| if bytes.get(index / 8).is_some_and(|byte| (byte >> (index % 8)) & 1 == 1) { '1' } else { '0' };
+    (0..bit_length(schema).unwrap_or(bytes.len() * 8)).rev().map(bit).collect()
+}
+
+fn variable_decimal(value: &Struct) -> Result<Decimal> {
+    match (value.get("scale"), value.get("value")) {
+        (Some(Value::Int32(scale)), Some(Value::Bytes(unscaled))) => Decimal::from_bytes(unscaled, *scale),
+        _ => Err(Error::data("expected the fields scale and value")),
+    }
+}
+
+/// MySQL stores the SRID before the well-known binary form.
+fn geometry(dialect: Dialect, value: &Struct) -> Result<Parameter> {
+    let Some(Value::Bytes(wkb)) = value.get("wkb") else { return Err(Error::data("expected the field wkb")) };
+    let srid = if let Some(Value::Int32(srid)) = value.get("srid") { *srid } else { 0 };
+    Ok(Parameter::Bytes(if dialect == Dialect::MySql { [&srid.to_le_bytes(), &wkb[..]].concat() } else { wkb.to_vec() }))
+}
+
+fn array_literal(schema: &Schema, items: &[Value]) -> Result<String> {
+    let item_schema = if let Type::Array(item) = schema.kind() { item } else { schema };
+    let quote = |text: String| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    let items = items.iter().map(|item| Ok(Parameter::new(Dialect::Postgres, item_schema, item)?.text().map_or("NULL".to_owned(), quote)));
+    Ok(format!("{{{}}}", items.collect::<Result<Vec<_>>>()?.join(",")))
+}
+
+/// Decimals, dates and bytes become strings.
+fn json(schema: &Schema, value: &Value) -> Result<Json> {
+    let object = |members: Vec<(String, &Schema, &Value)>| -> Result<Json> {
+        members.into_iter().map(|(name, schema, value)| Ok((name, json(schema, value)?))).collect::<Result<_>>().map(Json::Object)
+    };
+    match (value, schema.kind()) {
+        (Value::Boolean(value), _) => Ok((*value).into()),
+        (Value::Float32(value), _) if value.is_finite() => Ok((*value).into()),
+        (Value::Float64(value), _) if value.is_finite() => Ok((*value).into()),
+        (Value::Array(items), Type::Array(item)) => items.iter().map(|value| json(item, value)).collect(),
+        (Value::Map(entries), Type::Map(_, item)) => object(entries.iter().map(|(key, value)| (key.to_string(), item, value)).collect()),
+        (Value::Struct(value), _) if schema.name() != Some(names::VARIABLE_DECIMAL) => object(
+            value.schema().fields().iter().zip(value.values()).map(|(field, value)| (field.name.clone(), &field.schema, value)).collect(),
+        ),
+        (Value::Array(_) | Value::Map(_), _) => Err(Error::data("the value does not match its schema")),
+        _ => Ok(match Parameter::new(Dialect::MySql, schema, value)? {
+            Parameter::Null => Json::Null,
+            Parameter::Integer(number) => number.into(),
+            Parameter::Text(text) => text.into(),
+            Parameter::Bytes(_) => value.to_string().into(),
+        }),
+    }
+}

@@ -1,0 +1,179 @@
+//! Generates the sink's statements. Names are always quoted, and values are always parameters.
+
+use milena_connect_api::{Error, Result, Schema, Type};
+
+use super::operation::{Action, Cell, Operation, Target};
+use super::parameter::{bit_length, is_flat_array};
+use crate::capture::mapping::names;
+use crate::quoting;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Postgres,
+    MySql,
+}
+
+impl Dialect {
+    /// Whether this build has the database's driver.
+    pub(super) fn is_built(self) -> bool {
+        match self {
+            Self::Postgres => cfg!(feature = "postgres"),
+            Self::MySql => cfg!(feature = "mysql"),
+        }
+    }
+
+    pub(super) fn missing_feature(self) -> Error {
+        let feature = match self {
+            Self::Postgres => "postgres",
+            Self::MySql => "mysql",
+        };
+        Error::config(format_args!("connection.url needs the Cargo feature {feature}, which this build lacks"))
+    }
+
+    /// The parameters are the cells of `rows` operations of this shape, in order.
+    pub(super) fn statement(self, action: Action, operation: &Operation, rows: usize) -> Result<String> {
+        let (table, cells) = (self.table(&operation.target)?, &operation.cells);
+        let names = cells.iter().map(|cell| self.quote(&cell.column)).collect::<Result<Vec<_>>>()?;
+        let (values, key) = names.split_at(cells.len() - operation.key().count());
+        let equalities = |range: std::ops::Range<usize>, separator| {
+            range.map(|index| format!("{} = {}", names[index], self.operand(index, &cells[index]))).collect::<Vec<_>>().join(separator)
+        };
+        let condition = || equalities(values.len()..cells.len(), " AND ");
+        let insert = || {
+            let row = |row: usize| {
+                (0..cells.len()).map(|index| self.marker(row * cells.len() + index, &cells[index])).collect::<Vec<_>>().join(", ")
+            };
+            format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), (0..rows).map(row).collect::<Vec<_>>().join("), ("))
+        };
+        // A row that has only a key still needs an assignment.
+        let assignments = |new_value: fn(&String) -> String| {
+            if values.is_empty() { key } else { values }
+                .iter()
+                .map(|name| format!("{name} = {}", new_value(name)))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        Ok(match (action, self) {
+            (Action::Insert, _) => insert(),
+            (Action::Upsert, Self::Postgres) => {
+                format!("{} ON CONFLICT ({}) DO UPDATE SET {}", insert(), key.join(", "), assignments(|name| format!("EXCLUDED.{name}")))
+            }
+            (Action::Upsert, Self::MySql) => {
+                format!("{} ON DUPLICATE KEY UPDATE {}", insert(), assignments(|name| format!("VALUES({name})")))
+            }
+            (Action::Update | Action::Patch, _) => {
+                format!("UPDATE {table} SET {} WHERE {}", equalities(0..values.len(), ", "), condition())
+            }
+            (Action::Delete, _) => format!("DELETE FROM {table} WHERE {}", condition()),
+            // MySQL's TRUNCATE would commit the batch's transaction.
+            (Action::Truncate, _) => format!("DELETE FROM {table}"),
+        })
+    }
+
+    pub(super) fn create_table(self, operation: &Operation) -> Result<String> {
+        let cells = operation.key().chain(operation.cells.iter().filter(|cell| !cell.in_key));
+        let mut parts = cells.map(|cell| self.column(cell)).collect::<Result<Vec<_>>>()?;
+        let key = operation.key().map(|cell| self.quote(&cell.column)).collect::<Result<Vec<_>>>()?;
+        parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
+        // A binary collation keeps keys apart that differ in case or accents.
+        let options = if self == Self::MySql { " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin" } else { "" };
+        Ok(format!("CREATE TABLE IF NOT EXISTS {} ({}){options}", self.table(&operation.target)?, parts.join(", ")))
+    }
+
+    pub(super) fn add_columns(self, target: &Target, cells: &[&Cell]) -> Result<String> {
+        let columns = cells.iter().map(|cell| Ok(format!("ADD COLUMN {}", self.column(cell)?))).collect::<Result<Vec<_>>>()?;
+        Ok(format!("ALTER TABLE {} {}", self.table(target)?, columns.join(", ")))
+    }
+
+    pub(super) fn table(self, target: &Target) -> Result<String> {
+        Ok(target.namespace.iter().chain([&target.table]).map(|name| self.quote(name)).collect::<Result<Vec<_>>>()?.join("."))
+    }
+
+    fn quote(self, name: &str) -> Result<String> {
+        match self {
+            Self::Postgres => quoting::postgres(name),
+            Self::MySql => quoting::mysql(name),
+        }
+    }
+
+    fn marker(self, index: usize, cell: &Cell) -> String {
+        match self {
+            Self::Postgres => format!("${}", index + 1),
+            // Otherwise the bytes count as text in the character set of the connection.
+            Self::MySql if cell.is_binary() => "CAST(? AS BINARY)".to_owned(),
+            Self::MySql => "?".to_owned(),
+        }
+    }
+
+    /// MySQL would compare a decimal key with text as a double, which can match other rows.
+    fn operand(self, index: usize, cell: &Cell) -> String {
+        let is_decimal = matches!(cell.schema.name(), Some(Schema::DECIMAL | names::VARIABLE_DECIMAL));
+        match self {
+            Self::MySql if cell.in_key && is_decimal => format!("CAST(? AS {})", mysql_type(&cell.schema, true)),
+            _ => self.marker(index, cell),
+        }
+    }
+
+    fn column(self, cell: &Cell) -> Result<String> {
+        let column_type = match self {
+            Self::Postgres => postgres_type(&cell.schema),
+            Self::MySql => mysql_type(&cell.schema, cell.in_key),
+        };
+        Ok(format!("{} {column_type}", self.quote(&cell.column)?))
+    }
+}
+
+fn postgres_type(schema: &Schema) -> String {
+    let name = match (schema.name().unwrap_or_default(), schema.kind()) {
+        (Schema::DECIMAL | names::VARIABLE_DECIMAL, _) => "numeric",
+        (Schema::DATE | names::DATE, _) => "date",
+        (Schema::TIME | names::TIME | names::MICRO_TIME | names::NANO_TIME, _) => "time",
+        (Schema::TIMESTAMP | names::TIMESTAMP | names::MICRO_TIMESTAMP | names::NANO_TIMESTAMP, _) => "timestamp",
+        (names::ZONED_TIMESTAMP, _) => "timestamptz",
+        (names::ZONED_TIME, _) => "timetz",
+        (names::MICRO_DURATION | names::INTERVAL, _) => "interval",
+        (names::UUID, _) => "uuid",
+        (names::XML, _) => "xml",
+        (names::BITS, _) => return bit_length(schema).map_or("varbit".to_owned(), |length| format!("bit({length})")),
+        (names::GEOMETRY, _) | (_, Type::Bytes) => "bytea",
+        (_, Type::Array(item)) if is_flat_array(schema) => return format!("{}[]", postgres_type(item)),
+        (names::JSON, _) | (_, Type::Array(_) | Type::Map(..) | Type::Struct(_)) => "jsonb",
+        (_, Type::Boolean) => "boolean",
+        (_, Type::Int8 | Type::Int16) => "smallint",
+        (_, Type::Int32) => "integer",
+        (_, Type::Int64) => "bigint",
+        (_, Type::Float32) => "real",
+        (_, Type::Float64) => "double precision",
+        (_, Type::String) => "text",
+    };
+    name.to_owned()
+}
+
+/// A key column needs a bounded length.
+fn mysql_type(schema: &Schema, in_key: bool) -> String {
+    let name = match (schema.name().unwrap_or_default(), schema.kind()) {
+        (Schema::DECIMAL | names::VARIABLE_DECIMAL, _) => return format!("DECIMAL(65, {})", schema.scale().unwrap_or(30).clamp(0, 30)),
+        (Schema::DATE | names::DATE, _) => "DATE",
+        (Schema::TIME | names::TIME | names::MICRO_TIME | names::NANO_TIME, _) => "TIME(6)",
+        (Schema::TIMESTAMP | names::TIMESTAMP | names::MICRO_TIMESTAMP | names::NANO_TIMESTAMP | names::ZONED_TIMESTAMP, _) => {
+            "DATETIME(6)"
+        }
+        (names::UUID, _) => "CHAR(36)",
+        (names::BITS, _) => {
+            return bit_length(schema).filter(|length| *length <= 64).map_or("LONGBLOB".to_owned(), |length| format!("BIT({length})"));
+        }
+        (names::GEOMETRY, _) => "GEOMETRY",
+        (names::JSON, _) | (_, Type::Array(_) | Type::Map(..) | Type::Struct(_)) => "JSON",
+        (_, Type::Boolean) => "BOOLEAN",
+        (_, Type::Int8 | Type::Int16) => "SMALLINT",
+        (_, Type::Int32) => "INT",
+        (_, Type::Int64) => "BIGINT",
+        (_, Type::Float32) => "FLOAT",
+        (_, Type::Float64) => "DOUBLE",
+        (_, Type::String) if in_key => "VARCHAR(255)",
+        (_, Type::String) => "LONGTEXT",
+        (_, Type::Bytes) if in_key => "VARBINARY(255)",
+        (_, Type::Bytes) => "LONGBLOB",
+    };
+    name.to_owned()
+}

@@ -1,0 +1,87 @@
+//! Reads the formats that a password protects: PKCS12, JKS and encrypted PKCS #8 keys.
+
+use aws_lc_rs::digest;
+use p12_keystore::Pkcs12Archive;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::{Contents, DER_SEQUENCE, Passwords, Purpose, StoreError};
+
+pub(super) fn open_encrypted_key(encrypted: &[u8], passwords: &Passwords<'_>) -> Result<PrivateKeyDer<'static>, StoreError> {
+    passwords.key.and_then(|password| decrypt_key(encrypted, password)).ok_or(StoreError::KeyPassword)
+}
+
+fn decrypt_key(encrypted: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
+    match pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted).and_then(|key| key.decrypt(password)) {
+        Ok(key) => Some(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())),
+        // Older Java versions read no other scheme than PBE-SHA1-3DES, which only the PKCS12 library has.
+        Err(_) => open_pkcs12(&archive_of(encrypted), &Passwords { store: Some(password), key: None }).ok()?.key,
+    }
+}
+
+/// A PKCS12 file that holds nothing but this encrypted PKCS #8 key (RFC 7292, section 4).
+fn archive_of(encrypted: &[u8]) -> Vec<u8> {
+    const VERSION_3: &[u8] = b"\x02\x01\x03";
+    const DATA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
+    const SHROUDED_KEY_BAG_OID: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
+    const OCTET_STRING: u8 = 0x04;
+    const EXPLICIT_0: u8 = 0xa0;
+    let tagged = |tag: u8, value: &[u8]| {
+        let length: Vec<u8> = value.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+        let long_form = u8::try_from(0x80 + length.len()).ok().filter(|_| value.len() >= 0x80);
+        [&[tag], long_form.as_slice(), &length, value].concat()
+    };
+    let typed = |oid: &[u8], value: &[u8]| tagged(DER_SEQUENCE, &[oid, &tagged(EXPLICIT_0, value)].concat());
+    let list_of = |item: &[u8]| typed(DATA_OID, &tagged(OCTET_STRING, &tagged(DER_SEQUENCE, item)));
+    let safes = list_of(&list_of(&typed(SHROUDED_KEY_BAG_OID, encrypted)));
+    tagged(DER_SEQUENCE, &[VERSION_3, &safes].concat())
+}
+
+pub(super) fn open_pkcs12(bytes: &[u8], passwords: &Passwords<'_>) -> Result<Contents, StoreError> {
+    use p12_keystore::error::Error::{MacError, Pkcs5Error, UnpadError};
+    let archive = Pkcs12Archive::from_pkcs12(bytes, passwords.store.unwrap_or_default()).map_err(|error| match error {
+        MacError(_) | Pkcs5Error(_) | UnpadError => StoreError::StorePassword,
+        other => StoreError::Pkcs12(other),
+    })?;
+    let der = |bag: &p12_keystore::CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
+    // OpenSSL writes trust stores without Java's attribute for trusted certificates.
+    let trusted = archive.certs.iter().filter(|bag| bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty());
+    Ok(Contents {
+        key: archive.keys.first().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())),
+        chain: archive.certs.iter().map(der).collect(),
+        trusted: trusted.map(der).collect(),
+    })
+}
+
+/// Uses the library's decoder and not its `KeyStore`, which allocates by unverified lengths, cannot read a trust store without its
+/// password, and misreads passwords outside ASCII.
+pub(super) fn open_jks(bytes: &[u8], passwords: &Passwords<'_>, purpose: Purpose) -> Result<Contents, StoreError> {
+    let utf16 = |password: &str| password.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+    let (mut body, checksum) = bytes.split_last_chunk::<20>().ok_or(StoreError::Format)?;
+    if let Some(password) = passwords.store {
+        let signed = [&utf16(password), jks::common::WHITENER_MESSAGE, body].concat();
+        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &signed).as_ref() != checksum {
+            return Err(StoreError::StorePassword);
+        }
+    }
+    let mut header = jks::decoder::Decoder::new(&mut body);
+    let (_magic, version, count) = (header.read_u32()?, header.read_u32()?, header.read_u32()?);
+    let mut contents = Contents::default();
+    for _ in 0..count {
+        if passwords.store.is_none() && !body.starts_with(&jks::common::TRUSTED_CERT_TAG.to_be_bytes()) {
+            return Err(StoreError::StorePassword);
+        }
+        match jks::decoder::Decoder::new(&mut body).read_entry(version)?.1 {
+            jks::Entry::TrustedCertificate(entry) => contents.trusted.push(entry.certificate.content.into()),
+            jks::Entry::PrivateKey(entry) => {
+                let chain: Vec<CertificateDer<'_>> = entry.certificate_chain.into_iter().map(|link| link.content.into()).collect();
+                contents.trusted.extend(chain.first().cloned());
+                if purpose == Purpose::Key && contents.key.is_none() {
+                    let password = utf16(passwords.key.or(passwords.store).unwrap_or_default());
+                    let key = jks::keyprotector::decrypt(&entry.private_key, &password, <[u8]>::to_vec);
+                    (contents.key, contents.chain) = (Some(PrivateKeyDer::Pkcs8(key.map_err(|_| StoreError::KeyPassword)?.into())), chain);
+                }
+            }
+        }
+    }
+    Ok(contents)
+}

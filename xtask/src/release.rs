@@ -1,7 +1,7 @@
 //! `cargo xtask release`: the broker as it is handed out.
 //!
 //! It is built twice. The first one counts which of its code runs while `bench` loads it; by that the compiler lays out the second, which
-//! appends with a sixth less CPU than a plain release build (docs/decisions/0017). Takes some two and a half times as long as that one.
+//! appends with a sixth less CPU than a plain release build (docs/decisions/0017). Both use the `dist` profile.
 //!
 //! Wants rustup's `llvm-tools`, which are installed where they are missing.
 
@@ -89,13 +89,13 @@ fn name_in(program: &Path) -> Result<Vec<u8>> {
 /// for both builds, or functions would have other names.
 fn build(root: &Path, host: &str, target: &Path, flag: &str) -> Result<PathBuf> {
     let directory = target.to_str().context("the target directory's name is not UTF-8")?;
-    let words = ["build", "--release", "--quiet", "--package", "milena", "--target", host, "--target-dir", directory];
+    let words = ["build", "--profile=dist", "--quiet", "--package", "milena", "--target", host, "--target-dir", directory];
     cargo_with(root, ("CARGO_ENCODED_RUSTFLAGS", flag), &words)?;
     Ok(lies_in(target, host))
 }
 
 fn lies_in(target: &Path, host: &str) -> PathBuf {
-    target.join(host).join("release/milena")
+    target.join(host).join("dist/milena")
 }
 
 /// The compiler's name for this machine, and its tool that reads counts.

@@ -21,46 +21,47 @@ const JOBS: &str = "2";
 
 /// `fresh`: how many new seeds.
 pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
-    run_seeds(root, FIXED, fresh)?;
-    run_cluster_seeds(root, FIXED_CLUSTER, fresh)?;
+    let simulator = optimized(root, "")?;
+    run_seeds(root, &simulator, FIXED, fresh)?;
+    run_cluster_seeds(root, &simulator, FIXED_CLUSTER, fresh)?;
     injected_bugs(root)
 }
 
-/// A sample of the seeds, without the injected bugs and their separate build.
+/// A sample of the seeds on the test build, without the injected bugs and their separate build.
 pub fn quick(root: &Path) -> Result<()> {
-    run_seeds(root, "0..50", "10")?;
-    run_cluster_seeds(root, 12, "2")
+    verify::build(root)?;
+    let simulator = target_directory(root).join("debug/milena-sim");
+    run_seeds(root, &simulator, "0..50", "10")?;
+    run_cluster_seeds(root, &simulator, 12, "2")
 }
 
 /// Runs a range of seeds in the single-node worlds.
 pub(crate) fn single_node_seeds(root: &Path, seeds: &str) -> Result<()> {
-    verify::build(root)?;
-    run(root, &simulator(root), &["--jobs", JOBS, "--seeds", seeds])
+    run(root, &optimized(root, "")?, &["--jobs", JOBS, "--seeds", seeds])
 }
 
 /// Checks that the simulation detects every injected bug.
 fn injected_bugs(root: &Path) -> Result<()> {
-    cargo(root, &["build", "--quiet", "--package", "milena-sim", "--features", "planted"])?;
-    run(root, &simulator(root), &["--jobs", JOBS, "--planted-all"])
+    run(root, &optimized(root, "planted")?, &["--jobs", JOBS, "--planted-all"])
 }
 
-fn run_seeds(root: &Path, fixed: &str, fresh: &str) -> Result<()> {
-    verify::build(root)?;
+fn run_seeds(root: &Path, simulator: &Path, fixed: &str, fresh: &str) -> Result<()> {
     // `--table` also checks that a clean shutdown leaves nothing to repair.
-    run(root, &simulator(root), &["--jobs", JOBS, "--seeds", fixed, "--table"])?;
-    run(root, &simulator(root), &["--jobs", JOBS, "--fresh", fresh])
+    run(root, simulator, &["--jobs", JOBS, "--seeds", fixed, "--table"])?;
+    run(root, simulator, &["--jobs", JOBS, "--fresh", fresh])
 }
 
-fn run_cluster_seeds(root: &Path, fixed: u64, fresh: &str) -> Result<()> {
+fn run_cluster_seeds(root: &Path, simulator: &Path, fixed: u64, fresh: &str) -> Result<()> {
     for process in 0..fixed.div_ceil(CLUSTER_SEEDS_PER_PROCESS) {
         let first = process * CLUSTER_SEEDS_PER_PROCESS;
         let seeds = format!("{first}..{}", fixed.min(first + CLUSTER_SEEDS_PER_PROCESS));
-        run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--seeds", &seeds])?;
+        run(root, simulator, &["--jobs", JOBS, "--world", "cluster", "--seeds", &seeds])?;
     }
-    run(root, &simulator(root), &["--jobs", JOBS, "--world", "cluster", "--fresh", fresh])
+    run(root, simulator, &["--jobs", JOBS, "--world", "cluster", "--fresh", fresh])
 }
 
-/// The debug build, which has overflow checks.
-fn simulator(root: &Path) -> PathBuf {
-    target_directory(root).join("debug/milena-sim")
+/// Builds the simulator with the `simulation` profile, and returns its path.
+fn optimized(root: &Path, features: &str) -> Result<PathBuf> {
+    cargo(root, &["build", "--quiet", "--profile=simulation", "--package=milena-sim", "--features", features])?;
+    Ok(target_directory(root).join("simulation/milena-sim"))
 }

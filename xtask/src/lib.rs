@@ -3,6 +3,7 @@
 pub mod codegen;
 mod command;
 pub mod docs;
+pub mod features;
 pub mod fix;
 pub mod fuzz;
 pub mod outside;

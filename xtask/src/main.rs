@@ -1,6 +1,6 @@
 //! The tools of who builds Milena: `cargo xtask <command>`.
 
-use xtask::{codegen, docs, fix, fuzz, outside, package, release, release_check, simulate, tidy, verify};
+use xtask::{codegen, docs, features, fix, fuzz, outside, package, release, release_check, simulate, tidy, verify};
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,6 +11,8 @@ const USAGE: &str = "usage: cargo xtask <command>
   verify              all that must hold before a commit is handed over: format, generated code, lints, tests
   build               builds all debug binaries, reusing the crates compiled for the tests
   fix                 formats, and writes anew what is generated or printed
+  features [--minimal]
+                      checks each crate with no default feature and with each feature alone; --minimal: only the binary with none
   tidy                who uses whom, names, and how long functions and files are
   docs [--check]      writes docs/reference from the facts, and from the rows of options and metrics; --check: says what is stale
   codegen [--check]   writes crates/protocol from its fact files; --check: says what is stale
@@ -32,8 +34,11 @@ const USAGE: &str = "usage: cargo xtask <command>
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   package [--milena FILE]
                       a tarball and a Debian package of a release build, or of FILE
-  release-check [PART...]
-                      the long suites, or only the named ones: 100 power cuts, 1,000 seeds, the soak test, fuzzing, benchmarks
+  release-check       the suites that fit in two hours, on a plain release build
+  release-check --long
+                      every suite at full length on the shipped binary: 100 power cuts, the soak test, fuzzing, benchmarks
+  release-check [--short] PART...
+                      only the named parts of the long form, or with --short of the default form
   release             the broker as it is handed out: built twice, the second time by what the first one did under load";
 
 fn main() -> ExitCode {
@@ -58,6 +63,8 @@ fn run(words: &[&str]) -> Result<()> {
         ["fix"] => fix::run(&root),
         ["tidy"] => tidy::run(&root),
         ["verify"] => verify::run(&root),
+        ["features"] => features::all(&root),
+        ["features", "--minimal"] => features::minimal(&root),
         ["build"] => verify::build(&root),
         ["compat", "security"] => outside::security(&root),
         ["compat", "storage", rest @ ..] => outside::storage(&root, rest),
@@ -75,7 +82,9 @@ fn run(words: &[&str]) -> Result<()> {
         ["package"] => package::package(&root, None),
         ["package", "--milena", milena] => package::package(&root, Some(milena)),
         ["release-check"] => release_check::release_check(&root),
-        ["release-check", parts @ ..] => release_check::only(&root, parts),
+        ["release-check", "--long"] => release_check::long(&root),
+        ["release-check", "--short", parts @ ..] => release_check::only_short(&root, parts),
+        ["release-check", "--long", parts @ ..] | ["release-check", parts @ ..] => release_check::only(&root, parts),
         ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
         ["bench", rest @ ..] => outside::bench(&root, rest),
         _ => bail!("{USAGE}"),

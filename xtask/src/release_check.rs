@@ -1,15 +1,16 @@
-//! `cargo xtask release-check [PART...]`: the suites that are too long for every commit. Their figures go to docs/measured.md.
+//! `cargo xtask release-check`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! Every part runs even if an earlier one failed. Parts that call `with_release` or `release::last` test the shipped binary, which the
-//! part `release` builds. The other suites build a debug broker.
+//! The default form tests a plain release build and ends within two hours on two cores. The long form takes most of a day; its parts
+//! that call `with_release` or `release::last` test the shipped binary, which its part `release` builds. Every part runs even if an
+//! earlier one failed.
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{cargo, cargo_with, optimized_helpers, run, run_with, target_directory};
-use crate::{fuzz, outside, package, release, simulate, verify};
+use crate::command::{built, cargo, cargo_with, optimized_helpers, run, run_with, target_directory};
+use crate::{features, fuzz, outside, package, release, simulate, verify};
 
 /// Kills of the real process at random moments.
 const KILLS: &str = "30";
@@ -22,9 +23,32 @@ const SEEDS: &str = "0..1000";
 
 type Part = (&'static str, fn(&Path) -> Result<()>);
 
+/// The default form.
+const SHORT_PARTS: &[Part] = &[
+    ("verify", verify::run),
+    ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
+    ("features", features::all),
+    ("released-api", |root| run(root, &root.join("tests/semver/run"), &[])),
+    ("release", |root| built(root, "milena").map(drop)),
+    ("outside", |root| with_plain(root, "tests/outside/run", &[])),
+    ("clients", |root| outside::compat(root, &[])),
+    ("own-tools", |root| outside::tools(root, &["--own-tools"])),
+    ("kafka-storage", |root| outside::storage(root, &[])),
+    ("java-logins", outside::security),
+    ("power-cuts", |root| outside::system(root, &["--kills", "10", "--cuts", "10"])),
+    ("cluster", |root| outside::cluster(root, &["--rounds", "10"])),
+    ("connect", |root| with_plain(root, "tests/connect/run", &["exactly_once", "outage", "tls", "rest", "mirror", "objects_directory"])),
+    ("change-capture", |root| with_plain(root, "tests/connect/run", &["postgres", "mariadb"])),
+    ("simulation", simulate::quick),
+];
+
+/// The long form.
 const PARTS: &[Part] = &[
     ("verify", verify::run),
     ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
+    ("features", features::all),
+    ("released-api", |root| run(root, &root.join("tests/semver/run"), &[])),
+    ("outside", |root| run(root, &root.join("tests/outside/run"), &[])),
     ("release", |root| release::release(root).map(drop)),
     ("clients", |root| with_release(root, outside::compat, &[])),
     ("kafka-tools", |root| with_release(root, outside::tools, &[])),
@@ -69,18 +93,32 @@ const PARTS: &[Part] = &[
     ("million", |root| bench(root, &["--power-safe", "--seconds", "60", "million"])),
 ];
 
-/// Runs every part in turn and ends with the names of those that failed.
+/// Runs the default form, and fails with the names of the parts that failed.
 pub fn release_check(root: &Path) -> Result<()> {
+    run_parts(root, SHORT_PARTS)
+}
+
+/// As [`release_check`], for the long form.
+pub fn long(root: &Path) -> Result<()> {
     run_parts(root, PARTS)
 }
 
-/// Runs only the named parts, in the order given.
+/// Runs only the named parts of the long form, in the order given.
 pub fn only(root: &Path, names: &[&str]) -> Result<()> {
+    run_parts(root, &select(PARTS, names)?)
+}
+
+/// As [`only`], for the default form. Without names, it runs every part.
+pub fn only_short(root: &Path, names: &[&str]) -> Result<()> {
+    if names.is_empty() { release_check(root) } else { run_parts(root, &select(SHORT_PARTS, names)?) }
+}
+
+fn select(parts: &[Part], names: &[&str]) -> Result<Vec<Part>> {
     let find = |name: &&str| {
-        let known = || PARTS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-        PARTS.iter().find(|(part, _)| part == name).copied().with_context(|| format!("no part is called {name}; the parts are {}", known()))
+        let known = || parts.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+        parts.iter().find(|(part, _)| part == name).copied().with_context(|| format!("no part is called {name}; the parts are {}", known()))
     };
-    run_parts(root, &names.iter().map(find).collect::<Result<Vec<Part>>>()?)
+    names.iter().map(find).collect()
 }
 
 fn run_parts(root: &Path, parts: &[Part]) -> Result<()> {
@@ -102,6 +140,11 @@ fn run_parts(root: &Path, parts: &[Part]) -> Result<()> {
 /// Runs a suite on the binary that `cargo xtask release` built last.
 fn with_release(root: &Path, suite: fn(&Path, &[&str]) -> Result<()>, words: &[&str]) -> Result<()> {
     suite(root, &[&["--milena", text(&release::last(root)?)?], words].concat())
+}
+
+/// Runs a script on the plain release build.
+fn with_plain(root: &Path, script: &str, words: &[&str]) -> Result<()> {
+    run(root, &root.join(script), &[&["--milena", text(&built(root, "milena")?)?], words].concat())
 }
 
 /// Runs cluster scenarios that need the Streams example.

@@ -1,6 +1,6 @@
 //! `cargo xtask release-check`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! The default form tests a plain release build and ends within two hours on two cores. The long form takes most of a day; its parts
+//! The default form tests a plain release build and is sized for two hours on two cores. The long form takes most of a day; its parts
 //! that call `with_release` or `release::last` test the shipped binary, which its part `release` builds. Every part runs even if an
 //! earlier one failed.
 
@@ -23,23 +23,18 @@ const SEEDS: &str = "0..1000";
 
 type Part = (&'static str, fn(&Path) -> Result<()>);
 
-/// The default form.
+/// The default form. It does not repeat what `.ci/run` checks in full.
 const SHORT_PARTS: &[Part] = &[
-    ("verify", verify::run),
-    ("lint", |root| run(root, &root.join(".ci/lint"), &[])),
     ("features", features::all),
-    ("released-api", |root| run(root, &root.join("tests/semver/run"), &[])),
     ("release", |root| built(root, "milena").map(drop)),
-    ("outside", |root| with_plain(root, "tests/outside/run", &[])),
     ("clients", |root| outside::compat(root, &[])),
-    ("own-tools", |root| outside::tools(root, &["--own-tools"])),
     ("kafka-storage", |root| outside::storage(root, &[])),
     ("java-logins", outside::security),
     ("power-cuts", |root| outside::system(root, &["--kills", "10", "--cuts", "10"])),
     ("cluster", |root| outside::cluster(root, &["--rounds", "10"])),
     ("connect", |root| with_plain(root, "tests/connect/run", &["exactly_once", "outage", "tls", "rest", "mirror", "objects_directory"])),
     ("change-capture", |root| with_plain(root, "tests/connect/run", &["postgres", "mariadb"])),
-    ("simulation", simulate::quick),
+    ("simulation", |root| simulate::single_node_seeds(root, "0..200")),
 ];
 
 /// The long form.

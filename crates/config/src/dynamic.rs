@@ -65,6 +65,24 @@ pub const MOVE_BYTES_PER_SECOND: &str = "replica.alter.log.dirs.io.max.bytes.per
 /// Rates of copying, which `kafka-reassign-partitions` sets for one broker. They have no rows, for the same reason.
 pub const RATES: [&str; 3] = [MOVE_BYTES_PER_SECOND, "leader.replication.throttled.rate", "follower.replication.throttled.rate"];
 
+/// Keeps leadership off one broker while it is `true`. It has no row, because only the controller acts on it and no file can set it.
+pub const MAINTENANCE: &str = "milena.maintenance";
+/// The balancer's moves in progress.
+pub const BALANCER_MOVES: &str = "milena.balancer.moves";
+/// What the balancer is doing, or why it waits.
+pub const BALANCER_STATE: &str = "milena.balancer.state";
+/// Cluster-wide values that only the controller changes.
+pub const MANAGED: [&str; 2] = [BALANCER_MOVES, BALANCER_STATE];
+
+/// The type of a dynamic option that has no row.
+pub fn kind_without_row(name: &str) -> Option<Kind> {
+    match name {
+        MAINTENANCE => Some(Kind::Boolean),
+        BALANCER_MOVES | BALANCER_STATE => Some(Kind::String),
+        _ => RATES.contains(&name).then_some(Kind::Long),
+    }
+}
+
 /// One broker's options, level by level. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Levels {
@@ -205,6 +223,11 @@ pub fn check_each(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigErro
             check_class(name, row, text)?;
         }
     }
+    if let Some(text) = new.get(MAINTENANCE) {
+        // Any boolean row parses it.
+        let row = broker::BALANCER_ENABLE.row;
+        row.parse(text).map_err(|error| BadValue::new(row, text, error).named(MAINTENANCE))?;
+    }
     match RATES.into_iter().find_map(|name| Some((name, new.get(name).filter(|text| rate(text).is_none())?))) {
         Some((name, text)) => Err(DynamicConfigError::NoRate { name, text: text.clone() }),
         None => Ok(()),
@@ -250,7 +273,7 @@ fn rate(text: &str) -> Option<i64> {
 fn is_per_broker(name: &str) -> bool {
     match listener_rest(name) {
         Some(rest) => !PREFIXED_FOR_ALL.contains(&rest),
-        None => broker::row(name).is_some_and(|row| row.update == Update::PerBroker),
+        None => name == MAINTENANCE || broker::row(name).is_some_and(|row| row.update == Update::PerBroker),
     }
 }
 

@@ -5,7 +5,7 @@
 //! - A broker is unfenced once it has applied its registration, or the entry that last fenced it.
 //! - A controlled shutdown completes in one heartbeat: the response comes when the leaderships have moved.
 //! - A tagged field carries the log positions of leaderless partitions (`cluster/positions`); a malformed one is INVALID_REQUEST.
-//!   Another carries the replicas that are damaged or out of space.
+//!   Others carry the replicas that are damaged or out of space, suspected leaders and the broker's load (`cluster/observations`).
 //!
 //! Versions
 //! - 1: offline log directories (KIP-858). 2: cordoned log directories (KIP-1066).
@@ -20,7 +20,7 @@ use milena_protocol::messages::broker_heartbeat_response::BrokerHeartbeatRespons
 
 use super::broker_registration::LISTED_MAX;
 use crate::api::context::Context;
-use crate::cluster::positions;
+use crate::cluster::{observations, positions};
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
@@ -50,5 +50,5 @@ async fn heartbeat(context: &Context<'_>, request: BrokerHeartbeatRequest) -> Re
         cordoned_directories: request.cordoned_log_dirs.iter().flatten().map(|id| DirectoryId(id.0)).collect(),
         positions: positions::decode(&request.unknown_tagged_fields).ok_or(Refusal::of(ErrorCode::InvalidRequest))?,
     };
-    Ok(context.node.cluster.forward.heartbeat(ask, positions::decode_impaired(&request.unknown_tagged_fields)).await??)
+    Ok(context.node.cluster.forward.heartbeat(ask, observations::decode(&request.unknown_tagged_fields)).await??)
 }

@@ -9,9 +9,9 @@ use milena_engine::metadata::{
     Acl, AclError, AclFilter, AclId, AllocateProducerIdsError, AlterClientQuotas, AlterConfigs, AlterConfigsError, AlterQuotasError,
     AssignDirectories, AssignDirectoryError, BrokerEpochError, BrokerStatus, CreatePartitions, CreateTopic, CreateTopics,
     CreateTopicsResult, DelegationToken, DeleteTopicError, DeleteTopics, DeletedTopic, ElectLeaders, ElectedTopic, GrowTopic,
-    GrowTopicResult, Heartbeat, ImpairedReplica, LoseDirectories, NoSuchCredential, ProducerIdBlock, ReassignPartitions, ReassignedTopic,
-    RegisterBroker, RegisterBrokerError, Registered, Reply, Request, ScramCredential, ScramUser, TokenError, TokenRequest, TopicRef,
-    UnregisterBrokerError, UpdateFeatures, UpdateFeaturesError,
+    GrowTopicResult, Heartbeat, LoseDirectories, NoSuchCredential, ProducerIdBlock, ReassignPartitions, ReassignedTopic, RegisterBroker,
+    RegisterBrokerError, Registered, Reply, Request, ScramCredential, ScramUser, TokenError, TokenRequest, TopicRef, UnregisterBrokerError,
+    UpdateFeatures, UpdateFeaturesError,
 };
 use milena_engine::types::{BrokerId, Monotonic, TopicId};
 use milena_os::Os;
@@ -19,7 +19,7 @@ use milena_os::Os;
 use crate::cluster::link::{Link, Location};
 use crate::cluster::membership::Standing;
 use crate::cluster::remote::Remote;
-use crate::controller::{Controller, ControllerError};
+use crate::controller::{Controller, ControllerError, Observations};
 
 /// The way to the active controller. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -185,9 +185,9 @@ impl Forward {
     pub(crate) async fn heartbeat(
         &self,
         ask: Heartbeat,
-        impaired: Vec<ImpairedReplica>,
+        observed: Observations,
     ) -> Result<Result<BrokerStatus, BrokerEpochError>, ControllerError> {
-        reply!(self.controller.ask_with(Request::Heartbeat(ask), impaired).await?, Reply::Heartbeat)
+        reply!(self.controller.ask_with(Request::Heartbeat(ask), observed).await?, Reply::Heartbeat)
     }
 
     /// Returns in how many partitions that changed who leads or is in sync; 0 if the controller is remote and does not say.

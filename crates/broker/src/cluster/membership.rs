@@ -8,8 +8,8 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use milena_engine::metadata::{
-    BrokerEpochError, BrokerStatus, DirectoryId, Heartbeat, Image, ImpairedReplica, LogPosition, RegisterBroker, RegisterBrokerError,
-    WantedState,
+    BrokerEpochError, BrokerStatus, DirectoryId, Heartbeat, Image, ImpairedReplica, LoadReport, LogPosition, RegisterBroker,
+    RegisterBrokerError, Suspicion, WantedState,
 };
 use milena_engine::types::{BrokerId, Monotonic, Offset};
 use milena_protocol::ErrorCode;
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use crate::cluster::Cluster;
 use crate::cluster::link::{Location, RETRY_PAUSE};
 use crate::cluster::remote::{Remote, RemoteError};
-use crate::controller::ControllerError;
+use crate::controller::{ControllerError, Observations};
 use crate::runtime::watch;
 use crate::startup::lifecycle::forget_clean_stop;
 
@@ -33,6 +33,9 @@ pub(super) struct Standing {
     offline_directories: Mutex<BTreeSet<DirectoryId>>,
     /// The offline directories that the controller has acknowledged.
     acknowledged: watch::Sender<Vec<DirectoryId>>,
+    suspicions: Mutex<Vec<Suspicion>>,
+    /// For the next heartbeat only.
+    load: Mutex<Option<LoadReport>>,
     changed: Notify,
 }
 
@@ -43,6 +46,8 @@ impl Default for Standing {
             wanted: Mutex::new(WantedState::Fenced),
             offline_directories: Mutex::default(),
             acknowledged: watch::Sender::default(),
+            suspicions: Mutex::default(),
+            load: Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -149,6 +154,20 @@ impl Cluster {
         self.standing.changed.notify_one();
     }
 
+    /// Replaces the suspicions in the heartbeats. While there are any, each call sends a heartbeat, so that the controller checks them again.
+    pub(crate) fn report_suspicions(&self, suspicions: Vec<Suspicion>) {
+        let is_urgent = !suspicions.is_empty();
+        *self.standing.suspicions.lock().unwrap_or_else(PoisonError::into_inner) = suspicions;
+        if is_urgent {
+            self.heartbeat_now();
+        }
+    }
+
+    /// Adds `load` to the next heartbeat.
+    pub(crate) fn report_load(&self, load: LoadReport) {
+        *self.standing.load.lock().unwrap_or_else(PoisonError::into_inner) = Some(load);
+    }
+
     /// Sends heartbeats for the registration with `epoch`, and returns when that is lost.
     ///
     /// The only broker, in the active controller's process, has no session to renew. It sends a heartbeat only when the brokers change.
@@ -164,8 +183,8 @@ impl Cluster {
             active.mark_unchanged();
             let location = self.link.locate();
             let is_only_broker = self.image().brokers().all(|broker| broker.id == self.node);
-            let (ask, impaired) = self.next_heartbeat(epoch, &report);
-            let pause = match self.try_heartbeat(&location, &ask, impaired).await {
+            let (ask, observed) = self.next_heartbeat(epoch, &report);
+            let pause = match self.try_heartbeat(&location, &ask, observed).await {
                 Ok(Err(lost)) => return lost,
                 Ok(Ok(status)) if status.is_fenced != (ask.wanted == WantedState::Serving) => {
                     retry_pause = RETRY_PAUSE / 5;
@@ -190,7 +209,7 @@ impl Cluster {
         &self,
         broker_epoch: i64,
         report: impl Fn() -> (Vec<LogPosition>, Vec<ImpairedReplica>),
-    ) -> (Heartbeat, Vec<ImpairedReplica>) {
+    ) -> (Heartbeat, Observations) {
         let wanted = *self.standing.wanted.lock().unwrap_or_else(PoisonError::into_inner);
         // After reading `wanted`, so that a request to be unfenced comes with the damage of every opened partition.
         let (positions, impaired) = report();
@@ -208,24 +227,26 @@ impl Cluster {
             cordoned_directories,
             positions,
         };
-        (ask, impaired)
+        let suspicions = self.standing.suspicions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let load = self.standing.load.lock().unwrap_or_else(PoisonError::into_inner).take();
+        (ask, Observations { impaired, suspicions, load })
     }
 
     async fn try_heartbeat(
         &self,
         location: &Location,
         ask: &Heartbeat,
-        impaired: Vec<ImpairedReplica>,
+        observed: Observations,
     ) -> Result<Result<BrokerStatus, MembershipError>, ControllerError> {
         let (unregistered, replaced) = (MembershipError::Unregistered(self.node), MembershipError::Replaced(self.node));
         match location {
             Location::Unknown => Err(ControllerError::NotController),
-            Location::Local => Ok(self.forward.heartbeat(ask.clone(), impaired).await?.map_err(|error| match error {
+            Location::Local => Ok(self.forward.heartbeat(ask.clone(), observed).await?.map_err(|error| match error {
                 BrokerEpochError::NotRegistered { .. } => unregistered,
                 BrokerEpochError::Stale { .. } => replaced,
             })),
             Location::Remote(controller) => {
-                match (Remote { link: &self.link, controller: controller.clone() }).heartbeat(ask, &impaired).await {
+                match (Remote { link: &self.link, controller: controller.clone() }).heartbeat(ask, &observed).await {
                     Ok(status) => Ok(Ok(status)),
                     Err(RemoteError::Refused(ErrorCode::BrokerIdNotRegistered)) => Ok(Err(unregistered)),
                     Err(RemoteError::Refused(ErrorCode::StaleBrokerEpoch)) => Ok(Err(replaced)),

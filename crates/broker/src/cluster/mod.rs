@@ -12,6 +12,7 @@ pub(crate) mod link;
 mod liveness;
 mod membership;
 mod node_context;
+pub(crate) mod observations;
 mod peers;
 pub(crate) mod positions;
 pub mod producer_ids;

@@ -29,7 +29,7 @@ pub(super) fn encode_impaired(impaired: &[ImpairedReplica]) -> Option<RawTaggedF
 }
 
 /// Skips the kinds of later releases.
-pub(crate) fn decode_impaired(fields: &[RawTaggedField]) -> Vec<ImpairedReplica> {
+pub(super) fn decode_impaired(fields: &[RawTaggedField]) -> Vec<ImpairedReplica> {
     let entry = |bytes: &[u8]| {
         let mut cursor = Cursor::new(bytes);
         Some((TopicId(cursor.uuid().0), PartitionIndex(cursor.i32()), *IMPAIRMENTS.get(usize::try_from(cursor.i8()).ok()?)?))

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use milena_client::wire::Request;
 use milena_engine::metadata::{
-    AssignDirectories, AssignDirectoryError, BrokerStatus, DirectoryId, Heartbeat, ImpairedReplica, ProducerIdBlock, RegisterBroker,
-    WantedState,
+    AssignDirectories, AssignDirectoryError, BrokerStatus, DirectoryId, Heartbeat, ProducerIdBlock, RegisterBroker, WantedState,
 };
 use milena_engine::types::{BrokerId, PartitionIndex, ProducerId, TopicId};
 use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -16,8 +15,8 @@ use milena_protocol::messages::broker_registration_request::{BrokerRegistrationR
 use milena_protocol::{ErrorCode, Uuid};
 
 use crate::cluster::link::Link;
-use crate::cluster::positions;
-use crate::controller::{ActiveController, ControllerError};
+use crate::cluster::{observations, positions};
+use crate::controller::{ActiveController, ControllerError, Observations};
 
 /// How long one attempt waits for its response. Well below the default session timeout, so a lost heartbeat is repeated in time.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -78,7 +77,7 @@ impl Remote<'_> {
         check(response.error_code).map(|()| response.broker_epoch)
     }
 
-    pub(super) async fn heartbeat(&self, ask: &Heartbeat, impaired: &[ImpairedReplica]) -> Result<BrokerStatus, RemoteError> {
+    pub(super) async fn heartbeat(&self, ask: &Heartbeat, observed: &Observations) -> Result<BrokerStatus, RemoteError> {
         let request = BrokerHeartbeatRequest {
             broker_id: ask.broker.get(),
             broker_epoch: ask.broker_epoch,
@@ -87,7 +86,7 @@ impl Remote<'_> {
             want_shut_down: ask.wanted == WantedState::ShutDown,
             offline_log_dirs: uuids(&ask.offline_directories),
             cordoned_log_dirs: Some(uuids(&ask.cordoned_directories)),
-            unknown_tagged_fields: positions::encode(&ask.positions).into_iter().chain(positions::encode_impaired(impaired)).collect(),
+            unknown_tagged_fields: positions::encode(&ask.positions).into_iter().chain(observations::encode(observed)).collect(),
         };
         let response = self.call(&request, 2).await?;
         check(response.error_code)?;

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_engine::metadata::{Decision, ImpairedReplica, Metadata, Options, Record, Reply, Request};
+use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waiter};
 use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
@@ -14,7 +14,7 @@ use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::store::Bootstrap;
 use super::types::{Ballot, Facts, broker_id, end_of, epoch_of, offset_of, term_of};
 use super::voters::{self, Change, VoterError};
-use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, election, entry};
+use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, Observations, election, entry, observations};
 use crate::runtime::caught::caught;
 
 /// Proposals and replies that may wait for the quorum; beyond it the loop takes no new request.
@@ -217,7 +217,7 @@ impl<'a> Term<'a> {
                 },
                 () = quorum.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => self.on_timer().await,
                 ask = asked.recv(), if has_room => match ask {
-                    Some(Ask::Decide(request, impaired, answer)) => self.on_request(request, impaired, answer).await,
+                    Some(Ask::Decide(request, observed, answer)) => self.on_request(request, observed, answer).await,
                     Some(Ask::ChangeVoters(change, answer)) => self.change_voters(change, answer).await,
                     Some(Ask::End) => {
                         asked.close();
@@ -241,11 +241,11 @@ impl<'a> Term<'a> {
         self.quorum.applied.borrow().membership.membership().nodes().count() == 1
     }
 
-    async fn on_request(&mut self, request: Request, impaired: Vec<ImpairedReplica>, answer: oneshot::Sender<Answer>) -> Result<(), End> {
-        if let Request::Heartbeat(heartbeat) = &request {
-            self.metadata.report_impairments(heartbeat.broker, heartbeat.broker_epoch, impaired);
-        }
+    async fn on_request(&mut self, request: Request, observed: Observations, answer: oneshot::Sender<Answer>) -> Result<(), End> {
         let now = self.now();
+        if let Request::Heartbeat(heartbeat) = &request {
+            observations::apply(self.quorum, &mut self.metadata, now.monotonic, heartbeat, observed);
+        }
         let Decision { records, replies } = self.metadata.decide(now, Waiter(0), request);
         let reply = replies.into_iter().map(|(_, reply)| reply).next().expect("every request has one reply");
         self.propose(records, Some((answer, reply))).await
@@ -254,6 +254,7 @@ impl<'a> Term<'a> {
     async fn on_timer(&mut self) -> Result<(), End> {
         let now = self.now();
         let records = self.metadata.on_timer(now);
+        self.metadata.take_balancer_events().into_iter().for_each(observations::log);
         if records.is_empty() { Ok(()) } else { self.propose(records, None).await }
     }
 

@@ -26,6 +26,7 @@ mod founding;
 mod log_file;
 mod machine;
 mod network;
+mod observations;
 mod observer;
 mod promise;
 mod publisher;
@@ -53,7 +54,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
-use milena_engine::metadata::{ImpairedReplica, Options, Reply, Request};
+use milena_engine::metadata::{Options, Reply, Request};
 use milena_engine::types::{BrokerId, Offset, TopicId};
 use milena_os::Os;
 use milena_os::thread::run_apart;
@@ -62,6 +63,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub(crate) use self::describe::Replica;
+pub(crate) use self::observations::{Observations, stall_timeout};
 use self::publisher::Mailbox;
 pub(crate) use self::quorum::stopped;
 use self::quorum::{MAX_FETCH_BYTES, Quorum, QuorumStopped};
@@ -147,8 +149,8 @@ pub struct Controller {
 
 #[derive(Debug)]
 enum Ask {
-    /// A heartbeat comes with its broker's impaired replicas.
-    Decide(Request, Vec<ImpairedReplica>, oneshot::Sender<Answer>),
+    /// A heartbeat comes with its broker's observations.
+    Decide(Request, Observations, oneshot::Sender<Answer>),
     ChangeVoters(Change, oneshot::Sender<Result<(), VoterError>>),
     /// No more requests will come.
     End,
@@ -225,13 +227,13 @@ impl Controller {
 
     /// Asks and waits until the reply is committed (K1) and published. In a cluster the wait for the publication is bounded.
     pub async fn ask(&self, request: Request) -> Result<Reply, ControllerError> {
-        self.ask_with(request, Vec::new()).await
+        self.ask_with(request, Observations::default()).await
     }
 
-    /// As [`Controller::ask`], for a heartbeat that reports `impaired` replicas.
-    pub(crate) async fn ask_with(&self, request: Request, impaired: Vec<ImpairedReplica>) -> Result<Reply, ControllerError> {
+    /// As [`Controller::ask`], for a heartbeat that carries observations.
+    pub(crate) async fn ask_with(&self, request: Request, observed: Observations) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
-        self.requests.send(Ask::Decide(request, impaired, answer)).await.map_err(|_| ControllerError::NotController)?;
+        self.requests.send(Ask::Decide(request, observed, answer)).await.map_err(|_| ControllerError::NotController)?;
         let (reply, offset) = answered.await.unwrap_or(Err(ControllerError::Unknown))?;
         let is_in_cluster = !self.is_sole_member() || !self.quorum.config.is_standalone();
         tokio::select! {

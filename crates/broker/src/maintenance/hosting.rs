@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use milena_config::TopicConfig;
 use milena_config::throttle::{Throttle as Side, ThrottledReplicas};
 use milena_engine::journal::Key;
-use milena_engine::metadata::{ConfigKind, Delta, DirectoryId, Image, Partition as RegisteredPartition, Topic, is_internal};
+use milena_engine::metadata::{
+    ConfigKind, ConfigResource, Delta, DirectoryId, Image, Partition as RegisteredPartition, Topic, is_internal,
+};
 use milena_engine::replica::integrity::Integrity;
 use milena_engine::replica::state::Assignment;
 use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
@@ -86,6 +88,9 @@ pub(crate) fn follow(maintenance: &Maintenance, image: &Image, delta: &Delta) ->
     let options_changed = maintenance.node.options.follow(image, delta);
     if options_changed {
         maintenance.replicas.log_directories.cordon(&maintenance.node.options.config().cordoned_log_dirs);
+    }
+    if delta.configs.contains(&ConfigResource::cluster()) {
+        maintenance.replicas.throttles.follow(image, maintenance.node.id());
     }
     let changed = delta.topics.iter().filter_map(|(id, indexes)| Some((&**image.topic_by_id(*id)?, indexes)));
     let reshaped: Vec<&Topic> =

@@ -22,6 +22,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
 use super::session::Session;
+use super::silence::Silence;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::following::{Position, Readiness, Response};
@@ -46,6 +47,7 @@ const REPORTS_MAX: usize = 8;
 pub(super) struct Fetcher {
     replicas: Arc<Replicas>,
     leader: BrokerId,
+    silence: Arc<Silence>,
     config: ReplicationConfig,
     peer: Option<Peer>,
     session: Session,
@@ -92,10 +94,11 @@ enum FetchError {
 }
 
 impl Fetcher {
-    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, silence: Arc<Silence>) -> Self {
         let signal = Arc::new(Signal::default());
         Self {
             leader,
+            silence,
             config: replicas.node.config.replication(),
             peer: None,
             session: Session::new(),
@@ -149,6 +152,7 @@ impl Fetcher {
         let recheck = self.prepare();
         if self.session.is_empty() {
             self.session.reset();
+            self.silence.end();
             self.peer = self.peer.take().filter(|_| !self.slots.is_empty());
             tokio::select! {
                 biased;
@@ -157,7 +161,13 @@ impl Fetcher {
             }
             return;
         }
-        match self.fetch(recheck).await {
+        self.silence.on_request();
+        let fetched = self.fetch(recheck).await;
+        match &fetched {
+            Ok(_) | Err(FetchError::Refused(_)) => self.silence.end(),
+            Err(error) => self.silence.on_failure(matches!(error, FetchError::NoAddress | FetchError::Peer(PeerError::Connect(_)))),
+        }
+        match fetched {
             Ok((response, frame)) => {
                 self.backoff = Backoff::default();
                 self.session.on_response(response.session_id);

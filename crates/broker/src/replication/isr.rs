@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_engine::journal::Key;
 use milena_engine::replica::isr::{Proposal, Verdict};
 use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
@@ -13,6 +14,7 @@ use milena_protocol::messages::alter_partition_request::{AlterPartitionRequest, 
 use milena_protocol::{ErrorCode, Uuid};
 
 use crate::cluster::NodeContext;
+use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 
@@ -22,21 +24,23 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Proposals per request, which bounds the metadata entry that results.
 const BATCH_MAX: usize = 2000;
-/// Bounds of the interval between lag checks, which is half of `replica.lag.time.max.ms` otherwise.
+/// Bounds of the interval between lag checks, which is half of `replica.lag.time.max.ms` or a quarter of the stall timeout.
 const CHECK_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
 /// Checks for lagging followers while this broker leads replicated partitions.
 pub(super) async fn check_lag(replicas: Arc<Replicas>) {
     let max_lag = replicas.node.config.replication().lag_time_max;
+    let stall = stall_timeout(replicas.node.config.settings.get(PEER_STALL_TIMEOUT_MS));
+    let interval = stall.map_or(max_lag / 2, |stall| (max_lag / 2).min(stall / 4)).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
     let mut woken = Vec::new();
     loop {
         replicas.replication.has_followers.notified().await;
         let mut has_followers = true;
         while std::mem::take(&mut has_followers) {
-            replicas.node.os.clock.sleep((max_lag / 2).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1)).await;
+            replicas.node.os.clock.sleep(interval).await;
             let (hosted, now) = (replicas.partitions.hosted(), replicas.node.monotonic());
             for partition in hosted.topics().flat_map(|topic| topic.partitions()).filter(|it| it.is_leader() && it.is_replicated()) {
-                partition.check_followers(&replicas, now, max_lag, &mut woken);
+                partition.check_followers(&replicas, now, (max_lag, stall), &mut woken);
                 has_followers = true;
             }
             replicas.waiters.wake(&woken);

@@ -1,15 +1,17 @@
 //! The tasks that replicate partitions between brokers: fetchers, ISR maintenance, truncation and repair.
 //!
-//! Partitions queue work for them in `replica/events`. None of them sets a timer on a broker without replicated partitions.
+//! Partitions queue work for them in `replica/events`. None of them sets a timer on a broker that is alone.
 //!
 //! Not here: the rules (`engine/replica`), serving followers (`api/fetch`), elections (`engine/metadata`).
 //!
-//! Reading order: this file, `fetcher`, `session`, `isr`, `truncation`, `repair`.
+//! Reading order: this file, `fetcher`, `session`, `isr`, `silence`, `load`, `truncation`, `repair`.
 
 mod fetcher;
 mod isr;
+mod load;
 mod repair;
 mod session;
+mod silence;
 mod truncation;
 
 use std::collections::BTreeMap;
@@ -20,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::fetcher::Fetcher;
+use self::silence::Silences;
 use crate::cluster::NodeContext;
 use crate::maintenance::Maintenance;
 use crate::maintenance::retention::move_log_starts;
@@ -29,7 +32,10 @@ use crate::replica::partition::Partition;
 /// Starts the tasks, which end when the broker stops. `on_replaced` runs after truncation has replaced partitions in the table.
 pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_replaced: impl Fn() + Send + 'static) {
     let Maintenance { node, replicas, .. } = &**maintenance;
-    tasks.spawn(until_stopped(Arc::clone(node), run_fetchers(Arc::clone(replicas))));
+    let silences = Arc::new(Silences::default());
+    tasks.spawn(until_stopped(Arc::clone(node), run_fetchers(Arc::clone(replicas), Arc::clone(&silences))));
+    tasks.spawn(until_stopped(Arc::clone(node), silences.report(Arc::clone(node))));
+    tasks.spawn(until_stopped(Arc::clone(node), load::report(Arc::clone(replicas))));
     tasks.spawn(until_stopped(Arc::clone(node), isr::check_lag(Arc::clone(replicas))));
     tasks.spawn(until_stopped(Arc::clone(node), isr::report(Arc::clone(replicas))));
     tasks.spawn(until_stopped(Arc::clone(node), truncation::run(Arc::clone(maintenance), on_replaced)));
@@ -51,7 +57,7 @@ async fn until_stopped(node: Arc<NodeContext>, task: impl Future<Output = ()>) {
 }
 
 /// Hands each follower to a fetcher. There are `num.replica.fetchers` per leader, started on first use.
-async fn run_fetchers(replicas: Arc<Replicas>) {
+async fn run_fetchers(replicas: Arc<Replicas>, silences: Arc<Silences>) {
     let mut fetchers: BTreeMap<(BrokerId, usize), mpsc::UnboundedSender<Arc<Partition>>> = BTreeMap::new();
     let mut lanes = replicas.node.options.config().replication().num_fetchers;
     let mut tasks = JoinSet::new();
@@ -68,7 +74,8 @@ async fn run_fetchers(replicas: Arc<Replicas>) {
             let lane = (usize::from(partition.topic_id.0[15]) + partition.index.get().unsigned_abs() as usize) % lanes;
             let fetcher = fetchers.entry((leader, lane)).or_insert_with(|| {
                 let (sender, added) = mpsc::unbounded_channel();
-                tasks.spawn(until_stopped(Arc::clone(&replicas.node), Fetcher::new(Arc::clone(&replicas), leader).run(added)));
+                let fetcher = Fetcher::new(Arc::clone(&replicas), leader, silences.watch(leader));
+                tasks.spawn(until_stopped(Arc::clone(&replicas.node), fetcher.run(added)));
                 sender
             });
             // The receiver is gone only if the broker is stopping.

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use milena_config::dynamic::{NOT_LIVE, ONE_LISTENER, RATES, is_for_one_listener};
+use milena_config::dynamic::{MANAGED, NOT_LIVE, ONE_LISTENER, is_for_one_listener, kind_without_row};
 use milena_config::option::Effect;
 use milena_config::{BrokerConfig, Levels, broker};
 use milena_engine::metadata::{ConfigResource, Delta, Image};
@@ -69,13 +69,17 @@ impl Options {
         let config = Arc::new(self.file.with(levels.effective()));
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         tell_what_has_no_effect(&current.levels, &levels);
+        // The balancer rewrites its values every second while it works, and they configure nothing.
+        let is_option = |(name, _): &(&String, &String)| !MANAGED.contains(&name.as_str());
+        let has_same_defaults = current.levels.cluster.iter().filter(is_option).eq(levels.cluster.iter().filter(is_option));
+        let is_balancer_only = has_same_defaults && current.levels.cluster != levels.cluster && current.levels.broker == levels.broker;
         *current = Current { levels, config };
         drop(current);
         for (option, in_file, in_effect) in self.overridden().into_iter().filter(|option| !overridden.contains(option)) {
             let hint = "a dynamic value takes precedence; change it with `milena configs --alter --entity-type brokers`";
             tracing::warn!(option, in_file, in_effect, hint, "file_option_overridden");
         }
-        true
+        !is_balancer_only
     }
 }
 
@@ -89,7 +93,7 @@ fn tell_what_has_no_effect(before: &Levels, after: &Levels) {
         let why = match row.map(|row| row.effect) {
             Some(Effect::Works) => NOT_LIVE.iter().find(|(known, _)| known == name).map(|(_, why)| *why),
             Some(Effect::Later(why) | Effect::Never(why)) => Some(why),
-            None if RATES.contains(&name.as_str()) => None,
+            None if kind_without_row(name).is_some() => None,
             None if is_for_one_listener(name) && milena_config::security::is_known(name) => None,
             None if is_for_one_listener(name) => Some(ONE_LISTENER),
             None => Some("it is no option of a broker"),

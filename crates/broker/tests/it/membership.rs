@@ -91,15 +91,16 @@ fn a_new_controller_fences_its_dead_predecessor_at_once() {
 #[test]
 fn a_paused_broker_is_fenced_by_its_session_and_unfenced_when_it_resumes() {
     simulate(3, async {
-        let (cluster, leader) = with_separate_controller().await;
-        let is_live = || cluster.inspect(1, |server| server.broker().image().is_live(BrokerId(leader))).unwrap();
-        cluster.pause(leader);
+        // Without a partition, no follower reports the broker.
+        let (cluster, paused) = (TestCluster::builder().controllers(1).brokers(3).start().await, 2);
+        let is_live = || cluster.inspect(1, |server| server.broker().image().is_live(BrokerId(paused))).unwrap();
+        cluster.pause(paused);
         cluster.os().clock.sleep(SESSION_TIMEOUT / 2).await;
         assert!(is_live());
         cluster.os().clock.sleep(SESSION_TIMEOUT).await;
         assert!(!is_live());
-        cluster.resume(leader);
-        cluster.wait_for_isr("t", 0, &[2, 3, 4]).await;
+        cluster.resume(paused);
+        cluster.wait_for_brokers(&[2, 3, 4]).await;
     });
 }
 

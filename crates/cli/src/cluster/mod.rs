@@ -1,12 +1,12 @@
 //! `milena cluster`: runs a local cluster, and inspects or rebalances any cluster through its admin APIs.
 //!
-//! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `plan` (what should move) and `moves`.
+//! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `rebalance` and `moves`.
 //! `storage`, `scrub` and `accept_loss` work only with Milena brokers.
 
 mod accept_loss;
+mod balancer;
 mod local;
 mod moves;
-mod plan;
 mod rebalance;
 mod scrub;
 mod snapshot;
@@ -24,6 +24,7 @@ use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use milena_config::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
+use milena_engine::balance as plan;
 use milena_os::disk::Disk;
 
 /// Run a local cluster, or inspect, repair and rebalance a running one.
@@ -39,6 +40,7 @@ enum Command {
     Status(status::Arguments),
     Scrub(scrub::Arguments),
     AcceptLoss(accept_loss::Arguments),
+    Balancer(balancer::Arguments),
     Rebalance(rebalance::RebalanceArguments),
     Decommission(rebalance::DecommissionArguments),
 }
@@ -60,6 +62,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Command::Status(arguments) => runtime.block_on(status::run(arguments)),
         Command::Scrub(arguments) => runtime.block_on(scrub::run(arguments)),
         Command::AcceptLoss(arguments) => runtime.block_on(accept_loss::run(arguments)),
+        Command::Balancer(arguments) => runtime.block_on(balancer::run(arguments)),
         Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),
         Command::Decommission(arguments) => runtime.block_on(rebalance::decommission(arguments)),
     }

@@ -32,7 +32,7 @@ pub(super) struct Limits {
 }
 
 pub(super) fn partition_of(change: &Move) -> TopicPartition {
-    TopicPartition::new(&change.topic, change.index)
+    TopicPartition::new(&*change.topic, change.index)
 }
 
 pub(super) fn bytes_to_copy(snapshot: &Snapshot, change: &Move) -> u64 {
@@ -81,12 +81,13 @@ pub(super) async fn run(admin: &Admin, snapshot: &Snapshot, moves: &[Move], limi
     wait_until_visible(admin, moves).await
 }
 
-/// Moves leadership to the first replica wherever that one is in sync.
-pub(super) async fn elect_preferred_leaders(admin: &Admin) -> anyhow::Result<()> {
+/// Moves leadership to the first replica wherever that one is in sync and not in maintenance.
+pub(super) async fn elect_preferred_leaders(admin: &Admin, snapshot: &Snapshot) -> anyhow::Result<()> {
     let deadline = Clock::Real.monotonic() + PROPAGATION_TIMEOUT;
     loop {
         let mut partitions = snapshot::partitions(admin).await?;
-        partitions.retain(|_, it| it.replicas.first().is_some_and(|first| it.leader != Some(*first) && it.isr.contains(first)));
+        let can_lead = |first: &i32, it: &snapshot::Partition| it.isr.contains(first) && !snapshot.in_maintenance.contains(first);
+        partitions.retain(|_, it| it.replicas.first().is_some_and(|first| it.leader != Some(*first) && can_lead(first, it)));
         let names: Vec<TopicPartition> = partitions.into_keys().collect();
         if names.is_empty() {
             return Ok(());

@@ -1,5 +1,6 @@
 //! `milena cluster rebalance` and `milena cluster decommission`: plan moves, show them and run them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps the lists of throttled replicas within the size limit of an option value.
 const BATCH_SIZE_MAX: i64 = 500;
 
-/// Spread replicas and leaders evenly over the brokers and racks, copying as few replicas as possible.
+/// Spread bytes, replicas and leaders evenly over the brokers and racks, copying as little as possible.
 ///
 /// Internal topics are raised to three replicas if there are enough brokers. Ctrl-C cancels the moves in progress and keeps the
 /// finished ones; run the command again to continue.
@@ -70,7 +71,7 @@ pub(super) async fn rebalance(arguments: &RebalanceArguments) -> anyhow::Result<
         return Ok(());
     }
     moves::run(&admin, &snapshot, &moves, arguments.common.limits()).await?;
-    moves::elect_preferred_leaders(&admin).await?;
+    moves::elect_preferred_leaders(&admin, &snapshot).await?;
     println!("The cluster is balanced.");
     Ok(())
 }
@@ -122,7 +123,7 @@ async fn prepare(admin: &Admin, goal: Goal) -> anyhow::Result<(Snapshot, Vec<Mov
             summary(moving.keys().collect())
         );
     }
-    let snapshot = Snapshot::take(admin).await?;
+    let snapshot = Snapshot::take(admin).await?.with_restrictions(admin).await?;
     let moves = snapshot.plan(goal)?;
     let offline: Vec<_> = moves.iter().map(moves::partition_of).filter(|name| snapshot.partitions[name].leader.is_none()).collect();
     ensure!(offline.is_empty(), "cannot move {} without a leader: start a broker that has the data", summary(offline.iter().collect()));
@@ -133,6 +134,11 @@ fn print_plan(snapshot: &Snapshot, moves: &[Move], common: &Common) {
     if common.dry_run {
         for change in moves {
             println!("{}: {} -> {}", moves::partition_of(change), join(&change.from), join(&change.to));
+        }
+        let reasons: BTreeSet<_> = moves.iter().map(|change| change.reason).collect();
+        for reason in reasons {
+            let changes = moves.iter().filter(|change| change.reason == reason).count();
+            println!("Moving {} {}.", count(changes, "partition"), reason.explanation());
         }
     }
     let copies = moves.iter().map(|change| change.added().count()).sum();

@@ -1,13 +1,18 @@
 //! Reads the brokers and partitions of a running cluster. The parts come from several requests and may differ slightly in age.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
-use milena_client::admin::{Admin, LogDir};
+use milena_client::admin::{Admin, ConfigResource, LogDir};
 use milena_client::{ErrorCode, TopicPartition};
+use milena_config::broker::BALANCER_PINNED_TOPICS;
+use milena_config::dynamic::MAINTENANCE;
 use tokio::task::JoinSet;
 
 use super::plan::{self, BrokerState};
+
+/// Moves leave a twentieth of each disk free, and at most this much: twice the largest default reserve of a broker.
+const KEPT_FREE_MAX: i64 = 2 << 30;
 
 #[derive(Debug)]
 pub(super) struct Snapshot {
@@ -15,6 +20,9 @@ pub(super) struct Snapshot {
     /// Registered brokers, by id.
     pub(super) brokers: BTreeMap<i32, Broker>,
     pub(super) partitions: Partitions,
+    /// `milena.balancer.pinned.topics`.
+    pinned: Vec<String>,
+    pub(super) in_maintenance: BTreeSet<i32>,
 }
 
 pub(super) type Partitions = BTreeMap<TopicPartition, Partition>;
@@ -32,6 +40,8 @@ pub(super) struct Broker {
 pub(super) struct Storage {
     pub(super) cordoned: bool,
     pub(super) offline_directories: Vec<String>,
+    /// The bytes that fit its fullest directory, if it reports them.
+    room: Option<u64>,
     /// In bytes.
     pub(super) sizes: BTreeMap<TopicPartition, u64>,
 }
@@ -52,16 +62,43 @@ impl Snapshot {
             let address = format!("{}:{}", node.host, node.port);
             (node.id, Broker { address, rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) })
         });
-        Ok(Self { cluster_id: cluster.id, brokers: brokers.collect(), partitions: partitions(admin).await? })
+        let (brokers, partitions) = (brokers.collect(), partitions(admin).await?);
+        Ok(Self { cluster_id: cluster.id, brokers, partitions, pinned: Vec::new(), in_maintenance: BTreeSet::new() })
+    }
+
+    /// Reads the pinned topics and the brokers in maintenance, which a plan must respect.
+    pub(super) async fn with_restrictions(mut self, admin: &Admin) -> anyhow::Result<Self> {
+        for id in self.brokers.iter().filter(|(_, broker)| broker.storage.is_some()).map(|(id, _)| *id) {
+            for entries in admin.describe_configs(&[ConfigResource::broker(id)]).await?.into_values() {
+                let entries = entries.with_context(|| format!("cannot read the options of broker {id}"))?;
+                let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
+                let pinned = value(BALANCER_PINNED_TOPICS.row.name).unwrap_or_default().split(',');
+                self.pinned.extend(pinned.map(|pattern| pattern.trim().to_owned()));
+                self.in_maintenance.extend(value(MAINTENANCE).filter(|value| value.trim().eq_ignore_ascii_case("true")).map(|_| id));
+            }
+        }
+        self.pinned.sort();
+        self.pinned.dedup();
+        Ok(self)
     }
 
     pub(super) fn plan(&self, goal: plan::Goal) -> Result<Vec<plan::Move>, plan::PlanError> {
-        let brokers = self.brokers.iter().map(|(id, broker)| plan::Broker { id: *id, rack: broker.rack.clone(), state: broker.state() });
-        let partitions = self.partitions.iter().map(|(name, partition)| plan::Partition {
-            topic: name.topic().to_owned(),
-            index: name.partition(),
-            internal: partition.internal,
-            replicas: partition.replicas.clone(),
+        let brokers = self.brokers.iter().map(|(id, broker)| {
+            let state = if broker.state() == BrokerState::Active && self.in_maintenance.contains(id) {
+                BrokerState::Cordoned
+            } else {
+                broker.state()
+            };
+            let mut input = plan::Broker::new(*id, broker.rack.clone(), state);
+            let room = broker.storage.as_ref().and_then(|storage| storage.room).unwrap_or(u64::MAX);
+            input.disk = plan::Disk::new(room, room, 0);
+            input
+        });
+        let partitions = self.partitions.iter().map(|(name, partition)| {
+            let mut input = plan::Partition::new(name.topic().into(), name.partition(), partition.replicas.clone());
+            (input.internal, input.load) = (partition.internal, plan::Load::new(self.size(name), 0, 0));
+            input.is_fixed = matches!(goal, plan::Goal::Balance { .. }) && plan::is_pinned(&self.pinned, name.topic());
+            input
         });
         plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal)
     }
@@ -116,7 +153,9 @@ impl Storage {
     fn of(directories: Vec<LogDir>) -> Self {
         let (online, offline): (Vec<_>, Vec<_>) = directories.into_iter().partition(|directory| directory.error.is_none());
         let replicas = online.iter().flat_map(|directory| &directory.replicas).filter(|replica| !replica.future);
+        let room = |it: &LogDir| Some(u64::try_from(it.usable_bytes? - (it.total_bytes? / 20).min(KEPT_FREE_MAX)).unwrap_or(0));
         Self {
+            room: online.iter().filter(|directory| !directory.cordoned).filter_map(room).min(),
             cordoned: online.iter().all(|directory| directory.cordoned),
             offline_directories: offline.into_iter().map(|directory| directory.path).collect(),
             sizes: replicas.map(|replica| (replica.partition.clone(), u64::try_from(replica.size).unwrap_or(0))).collect(),

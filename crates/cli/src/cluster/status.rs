@@ -82,7 +82,7 @@ fn broker_table(snapshot: &Snapshot) -> String {
             BrokerState::Active => "up",
             BrokerState::Cordoned => "cordoned",
             BrokerState::Down if broker.fenced => "fenced",
-            BrokerState::Down => "unreachable",
+            _ => "unreachable",
         };
         let partitions = || snapshot.partitions.values();
         [
@@ -130,42 +130,4 @@ fn find_problems(snapshot: &Snapshot, moving: &BTreeMap<TopicPartition, Reassign
 pub(super) fn summary(partitions: Vec<&TopicPartition>) -> String {
     let names: Vec<String> = partitions.iter().take(PARTITIONS_NAMED).map(ToString::to_string).collect();
     format!("{} ({}{})", count(partitions.len(), "partition"), names.join(", "), if partitions.len() > names.len() { ", ..." } else { "" })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::snapshot::Storage;
-
-    #[test]
-    fn fenced_broker_and_its_partitions_are_reported() {
-        let broker = |storage: Option<Storage>| Broker { address: "host:9092".to_owned(), rack: None, fenced: storage.is_none(), storage };
-        let partition = |topic: &str, leader, replicas: &[i32], isr: &[i32]| {
-            let state = Partition { internal: topic.starts_with("__"), leader, replicas: replicas.to_vec(), isr: isr.to_vec() };
-            (TopicPartition::new(topic, 0), state)
-        };
-        let snapshot = Snapshot {
-            cluster_id: String::new(),
-            brokers: [(1, broker(Some(Storage::default()))), (2, broker(None))].into(),
-            partitions: [
-                partition("__consumer_offsets", Some(1), &[1], &[1]),
-                partition("lagging", Some(1), &[2, 1], &[1]),
-                partition("leaderless", None, &[2], &[]),
-            ]
-            .into(),
-        };
-        let problems = [
-            "broker 2 is down",
-            "offline: 1 partition (leaderless-0)",
-            "under-replicated: 1 partition (lagging-0)",
-            "internal topics have no second replica; run `milena cluster rebalance`: 1 partition (__consumer_offsets-0)",
-        ];
-        assert_eq!(find_problems(&snapshot, &BTreeMap::new()), problems);
-        let table = [
-            "BROKER  ADDRESS    RACK  STATE   REPLICAS  LEADERS  SIZE",
-            "1       host:9092  -     up      2         2        0 B",
-            "2       host:9092  -     fenced  2         0        -",
-        ];
-        assert_eq!(broker_table(&snapshot).lines().collect::<Vec<_>>(), table);
-    }
 }

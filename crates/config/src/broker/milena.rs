@@ -6,6 +6,23 @@ options! { MILENA_ROWS:
     /// What an acknowledgement with acks=all promises: `power-safe`, that every in-sync replica has the batch on stable storage;
     /// `page-cache`, as with Kafka, that every in-sync replica has written it, and a power cut on all of them may lose it.
     DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, ReadOnly, Works, own;
+    /// How long a broker must be down before the balancer replaces its replicas. A controller failover restarts the wait.
+    BALANCER_BROKER_TIMEOUT_MS: long "milena.balancer.broker.timeout.ms" = "900000", AtLeast(0), Medium, ClusterWide, Works, own;
+    /// The bytes per second that each broker sends, and receives, for the balancer's moves, in addition to what producers write to the
+    /// moving partitions.
+    BALANCER_BYTES_PER_SECOND: long "milena.balancer.bytes.per.second" = "52428800", AtLeast(1024), Medium, ClusterWide, Works, own;
+    /// Whether the active controller replaces the replicas of lost brokers and keeps the brokers evenly loaded.
+    BALANCER_ENABLE: boolean "milena.balancer.enable" = "false", Any, High, ClusterWide, Works, own;
+    /// How often the balancer plans. Brokers report their load twice as often. Balancing waits 3 intervals after a change, and leaves a
+    /// moved partition alone for 60.
+    BALANCER_INTERVAL_MS: int "milena.balancer.interval.ms" = "30000", AtLeast(100), Low, ClusterWide, Works, own;
+    /// The disk usage above which the balancer moves replicas off a broker. Balancing fills a disk to 5 points below it, and a repair to
+    /// halfway between it and 100.
+    BALANCER_MAX_DISK_PERCENT: int "milena.balancer.max.disk.percent" = "85", Between(10, 99), Medium, ClusterWide, Works, own;
+    /// How many partitions the balancer copies at the same time.
+    BALANCER_MAX_MOVES: int "milena.balancer.max.moves" = "20", Between(1, 100), Low, ClusterWide, Works, own;
+    /// Topics whose replicas the balancer and `milena cluster rebalance` never move: names, or prefixes followed by `*`.
+    BALANCER_PINNED_TOPICS: list "milena.balancer.pinned.topics" = "", Any, Medium, ClusterWide, Works, own;
     /// Which compressed batches are decompressed to validate their records: `all`, as in Kafka; `sampled`, those in the first 100 produce
     /// requests of a connection and in every 16th after that, or all of them once a batch was refused or corrected; or `none`. Other batches
     /// get only CRC, header and frame checks. That saves CPU, but a malformed record is then acknowledged and can block consumers or make them
@@ -28,12 +45,15 @@ options! { MILENA_ROWS:
     /// Bytes that the journal of one log directory may take, and so the most that a start after a power cut reads of it. At a quarter,
     /// partitions are fsynced in the background; when it is full, producers wait for that.
     JOURNAL_BYTES: long "milena.journal.bytes" = "536870912", AtLeast(8_388_608), Medium, ReadOnly, Works, own;
-    /// Where Prometheus metrics (`/metrics`) and liveness (`/health`) are served, as host:port. Port 0 takes any free port, which the log
+    /// Where Prometheus metrics (`/metrics`), liveness (`/health`) and readiness (`/ready`) are served, as host:port. Port 0 takes any free port, which the log
     /// names, so that several brokers on one machine never collide; empty switches the listener off.
     METRICS_LISTENER: string "metrics.listener" = "127.0.0.1:0", NotNull, Low, ReadOnly, Works, own;
     /// Whether metrics name each partition: its size, its offsets, the lag of groups in it. Else they are told by topic, so that 10,000 partitions
     /// do not make a scrape of megabytes.
     METRICS_PER_PARTITION: boolean "milena.metrics.per.partition" = "false", Any, Low, ReadOnly, Works, own;
+    /// How long a frozen leader or a slow follower may hold up `acks=all` before the cluster routes around it. 0 leaves that to
+    /// `broker.session.timeout.ms` and `replica.lag.time.max.ms`. Values below 1000 count as 1000.
+    PEER_STALL_TIMEOUT_MS: int "milena.peer.stall.timeout.ms" = "2000", AtLeast(0), Medium, ReadOnly, Works, own;
     /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit. If set, at least `socket.request.max.bytes`.
     /// If not set, the default is lowered to an eighth of the cgroup memory limit, but not below 16 MiB. The value in effect, clamped to between
     /// 128 MiB and 1 GiB, also limits a single request to one array element (such as a topic or partition) per KiB.

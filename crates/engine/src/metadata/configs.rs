@@ -159,7 +159,16 @@ impl Metadata {
         check_size([&resource.name])?;
         let none = Texts::new();
         let old = self.image.configs(resource).map_or(&none, AsRef::as_ref);
-        let new = changed(resource, old, change)?;
+        let mut new = changed(resource, old, change)?;
+        if resource.kind == ConfigKind::Broker && matches!(change, ConfigChange::Replace(_)) {
+            dynamic::MANAGED
+                .iter()
+                .filter_map(|name| old.get_key_value(*name))
+                .for_each(|(name, value)| _ = new.insert(name.clone(), value.clone()));
+        }
+        if let Some(name) = dynamic::MANAGED.iter().find(|name| resource.kind == ConfigKind::Broker && old.get(**name) != new.get(**name)) {
+            return Err(DynamicConfigError::ReadOnly { names: vec![(*name).to_owned()] }.into());
+        }
         // What comes of it is looked at, not what was asked: an APPEND makes a value longer than either of its parts.
         check_size(new.iter().flat_map(|(name, value)| [name, value]))?;
         if new.len() > MAX_SETTINGS.max(old.len()) {

@@ -93,10 +93,13 @@ impl Metadata {
             self.cordoned.remove(&broker.id);
         }
         self.positions.replace(now, &self.image, &broker, ask.positions);
+        let has_demotion = std::mem::take(&mut self.suspicions.is_pending);
         let mut draft = self.draft();
         self.apply_impairments(&broker, &mut draft);
         if change != unchanged(&broker) {
             draft.push(Record::BrokerChange(change));
+            draft.reconcile(None);
+        } else if has_demotion {
             draft.reconcile(None);
         }
         self.recover_partitions(broker.id, &mut draft);

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_config::dynamic::MAINTENANCE;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::metadata::record::{
@@ -37,6 +38,8 @@ pub struct Image {
     next_producer_id: ProducerId,
     /// The leader epoch of each partition's last unclean election.
     unclean_epochs: RedBlackTreeMapSync<(TopicId, PartitionIndex), LeaderEpoch>,
+    /// Derived from `configs`, because every election consults it.
+    in_maintenance: RedBlackTreeSetSync<BrokerId>,
 }
 
 /// A topic and its partitions.
@@ -96,6 +99,7 @@ impl Default for Image {
             tokens: RedBlackTreeMapSync::new_sync(),
             next_producer_id: ProducerId(0),
             unclean_epochs: RedBlackTreeMapSync::new_sync(),
+            in_maintenance: RedBlackTreeSetSync::new_sync(),
         }
     }
 }
@@ -151,6 +155,11 @@ impl Image {
     /// Whether `id` is registered, and neither fenced nor on its way out.
     pub fn is_live(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
+    }
+
+    /// Whether the broker's dynamic option `milena.maintenance` keeps leadership off it.
+    pub fn is_in_maintenance(&self, id: BrokerId) -> bool {
+        self.in_maintenance.contains(&id)
     }
 
     /// Whether the replica of `partition` at broker `id` may serve: the broker is live, and has the directory that the replica is in (KIP-858).
@@ -327,6 +336,13 @@ impl Image {
     }
 
     fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
+        if let (ConfigKind::Broker, MAINTENANCE, Ok(id)) = (resource.kind, name, resource.name.parse()) {
+            if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+                self.in_maintenance.insert_mut(BrokerId(id));
+            } else {
+                self.in_maintenance.remove_mut(&BrokerId(id));
+            }
+        }
         if self.configs.get(resource).is_none() {
             self.configs.insert_mut(resource.clone(), Arc::default());
         }

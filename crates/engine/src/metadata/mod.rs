@@ -16,11 +16,13 @@
 //! - M6: every ISR and ELR member holds all committed records, and no replica is in both.
 //!
 //! Reading order: `record`, `image`, `topics`, `placement`, `more_partitions`, `partitions`, `isr`, `elections`, `reassignments`,
-//! `brokers`, `sessions`, `heartbeats`, `recovery`, `impairments`, `restore`, `timers`, `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `producer_ids`;
+//! `brokers`, `sessions`, `heartbeats`, `recovery`, `impairments`, `suspicions`, `restore`, `timers`, `balancer`,
+//! `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `producer_ids`;
 //! apart from all: `adoption`.
 
 mod acls;
 pub mod adoption;
+mod balancer;
 mod brokers;
 mod configs;
 mod directories;
@@ -43,6 +45,7 @@ mod restore;
 mod scram;
 mod sessions;
 mod snapshot;
+mod suspicions;
 mod timers;
 mod tokens;
 mod topics;
@@ -62,6 +65,7 @@ use crate::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 #[cfg(test)]
 pub(crate) use acls::tests as acl_tests;
 pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME};
+pub use balancer::{BalancerEvent, LoadReport, OwnedMove};
 pub use brokers::{RegisterBroker, RegisterBrokerError, Registered, UnregisterBrokerError};
 pub use configs::{AlterConfigs, AlterConfigsError, ConfigChange, ConfigKind, ConfigResource};
 pub use directories::{AssignDirectories, AssignDirectoryError, LoseDirectories};
@@ -85,6 +89,7 @@ pub use record::{
 };
 pub use recovery::LogPosition;
 pub use scram::{NoSuchCredential, ScramCredential, ScramMechanism, ScramUser};
+pub use suspicions::{Evidence, Suspicion};
 pub use tokens::{DelegationToken, TokenError, TokenRequest};
 pub(crate) use topics::TOPIC_NAME_MAX;
 pub use topics::{
@@ -212,6 +217,8 @@ pub struct Metadata {
     sessions: sessions::Sessions,
     positions: recovery::Positions,
     impairments: impairments::Impairments,
+    suspicions: suspicions::Suspicions,
+    balancer: balancer::Balancer,
     schedule: timers::Schedule,
     /// The brokers that reported all their log directories as cordoned.
     cordoned: BTreeSet<BrokerId>,
@@ -226,6 +233,8 @@ impl Metadata {
             sessions: Default::default(),
             positions: Default::default(),
             impairments: Default::default(),
+            suspicions: Default::default(),
+            balancer: Default::default(),
             schedule: Default::default(),
             cordoned: BTreeSet::new(),
         }
@@ -251,7 +260,10 @@ impl Metadata {
             Request::DelegationToken(ask) => self.delegation_token(now.wall, ask),
             Request::AllocateProducerIds { broker, broker_epoch } => self.allocate_producer_ids(broker, broker_epoch),
             Request::ElectLeaders(ask) => self.elect_leaders(&ask),
-            Request::ReassignPartitions(ask) => self.reassign_partitions(&ask),
+            Request::ReassignPartitions(ask) => {
+                self.note_reassignment(now.monotonic, &ask);
+                self.reassign_partitions(&ask)
+            }
             Request::AssignDirectories(ask) => self.assign_directories(&ask),
             Request::LoseDirectories(ask) => self.lose_directories(&ask),
             Request::UpdateFeatures(ask) => self.update_features(&ask),
@@ -261,6 +273,9 @@ impl Metadata {
             Request::AssignDirectoriesInEpoch { broker_epoch, assignment } => self.assign_directories_in_epoch(broker_epoch, &assignment),
             Request::ConnectionLost { broker, broker_epoch, loss } => self.lose_connection(now.monotonic, broker, broker_epoch, loss),
         };
+        if records.iter().any(|record| matches!(record, Record::Config { name, .. } if name.starts_with("milena.balancer."))) {
+            self.balancer.restart(now.monotonic);
+        }
         Decision { records, replies: vec![(waiter, reply)] }
     }
 

@@ -8,6 +8,7 @@
 //! - A member that restarts uncleanly moves to the last known ELR. Only `recovery` or an unclean election makes it leader.
 //!   After a recovery, the other members stay in that list until the ISR reaches the minimum: the new leader may yet lose its log.
 
+use milena_config::dynamic::MAINTENANCE;
 use milena_config::option::Key;
 use milena_config::settings::Settings;
 use milena_config::value::Typed;
@@ -207,7 +208,7 @@ impl ChangeBuilder<'_> {
         let live = || next.replicas.iter().copied().filter(|id| self.rules.image.serves(next, *id));
         let preferred = next.replicas.first().copied().filter(|_| self.election == Election::Preferred);
         let key = (self.rules.topic_id, self.index);
-        let is_fit = |id: &BrokerId| self.rules.reports.impairments.is_fit_to_lead(*id, key);
+        let is_fit = |id: &BrokerId| self.rules.reports.is_fit_to_lead(self.rules.image, *id, key);
         let clean = (preferred.into_iter().chain(next.leader).chain(live()).filter(in_isr).find(is_fit))
             .or_else(|| next.leader.into_iter().chain(live()).find(in_isr))
             .or_else(|| live().filter(|id| next.elr.contains(id)).min_by_key(|id| !is_fit(id)))
@@ -294,7 +295,7 @@ impl Metadata {
 
     /// Appends the partition changes that follow from new options or feature levels in `records`.
     pub(super) fn with_partition_changes(&self, records: Vec<Record>) -> Vec<Record> {
-        let governing = [topic::MIN_INSYNC_REPLICAS.row.name, topic::UNCLEAN_LEADER_ELECTION_ENABLE.row.name, ELR];
+        let governing = [topic::MIN_INSYNC_REPLICAS.row.name, topic::UNCLEAN_LEADER_ELECTION_ENABLE.row.name, ELR, MAINTENANCE];
         let governs = |record: &Record| matches!(record, Record::Config { name, .. } | Record::FeatureLevel { name, .. } if governing.contains(&name.as_str()));
         if !records.iter().any(governs) {
             return records;

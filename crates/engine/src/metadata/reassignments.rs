@@ -61,7 +61,7 @@ impl Metadata {
     }
 }
 
-fn reassign(
+pub(super) fn reassign(
     draft: &mut Draft<'_>,
     name: &str,
     index: PartitionIndex,

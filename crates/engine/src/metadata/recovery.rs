@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use crate::metadata::impairments::{Impairment, Impairments};
 use crate::metadata::partitions::{Draft, Election};
+use crate::metadata::suspicions::Suspicions;
 use crate::metadata::{Broker, Image, Metadata, Partition};
 use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 
@@ -59,6 +60,7 @@ pub(super) struct Positions {
 pub(super) struct Reports<'a> {
     positions: &'a Positions,
     pub impairments: &'a Impairments,
+    suspicions: &'a Suspicions,
     /// How long an election waits for a missing report.
     wait: Duration,
 }
@@ -89,6 +91,11 @@ impl Positions {
 }
 
 impl Reports<'_> {
+    /// An unfit replica leads only if no other in-sync replica can.
+    pub(super) fn is_fit_to_lead(self, image: &Image, broker: BrokerId, key: (TopicId, PartitionIndex)) -> bool {
+        self.impairments.is_fit_to_lead(broker, key) && !image.is_in_maintenance(broker) && !self.suspicions.is_demoted(image, broker)
+    }
+
     /// The live replica that an unclean election loses least with. `None` while a live replica has yet to report its position.
     pub(super) fn most_complete(self, image: &Image, key: (TopicId, PartitionIndex), partition: &Partition) -> Option<BrokerId> {
         let live: Vec<BrokerId> = partition.replicas.iter().copied().filter(|id| image.serves(partition, *id)).collect();
@@ -107,7 +114,7 @@ impl Reports<'_> {
 
 impl Metadata {
     pub(super) fn reports(&self) -> Reports<'_> {
-        Reports { positions: &self.positions, impairments: &self.impairments, wait: self.session_timeout() }
+        Reports { positions: &self.positions, impairments: &self.impairments, suspicions: &self.suspicions, wait: self.session_timeout() }
     }
 
     /// Elects a leader wherever the positions that `broker` reported allow it.

@@ -24,7 +24,7 @@ pub(super) enum Contact {
     Heartbeating,
     /// Its connection closed after the last heartbeat.
     Disconnected,
-    /// It refuses connections, or another process has taken its place.
+    /// It refuses connections or is frozen, or another process has taken its place.
     Dead,
 }
 
@@ -99,6 +99,15 @@ impl Sessions {
         if let Some(session) = self.sessions.get_mut(&broker) {
             session.contact = Contact::Dead;
         }
+    }
+
+    /// Ends the session of a broker that neither its followers nor this controller hear. Returns whether that is news.
+    pub(super) fn on_frozen(&mut self, broker: BrokerId) -> bool {
+        let is_news = !self.is_local(broker) && self.contact(broker).is_some_and(|contact| contact != Contact::Dead);
+        if is_news {
+            self.on_dead(broker);
+        }
+        is_news
     }
 
     pub(super) fn remove(&mut self, broker: BrokerId) {

@@ -1,5 +1,5 @@
-//! What the active controller does when time passes: it ends sessions, holds periodic elections and removes expired delegation
-//! tokens. A lone node without tokens has no deadline.
+//! What the active controller does when time passes: it ends sessions, holds periodic elections, runs the balancer and removes
+//! expired delegation tokens. A lone node without tokens has no deadline.
 
 use std::time::Duration;
 
@@ -36,12 +36,15 @@ impl Metadata {
             unclean_election: Some(now.monotonic),
             token_sweep: Some(now.monotonic),
         };
+        self.balancer.restart(now.monotonic);
     }
 
     /// When [`Metadata::on_timer`] has work, possibly in the past. Every decision can change it.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let periodic =
-            [self.schedule.rebalance, self.schedule.unclean_election].into_iter().flatten().filter(|_| self.has_several_brokers());
+        let periodic = [self.schedule.rebalance, self.schedule.unclean_election, self.balancer.next_tick]
+            .into_iter()
+            .flatten()
+            .filter(|_| self.has_several_brokers());
         periodic.chain(self.sessions.next_deadline()).chain(self.next_token_sweep()).min()
     }
 
@@ -50,6 +53,7 @@ impl Metadata {
         let (wall, now) = (now.wall, now.monotonic);
         let is_due = |deadline: Option<Monotonic>| deadline.is_some_and(|deadline| deadline <= now) && self.has_several_brokers();
         let (rebalances, elects) = (is_due(self.schedule.rebalance), is_due(self.schedule.unclean_election));
+        let balances = is_due(self.balancer.next_tick);
         let ended = self.end_sessions(now);
         let mut draft = self.draft();
         if draft.fence(&ended) || elects {
@@ -69,7 +73,7 @@ impl Metadata {
             let interval_ms = self.options.settings.get(broker::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
             self.schedule.token_sweep = Some(now + Duration::from_millis(interval_ms.unsigned_abs()));
         }
-        records
+        if balances { self.tick_balancer(now, records) } else { records }
     }
 
     fn next_token_sweep(&self) -> Option<Monotonic> {
@@ -91,11 +95,11 @@ impl Metadata {
 
 /// Hands partitions back to their preferred leaders, and returns how many.
 fn rebalance(draft: &mut Draft<'_>) -> usize {
-    let (image, impairments) = (draft.image.clone(), draft.reports.impairments);
+    let (image, reports) = (draft.image.clone(), draft.reports);
     let partitions = image.topics().flat_map(|topic| topic.partitions.iter().map(|(index, partition)| (topic.id, *index, partition)));
     let movable = partitions.filter(|(topic, index, partition)| {
         let can_take_over = |first: &BrokerId| {
-            partition.isr.contains(first) && image.serves(partition, *first) && impairments.is_fit_to_lead(*first, (*topic, *index))
+            partition.isr.contains(first) && image.serves(partition, *first) && reports.is_fit_to_lead(&image, *first, (*topic, *index))
         };
         partition.replicas.first().is_some_and(|first| partition.leader != Some(*first) && can_take_over(first))
     });

@@ -395,7 +395,9 @@ pub(super) fn check_brokers(image: &Image, index: PartitionIndex, brokers: &[Bro
 
 /// In sync from the start are the live replicas: there is nothing yet that they could lack.
 pub(super) fn new_partition(image: &Image, topic_id: TopicId, index: PartitionIndex, replicas: Vec<BrokerId>) -> PartitionRegistration {
-    let isr = replicas.iter().copied().filter(|id| image.is_live(*id)).collect();
+    let mut isr: Vec<BrokerId> = replicas.iter().copied().filter(|id| image.is_live(*id)).collect();
+    // The first one leads.
+    isr.sort_by_key(|id| image.is_in_maintenance(*id));
     let placed = replicas.into_iter().map(|id| (id, directory(image, id))).collect();
     PartitionRegistration::new(topic_id, index, placed, isr)
 }

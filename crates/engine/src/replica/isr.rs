@@ -13,6 +13,8 @@ use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch};
 
 /// How long a replica outside the ISR may hold back the high watermark without catching up again.
 const JOIN_HOLD: Duration = Duration::from_secs(1);
+/// A follower that was removed for a stall must keep up for this many stall timeouts before it may rejoin.
+const PROBATION_STALLS: u32 = 3;
 /// The broker epoch that the controller does not check.
 const ANY_BROKER_EPOCH: i64 = -1;
 
@@ -74,6 +76,14 @@ struct Pending {
     accepted: bool,
 }
 
+/// A follower that was removed for a stall. It would otherwise rejoin at its next fetch, and stall the producers again.
+#[derive(Debug)]
+struct Probation {
+    replica: BrokerId,
+    broker_epoch: i64,
+    steady_since: Monotonic,
+}
+
 /// The followers of one leader in one leader epoch.
 #[derive(Debug)]
 pub(super) struct Isr {
@@ -84,11 +94,20 @@ pub(super) struct Isr {
     epoch_start: Offset,
     followers: Vec<Follower>,
     pending: Option<Pending>,
+    probations: Vec<Probation>,
 }
 
 impl Isr {
     pub(super) fn new(leader: BrokerId, leader_epoch: LeaderEpoch, epoch_start: Offset) -> Self {
-        Self { leader, leader_epoch, partition_epoch: PartitionEpoch(-1), epoch_start, followers: Vec::new(), pending: None }
+        Self {
+            leader,
+            leader_epoch,
+            partition_epoch: PartitionEpoch(-1),
+            epoch_start,
+            followers: Vec::new(),
+            pending: None,
+            probations: Vec::new(),
+        }
     }
 
     /// Adopts the published replicas and ISR, unless they are known already.
@@ -138,6 +157,7 @@ impl Isr {
     /// Records a fetch whose offset is within the leader's log and history. Returns whether it led to a proposal.
     pub(super) fn on_fetch(&mut self, now: Monotonic, fetch: FollowerFetch, log_end: Offset, high_watermark: Offset) -> bool {
         assert!(fetch.offset <= log_end, "the caller validates the fetch offset");
+        let is_on_probation = self.probations.iter().any(|it| (it.replica, it.broker_epoch) == (fetch.replica, fetch.broker_epoch));
         let Some(follower) = self.follower(fetch.replica) else { return false };
         // A request from before the follower's restart says nothing about its log now.
         if fetch.broker_epoch < follower.broker_epoch {
@@ -148,7 +168,7 @@ impl Isr {
         let reached = [(now, log_end)].into_iter().chain(follower.last_fetch).find(|(_, end)| fetch.offset >= *end).map(|(at, _)| at);
         follower.caught_up_at = follower.caught_up_at.max(reached.unwrap_or_default());
         follower.last_fetch = Some((now, log_end));
-        let is_candidate = fetch.eligible && !follower.progress.in_sync;
+        let is_candidate = fetch.eligible && !follower.progress.in_sync && !is_on_probation;
         follower.joining = is_candidate && reached.is_some_and(|at| now - at <= JOIN_HOLD);
         if !is_candidate || self.pending.is_some() || fetch.offset < high_watermark.max(self.epoch_start) {
             return false;
@@ -178,6 +198,42 @@ impl Isr {
             return false;
         }
         self.propose(self.members(keeps_up), None);
+        true
+    }
+
+    /// Proposes to remove followers that have held back the high watermark for `stall`, and returns whether it did. Call it after
+    /// [`Isr::on_tick`].
+    ///
+    /// At least `min_isr` members, and at least one follower, must remain that lag by less than a quarter of `stall`. So a leader never
+    /// isolates itself this way, and an overload that slows all followers removes none.
+    pub(super) fn remove_stalled(&mut self, now: Monotonic, log_end: Offset, stall: Duration, min_isr: usize) -> bool {
+        let needed = min_isr.max(2);
+        let lag = |follower: &Follower| if follower.progress.end >= log_end { Duration::ZERO } else { now - follower.caught_up_at };
+        let is_short = self.pending.is_none() && self.in_sync() < needed;
+        let followers = &self.followers;
+        self.probations.retain_mut(|probation| {
+            let Some(follower) = followers.iter().find(|it| it.progress.replica == probation.replica) else { return false };
+            if lag(follower) > stall / 2 || follower.last_fetch.is_none() {
+                probation.steady_since = now;
+            }
+            !is_short && now - probation.steady_since < stall * PROBATION_STALLS
+        });
+        let in_sync = || followers.iter().filter(|follower| follower.progress.in_sync);
+        let leading = || in_sync().filter(|follower| lag(follower) <= stall / 4);
+        let committable = leading().map(|follower| follower.progress.end).min().unwrap_or(Offset::NONE);
+        // A follower that has not fetched in this epoch holds back only what was appended in it.
+        let is_stalled = |follower: &Follower| lag(follower) > stall && follower.progress.end.max(self.epoch_start) < committable;
+        if self.pending.is_some() || 1 + leading().count() < needed || !in_sync().any(is_stalled) {
+            return false;
+        }
+        let isr = self.members(|follower| !is_stalled(follower));
+        let stalled = in_sync().filter(|follower| is_stalled(follower));
+        self.probations.extend(stalled.map(|it| Probation {
+            replica: it.progress.replica,
+            broker_epoch: it.broker_epoch,
+            steady_since: now,
+        }));
+        self.propose(isr, None);
         true
     }
 

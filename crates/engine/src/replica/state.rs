@@ -162,6 +162,13 @@ impl Replica {
         isr.on_tick(now, self.log_end, max_lag)
     }
 
+    /// Checks for followers that have stalled the producers for `stall` while others keep up. Otherwise like [`Replica::on_tick`], which
+    /// comes first.
+    pub fn on_stall_check(&mut self, now: Monotonic, stall: Duration) -> bool {
+        let Role::Leader { isr, min_isr, .. } = &mut self.role else { return false };
+        isr.remove_stalled(now, self.log_end, stall, *min_isr)
+    }
+
     /// The ISR change to send, until the controller accepts it or the metadata supersedes it.
     pub fn proposal(&self) -> Option<Proposal> {
         self.isr()?.proposal()

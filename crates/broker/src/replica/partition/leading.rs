@@ -31,9 +31,17 @@ impl Partition {
         }
     }
 
-    /// Proposes to remove followers that lag by more than `max_lag`.
-    pub(crate) fn check_followers(self: &Arc<Self>, replicas: &Replicas, now: Monotonic, max_lag: Duration, woken: &mut Vec<Waiter>) {
-        self.lead_with(replicas, woken, |state| state.replica.on_tick(now, max_lag));
+    /// Proposes to remove followers that lag by more than `max_lag`, or by more than `stall` while others keep up.
+    pub(crate) fn check_followers(
+        self: &Arc<Self>,
+        replicas: &Replicas,
+        now: Monotonic,
+        (max_lag, stall): (Duration, Option<Duration>),
+        woken: &mut Vec<Waiter>,
+    ) {
+        self.lead_with(replicas, woken, |state| {
+            state.replica.on_tick(now, max_lag) || stall.is_some_and(|stall| state.replica.on_stall_check(now, stall))
+        });
     }
 
     /// Runs an event that may move the high watermark and returns whether it made a proposal.

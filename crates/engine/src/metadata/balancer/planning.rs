@@ -1,0 +1,162 @@
+//! Decides whether to repair, balance or wait, and fills the queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{COOLDOWN_INTERVALS, SETTLE_INTERVALS, Tick};
+use crate::balance::{self, Broker, BrokerState, Disk, Goal, is_pinned};
+use crate::metadata::Partition;
+use crate::types::BrokerId;
+
+/// The balancer stops when more than one broker, and more than this fraction of them, is down. That is an outage, and copying would add
+/// load to it.
+const OUTAGE_DIVISOR: usize = 4;
+/// A report counts for three intervals, and at least this long, because the brokers may have another interval.
+const REPORT_AGE_MIN: Duration = Duration::from_secs(60);
+
+pub(super) fn is_moving(partition: &Partition) -> bool {
+    !partition.adding.is_empty() || !partition.removing.is_empty()
+}
+
+/// The replicas once the reassignment in progress has completed.
+pub(super) fn target_of(partition: &Partition) -> Vec<i32> {
+    partition.replicas.iter().filter(|id| !partition.removing.contains(id)).map(|id| id.get()).collect()
+}
+
+fn listed(ids: impl IntoIterator<Item = i32>) -> Option<String> {
+    let ids: Vec<String> = ids.into_iter().take(10).map(|id| id.to_string()).collect();
+    (!ids.is_empty()).then(|| format!("broker{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", ")))
+}
+
+impl Tick<'_> {
+    pub(super) fn plan(&mut self) {
+        let (image, now, cooldown) = (&self.metadata.image, self.now, self.rules.interval * COOLDOWN_INTERVALS);
+        self.balancer.loads.forget_deleted(image);
+        self.balancer.cooling.retain(|_, it| now - it.since < cooldown);
+        let holders = image.topics().flat_map(|topic| topic.partitions.values()).flat_map(|partition| &partition.replicas);
+        let live = image.brokers().map(|broker| broker.id).filter(|id| image.is_live(*id));
+        let mut ids = BTreeSet::new();
+        holders.copied().chain(live).for_each(|id| _ = ids.insert(id));
+        self.follow_brokers(&ids);
+        if self.balancer.queue.is_empty() {
+            self.balancer.state = self.choose().unwrap_or_else(|state| state);
+        }
+    }
+
+    fn follow_brokers(&mut self, ids: &BTreeSet<BrokerId>) {
+        let (metadata, image, now) = (self.metadata, &self.metadata.image, self.now);
+        // A broker that is starting sends heartbeats while it is fenced.
+        let is_gone = |id: &BrokerId| !image.is_live(*id) && metadata.sessions.contact(*id).is_none() && !image.is_in_maintenance(*id);
+        let before = std::mem::take(&mut self.balancer.down_since);
+        self.balancer.down_since = ids.iter().copied().filter(is_gone).map(|id| (id, before.get(&id).copied().unwrap_or(now))).collect();
+        let state = |id: BrokerId| match self.balancer.down_since.get(&id) {
+            Some(since) if now - *since >= self.rules.broker_timeout => BrokerState::Lost,
+            _ if !image.is_live(id) => BrokerState::Down,
+            _ if metadata.is_cordoned(id) || image.is_in_maintenance(id) || self.disk(id).is_none() => BrokerState::Cordoned,
+            _ => BrokerState::Active,
+        };
+        let states: BTreeMap<BrokerId, BrokerState> = ids.iter().map(|id| (*id, state(*id))).collect();
+        if states != self.balancer.states {
+            if states.keys().any(|id| !self.balancer.states.contains_key(id)) {
+                self.balancer.cooling.retain(|_, cooldown| cooldown.is_by_operator);
+            }
+            self.balancer.queue.clear();
+            (self.balancer.states, self.balancer.changed_at) = (states, now);
+        }
+    }
+
+    /// `None` without a current report.
+    pub(super) fn disk(&self, broker: BrokerId) -> Option<Disk> {
+        let max_age = (self.rules.interval * 3).max(REPORT_AGE_MIN);
+        self.balancer.loads.disk(&self.metadata.image, broker, (self.now, max_age), self.rules.disk_percent)
+    }
+
+    fn in_state(&self, wanted: &[BrokerState]) -> Vec<i32> {
+        self.balancer.states.iter().filter(|(_, state)| wanted.contains(state)).map(|(id, _)| id.get()).collect()
+    }
+
+    /// Fills the queue if there is work, and returns the state. An error is the state of a balancer that cannot plan.
+    fn choose(&mut self) -> Result<String, String> {
+        let (absent, lost) = (self.in_state(&[BrokerState::Down, BrokerState::Lost]), listed(self.in_state(&[BrokerState::Lost])));
+        if absent.len() > (self.balancer.states.len() / OUTAGE_DIVISOR).max(1) {
+            let (count, all) = (absent.len(), self.balancer.states.len());
+            return Err(format!(
+                "stopped: {count} of {all} brokers are down; start them, or run `milena cluster decommission ID` for each"
+            ));
+        }
+        if let Some(lost) = &lost
+            && (self.enqueue(Goal::Repair)? || !self.owned.is_empty())
+        {
+            return Ok(format!("repairing: replacing the replicas of {lost}"));
+        }
+        let obstacle = self.obstacle_to_balancing();
+        if obstacle.is_none() && self.enqueue(Goal::Maintain)? || !self.owned.is_empty() {
+            return Ok("moving: balancing the brokers".to_owned());
+        }
+        if let Some(lost) = lost {
+            return Err(format!(
+                "blocked: some replicas of {lost} cannot be replaced: the partition is offline, pinned or being reassigned, or no other \
+                 broker can take it"
+            ));
+        }
+        let is_short = |id: &i32| self.disk(BrokerId(*id)).is_some_and(|disk| disk.room == 0);
+        let short = listed(self.in_state(&[BrokerState::Active]).into_iter().filter(is_short));
+        let short = short.map(|short| format!("limited: no more replicas fit on {short}; see milena.balancer.max.disk.percent"));
+        Ok(obstacle.map(|obstacle| format!("waiting: {obstacle}")).or(short).unwrap_or_else(|| "balanced".to_owned()))
+    }
+
+    fn obstacle_to_balancing(&self) -> Option<String> {
+        let image = &self.metadata.image;
+        let running = self.in_state(&[BrokerState::Active, BrokerState::Cordoned]);
+        if let Some(down) = listed(self.in_state(&[BrokerState::Down]).into_iter().filter(|id| !image.is_in_maintenance(BrokerId(*id)))) {
+            Some(format!("for {down} to return, or for milena.balancer.broker.timeout.ms"))
+        } else if let Some(silent) = listed(running.iter().copied().filter(|id| self.disk(BrokerId(*id)).is_none())) {
+            Some(format!("for a load report from {silent}; earlier releases send none"))
+        } else if image.topics().flat_map(|topic| topic.partitions.values()).any(|partition| is_moving(partition)) {
+            Some("for the reassignments in progress".to_owned())
+        } else {
+            let is_recent = self.now - self.balancer.changed_at < self.rules.interval * SETTLE_INTERVALS;
+            is_recent.then(|| "for the latest change to settle".to_owned())
+        }
+    }
+
+    /// Returns whether the plan has any move.
+    fn enqueue(&mut self, goal: Goal) -> Result<bool, String> {
+        let (partitions, incoming) = self.partitions(goal);
+        let broker = |(id, state): (&BrokerId, &BrokerState)| {
+            let mut broker = Broker::new(id.get(), self.metadata.image.broker(*id).and_then(|it| it.rack.clone()), *state);
+            let (disk, incoming) = (self.disk(*id).unwrap_or(Disk::new(0, 0, 0)), incoming.get(id).copied().unwrap_or(0));
+            broker.disk = Disk::new(disk.room.saturating_sub(incoming), disk.repair_room.saturating_sub(incoming), disk.excess);
+            broker
+        };
+        let brokers: Vec<Broker> = self.balancer.states.iter().map(broker).collect();
+        let mut moves = balance::plan(&brokers, &partitions, goal).map_err(|error| format!("blocked: {error}"))?;
+        moves.sort_by_key(|change| change.reason);
+        self.balancer.queue = moves.into();
+        Ok(!self.balancer.queue.is_empty())
+    }
+
+    /// The planner's input, and the bytes that reassignments in progress copy to each broker.
+    fn partitions(&self, goal: Goal) -> (Vec<balance::Partition>, BTreeMap<BrokerId, u64>) {
+        let (mut partitions, mut incoming) = (Vec::new(), BTreeMap::<BrokerId, u64>::new());
+        for topic in self.metadata.image.topics() {
+            let is_pinned = is_pinned(&self.rules.pinned, &topic.name);
+            for (index, partition) in &topic.partitions {
+                let load = self.balancer.loads.of((topic.id, *index));
+                let is_paused = partition.replicas.first().is_some_and(|id| self.metadata.image.is_in_maintenance(*id));
+                let is_busy =
+                    is_paused || partition.isr.len() < partition.replicas.len() || self.balancer.cooling.contains_key(&(topic.id, *index));
+                let is_stuck = load.is_none() || partition.leader.is_none() || is_moving(partition);
+                let mut input = balance::Partition::new(Arc::clone(&topic.name), index.get(), target_of(partition));
+                (input.load, input.is_fixed) = (load.unwrap_or_default(), is_pinned || is_stuck || (is_busy && goal != Goal::Repair));
+                for added in &partition.adding {
+                    let sum = incoming.entry(*added).or_default();
+                    *sum = sum.saturating_add(input.load.bytes);
+                }
+                partitions.push(input);
+            }
+        }
+        (partitions, incoming)
+    }
+}

@@ -6,6 +6,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 
+import balancing
 import damage
 import disks
 import operations
@@ -198,6 +199,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "older_disk": older_disk,
     "lost_voters": lost_voters,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
+    **balancing.SCENARIOS,
     **damage.SCENARIOS,
     **operations.SCENARIOS,
     **transactions.SCENARIOS,

@@ -19,7 +19,7 @@ use milena_testkit::TestCluster;
 use milena_testkit::cluster::{CLIENT_IP, Roles, Status};
 
 use super::damage::Damage;
-use super::plan::{Mode, Plan};
+use super::plan::{BALANCER_INTERVAL, Mode, Plan};
 use super::session::Shared;
 use super::{inspect, pick, shuffled};
 
@@ -106,6 +106,25 @@ impl<'a> Faults<'a> {
                 self.record_leaders();
                 return health;
             }
+        }
+    }
+
+    /// Waits until the balancer reports a balanced cluster, and no replica has moved for longer than a moved partition is left alone.
+    pub(super) async fn wait_for_the_balancer(&mut self, deadline: Duration) -> Result<(), String> {
+        let broker = self.cluster.broker_ids()[0];
+        let (mut known, mut since) = (Vec::new(), self.shared.now());
+        loop {
+            let assignment: Vec<Vec<i32>> = inspect::partitions(self.cluster, broker).into_iter().map(|state| state.replicas).collect();
+            if assignment != known {
+                (known, since) = (assignment, self.shared.now());
+            }
+            let state = inspect::balancer_state(self.cluster, broker);
+            if self.shared.now() >= since + 70 * BALANCER_INTERVAL && state == "balanced" {
+                return self.recover(deadline).await;
+            } else if self.shared.now() >= deadline {
+                return Err(format!("the balancer does not come to an end: {state}, last move at {since:?}"));
+            }
+            self.wait(5 * BALANCER_INTERVAL).await;
         }
     }
 

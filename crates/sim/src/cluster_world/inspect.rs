@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use milena_config::dynamic::BALANCER_STATE;
+use milena_engine::metadata::ConfigResource;
 use milena_engine::types::PartitionIndex;
 use milena_testkit::cluster::{LOG_DIR, Status};
 use milena_testkit::{TestCluster, batches};
@@ -52,6 +54,12 @@ pub(super) fn health(cluster: &TestCluster) -> Result<(), String> {
     }
     let is_degraded = |state: &&PartitionState| state.leader.is_none() || state.is_moving || state.isr.len() < state.replicas.len();
     states.iter().find(is_degraded).map_or(Ok(()), |state| Err(format!("{state:?}")))
+}
+
+/// Empty if the broker is not running.
+pub(super) fn balancer_state(cluster: &TestCluster, broker: i32) -> String {
+    let state = cluster.inspect(broker, |server| server.broker().image().configs(&ConfigResource::cluster())?.get(BALANCER_STATE).cloned());
+    state.flatten().unwrap_or_default()
 }
 
 /// The directories of a node's replicas.

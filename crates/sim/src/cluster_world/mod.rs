@@ -151,7 +151,8 @@ async fn finish(faults: &mut Faults<'_>, shared: &Shared, clients: Vec<Client>) 
     }
     // Lets followers fetch the last `acks=1` records, and delayed admin requests arrive.
     shared.os.clock.sleep(Duration::from_secs(3)).await;
-    faults.recover(shared.now() + RECOVERY_TIME).await
+    faults.recover(shared.now() + RECOVERY_TIME).await?;
+    faults.wait_for_the_balancer(shared.now() + RECOVERY_TIME).await
 }
 
 async fn read_logs(cluster: &TestCluster, shared: &Rc<Shared>, random: &mut Random) -> Result<(), String> {

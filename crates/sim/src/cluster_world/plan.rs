@@ -9,6 +9,8 @@ use milena_testkit::cluster::ClusterBuilder;
 
 use super::inspect::LOG_DIRS;
 
+pub(super) const BALANCER_INTERVAL: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     combined: usize,
@@ -38,6 +40,8 @@ pub(super) struct Plan {
     pub(super) has_two_directories: bool,
     /// The operator removes and adds voters.
     pub(super) has_dynamic_quorum: bool,
+    /// A short time makes the balancer replace brokers that are about to return.
+    lost_after_ms: u64,
 }
 
 /// The durability setting, and which faults stay within its promise.
@@ -85,6 +89,7 @@ impl Plan {
             delete_retention_ms: pick(&[2000, 86_400_000]),
             has_two_directories: pick(&[0, 0, 1]) == 1,
             has_dynamic_quorum: pick(&[0, 0, 0, 1]) == 1 && combined + controllers == 3,
+            lost_after_ms: pick(&[300, 3000]),
         }
     }
 
@@ -110,6 +115,11 @@ impl Plan {
             ("milena.journal.bypass.bytes", &self.bypass_bytes.to_string()),
             ("log.dirs", &LOG_DIRS[..if self.has_two_directories { 2 } else { 1 }].join(",")),
             ("milena.scrub.interval.ms", &self.scrub_interval_ms.to_string()),
+            ("milena.balancer.enable", "true"),
+            ("milena.balancer.interval.ms", &BALANCER_INTERVAL.as_millis().to_string()),
+            ("milena.balancer.broker.timeout.ms", &self.lost_after_ms.to_string()),
+            ("milena.balancer.max.moves", "3"),
+            ("milena.peer.stall.timeout.ms", "1000"),
             ("group.min.session.timeout.ms", "1000"),
             ("group.initial.rebalance.delay.ms", "0"),
             ("min.insync.replicas", "2"),

@@ -1,5 +1,6 @@
 //! Once the faults stop, every node starts, every partition regains a leader and a full ISR, reassignments complete, each idempotent
-//! producer and group completes a write, and every log can be read. Each step has [`RECOVERY_TIME`].
+//! producer and group completes a write, the balancer stops moving replicas, and every log can be read.
+//! Each step has [`RECOVERY_TIME`].
 
 use crate::cluster_world::RECOVERY_TIME;
 use crate::cluster_world::history::History;

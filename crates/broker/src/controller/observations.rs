@@ -32,7 +32,13 @@ pub(super) fn apply(quorum: &Quorum, metadata: &mut Metadata, now: Monotonic, he
     metadata.report_impairments(broker, epoch, impaired);
     load.into_iter().for_each(|load| metadata.report_load(now, broker, epoch, load));
     let stall = stall_timeout(quorum.config.settings.get(PEER_STALL_TIMEOUT_MS));
-    suspicions.retain(|(leader, _, evidence)| stall.is_some_and(|it| *evidence != Evidence::Silent || is_silent(quorum, *leader, it)));
+    suspicions.retain_mut(|(leader, _, evidence)| {
+        let Some(stall) = stall else { return false };
+        // A frozen node does not complete a TLS handshake either.
+        let is_frozen = is_silent(quorum, *leader, stall);
+        *evidence = if is_frozen { Evidence::Silent } else { *evidence };
+        is_frozen || *evidence == Evidence::Unreachable
+    });
     for (leader, _, evidence) in metadata.report_suspicions(now, broker, epoch, suspicions) {
         if evidence == Evidence::Silent {
             tracing::warn!(broker = leader.get(), witness = broker.get(), "broker_frozen");
@@ -47,9 +53,12 @@ pub(super) fn apply(quorum: &Quorum, metadata: &mut Metadata, now: Monotonic, he
 /// broker's load.
 fn is_silent(quorum: &Quorum, node: BrokerId, stall: Duration) -> bool {
     let (id, stall) = (u64::from(node.get().unsigned_abs()), stall.max(2 * quorum.heartbeat_interval()));
-    let acknowledged = quorum.raft.data_metrics().borrow_watched().heartbeat.as_ref().and_then(|times| *times.get(&id)?);
-    let fetched = quorum.state().observers.get(&id).map(|observer| quorum.now().saturating_sub(observer.fetched_at));
-    id != quorum.node() && acknowledged.map(|at| at.elapsed()).into_iter().chain(fetched).all(|since| since >= stall)
+    let acknowledged = quorum.raft.data_metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
+    let mut contacts: Vec<(u64, Duration)> = acknowledged.into_iter().filter_map(|(id, at)| Some((id, at?.elapsed()))).collect();
+    contacts.extend(quorum.state().observers.iter().map(|(id, observer)| (*id, quorum.now().saturating_sub(observer.fetched_at))));
+    // A controller that hears nobody has been paused itself.
+    let hears_others = contacts.iter().any(|(other, since)| *other != quorum.node() && *since < stall / 2);
+    id != quorum.node() && hears_others && contacts.iter().all(|(other, since)| *other != id || *since >= stall)
 }
 
 pub(super) fn log(event: BalancerEvent) {

@@ -165,7 +165,7 @@ impl Fetcher {
         let fetched = self.fetch(recheck).await;
         match &fetched {
             Ok(_) | Err(FetchError::Refused(_)) => self.silence.end(),
-            Err(error) => self.silence.on_failure(matches!(error, FetchError::NoAddress | FetchError::Peer(PeerError::Connect(_)))),
+            Err(error) => self.silence.set_unreachable(matches!(error, FetchError::NoAddress | FetchError::Peer(PeerError::Connect(_)))),
         }
         match fetched {
             Ok((response, frame)) => {
@@ -220,12 +220,18 @@ impl Fetcher {
     }
 
     async fn fetch(&mut self, recheck: Option<Monotonic>) -> Result<(FetchResponse, Bytes), FetchError> {
-        let Self { replicas, config, request, .. } = self;
+        let Self { replicas, config, request, silence, .. } = self;
         let address = replicas.node.cluster.peer_address(&replicas.node.image(), self.leader).ok_or(FetchError::NoAddress)?;
         let connected = self.peer.take().filter(|peer| *peer.address() == address);
         let peer = self
             .peer
             .insert(connected.unwrap_or_else(|| Peer::new(replicas.node.cluster.security.to_brokers(), address, "replica-fetcher")));
+        if !peer.is_connected() {
+            // A firewall that drops packets never refuses the connection.
+            silence.set_unreachable(true);
+            peer.open(config.socket_timeout).await?;
+            silence.set_unreachable(false);
+        }
         let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - replicas.node.monotonic()));
         let (replica_id, replica_epoch) = (replicas.node.id().get(), replicas.node.cluster.broker_epoch().unwrap_or(-1));
         request.replica_state = ReplicaState { replica_id, replica_epoch, ..ReplicaState::default() };

@@ -39,7 +39,7 @@ impl Silence {
         let _ = self.ticks.compare_exchange(0, 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    pub(super) fn on_failure(&self, is_unreachable: bool) {
+    pub(super) fn set_unreachable(&self, is_unreachable: bool) {
         self.is_unreachable.store(is_unreachable, Ordering::Relaxed);
     }
 

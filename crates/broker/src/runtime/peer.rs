@@ -75,6 +75,22 @@ impl Peer {
         &self.address
     }
 
+    pub(crate) fn is_connected(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Connects and logs in now, for a caller that must tell that step from the wait for a response.
+    pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
+        let clock = self.dialer.os().clock.clone();
+        let stream = tokio::select! {
+            biased;
+            stream = Box::pin(self.log_in(None)) => stream,
+            () = clock.sleep(timeout) => Err(io::ErrorKind::TimedOut.into()),
+        };
+        self.stream = Some(stream.inspect_err(|error| self.dialer.report(&self.address, error)).map_err(PeerError::Connect)?);
+        Ok(())
+    }
+
     /// Sends `request` and waits for its response. `timeout` includes connecting. Cancel-safe: a dropped call closes the connection.
     pub(crate) async fn call<R: Request>(&mut self, request: &R, version: i16, timeout: Duration) -> Result<R::Response, PeerError> {
         Ok(self.call_with_frame(request, version, timeout).await?.0)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use indicatif::HumanBytes;
 use milena_client::admin::ConfigResource;
 use milena_config::dynamic::{BALANCER_MOVES, BALANCER_STATE};
@@ -24,6 +24,8 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let described = admin.describe_configs(std::slice::from_ref(&defaults)).await?.remove(&defaults);
     let entries = described.context("the cluster did not describe its options")?.context("cannot read the cluster's options")?;
     let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
+    let is_masked = entries.iter().any(|entry| entry.name == BALANCER_STATE && entry.value.is_none());
+    ensure!(!is_masked, "the balancer's state is unknown, because the broker that responded runs an earlier release");
     // The state is stored in the metadata, so it outlasts the controller that wrote it.
     admin.describe_quorum().await.context("the balancer is not running, because no active controller responds")?;
     println!("Balancer: {}", value(BALANCER_STATE).unwrap_or("disabled; it needs milena.balancer.enable=true and two or more brokers"));

@@ -72,7 +72,10 @@ pub(super) async fn rebalance(arguments: &RebalanceArguments) -> anyhow::Result<
     }
     moves::run(&admin, &snapshot, &moves, arguments.common.limits()).await?;
     moves::elect_preferred_leaders(&admin, &snapshot).await?;
-    println!("The cluster is balanced.");
+    match snapshot.restrictions().as_slice() {
+        [] => println!("The cluster is balanced."),
+        restrictions => println!("The cluster is as balanced as these allow: {}.", restrictions.join("; ")),
+    }
     Ok(())
 }
 

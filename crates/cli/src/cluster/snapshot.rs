@@ -16,7 +16,6 @@ const KEPT_FREE_MAX: i64 = 2 << 30;
 
 #[derive(Debug)]
 pub(super) struct Snapshot {
-    pub(super) cluster_id: String,
     /// Registered brokers, by id.
     pub(super) brokers: BTreeMap<i32, Broker>,
     pub(super) partitions: Partitions,
@@ -29,7 +28,6 @@ pub(super) type Partitions = BTreeMap<TopicPartition, Partition>;
 
 #[derive(Debug)]
 pub(super) struct Broker {
-    pub(super) address: String,
     pub(super) rack: Option<String>,
     pub(super) fenced: bool,
     /// `None` if the broker is fenced or did not respond.
@@ -58,12 +56,12 @@ impl Snapshot {
     pub(super) async fn take(admin: &Admin) -> anyhow::Result<Self> {
         let cluster = admin.describe_cluster_with_fenced().await.context("cannot describe the cluster")?;
         let mut storage = storage(admin, cluster.nodes.iter().filter(|node| !node.fenced).map(|node| node.id)).await;
-        let brokers = cluster.nodes.into_iter().map(|node| {
-            let address = format!("{}:{}", node.host, node.port);
-            (node.id, Broker { address, rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) })
-        });
+        let brokers = cluster
+            .nodes
+            .into_iter()
+            .map(|node| (node.id, Broker { rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) }));
         let (brokers, partitions) = (brokers.collect(), partitions(admin).await?);
-        Ok(Self { cluster_id: cluster.id, brokers, partitions, pinned: Vec::new(), in_maintenance: BTreeSet::new() })
+        Ok(Self { brokers, partitions, pinned: Vec::new(), in_maintenance: BTreeSet::new() })
     }
 
     /// Reads the pinned topics and the brokers in maintenance, which a plan must respect.
@@ -77,6 +75,7 @@ impl Snapshot {
                 self.in_maintenance.extend(value(MAINTENANCE).filter(|value| value.trim().eq_ignore_ascii_case("true")).map(|_| id));
             }
         }
+        self.pinned.retain(|pattern| !pattern.is_empty());
         self.pinned.sort();
         self.pinned.dedup();
         Ok(self)
@@ -101,6 +100,15 @@ impl Snapshot {
             input
         });
         plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal)
+    }
+
+    /// What may keep a plan from balancing the brokers.
+    pub(super) fn restrictions(&self) -> Vec<String> {
+        let largest = self.partitions.keys().map(|partition| self.size(partition)).max().unwrap_or(0);
+        let is_short = |broker: &Broker| broker.storage.as_ref().and_then(|storage| storage.room).is_some_and(|room| room <= largest);
+        let short = self.brokers.iter().filter(|(_, broker)| is_short(broker)).map(|(id, _)| format!("the free space of broker {id}"));
+        let paused = self.in_maintenance.iter().map(|id| format!("the maintenance of broker {id}"));
+        short.chain(paused).chain(self.pinned.iter().map(|pattern| format!("the pin on {pattern}"))).collect()
     }
 
     /// The size of the partition's largest replica, in bytes.

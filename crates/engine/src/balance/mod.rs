@@ -94,6 +94,8 @@ pub enum Goal {
     Drain { broker: i32, allow_fewer_replicas: bool },
     /// Replace the replicas on lost brokers wherever another broker can take them.
     Repair,
+    /// Move replicas off the brokers with excess bytes, and nothing else.
+    Relieve,
     /// Balance the brokers, but ignore small differences in counts, and change no replication factor.
     Maintain,
 }
@@ -211,12 +213,12 @@ pub fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal) -> Result<
     let is_leaving = |broker: &Broker| match goal {
         Goal::Drain { broker: drained, .. } => broker.id == drained,
         Goal::Repair => broker.state == BrokerState::Lost,
-        Goal::Balance { .. } | Goal::Maintain => false,
+        Goal::Balance { .. } | Goal::Relieve | Goal::Maintain => false,
     };
     let leaving: Vec<bool> = brokers.iter().map(is_leaving).collect();
     let mut layout = Layout::new(&brokers, partitions, &leaving);
-    // Redundancy matters more than a complete rack configuration.
-    if goal != Goal::Repair {
+    // Redundancy and free space matter more than a complete rack configuration.
+    if !matches!(goal, Goal::Repair | Goal::Relieve) {
         check_racks(&brokers, &layout.targets)?;
     }
     let factors = (0..partitions.len()).map(|at| factor(&layout, &partitions[at], at, goal, &leaving)).collect::<Result<Vec<_>, _>>()?;
@@ -230,6 +232,7 @@ pub fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal) -> Result<
             replicas::fill(&mut layout, &factors, Reason::Factor).map_err(no_room)?;
             balance(&mut layout, count::Precision::Exact);
         }
+        Goal::Relieve => replicas::relieve_disks(&mut layout),
         Goal::Maintain => balance(&mut layout, count::Precision::Tolerant),
         Goal::Drain { .. } | Goal::Repair => {
             let filled = replicas::replace(&mut layout, &factors, &leaving);
@@ -288,7 +291,7 @@ fn factor(layout: &Layout, partition: &Partition, at: usize, goal: Goal, leaving
     let current = replicas.len();
     let available = layout.targets.len() + replicas.iter().filter(|broker| !layout.is_target[**broker] && !leaving[**broker]).count();
     let (needed, alternative) = match goal {
-        Goal::Repair | Goal::Maintain => return Ok(current),
+        Goal::Repair | Goal::Relieve | Goal::Maintain => return Ok(current),
         Goal::Balance { replication_factor } => {
             let internal = if partition.internal { INTERNAL_REPLICATION_FACTOR.min(available) } else { 0 };
             (current.max(internal).max(replication_factor.unwrap_or(0)), ", or lower --replication-factor")

@@ -64,6 +64,10 @@ pub(super) struct Balancer {
     loads: Loads,
     queue: VecDeque<Move>,
     cooling: BTreeMap<Key, Cooldown>,
+    /// Since when the destination of each move in progress has been unable to copy.
+    stalled_since: BTreeMap<Key, Monotonic>,
+    /// When a move last freed disk space. The files are deleted later.
+    relieved_at: Option<Monotonic>,
     /// The outcome of the latest planning.
     state: String,
     events: Vec<BalancerEvent>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::loads::Key;
 use super::planning::{is_moving, target_of};
 use super::{BalancerEvent, Cooldown, OwnedMove, SETTLE_INTERVALS, Tick, stored};
-use crate::balance::{BrokerState, Move, Reason};
+use crate::balance::{BrokerState, Move, Reason, is_pinned};
 use crate::metadata::Partition;
 use crate::metadata::partitions::Election;
 use crate::metadata::reassignments::reassign;
@@ -22,6 +22,12 @@ impl Tick<'_> {
         Some(((topic.id, index), Arc::clone(topic.partitions.get(&index)?)))
     }
 
+    /// The moves in progress that have a leader to copy from. The others keep nothing waiting.
+    pub(super) fn copying(&self) -> impl Iterator<Item = &Move> {
+        let changes = self.owned.iter().map(|owned| &owned.change);
+        changes.filter(|change| self.find(change).is_some_and(|(_, partition)| partition.leader.is_some()))
+    }
+
     fn bytes_of(&self, change: &Move) -> u64 {
         self.find(change).and_then(|(key, _)| self.balancer.loads.of(key)).map_or(0, |load| load.bytes)
     }
@@ -35,7 +41,7 @@ impl Tick<'_> {
             };
             if !is_moving(&partition) {
                 self.finish(key, change);
-            } else if let Some(cause) = self.cause_to_cancel(&change)
+            } else if let Some(cause) = self.cause_to_cancel(key, &change, &partition)
                 && reassign(&mut self.draft, &change.topic, key.1, None, true).is_ok()
             {
                 self.balancer.changed_at = self.now;
@@ -51,15 +57,27 @@ impl Tick<'_> {
         }
     }
 
-    fn cause_to_cancel(&self, change: &Move) -> Option<&'static str> {
-        let patience = self.rules.interval * SETTLE_INTERVALS;
-        let has_left = |id: i32| self.balancer.down_since.get(&BrokerId(id)).is_some_and(|since| self.now - *since >= patience);
+    fn cause_to_cancel(&mut self, key: Key, change: &Move, partition: &Partition) -> Option<&'static str> {
+        let image = &self.draft.image;
+        if partition.adding.iter().all(|id| image.serves(partition, *id)) {
+            self.balancer.stalled_since.remove(&key);
+        } else {
+            self.balancer.stalled_since.entry(key).or_insert(self.now);
+        }
+        // Cancelling deletes the new replicas, which may be needed for the minimum ISR or be all that is left.
+        let (new, old): (Vec<BrokerId>, Vec<BrokerId>) = partition.isr.iter().partition(|id| partition.adding.contains(id));
+        let needed = image.min_insync_replicas(&change.topic, partition, &self.metadata.options.settings).max(2);
+        if partition.leader.is_none() || (!new.is_empty() && old.len() < needed) {
+            return None;
+        }
         let is_full = |id: i32| self.disk(BrokerId(id)).is_some_and(|disk| disk.repair_room == 0);
-        let is_lost = |id: &i32| self.balancer.states.get(&BrokerId(*id)) == Some(&BrokerState::Lost);
-        if change.added().any(has_left) {
+        let is_lost = |id: &i32| self.balancer.states.get(&BrokerId(*id)) == Some(&BrokerState::Lost) && !image.is_live(BrokerId(*id));
+        if self.balancer.stalled_since.get(&key).is_some_and(|since| self.now - *since >= self.rules.interval * SETTLE_INTERVALS) {
             Some("its destination is down")
         } else if change.added().any(is_full) {
             Some("the disk of its destination is nearly full")
+        } else if is_pinned(&self.rules.pinned, &change.topic) {
+            Some("the topic is pinned")
         } else {
             (change.reason != Reason::Replace && change.to.iter().any(is_lost)).then_some("the partition needs a repair first")
         }
@@ -72,16 +90,21 @@ impl Tick<'_> {
         if change.reason != Reason::Replace {
             self.balancer.cooling.insert(key, Cooldown { since: self.now, is_by_operator: false });
         }
+        if change.reason == Reason::Disk {
+            self.balancer.relieved_at = Some(self.now);
+        }
         self.balancer.changed_at = self.now;
         self.balancer.events.push(BalancerEvent::Finished(change));
     }
 
     /// A move whose premises no longer hold is dropped, and left to the next plan.
     pub(super) fn start_moves(&mut self) {
+        self.balancer.stalled_since.retain(|_, _| !self.owned.is_empty());
+        if self.outage().is_some() {
+            return self.balancer.queue.clear();
+        }
         for _ in 0..STEPS_MAX {
-            // A move without a leader copies nothing, so it does not keep others waiting.
-            let is_copying = |owned: &&OwnedMove| self.find(&owned.change).is_some_and(|(_, partition)| partition.leader.is_some());
-            if self.owned.iter().filter(is_copying).count() >= self.rules.max_moves
+            if self.copying().count() >= self.rules.max_moves
                 || stored::encode(&self.owned).is_some_and(|text| text.len() > STORED_BYTES_MAX)
             {
                 return;
@@ -95,6 +118,7 @@ impl Tick<'_> {
             let load = self.balancer.loads.of(key).unwrap_or_default();
             self.balancer.events.push(BalancerEvent::Started(change.clone(), load.bytes));
             if change.added().next().is_some() {
+                self.balancer.stalled_since.remove(&key);
                 self.owned.push(OwnedMove { change, limit: self.rules.bytes_per_second, write_rate: load.write_rate });
             } else {
                 self.finish(key, change);
@@ -110,7 +134,8 @@ impl Tick<'_> {
             let room = self.disk(BrokerId(broker)).map_or(0, |disk| if is_repair { disk.repair_room } else { disk.room });
             needed < room && self.draft.image.is_live(BrokerId(broker)) && !self.metadata.is_cordoned(BrokerId(broker))
         };
-        let is_ready = partition.leader.is_some() && (is_repair || partition.isr.len() == partition.replicas.len());
+        let keeps_only_in_sync = partition.replicas.iter().all(|id| partition.isr.contains(id) || !change.to.contains(&id.get()));
+        let is_ready = partition.leader.is_some() && (is_repair || keeps_only_in_sync);
         is_ready && !is_moving(partition) && target_of(partition) == change.from && change.added().all(fits)
     }
 }

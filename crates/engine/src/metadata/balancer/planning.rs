@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{COOLDOWN_INTERVALS, SETTLE_INTERVALS, Tick};
-use crate::balance::{self, Broker, BrokerState, Disk, Goal, is_pinned};
+use super::{COOLDOWN_INTERVALS, Cooldown, SETTLE_INTERVALS, Tick};
+use crate::balance::{self, Broker, BrokerState, Disk, Goal, Reason, is_pinned};
 use crate::metadata::Partition;
 use crate::types::BrokerId;
 
@@ -34,14 +34,32 @@ impl Tick<'_> {
         let (image, now, cooldown) = (&self.metadata.image, self.now, self.rules.interval * COOLDOWN_INTERVALS);
         self.balancer.loads.forget_deleted(image);
         self.balancer.cooling.retain(|_, it| now - it.since < cooldown);
+        self.follow_operators();
         let holders = image.topics().flat_map(|topic| topic.partitions.values()).flat_map(|partition| &partition.replicas);
         let live = image.brokers().map(|broker| broker.id).filter(|id| image.is_live(*id));
         let mut ids = BTreeSet::new();
         holders.copied().chain(live).for_each(|id| _ = ids.insert(id));
         self.follow_brokers(&ids);
-        if self.balancer.queue.is_empty() {
+        if self.balancer.queue.front().is_none_or(|next| next.reason > Reason::Disk) {
             self.balancer.state = self.choose().unwrap_or_else(|state| state);
         }
+    }
+
+    /// The cooldown of an operator's reassignment starts when that ends.
+    fn follow_operators(&mut self) {
+        for topic in self.metadata.image.topics() {
+            for (index, _) in topic.partitions.iter().filter(|(_, partition)| is_moving(partition)) {
+                if !self.owned.iter().any(|owned| owned.change.topic == topic.name && owned.change.index == index.get()) {
+                    self.balancer.cooling.insert((topic.id, *index), Cooldown { since: self.now, is_by_operator: true });
+                }
+            }
+        }
+    }
+
+    /// The number of brokers that are down, if that is an outage.
+    pub(super) fn outage(&self) -> Option<usize> {
+        let down = self.balancer.states.keys().filter(|id| !self.draft.image.is_live(**id)).count();
+        (down > (self.balancer.states.len() / OUTAGE_DIVISOR).max(1)).then_some(down)
     }
 
     fn follow_brokers(&mut self, ids: &BTreeSet<BrokerId>) {
@@ -77,24 +95,30 @@ impl Tick<'_> {
     }
 
     /// Fills the queue if there is work, and returns the state. An error is the state of a balancer that cannot plan.
+    ///
+    /// Only a repair or a full disk replaces a queue that is not empty.
     fn choose(&mut self) -> Result<String, String> {
-        let (absent, lost) = (self.in_state(&[BrokerState::Down, BrokerState::Lost]), listed(self.in_state(&[BrokerState::Lost])));
-        if absent.len() > (self.balancer.states.len() / OUTAGE_DIVISOR).max(1) {
-            let (count, all) = (absent.len(), self.balancer.states.len());
-            return Err(format!(
-                "stopped: {count} of {all} brokers are down; start them, or run `milena cluster decommission ID` for each"
-            ));
+        if let Some(down) = self.outage() {
+            let all = self.balancer.states.len();
+            return Err(format!("stopped: {down} of {all} brokers are down; start them, or run `milena cluster decommission ID` for each"));
         }
+        let lost = listed(self.in_state(&[BrokerState::Lost]));
         if let Some(lost) = &lost
-            && (self.enqueue(Goal::Repair)? || !self.owned.is_empty())
+            && (self.enqueue(Goal::Repair)? || self.copying().any(|change| change.reason == Reason::Replace))
         {
             return Ok(format!("repairing: replacing the replicas of {lost}"));
         }
-        let obstacle = self.obstacle_to_balancing();
-        if obstacle.is_none() && self.enqueue(Goal::Maintain)? || !self.owned.is_empty() {
+        let is_relieving = self.copying().any(|change| change.reason == Reason::Disk);
+        let has_excess = self.balancer.states.keys().any(|id| self.has_excess(*id));
+        let may_relieve = !is_relieving && self.balancer.relieved_at.is_none_or(|at| self.has_settled(at));
+        if is_relieving || (has_excess && may_relieve && self.enqueue(Goal::Relieve)?) {
+            return Ok("moving: freeing disk space".to_owned());
+        }
+        let (is_busy, obstacle) = (!self.balancer.queue.is_empty() || self.copying().next().is_some(), self.obstacle_to_balancing());
+        if is_busy || (obstacle.is_none() && self.enqueue(Goal::Maintain)?) {
             return Ok("moving: balancing the brokers".to_owned());
         }
-        if let Some(lost) = lost {
+        if let Some(lost) = lost.filter(|_| self.without_report().is_none()) {
             return Err(format!(
                 "blocked: some replicas of {lost} cannot be replaced: the partition is offline, pinned or being reassigned, or no other \
                  broker can take it"
@@ -106,18 +130,29 @@ impl Tick<'_> {
         Ok(obstacle.map(|obstacle| format!("waiting: {obstacle}")).or(short).unwrap_or_else(|| "balanced".to_owned()))
     }
 
+    fn has_excess(&self, broker: BrokerId) -> bool {
+        self.metadata.image.is_live(broker) && self.disk(broker).is_some_and(|disk| disk.excess > 0)
+    }
+
+    fn has_settled(&self, since: Monotonic) -> bool {
+        self.now - since >= self.rules.interval * SETTLE_INTERVALS
+    }
+
+    fn without_report(&self) -> Option<String> {
+        listed(self.in_state(&[BrokerState::Active, BrokerState::Cordoned]).into_iter().filter(|id| self.disk(BrokerId(*id)).is_none()))
+    }
+
     fn obstacle_to_balancing(&self) -> Option<String> {
         let image = &self.metadata.image;
-        let running = self.in_state(&[BrokerState::Active, BrokerState::Cordoned]);
+        let mut partitions = image.topics().flat_map(|topic| topic.partitions.values());
         if let Some(down) = listed(self.in_state(&[BrokerState::Down]).into_iter().filter(|id| !image.is_in_maintenance(BrokerId(*id)))) {
             Some(format!("for {down} to return, or for milena.balancer.broker.timeout.ms"))
-        } else if let Some(silent) = listed(running.iter().copied().filter(|id| self.disk(BrokerId(*id)).is_none())) {
+        } else if let Some(silent) = self.without_report() {
             Some(format!("for a load report from {silent}; earlier releases send none"))
-        } else if image.topics().flat_map(|topic| topic.partitions.values()).any(|partition| is_moving(partition)) {
+        } else if partitions.any(|partition| is_moving(partition) && partition.leader.is_some()) {
             Some("for the reassignments in progress".to_owned())
         } else {
-            let is_recent = self.now - self.balancer.changed_at < self.rules.interval * SETTLE_INTERVALS;
-            is_recent.then(|| "for the latest change to settle".to_owned())
+            (!self.has_settled(self.balancer.changed_at)).then(|| "for the latest change to settle".to_owned())
         }
     }
 
@@ -133,8 +168,11 @@ impl Tick<'_> {
         let brokers: Vec<Broker> = self.balancer.states.iter().map(broker).collect();
         let mut moves = balance::plan(&brokers, &partitions, goal).map_err(|error| format!("blocked: {error}"))?;
         moves.sort_by_key(|change| change.reason);
-        self.balancer.queue = moves.into();
-        Ok(!self.balancer.queue.is_empty())
+        let has_moves = !moves.is_empty();
+        if has_moves {
+            self.balancer.queue = moves.into();
+        }
+        Ok(has_moves)
     }
 
     /// The planner's input, and the bytes that reassignments in progress copy to each broker.
@@ -144,12 +182,20 @@ impl Tick<'_> {
             let is_pinned = is_pinned(&self.rules.pinned, &topic.name);
             for (index, partition) in &topic.partitions {
                 let load = self.balancer.loads.of((topic.id, *index));
-                let is_paused = partition.replicas.first().is_some_and(|id| self.metadata.image.is_in_maintenance(*id));
-                let is_busy =
-                    is_paused || partition.isr.len() < partition.replicas.len() || self.balancer.cooling.contains_key(&(topic.id, *index));
+                let cooldown = self.balancer.cooling.get(&(topic.id, *index));
+                let mut out_of_sync = partition.replicas.iter().filter(|id| !partition.isr.contains(id));
+                let is_busy = match goal {
+                    Goal::Repair => false,
+                    // The replicas on a full disk leave the ISR.
+                    Goal::Relieve => cooldown.is_some_and(|it| it.is_by_operator) || out_of_sync.any(|id| !self.has_excess(*id)),
+                    _ => {
+                        let is_paused = partition.replicas.first().is_some_and(|id| self.metadata.image.is_in_maintenance(*id));
+                        is_paused || cooldown.is_some() || out_of_sync.next().is_some()
+                    }
+                };
                 let is_stuck = load.is_none() || partition.leader.is_none() || is_moving(partition);
                 let mut input = balance::Partition::new(Arc::clone(&topic.name), index.get(), target_of(partition));
-                (input.load, input.is_fixed) = (load.unwrap_or_default(), is_pinned || is_stuck || (is_busy && goal != Goal::Repair));
+                (input.load, input.is_fixed) = (load.unwrap_or_default(), is_pinned || is_stuck || is_busy);
                 for added in &partition.adding {
                     let sum = incoming.entry(*added).or_default();
                     *sum = sum.saturating_add(input.load.bytes);

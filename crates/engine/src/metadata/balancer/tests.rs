@@ -187,10 +187,7 @@ fn pinned_topic_stays_even_on_a_lost_broker() {
 
 #[test]
 fn new_controller_cancels_only_its_own_moves_to_a_dead_broker() {
-    let mut world = World::new(3);
-    world.is_copying = false;
-    world.add_broker(4);
-    world.run(10);
+    let mut world = with_slow_moves();
     let owned = world.metadata.image.balancer_moves();
     assert_eq!(owned.len(), 4);
     assert!(!world.set(ConfigResource::cluster(), BALANCER_MOVES, ""));
@@ -209,10 +206,7 @@ fn new_controller_cancels_only_its_own_moves_to_a_dead_broker() {
 
 #[test]
 fn disabled_balancer_finishes_its_moves_and_leaves_nothing_stored() {
-    let mut world = World::new(3);
-    world.is_copying = false;
-    world.add_broker(4);
-    world.run(10);
+    let mut world = with_slow_moves();
     assert!(world.set(ConfigResource::cluster(), "milena.balancer.enable", "false"));
     world.is_copying = true;
     world.run(10);
@@ -233,4 +227,55 @@ fn disks_that_a_repair_filled_are_relieved_when_the_broker_returns() {
     assert!(world.started.iter().any(|change| change.reason == Reason::Disk));
     assert!((1..=4).all(|id| (8..=10).contains(&world.count(id))));
     assert!(world.started.iter().flat_map(Move::added).all(|id| id == 4), "no move was undone");
+}
+
+/// Four moves to broker 4 that copy nothing.
+fn with_slow_moves() -> World {
+    let mut world = World::new(3);
+    world.is_copying = false;
+    world.add_broker(4);
+    world.run(10);
+    world
+}
+
+#[test]
+fn moves_are_cancelled_by_a_pin_or_a_dead_destination_even_when_disabled_or_in_maintenance() {
+    let changes = [
+        (ConfigResource::cluster(), "milena.balancer.pinned.topics", "t", true),
+        (ConfigResource::cluster(), "milena.balancer.enable", "false", false),
+        (ConfigResource::broker(BrokerId(4)), MAINTENANCE, "true", false),
+    ];
+    for (resource, name, value, keeps_running) in changes {
+        let mut world = with_slow_moves();
+        assert!(world.set(resource, name, value));
+        world.running.retain(|id| *id != 4 || keeps_running);
+        world.run(20);
+        assert_eq!((world.count(4), world.metadata.image.balancer_moves()), (0, vec![]), "{name}");
+    }
+}
+
+#[test]
+fn move_is_not_cancelled_if_the_minimum_isr_needs_its_new_replica() {
+    let mut world = with_slow_moves();
+    assert!(world.set(ConfigResource::cluster(), "min.insync.replicas", "2"));
+    let change = world.metadata.image.balancer_moves().remove(0).change;
+    world.running.retain(|id| *id == 4 || !change.to.contains(id));
+    world.run(12);
+    world.is_copying = true;
+    world.run(60);
+    assert_eq!(world.partitions()[usize::try_from(change.index).unwrap()].1.isr.len(), 2);
+}
+
+#[test]
+fn full_disk_is_relieved_during_a_cooldown_and_while_its_replicas_are_out_of_sync() {
+    let mut world = World::new(3);
+    world.add_broker(4);
+    world.run(20);
+    assert_eq!(world.count(4), 9);
+    world.running.remove(&4);
+    world.run(12);
+    (world.is_copying, world.disk_bytes) = (false, [(4, 9 * GIB)].into());
+    world.running.insert(4);
+    world.run(5);
+    assert!(world.metadata.image.balancer_moves().iter().any(|owned| owned.change.reason == Reason::Disk), "{}", world.state());
 }

@@ -8,7 +8,8 @@ use std::ops::Range;
 use milena_client::admin::Admin;
 use serde::{Deserialize, Serialize};
 
-/// What a broker is asked to do. It responds to each request with a [`StorageReport`].
+/// What a broker is asked to do. It responds to `Health` with a [`crate::health::HealthResponse`], and to the others with a
+/// [`StorageReport`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 #[non_exhaustive]
@@ -19,6 +20,8 @@ pub enum StorageRequest {
     Scrub { topic: Option<String> },
     /// Gives up the records of a replica that no repair can restore. Needs Alter on the cluster too.
     AcceptLoss { topic: String, partition: i32 },
+    /// Changes nothing. Needs Describe on the cluster. With `cluster`, the broker adds its metadata and probes the voters.
+    Health { cluster: bool },
 }
 
 /// The state of one broker's storage.

@@ -2,6 +2,7 @@
 #![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use milena_protocol::enums::ElectionType;
 use milena_protocol::messages::alter_partition_reassignments_request::{
@@ -15,8 +16,11 @@ use milena_protocol::messages::list_partition_reassignments_request::ListPartiti
 
 use super::routing::{by_topic, check, indexes_by_topic, routed};
 use super::{Admin, Each};
-use crate::cluster::Target;
-use crate::{Error, Result, TopicPartition};
+use crate::cluster::{Lane, Route, Target};
+use crate::{Error, ErrorKind, Result, TopicPartition};
+
+/// The tagged field of DescribeLogDirs that Milena reserves.
+const EXTENSION_TAG: u32 = 10_000;
 
 /// Whether a reassignment may change the number of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,12 +145,31 @@ impl Admin {
     /// Sends `body` in the tagged field of DescribeLogDirs that Milena reserves, and returns that field of the response.
     #[doc(hidden)]
     pub async fn call_storage_extension(&self, broker: i32, body: Vec<u8>) -> Result<Option<bytes::Bytes>> {
-        const TAG: u32 = 10_000;
-        let unknown_tagged_fields = vec![milena_protocol::RawTaggedField { tag: TAG, data: body.into() }];
+        let unknown_tagged_fields = vec![milena_protocol::RawTaggedField { tag: EXTENSION_TAG, data: body.into() }];
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()), unknown_tagged_fields };
         let response = self.call(&self.node(broker).await?, request, Ok).await?;
         check(response.error_code, None)?;
-        Ok(response.unknown_tagged_fields.into_iter().find(|field| field.tag == TAG).map(|field| field.data))
+        Ok(response.unknown_tagged_fields.into_iter().find(|field| field.tag == EXTENSION_TAG).map(|field| field.data))
+    }
+
+    /// Like [`Admin::call_storage_extension`], but makes one attempt of at most `limit` at `address`, whether or not metadata lists it.
+    /// A broker that ignores the tagged field returns its log directories instead.
+    #[doc(hidden)]
+    pub async fn probe_storage_extension(
+        &self,
+        address: &str,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<(Option<bytes::Bytes>, Vec<LogDir>)> {
+        let unknown_tagged_fields = vec![milena_protocol::RawTaggedField { tag: EXTENSION_TAG, data: body.into() }];
+        let request = DescribeLogDirsRequest { topics: None, unknown_tagged_fields };
+        // A request that waits for the controller may be blocking the general connection.
+        let route = Route { lane: Lane::Data, timeout: limit, ..self.cluster.route(Target::Address(address.to_owned())) };
+        let late = |_| Error::new(ErrorKind::Timeout, format!("no response within {} ms", limit.as_millis()));
+        let response = tokio::time::timeout(limit, self.cluster.attempt(&route, |_| Ok(request))).await.map_err(late)??;
+        check(response.error_code, None)?;
+        let extension = response.unknown_tagged_fields.into_iter().find(|field| field.tag == EXTENSION_TAG).map(|field| field.data);
+        Ok((extension, response.results.into_iter().map(log_dir).collect()))
     }
 
     /// Starts moving a broker's replicas to the given log directories, which are absolute paths.

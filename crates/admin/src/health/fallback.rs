@@ -1,0 +1,121 @@
+//! Completes a view with Kafka's own APIs, when no broker sends a health report.
+//!
+//! The requests that wait for the controller come last, because they block their connection while there is none.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_client::admin::{Admin, ConfigResource, QuorumDescription, QuorumReplica};
+use milena_client::{ErrorCode, ErrorKind, TopicPartition};
+use tokio::time::timeout;
+
+use super::view::{ClusterView, Contact, Gap, PartitionView, QuorumView, TopicView, VoterView};
+
+const TOPICS_TIMEOUT: Duration = Duration::from_secs(6);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A voter that has not fetched for this long is down. The default fetch timeout is two seconds.
+const SILENCE_MAX_MS: i64 = 3000;
+
+pub(super) async fn complete(admin: &Admin, view: &mut ClusterView) {
+    if !view.brokers().any(|(_, broker)| broker.contact == Contact::Reached) {
+        return view.gaps.push(gap("the quorum and the topics were not checked, because no broker responds at its advertised address"));
+    }
+    match timeout(TOPICS_TIMEOUT, topics(admin)).await.unwrap_or_else(|_| Err(gap("cannot describe the topics: timed out"))) {
+        Ok(topics) => view.topics = Some(topics),
+        Err(gap) => view.gaps.push(gap),
+    }
+    if let Err(gap) =
+        timeout(TOPICS_TIMEOUT, set_min_isr(admin, view)).await.unwrap_or_else(|_| Err(gap("cannot read min.insync.replicas: timed out")))
+    {
+        view.gaps.push(gap);
+    }
+    match timeout(CONTROLLER_TIMEOUT, admin.describe_quorum()).await {
+        Ok(Ok(quorum)) => {
+            set_quorum(view, &quorum);
+            set_reassignments(admin, view).await;
+        }
+        Ok(Err(error))
+            if !error.is_retriable() && error.kind() != ErrorKind::Timeout && error.code() != Some(ErrorCode::RequestTimedOut) =>
+        {
+            view.gaps.push(Gap::of(None, "cannot describe the quorum", &error));
+        }
+        Ok(Err(_)) | Err(_) => view.quorum = Some(QuorumView::default()),
+    }
+}
+
+fn gap(message: &str) -> Gap {
+    Gap { node: None, is_denied: false, message: message.to_owned() }
+}
+
+async fn topics(admin: &Admin) -> Result<Vec<TopicView>, Gap> {
+    let failed = |error| Gap::of(None, "cannot describe the topics", &error);
+    let names: Vec<String> = admin.list_topics().await.map_err(failed)?.into_iter().map(|topic| topic.name).collect();
+    let mut topics = Vec::new();
+    if names.is_empty() {
+        return Ok(topics);
+    }
+    for (name, topic) in admin.describe_topics(&names).await.map_err(failed)? {
+        let partitions = match topic {
+            // Deleted since it was listed.
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
+            topic => topic.map_err(failed)?.partitions.into_iter(),
+        };
+        let partitions = partitions.map(|it| PartitionView {
+            index: it.index,
+            leader: it.leader,
+            replicas: it.replicas,
+            isr: it.isr,
+            ..PartitionView::default()
+        });
+        topics.push(TopicView { name, partitions: partitions.collect() });
+    }
+    Ok(topics)
+}
+
+/// After a failure, `min_isr` is 0 for the remaining topics, so no rule about it applies.
+async fn set_min_isr(admin: &Admin, view: &mut ClusterView) -> Result<(), Gap> {
+    let failed = |error| Gap::of(None, "cannot read min.insync.replicas", &error);
+    let resources: Vec<ConfigResource> = view.topics.iter().flatten().map(|topic| ConfigResource::topic(&topic.name)).collect();
+    let mut configs = admin.describe_configs(&resources).await.map_err(failed)?;
+    for topic in view.topics.iter_mut().flatten() {
+        let entries = match configs.remove(&ConfigResource::topic(&topic.name)) {
+            Some(Err(error)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
+            entries => entries.transpose().map_err(failed)?.unwrap_or_default(),
+        };
+        let value = entries.iter().find(|entry| entry.name == "min.insync.replicas").and_then(|entry| entry.value.as_ref()?.parse().ok());
+        topic.partitions.iter_mut().for_each(|partition| partition.min_isr = partition.replicas.len().min(value.unwrap_or(1)));
+    }
+    Ok(())
+}
+
+fn set_quorum(view: &mut ClusterView, quorum: &QuorumDescription) {
+    // The leader's own entry has its current time. Old versions have no times at all.
+    let now = quorum.voters.iter().filter_map(|voter| voter.last_fetch_ms).max();
+    let is_silent = |replica: &QuorumReplica| now.is_some_and(|now| replica.last_fetch_ms.is_none_or(|at| now - at > SILENCE_MAX_MS));
+    for voter in &quorum.voters {
+        let contact = match voter.id != quorum.leader && is_silent(voter) {
+            false => Contact::Reached,
+            true if quorum.observers.iter().any(|observer| observer.id == voter.id && !is_silent(observer)) => Contact::Replaced,
+            true => Contact::Unreachable { reason: "the active controller has not heard from it".to_owned() },
+        };
+        let address = voter.endpoints.first().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)).unwrap_or_default();
+        let lag = Some((quorum.high_watermark - voter.log_end_offset.max(0)).max(0));
+        view.node(voter.id).set_voter(VoterView { address, contact, lag, ..VoterView::default() });
+    }
+    view.quorum = Some(QuorumView { leader: Some(quorum.leader), epoch: quorum.leader_epoch });
+}
+
+async fn set_reassignments(admin: &Admin, view: &mut ClusterView) {
+    let mut moving: BTreeMap<_, _> = match timeout(CONTROLLER_TIMEOUT, admin.list_reassignments()).await {
+        Ok(Ok(moving)) => moving,
+        Ok(Err(error)) => return view.gaps.push(Gap::of(None, "cannot list reassignments", &error)),
+        Err(_) => return view.gaps.push(gap("cannot list reassignments: timed out")),
+    };
+    for topic in view.topics.iter_mut().flatten() {
+        for partition in &mut topic.partitions {
+            if let Some(reassignment) = moving.remove(&TopicPartition::new(topic.name.as_str(), partition.index)) {
+                (partition.adding, partition.removing) = (reassignment.adding, reassignment.removing);
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The JSON that nodes send for the health model. Every field has a default, so that different releases understand each other.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::view::{QuorumView, TopicView, VoterView};
+use crate::storage::StorageReport;
+
+/// A broker's response to [`crate::storage::StorageRequest::Health`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HealthResponse {
+    pub cluster_id: String,
+    pub node_id: i32,
+    /// The offset of the broker's metadata image.
+    pub metadata_offset: i64,
+    /// The active controller that the broker knows.
+    pub controller: Option<i32>,
+    pub node: NodeReport,
+    /// Present if it was requested.
+    pub cluster: Option<ClusterReport>,
+}
+
+/// What a node reports about itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// Changes at each process start.
+    pub incarnation: Option<String>,
+    /// `None` for a dedicated controller, Kafka and older Milena releases.
+    pub storage: Option<StorageReport>,
+    pub disks: Vec<DiskReport>,
+    /// The seconds until each TLS listener's certificate expires, by listener name. Negative once it has expired.
+    pub certificates: BTreeMap<String, i64>,
+    /// The partitions whose coordinators are loading, such as `__consumer_offsets-7`.
+    pub loading_coordinators: Vec<String>,
+    /// The partitions whose coordinators failed to load.
+    pub failed_coordinators: Vec<String>,
+    /// The replication factor with which the broker would create `__consumer_offsets`.
+    pub offsets_replication_factor: Option<usize>,
+}
+
+/// A log directory or the metadata directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DiskReport {
+    pub path: String,
+    /// It holds the metadata log and no partitions.
+    pub is_metadata_only: bool,
+    pub is_offline: bool,
+    pub is_cordoned: bool,
+    /// The size of the file system.
+    pub total_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
+    /// The size of the replicas in it.
+    pub log_bytes: u64,
+}
+
+/// The cluster as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterReport {
+    pub brokers: BTreeMap<i32, Registration>,
+    pub quorum: QuorumView,
+    pub voters: BTreeMap<i32, VoterProbe>,
+    pub topics: Vec<TopicView>,
+    /// The resources that have replication throttles.
+    pub throttled: Vec<String>,
+}
+
+/// The state of a broker in the metadata.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Registration {
+    /// It is fenced or in controlled shutdown.
+    pub is_fenced: bool,
+    pub in_maintenance: bool,
+}
+
+/// What a node has learned about a voter.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct VoterProbe {
+    pub voter: VoterView,
+    /// `None` if the voter did not respond, or is an older release.
+    pub report: Option<NodeReport>,
+}

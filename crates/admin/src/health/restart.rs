@@ -1,0 +1,105 @@
+//! The checks before and after a restart: whether a node can stop, and whether it has rejoined.
+
+use std::collections::BTreeSet;
+
+use super::finding::Finding;
+use super::rules::{brokers, quorum, resources, unknowns};
+use super::view::{ClusterView, Contact, NodeView, PartitionView, TopicView};
+use super::wording::{count, partitions};
+
+const RESOLVE: &str = "Resolve the problems that `milena cluster status` reports, or wait for the other nodes to catch up.";
+
+/// The reasons not to stop node `id`. Empty if the quorum and every partition stay writable without it, or if it is already down.
+///
+/// `allow_downtime` accepts the outage of a quorum or partition that is too small to spare any node, if its other members are healthy.
+pub fn can_stop(view: &ClusterView, id: i32, allow_downtime: bool) -> Vec<Finding> {
+    let mut obstacles = unknowns(view);
+    let Some(node) = view.nodes.get(&id) else { return missing(obstacles, id) };
+    if is_down(node) {
+        return Vec::new();
+    }
+    match quorum::leadership(view) {
+        Some(finding) => obstacles.push(finding),
+        None => obstacles.extend(quorum_obstacle(view, node, allow_downtime)),
+    }
+    obstacles.extend(partition_obstacles(view, id, allow_downtime).into_iter().flatten());
+    obstacles.sort_by_key(|finding| finding.severity);
+    obstacles
+}
+
+/// What node `id` still lacks after a restart. Empty if there is an active controller, the node is up and in all its ISRs, its voter
+/// has caught up and its coordinators have loaded.
+pub fn rejoin_obstacles(view: &ClusterView, id: i32) -> Vec<Finding> {
+    let mut obstacles = unknowns(view);
+    let Some(node) = view.nodes.get(&id) else { return missing(obstacles, id) };
+    obstacles.retain(|finding| finding.node.is_none_or(|about| about == id));
+    obstacles.extend([quorum::leadership(view), brokers::liveness(view, node), quorum::voter(node)].into_iter().flatten());
+    let behind = partitions(view, |_, it| it.replicas.contains(&id) && !it.isr.contains(&id) && !it.adding.contains(&id));
+    obstacles.extend(behind.map(|found| {
+        Finding::problem("replicas_out_of_sync", format!("broker {id} is not in the ISR of {found}"), "Wait for it to catch up.").about(id)
+    }));
+    obstacles.extend(node.report.iter().flat_map(|report| resources::coordinators(id, report)));
+    obstacles
+}
+
+/// The gaps may be why the view lacks the node.
+fn missing(unknowns: Vec<Finding>, id: i32) -> Vec<Finding> {
+    let message = format!("node {id} is neither a registered broker nor a voter");
+    if unknowns.is_empty() { vec![Finding::problem("unknown_node", message, "`milena cluster status` lists the nodes.")] } else { unknowns }
+}
+
+/// The cluster must confirm it: a broker that only this client cannot reach may still lead partitions.
+fn is_down(node: &NodeView) -> bool {
+    let is_voter_down = node.voter.as_ref().map(|voter| matches!(voter.contact, Contact::Unreachable { .. } | Contact::OtherNode { .. }));
+    match &node.broker {
+        Some(broker) => broker.contact.has_failed() && is_voter_down.unwrap_or(broker.is_fenced),
+        None => is_voter_down == Some(true),
+    }
+}
+
+fn quorum_obstacle(view: &ClusterView, node: &NodeView, allow_downtime: bool) -> Option<Finding> {
+    view.quorum.as_ref()?;
+    // Without a report, only the leader vouches for the voter, and it notices a failure later than the probe of the broker.
+    let is_doubtful = |other: &NodeView| other.report.is_none() && other.broker.as_ref().is_some_and(|broker| broker.contact.has_failed());
+    let others = || view.voters().filter(|(other, _)| other.id != node.id);
+    let healthy = others().filter(|(other, voter)| voter.is_healthy() && !is_doubtful(other)).count();
+    let needed = view.majority();
+    let message = format!("without node {}, the quorum has {} and needs {needed}", node.id, count(healthy, "healthy voter"));
+    match healthy == others().count() {
+        _ if healthy >= needed => None,
+        true if allow_downtime => None,
+        true => Some(Finding::problem("quorum_too_small", message, "Use three voters, or accept the outage with --allow-downtime.")),
+        false => Some(Finding::problem("quorum_at_risk", message, RESOLVE)),
+    }
+}
+
+fn partition_obstacles(view: &ClusterView, id: i32, allow_downtime: bool) -> [Option<Finding>; 2] {
+    let (mut damaged, mut full) = (BTreeSet::new(), BTreeSet::new());
+    for (node, storage) in view.nodes.values().filter_map(|node| Some((node.id, node.report.as_ref()?.storage.as_ref()?))) {
+        let replicas = storage.replicas.iter().filter(|replica| !replica.problems().is_empty());
+        damaged.extend(replicas.map(|replica| (node, replica.topic.as_str(), replica.partition)));
+        // The report does not say which replicas are in which directory.
+        full.extend(storage.directories.iter().any(|directory| directory.is_full).then_some(node));
+    }
+    let remaining = |topic: &TopicView, partition: &PartitionView| {
+        let counts =
+            |other: &i32| *other != id && !full.contains(other) && !damaged.contains(&(*other, topic.name.as_str(), partition.index));
+        view.live_isr(partition).filter(counts).count()
+    };
+    let fails = |topic: &TopicView, partition: &PartitionView| remaining(topic, partition) < partition.min_isr.max(1);
+    let is_by_design = |topic: &TopicView, partition: &PartitionView| {
+        partition.replicas.contains(&id) && remaining(topic, partition) + 1 == partition.replicas.len()
+    };
+    let at_risk = partitions(view, |topic, it| fails(topic, it) && !is_by_design(topic, it)).map(|found| {
+        Finding::problem("partitions_at_risk", format!("without node {id}, too few healthy replicas are in sync for {found}"), RESOLVE)
+    });
+    let too_small = partitions(view, |topic, it| !allow_downtime && fails(topic, it) && is_by_design(topic, it)).map(|found| {
+        let remedy = "Add replicas with `milena cluster rebalance --replication-factor 3`, or accept the outage with --allow-downtime.";
+        Finding::problem(
+            "partitions_too_small",
+            format!("every replica, including that on node {id}, is needed for writes to {found}"),
+            remedy,
+        )
+    });
+    [at_risk, too_small]
+}

@@ -1,0 +1,55 @@
+//! Turns a view into findings. Each submodule has the rules for one subject.
+
+pub(super) mod brokers;
+mod partitions;
+pub(super) mod quorum;
+pub(super) mod resources;
+
+use super::finding::{Finding, Health, Severity, Status};
+use super::view::{ClusterView, Gap};
+
+/// The problems that make a cluster unavailable instead of degraded.
+const OUTAGES: [&str; 7] = [
+    "quorum_lost",
+    "no_controller",
+    "partitions_offline",
+    "partitions_under_min_isr",
+    "coordinators_unavailable",
+    "coordinators_failed",
+    "offsets_topic_impossible",
+];
+
+/// Applies every rule to `view`.
+pub fn assess(view: &ClusterView) -> Health {
+    let mut findings: Vec<Finding> = quorum::leadership(view).into_iter().collect();
+    for node in view.nodes.values() {
+        findings.extend(brokers::liveness(view, node));
+        findings.extend(quorum::voter(node));
+        findings.extend(resources::findings(node));
+        findings.extend(brokers::maintenance(node));
+    }
+    findings.extend(partitions::findings(view));
+    findings.extend(unknowns(view));
+    findings.sort_by_key(|finding| finding.severity);
+    let status = match findings.first().map(|finding| finding.severity) {
+        Some(Severity::Problem) if findings.iter().any(|finding| OUTAGES.contains(&finding.code)) => Status::Unavailable,
+        Some(Severity::Problem) => Status::Degraded,
+        Some(Severity::Unknown) => Status::Unknown,
+        Some(Severity::Warning) | None => Status::Healthy,
+    };
+    Health { status, findings }
+}
+
+/// One finding for each gap (H3).
+pub(super) fn unknowns(view: &ClusterView) -> Vec<Finding> {
+    const RETRY: &str = "Run `milena doctor` to check the connections, then try again.";
+    const GRANT: &str = "Grant Describe on the cluster: `milena acls --add --allow-principal User:NAME --operation Describe --cluster`.";
+    let finding = |gap: &Gap| {
+        let (code, remedy) = if gap.is_denied { (Finding::NOT_AUTHORIZED, GRANT) } else { ("not_collected", RETRY) };
+        Finding { node: gap.node, ..Finding::unknown(code, &gap.message, remedy) }
+    };
+    if view.gaps.is_empty() && (view.quorum.is_none() || view.topics.is_none()) {
+        return vec![Finding::unknown("not_collected", "the state of the quorum or of the topics is unknown", RETRY)];
+    }
+    view.gaps.iter().map(finding).collect()
+}

@@ -1,0 +1,107 @@
+//! The rules for what a node reports about itself: disks, replicas, certificates, coordinators and options.
+
+use crate::health::finding::Finding;
+use crate::health::report::{DiskReport, NodeReport};
+use crate::health::view::{Contact, NodeView};
+use crate::health::wording::{bytes, count, summary};
+use crate::storage::StorageReport;
+
+/// Damaged replicas that are named for one broker.
+const REPLICAS_NAMED: usize = 20;
+const DISK_WARNING_PERCENT: u128 = 90;
+const DAY_SECONDS: i64 = 86_400;
+const CERTIFICATE_WARNING_DAYS: i64 = 14;
+const FREE_SPACE: &str = "Enlarge the disk, delete topics, or lower retention.bytes or retention.ms with `milena configs --alter`.";
+
+pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
+    let (id, Some(report)) = (node.id, &node.report) else { return Vec::new() };
+    let mut findings: Vec<Finding> = offline_directories(id, report).into_iter().collect();
+    match &report.storage {
+        Some(storage) => findings.extend(damage(id, storage).into_iter().chain(directories(id, storage)).chain(overridden(id, storage))),
+        None if node.broker.as_ref().is_some_and(|broker| broker.contact == Contact::Reached) && report.incarnation.is_none() => {
+            let message = format!("broker {id} does not report damaged replicas or full disks");
+            findings.push(Finding::warning("report_unsupported", message, "It is Kafka or an older Milena. Upgrade it for these checks."));
+        }
+        None => {}
+    }
+    let is_full = |disk: &DiskReport| report.storage.iter().flat_map(|it| &it.directories).any(|it| it.is_full && it.path == disk.path);
+    findings.extend(report.disks.iter().filter(|disk| !is_full(disk)).filter_map(|disk| space(id, disk)));
+    findings.extend(report.certificates.iter().filter_map(|(listener, seconds)| certificate(id, listener, *seconds)));
+    findings.extend(coordinators(id, report));
+    findings.into_iter().map(|finding| finding.about(id)).collect()
+}
+
+fn offline_directories(id: i32, report: &NodeReport) -> Option<Finding> {
+    let paths: Vec<&str> = report.disks.iter().filter(|disk| disk.is_offline).map(|disk| disk.path.as_str()).collect();
+    let remedy = format!("Repair or replace the disk, then restart broker {id} once `milena cluster can-stop {id}` allows it.");
+    (!paths.is_empty())
+        .then(|| Finding::problem("directory_offline", format!("broker {id} has offline log directories: {}", paths.join(",")), remedy))
+}
+
+fn damage(id: i32, storage: &StorageReport) -> Vec<Finding> {
+    let damaged: Vec<_> = storage.replicas.iter().map(|replica| (replica, replica.problems())).filter(|(_, it)| !it.is_empty()).collect();
+    let named = damaged.iter().take(REPLICAS_NAMED);
+    let lines = named.map(|(replica, problems)| format!("{}-{} on broker {id}: {}", replica.topic, replica.partition, problems.join("; ")));
+    let others = damaged.len().saturating_sub(REPLICAS_NAMED);
+    let lines = lines.chain((others > 0).then(|| format!("broker {id} has {}", count(others, "more damaged replica"))));
+    let remedy = "Start any replica that is down and wait for the repair. If no copy is left, see `milena cluster accept-loss --help`.";
+    lines.map(|line| Finding::problem("replica_damaged", line, remedy)).collect()
+}
+
+fn directories(id: i32, storage: &StorageReport) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for directory in &storage.directories {
+        let path = &directory.path;
+        if directory.is_full {
+            let message =
+                format!("broker {id} refuses writes to {path}, which has reached its reserve of {}", bytes(directory.reserve_bytes));
+            findings.push(Finding::problem("disk_full", message, FREE_SPACE));
+        }
+        findings.extend(directory.strays.iter().map(|(name, size)| {
+            let message = format!("broker {id} has a stray directory of {}: {path}/{name}", bytes(*size));
+            Finding::warning("stray_directory", message, "It belongs to no replica. Delete it if you do not need its records.")
+        }));
+    }
+    findings
+}
+
+fn overridden(id: i32, storage: &StorageReport) -> impl Iterator<Item = Finding> {
+    storage.overridden.iter().map(move |option| {
+        let message =
+            format!("broker {id} uses the stored value {}={}, and not {} from its file", option.name, option.in_effect, option.in_file);
+        Finding::warning("option_overridden", message, "Correct the file, or change the stored value with `milena configs --alter`.")
+    })
+}
+
+fn space(id: i32, disk: &DiskReport) -> Option<Finding> {
+    let (total, free) = (disk.total_bytes.filter(|total| *total > 0)?, disk.free_bytes?);
+    let (used, total) = (u128::from(total.saturating_sub(free)) * 100, u128::from(total));
+    let message = format!("the disk of {} on node {id} is {}% full, with {} free", disk.path, used / total, bytes(free));
+    let remedy = if disk.is_metadata_only { "Enlarge the disk, or remove other files from it." } else { FREE_SPACE };
+    if free == 0 {
+        return Some(Finding::problem("disk_full", message, remedy));
+    }
+    (used > DISK_WARNING_PERCENT * total).then(|| Finding::warning("disk_nearly_full", message, remedy))
+}
+
+fn certificate(id: i32, listener: &str, seconds: i64) -> Option<Finding> {
+    let subject = format!("the certificate of listener {listener} on node {id}");
+    let remedy = "Replace the key store file. The node reloads it without a restart.";
+    match usize::try_from(seconds / DAY_SECONDS).unwrap_or(0) {
+        _ if seconds < 0 => Some(Finding::problem("certificate_expired", format!("{subject} has expired"), remedy)),
+        _ if seconds > CERTIFICATE_WARNING_DAYS * DAY_SECONDS => None,
+        days => Some(Finding::warning("certificate_expiring", format!("{subject} expires within {}", count(days + 1, "day")), remedy)),
+    }
+}
+
+/// Reports the coordinators of broker `id` that failed to load or are still loading.
+pub(in crate::health) fn coordinators(id: i32, report: &NodeReport) -> impl Iterator<Item = Finding> {
+    let failed = summary("partition", &report.failed_coordinators, String::clone).map(|partitions| {
+        let remedy = format!("The log of broker {id} has the cause. Run `milena cluster scrub` to find and repair corrupt records.");
+        Finding::problem("coordinators_failed", format!("broker {id} failed to load the coordinators of {partitions}"), remedy)
+    });
+    let loading = summary("partition", &report.loading_coordinators, String::clone).map(|partitions| {
+        Finding::warning("coordinators_loading", format!("broker {id} is loading the coordinators of {partitions}"), "Wait; clients retry.")
+    });
+    failed.into_iter().chain(loading).map(move |finding| finding.about(id))
+}

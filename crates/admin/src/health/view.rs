@@ -1,0 +1,273 @@
+//! What is known about a cluster at one moment, as plain data.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::report::{ClusterReport, NodeReport};
+
+/// A voter that is further behind the high watermark than this many entries is lagging.
+const VOTER_LAG_MAX: i64 = 100;
+
+/// The nodes, quorum and partitions of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterView {
+    pub cluster_id: String,
+    /// The registered brokers and the voters, by id. Empty if no bootstrap server responded.
+    pub nodes: BTreeMap<i32, NodeView>,
+    /// `None` if the state of the quorum is unknown.
+    pub quorum: Option<QuorumView>,
+    /// `None` if the topics are unknown.
+    pub topics: Option<Vec<TopicView>>,
+    /// The resources that have replication throttles, such as "broker 1" or "topic orders".
+    pub throttled: Vec<String>,
+    pub gaps: Vec<Gap>,
+}
+
+/// Something that could not be collected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gap {
+    pub node: Option<i32>,
+    /// The client lacks a permission.
+    pub is_denied: bool,
+    pub message: String,
+}
+
+/// The leadership of the metadata quorum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct QuorumView {
+    /// The node that claims to lead. [`ClusterView::active_controller`] also checks that it has a majority.
+    pub leader: Option<i32>,
+    pub epoch: i32,
+}
+
+/// A broker, a voter, or both.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeView {
+    pub id: i32,
+    /// The advertised host of the broker, or else the host of the controller listener. Empty if unknown.
+    pub host: String,
+    /// Changes at each process start. `None` if the node did not respond, or is Kafka or an older Milena.
+    pub incarnation: Option<String>,
+    pub broker: Option<BrokerView>,
+    pub voter: Option<VoterView>,
+    /// What the node reports about itself.
+    pub report: Option<NodeReport>,
+}
+
+/// The summary of a node's roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NodeState {
+    Up,
+    /// The controller has fenced the broker, or the broker is in controlled shutdown.
+    Fenced,
+    Unreachable,
+}
+
+/// A registered broker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct BrokerView {
+    /// The advertised `host:port`. Empty if unknown.
+    pub address: String,
+    pub rack: Option<String>,
+    pub is_fenced: bool,
+    pub in_maintenance: bool,
+    pub contact: Contact,
+}
+
+/// A voter of the metadata quorum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct VoterView {
+    /// The `host:port` of its controller listener. Empty if unknown.
+    pub address: String,
+    pub contact: Contact,
+    /// The entries by which it is behind the high watermark. `None` if no leader reported it.
+    pub lag: Option<i64>,
+    /// The leader has not heard from it within the fetch timeout.
+    pub is_silent: bool,
+    /// It has lost acknowledged entries, and cannot lead until it has copied them again.
+    pub is_repairing: bool,
+}
+
+/// The result of probing an address.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Contact {
+    /// The metadata is trusted instead.
+    #[default]
+    NotProbed,
+    Reached,
+    Unreachable {
+        reason: String,
+    },
+    /// Another node responded, described as "broker 2" for example.
+    OtherNode {
+        responder: String,
+    },
+    /// The node responded, but with another metadata directory than the quorum has recorded for the voter.
+    Replaced,
+}
+
+/// A topic and its partitions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicView {
+    pub name: String,
+    pub partitions: Vec<PartitionView>,
+}
+
+/// A partition as the metadata describes it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PartitionView {
+    pub index: i32,
+    pub leader: Option<i32>,
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    /// The replicas that a reassignment is adding.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub adding: Vec<i32>,
+    /// The replicas that a reassignment is removing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removing: Vec<i32>,
+    /// The effective `min.insync.replicas`, which is at most the number of replicas.
+    pub min_isr: usize,
+}
+
+impl ClusterView {
+    /// The leader of the quorum, unless a majority of the voters is known to be gone.
+    pub fn active_controller(&self) -> Option<i32> {
+        self.quorum.as_ref()?.leader.filter(|_| !self.has_lost_majority())
+    }
+
+    /// Whether node `id` is up and in all its ISRs, its voter has caught up and its coordinators have loaded.
+    pub fn has_rejoined(&self, id: i32) -> bool {
+        super::rejoin_obstacles(self, id).is_empty()
+    }
+
+    /// The registered brokers, ordered by id.
+    pub fn brokers(&self) -> impl Iterator<Item = (&NodeView, &BrokerView)> {
+        self.nodes.values().filter_map(|node| Some((node, node.broker.as_ref()?)))
+    }
+
+    /// The voters, ordered by id.
+    pub fn voters(&self) -> impl Iterator<Item = (&NodeView, &VoterView)> {
+        self.nodes.values().filter_map(|node| Some((node, node.voter.as_ref()?)))
+    }
+
+    /// Every partition with its topic.
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicView, &PartitionView)> {
+        self.topics.iter().flatten().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
+    }
+
+    /// Whether broker `id` is unfenced and not known to be unreachable.
+    pub fn is_serving(&self, id: i32) -> bool {
+        self.nodes.get(&id).and_then(|node| node.broker.as_ref()).is_some_and(|broker| !broker.is_fenced && !broker.contact.has_failed())
+    }
+
+    /// Adds a broker's account of the cluster. Its registrations replace those already in the view.
+    pub fn merge(&mut self, report: ClusterReport) {
+        self.nodes.retain(|id, _| report.brokers.contains_key(id));
+        for (id, registration) in report.brokers {
+            let broker = self.node(id).broker.get_or_insert_default();
+            (broker.is_fenced, broker.in_maintenance) = (registration.is_fenced, registration.in_maintenance);
+        }
+        for (id, probe) in report.voters {
+            let node = self.node(id);
+            node.set_voter(probe.voter);
+            if let Some(report) = probe.report.filter(|_| node.report.is_none()) {
+                node.set_report(report);
+            }
+        }
+        (self.quorum, self.topics, self.throttled) = (Some(report.quorum), Some(report.topics), report.throttled);
+    }
+
+    /// The node `id`, which is added if it is missing.
+    pub fn node(&mut self, id: i32) -> &mut NodeView {
+        self.nodes.entry(id).or_insert_with(|| NodeView { id, ..NodeView::default() })
+    }
+
+    /// The number of voters that a decision needs.
+    pub(super) fn majority(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    pub(super) fn has_lost_majority(&self) -> bool {
+        self.voters().next().is_some() && self.voters().filter(|(_, voter)| !voter.contact.has_failed()).count() < self.majority()
+    }
+
+    /// The members of the ISR that are serving (H2).
+    pub(super) fn live_isr(&self, partition: &PartitionView) -> impl Iterator<Item = i32> {
+        partition.isr.iter().copied().filter(|id| self.is_serving(*id))
+    }
+
+    pub(super) fn has_leader(&self, partition: &PartitionView) -> bool {
+        partition.leader.is_some_and(|leader| self.is_serving(leader))
+    }
+}
+
+impl NodeView {
+    /// The state of the broker, or of the voter if the node is a dedicated controller.
+    pub fn state(&self) -> NodeState {
+        match (&self.broker, self.voter.as_ref().map(|voter| &voter.contact)) {
+            (Some(broker), _) if broker.is_fenced => NodeState::Fenced,
+            (Some(broker), _) if broker.contact.has_failed() => NodeState::Unreachable,
+            (None, Some(Contact::Unreachable { .. } | Contact::OtherNode { .. })) => NodeState::Unreachable,
+            _ => NodeState::Up,
+        }
+    }
+
+    /// Stores the node's report and takes its incarnation.
+    pub fn set_report(&mut self, report: NodeReport) {
+        self.incarnation.clone_from(&report.incarnation);
+        self.report = Some(report);
+    }
+
+    pub(super) fn set_voter(&mut self, voter: VoterView) {
+        if let Some((host, _)) = voter.address.rsplit_once(':').filter(|_| self.host.is_empty()) {
+            self.host = host.trim_matches(['[', ']']).to_owned();
+        }
+        self.voter = Some(voter);
+    }
+}
+
+impl VoterView {
+    /// Whether the voter responds and is caught up.
+    pub fn is_healthy(&self) -> bool {
+        !self.contact.has_failed() && !self.is_silent && !self.is_repairing && self.lag.is_none_or(|lag| lag <= VOTER_LAG_MAX)
+    }
+}
+
+impl Contact {
+    /// Whether a probe was made and did not find the expected node.
+    pub fn has_failed(&self) -> bool {
+        !matches!(self, Self::NotProbed | Self::Reached)
+    }
+}
+
+impl TopicView {
+    /// Whether the topic holds the state of a coordinator.
+    pub fn is_internal(&self) -> bool {
+        matches!(self.name.as_str(), "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+    }
+}
+
+impl PartitionView {
+    /// Whether a reassignment is in progress.
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+}

@@ -10,6 +10,7 @@ import damage
 import disks
 import operations
 import queues
+import restarts
 import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
@@ -200,6 +201,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **damage.SCENARIOS,
     **operations.SCENARIOS,
+    **restarts.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,
 }

@@ -2,18 +2,24 @@
 //!
 //! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `plan` (what should move) and `moves`.
 //! `storage`, `scrub` and `accept_loss` work only with Milena brokers.
+//! `restart` and `maintenance` poll the health model through `waiting`, and share `leadership`.
 
 mod accept_loss;
+mod leadership;
 mod local;
+mod maintenance;
 mod moves;
 mod plan;
 mod rebalance;
+mod replace_voter;
+mod restart;
 mod scrub;
 mod snapshot;
 mod status;
 mod storage;
 mod throttle;
 mod up;
+mod waiting;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -41,6 +47,9 @@ enum Command {
     AcceptLoss(accept_loss::Arguments),
     Rebalance(rebalance::RebalanceArguments),
     Decommission(rebalance::DecommissionArguments),
+    RollingRestart(restart::Arguments),
+    Maintenance(maintenance::Arguments),
+    ReplaceVoter(replace_voter::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -62,6 +71,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Command::AcceptLoss(arguments) => runtime.block_on(accept_loss::run(arguments)),
         Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),
         Command::Decommission(arguments) => runtime.block_on(rebalance::decommission(arguments)),
+        Command::RollingRestart(arguments) => runtime.block_on(restart::run(arguments)),
+        Command::Maintenance(arguments) => runtime.block_on(maintenance::run(arguments)),
+        Command::ReplaceVoter(arguments) => runtime.block_on(replace_voter::run(arguments)),
     }
 }
 

@@ -1,0 +1,188 @@
+//! `milena cluster rolling-restart`: restarts the nodes one at a time with the operator's command.
+//!
+//! A node is recorded as pending before its command runs, and as done after it has rejoined, so a run can end at any point and resume.
+//!
+//! Reading order: this file, `progress`, `state`, `command`.
+
+mod command;
+mod progress;
+mod state;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use milena_admin::health::{ClusterView, NodeView, can_stop, rejoin_obstacles};
+use milena_client::admin::Admin;
+use milena_os::clock::Clock;
+use milena_os::process::TerminationSignals;
+
+use self::progress::{has_restarted, is_down};
+use self::state::{Pending, State};
+use super::{Connection, count, leadership, waiting};
+
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that a node without an incarnation is given to stop.
+const UNCONFIRMED_WAIT: Duration = Duration::from_secs(10);
+
+/// Restart the nodes one at a time, each only when the cluster can spare it.
+///
+/// Nodes that are down go first, and the active controller last. After a failure or an interruption, the same command line resumes.
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// The nodes to restart. Defaults to all brokers and controllers.
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    nodes: Vec<i32>,
+    /// The limit for each wait, and for the command.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: u32,
+    /// Accept the outage of a quorum or partition that is too small to spare a node.
+    #[arg(long)]
+    allow_downtime: bool,
+    /// Where progress is recorded.
+    #[arg(long, value_name = "FILE", default_value = "milena-rolling-restart.json")]
+    state: PathBuf,
+    /// Print the order and the commands, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// The command that restarts one node. It runs without a shell, with {id} and {host} replaced in each word.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+struct Restart<'a> {
+    arguments: &'a Arguments,
+    admin: Admin,
+    state: State,
+    timeout: Duration,
+}
+
+pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let admin = arguments.connection.admin(API_TIMEOUT)?;
+    let view = waiting::complete_view(&admin).await?;
+    if let Some(id) = arguments.nodes.iter().find(|id| !view.nodes.contains_key(id)) {
+        bail!("node {id} is neither a registered broker nor a voter");
+    }
+    let state = State::load(&arguments.state, &view.cluster_id, &arguments.command)?;
+    let mut restart = Restart { arguments, admin, state, timeout: Duration::from_secs(arguments.timeout.into()) };
+    if arguments.dry_run {
+        return restart.print_plan(&view);
+    }
+    let mut signals = TerminationSignals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
+    let result = tokio::select! {
+        biased;
+        _ = signals.next() => Err(anyhow!("interrupted")),
+        result = restart.restart_all(&view) => result,
+    };
+    let done = count(restart.state.done.len(), "node");
+    if let Err(error) = result {
+        let pending = restart.state.pending.map(|pending| format!(", and node {} is pending", pending.node)).unwrap_or_default();
+        bail!("{error:#}\nThe rolling restart has finished {done}{pending}. Run the same command line again to resume.");
+    }
+    restart.state.remove()?;
+    println!("Restarted {done}.");
+    Ok(())
+}
+
+impl Restart<'_> {
+    fn is_wanted(&self, id: i32) -> bool {
+        (self.arguments.nodes.is_empty() || self.arguments.nodes.contains(&id)) && !self.state.done.contains(&id)
+    }
+
+    fn remaining<'v>(&self, view: &'v ClusterView) -> Vec<&'v NodeView> {
+        progress::order(view, |id| self.is_wanted(id), self.state.pending.as_ref().map(|pending| pending.node))
+    }
+
+    fn command_for(&self, node: &NodeView) -> anyhow::Result<Vec<String>> {
+        command::expand(&self.arguments.command, node.id, Some(node.host.as_str()).filter(|host| !host.is_empty()))
+    }
+
+    /// The pending node of an earlier run, if its command does not have to run again.
+    fn resumable(&self, view: &ClusterView) -> Option<Pending> {
+        let pending = self.state.pending.clone().filter(|pending| self.is_wanted(pending.node))?;
+        has_restarted(&pending, view.nodes.get(&pending.node)?).unwrap_or(pending.command_succeeded).then_some(pending)
+    }
+
+    fn print_plan(&self, view: &ClusterView) -> anyhow::Result<()> {
+        let resumed = self.resumable(view).map(|pending| pending.node);
+        for node in self.remaining(view) {
+            if resumed == Some(node.id) {
+                println!("Node {}: wait until it has rejoined", node.id);
+                continue;
+            }
+            println!("Node {}: {}", node.id, self.command_for(node)?.join(" "));
+            let obstacles = waiting::none_of(&can_stop(view, node.id, self.arguments.allow_downtime)).err().unwrap_or_default();
+            obstacles.iter().for_each(|obstacle| println!("  It cannot stop now: {obstacle}"));
+        }
+        println!("Nothing was changed.");
+        Ok(())
+    }
+
+    async fn restart_all(&mut self, view: &ClusterView) -> anyhow::Result<()> {
+        if let Some(pending) = self.resumable(view) {
+            println!("Resuming with node {}.", pending.node);
+            self.finish(&pending).await?;
+        }
+        while let Some(node) = self.wait_for_next().await? {
+            let words = self.command_for(&node)?;
+            let mut pending = Pending { node: node.id, was_down: is_down(&node), incarnation: node.incarnation, command_succeeded: false };
+            self.state.set_pending(&pending)?;
+            println!("Restarting node {}: {}", pending.node, words.join(" "));
+            command::run(&words, self.timeout).await?;
+            pending.command_succeeded = true;
+            self.state.set_pending(&pending)?;
+            self.finish(&pending).await?;
+        }
+        Ok(())
+    }
+
+    /// The next node, once it can stop. `None` if all are done.
+    async fn wait_for_next(&self) -> anyhow::Result<Option<NodeView>> {
+        waiting::until(&self.admin, self.timeout, "the cluster to spare the next node", |view| {
+            waiting::complete(view)?;
+            let Some(&node) = self.remaining(view).first() else { return Ok(None) };
+            waiting::none_of(&can_stop(view, node.id, self.arguments.allow_downtime))?;
+            Ok(Some(node.clone()))
+        })
+        .await
+    }
+
+    async fn finish(&mut self, pending: &Pending) -> anyhow::Result<()> {
+        let (id, mut unconfirmed_since) = (pending.node, None);
+        let rejoined = |view: &ClusterView| {
+            let node = view.nodes.get(&id);
+            match node.map(|node| (has_restarted(pending, node), is_down(node))) {
+                Some((Some(false), _)) => return Err(vec![format!("node {id} still runs the process from before the command")]),
+                Some((None, false)) => wait_unconfirmed(id, &mut unconfirmed_since)?,
+                Some((None, true)) => {
+                    waiting::none_of(&rejoin_obstacles(view, id))?;
+                    return Err(vec![format!("node {id} does not respond")]);
+                }
+                Some((Some(true), _)) | None => {}
+            }
+            waiting::none_of(&rejoin_obstacles(view, id))?;
+            Ok(node.and_then(|node| node.broker.as_ref()).is_some_and(|broker| !broker.in_maintenance))
+        };
+        // The margin keeps a short timeout from expiring during the fixed wait.
+        let timeout = if pending.incarnation.is_none() { self.timeout + UNCONFIRMED_WAIT } else { self.timeout };
+        let may_lead = waiting::until(&self.admin, timeout, &format!("node {id} to restart and rejoin"), rejoined).await?;
+        if may_lead && let Err(error) = leadership::elect_preferred(&self.admin, id).await {
+            eprintln!("milena: warning: {error}");
+        }
+        self.state.finish_pending()?;
+        println!("Node {id} has rejoined.");
+        Ok(())
+    }
+}
+
+/// Passes once [`UNCONFIRMED_WAIT`] has elapsed since the first call.
+fn wait_unconfirmed(id: i32, since: &mut Option<Duration>) -> waiting::Check<()> {
+    let (now, seconds) = (Clock::Real.monotonic(), UNCONFIRMED_WAIT.as_secs());
+    let since = *since.get_or_insert_with(|| {
+        eprintln!("milena: warning: node {id} reported no incarnation before or after the command, so its restart cannot be confirmed");
+        now
+    });
+    if now - since >= UNCONFIRMED_WAIT { Ok(()) } else { Err(vec![format!("node {id} is given {seconds} s to stop")]) }
+}

@@ -9,7 +9,7 @@
 //! - W3: data from the cluster leaves only as JSON or as a download, never as HTML.
 //! - W4: the console sends no request to the cluster until a browser uses it, and stops some minutes after the last use.
 //!
-//! Reading order: `settings`, `listener`, `guard`, `session`, `api`; then `records`, `groups`, `survey` and `monitor`.
+//! Reading order: `settings`, `listener`, `guard`, `session`, `api`; then `records`, `groups`, `health`, `survey` and `monitor`.
 
 mod api;
 mod assets;
@@ -17,6 +17,7 @@ mod connect;
 mod failure;
 mod groups;
 mod guard;
+mod health;
 mod listener;
 mod monitor;
 mod records;

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::{Failure, Result};
+use crate::health::{self, HealthMonitor, Sample};
 use crate::session::Session;
 use crate::survey::{Survey, Throughput};
 use crate::{groups, lock, now_ms};
@@ -63,13 +64,21 @@ impl Monitor {
         Ok(names)
     }
 
+    async fn take_survey(&self, health: &Sample) -> Result<Survey> {
+        let names: Vec<String> = self.list_topics(&self.admin).await?.iter().map(|(name, _)| name.clone()).collect();
+        Survey::take(&self.admin, &names, health).await
+    }
+
     /// Returns the number of partitions.
-    async fn sample(&self) -> usize {
-        let taken = async {
-            let names: Vec<String> = self.list_topics(&self.admin).await?.iter().map(|(name, _)| name.clone()).collect();
-            Survey::take(&self.admin, &names).await
+    async fn sample(&self, health: &HealthMonitor) -> usize {
+        // Requests to a broker that has just failed would wait for their timeout, so the survey starts again without it.
+        let mut survey = loop {
+            let known = health.latest().await;
+            tokio::select! {
+                survey = self.take_survey(&known) => break survey,
+                _ = health.wait_for(|sample| !sample.unreachable.is_subset(&known.unreachable)) => {}
+            }
         };
-        let mut survey = taken.await;
         let point = match (&mut survey, self.latest()) {
             (Ok(survey), Some(earlier)) => survey.compare(&earlier),
             _ => Throughput::gap(now_ms()),
@@ -95,7 +104,10 @@ impl Monitor {
 
 /// Starts the session's task, or keeps it running. It also ends when the session does.
 pub(crate) fn keep_running(session: &Arc<Session>) {
-    if lock(&session.monitor.last_use).replace(Instant::now()).is_none() {
+    let is_stopped = lock(&session.monitor.last_use).replace(Instant::now()).is_none();
+    // After the line above, so that the health task, which surveys wait for, becomes idle last.
+    health::keep_running(session);
+    if is_stopped {
         tokio::spawn(run(Arc::downgrade(session)));
     }
 }
@@ -124,7 +136,7 @@ pub(crate) fn push_point<T>(points: &mut VecDeque<T>, point: T) {
 async fn run(session: Weak<Session>) {
     let mut interval = FIRST_INTERVAL;
     while let Some(session) = session.upgrade().filter(|session| !session.monitor.stop_if_idle()) {
-        let partitions = session.monitor.sample().await;
+        let partitions = session.monitor.sample(&session.health).await;
         groups::sample_watched(&session).await;
         drop(session);
         tokio::time::sleep(interval + INTERVAL_PER_PARTITION * u32::try_from(partitions).unwrap_or(u32::MAX)).await;

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::failure::{Failure, Result, only};
 use crate::groups::LagHistories;
+use crate::health::HealthMonitor;
 use crate::monitor::Monitor;
 use crate::settings::Settings;
 use crate::{App, lock};
@@ -38,6 +39,7 @@ pub(crate) struct Session {
     /// Has a short timeout, to report an unreachable cluster quickly.
     pub(crate) probe: Admin,
     pub(crate) monitor: Monitor,
+    pub(crate) health: HealthMonitor,
     pub(crate) lag: Mutex<LagHistories>,
     /// Sends nothing. Its receivers learn when the session is dropped.
     pub(crate) alive: watch::Sender<()>,
@@ -69,6 +71,7 @@ impl Session {
             admin: Admin::new(client.clone())?,
             probe: Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?,
             monitor: Monitor::new(Admin::new(client.clone())?),
+            health: HealthMonitor::new(Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?),
             lag: Mutex::default(),
             alive: watch::Sender::new(()),
             client,

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::failure::Result;
+use crate::health::Sample;
 use crate::now_ms;
 
 /// Bounds the size of requests and responses, and so the memory of a survey.
@@ -72,14 +73,16 @@ impl Throughput {
 }
 
 impl Survey {
-    pub(crate) async fn take(admin: &Admin, topics: &[String]) -> Result<Self> {
+    pub(crate) async fn take(admin: &Admin, topics: &[String], health: &Sample) -> Result<Self> {
         let mut survey = Self { time_ms: now_ms(), ..Self::default() };
         for names in topics.chunks(TOPICS_PER_REQUEST) {
-            let described: Vec<TopicDescription> = admin.describe_topics(names).await?.into_values().flatten().collect();
+            let mut described: Vec<TopicDescription> = admin.describe_topics(names).await?.into_values().flatten().collect();
+            described.iter_mut().for_each(|topic| health.remove_unreachable(topic));
             let ends = offsets(admin, &described, OffsetSpec::Latest).await?;
             described.into_iter().for_each(|topic| survey.add_topic(topic, &ends));
         }
-        let brokers = admin.describe_cluster().await?.nodes;
+        let mut brokers = admin.describe_cluster().await?.nodes;
+        brokers.retain(|broker| !health.unreachable.contains(&broker.id));
         let requests: Vec<_> = brokers.iter().map(|broker| admin.describe_log_dirs(broker.id)).collect();
         for (broker, directories) in brokers.iter().zip(join_all(requests).await) {
             // Sizes need a cluster permission that the user may lack.

@@ -34,11 +34,25 @@ export function outage(): void {
     await see("No partitions are moving");
   });
 
+  it("does not trust the metadata once the quorum is lost", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("stranded", "--replica-assignment 2");
+    // Node 3 is down already, so no controller remains to fence broker 2.
+    await cluster.killNode(2);
+    await page.goto(cluster.url);
+    await see("1 of 3");
+    await see(/^Unavailable$/);
+    await see("Broker 2 is offline");
+    await inspect("overview-quorum-lost");
+    await page.goto(`${cluster.url}/topics`);
+    await see("1 offline", rows("Topics").filter({ hasText: "stranded" }));
+  });
+
   it("shows why the cluster is unreachable", async () => {
     const cluster = await Cluster.get();
     const { url } = await startConsole(["--bootstrap-server", cluster.bootstrap], "default.api.timeout.ms=2000");
     await page.goto("about:blank");
-    await Promise.all([cluster.killNode(1), cluster.killNode(2)]);
+    await cluster.killNode(1);
     await page.goto(`${url}/topics`);
     await see("The cluster is unreachable");
     await see("Connection refused");

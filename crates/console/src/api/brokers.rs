@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::{Paging, merged};
 use crate::failure::{Reply, Result};
+use crate::health::{self, Sample};
 use crate::monitor;
 use crate::session::{Session, User};
 use crate::survey::{Survey, partition_json};
@@ -22,7 +23,8 @@ pub(super) struct Broker {
 
 pub(super) async fn list(User(session): User) -> Reply {
     let survey = monitor::survey(&session).await?;
-    Ok(Json(json!({ "brokers": brokers_json(&session, &survey).await?, "partitions": survey.partitions })))
+    let health = health::sample(&session).await;
+    Ok(Json(json!({ "brokers": brokers_json(&session, &survey, &health).await?, "partitions": survey.partitions })))
 }
 
 pub(super) async fn describe(User(session): User, Query(Broker { id }): Query<Broker>, Query(paging): Query<Paging>) -> Reply {
@@ -34,7 +36,9 @@ pub(super) async fn describe(User(session): User, Query(Broker { id }): Query<Br
     replicas.sort_by(|a, b| b.0.size.cmp(&a.0.size).then_with(|| a.0.partition.cmp(&b.0.partition)));
     let page = paging.slice(&replicas);
     let names: Vec<String> = page.iter().map(|(replica, _)| replica.partition.topic().to_owned()).collect();
-    let topics = session.admin.describe_topics(&names).await?;
+    let mut topics = session.admin.describe_topics(&names).await?;
+    let health = health::sample(&session).await;
+    topics.values_mut().flatten().for_each(|topic| health.remove_unreachable(topic));
     let rows = page.iter().map(|(replica, path)| {
         let (name, index) = (replica.partition.topic(), replica.partition.partition());
         let described = topics.get(name).and_then(|topic| topic.as_ref().ok()?.partitions.iter().find(|it| it.index == index));
@@ -46,7 +50,7 @@ pub(super) async fn describe(User(session): User, Query(Broker { id }): Query<Br
 }
 
 /// The registered brokers, and those that only appear as replicas.
-pub(super) async fn brokers_json(session: &Session, survey: &Survey) -> Result<Value> {
+pub(super) async fn brokers_json(session: &Session, survey: &Survey, health: &Sample) -> Result<Value> {
     let cluster = match session.admin.describe_cluster_with_fenced().await {
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => session.admin.describe_cluster().await,
         described => described,
@@ -59,7 +63,7 @@ pub(super) async fn brokers_json(session: &Session, survey: &Survey) -> Result<V
             "id": id,
             "address": node.map(|node| format!("{}:{}", node.host, node.port)),
             "rack": node.and_then(|node| node.rack.as_ref()),
-            "online": node.is_some_and(|node| !node.fenced),
+            "online": node.is_some_and(|node| !node.fenced) && !health.unreachable.contains(&id),
         });
         merged(identity, json!(survey.brokers.get(&id).cloned().unwrap_or_default()))
     });

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::{Named, Paging, done, merged};
 use crate::failure::{Failure, Reply, Result, only};
-use crate::monitor;
 use crate::session::{Session, User};
 use crate::survey::{TopicUsage, offsets, partition_json, sum};
+use crate::{health, monitor};
 
 /// A leader that has just failed must not delay the page until the client's timeout. The page then shows no offsets.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,14 +65,17 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
     let page: Vec<String> = paging.slice(&names).iter().map(|name| (*name).clone()).collect();
     let mut described = session.admin.describe_topics(&page).await?;
     // A topic may have been deleted since it was listed.
-    let topics: Vec<TopicDescription> = page.iter().filter_map(|name| described.remove(name)?.ok()).collect();
+    let mut topics: Vec<TopicDescription> = page.iter().filter_map(|name| described.remove(name)?.ok()).collect();
+    let health = health::sample(&session).await;
+    topics.iter_mut().for_each(|topic| health.remove_unreachable(topic));
     let bounds = bounds(&session, &topics).await?;
     monitor::keep_running(&session);
     Ok(Json(paging.json(names.len(), topics.iter().map(|topic| summary(topic, &bounds, usage(&topic.name))).collect())))
 }
 
 pub(super) async fn describe(User(session): User, Query(Named { name }): Query<Named>, Query(paging): Query<Paging>) -> Reply {
-    let topic = session.topic(&name).await?;
+    let mut topic = session.topic(&name).await?;
+    health::sample(&session).await.remove_unreachable(&mut topic);
     let bounds = bounds(&session, std::slice::from_ref(&topic)).await?;
     monitor::keep_running(&session);
     let usage = session.monitor.latest().and_then(|survey| survey.topics.get(&name).copied()).unwrap_or_default();

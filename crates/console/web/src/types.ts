@@ -65,3 +65,14 @@ export interface ConnectorSummary {
   trace: string | null;
   tasks: { id: number; state: string; worker_id: string; trace?: string }[];
 }
+
+export interface Finding {
+  severity: "problem" | "unknown" | "warning";
+  message: string;
+  remedy: string;
+}
+
+export interface Health {
+  status: "healthy" | "degraded" | "unavailable" | "unknown";
+  findings: Finding[];
+}

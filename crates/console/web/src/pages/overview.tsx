@@ -4,6 +4,7 @@ import { Layers } from "lucide-preact";
 import { useApi } from "../api";
 import { Badge, BrokerBadge } from "../components/badge";
 import { BYTE_STEPS, Chart } from "../components/chart";
+import { Findings } from "../components/findings";
 import { Header } from "../components/header";
 import { Name } from "../components/name";
 import { PlacementBadge, Replicas } from "../components/replicas";
@@ -12,9 +13,10 @@ import { Stats } from "../components/stats";
 import { type Column, Table } from "../components/table";
 import { bytes, compact, count, plural, UNKNOWN } from "../format";
 import { pathTo } from "../router";
-import type { BrokerList, BrokerSummary, Placement } from "../types";
+import type { BrokerList, BrokerSummary, Finding, Health, Placement } from "../types";
 
 interface Cluster extends BrokerList {
+  health: Health;
   controller: number | null;
   quorumError: string | null;
   topics: number;
@@ -45,30 +47,57 @@ const byteRate = (value: number | null) => (value === null ? UNKNOWN : `${bytes(
 
 export function Overview() {
   const cluster = useApi<Cluster>("/api/cluster");
-  const isHealthy = cluster.data && !cluster.error && problemsOf(cluster.data).length === 0;
   return (
     <>
-      <Header title="Overview" badges={isHealthy && <Badge tone="good">Healthy</Badge>} />
+      <Header title="Overview" badges={cluster.data && <StatusBadge cluster={cluster.data} isStale={Boolean(cluster.error)} />} />
       <Loaded from={cluster}>{(data) => <Details cluster={data} />}</Loaded>
+    </>
+  );
+}
+
+function StatusBadge({ cluster, isStale }: { cluster: Cluster; isStale: boolean }) {
+  const { status } = cluster.health;
+  if (isStale) return <Badge>Unknown</Badge>;
+  if (status === "unavailable") return <Badge tone="bad">Unavailable</Badge>;
+  if (status === "degraded" || problemsOf(cluster).length > 0) return <Badge tone="warn">Degraded</Badge>;
+  return status === "healthy" ? <Badge tone="good">Healthy</Badge> : <Badge>Unknown</Badge>;
+}
+
+function Notices({ cluster }: { cluster: Cluster }) {
+  const { health, partitions, quorumError } = cluster;
+  const of = (severity: Finding["severity"]) => health.findings.filter((it) => it.severity === severity);
+  const [problems, unknowns, warnings] = [of("problem"), of("unknown"), of("warning")];
+  // The model needs a cluster permission. The summary also works without it.
+  const summary = problemsOf(cluster);
+  const isOutage = health.status === "unavailable" || partitions.offline > 0 || quorumError;
+  return (
+    <>
+      {(problems.length > 0 || summary.length > 0) && (
+        <Notice tone={isOutage ? "bad" : "warn"} title="The cluster needs attention">
+          {summary.join(" ")}
+          {problems.length > 0 && <Findings findings={problems} />}
+        </Notice>
+      )}
+      {unknowns.length > 0 && (
+        <Notice tone="neutral" title="Some checks could not run">
+          <Findings findings={unknowns} />
+        </Notice>
+      )}
+      {warnings.length > 0 && (
+        <Notice tone="info" title="Warnings">
+          <Findings findings={warnings} />
+        </Notice>
+      )}
     </>
   );
 }
 
 function Details({ cluster }: { cluster: Cluster }) {
   const { brokers, partitions, throughput } = cluster;
-  const problems = problemsOf(cluster);
   const sizes = brokers.flatMap((it) => it.size ?? []);
   return (
     <>
-      {problems.length > 0 && (
-        <Notice tone={partitions.offline > 0 || cluster.quorumError ? "bad" : "warn"} title="The cluster needs attention">
-          <ul>
-            {problems.map((problem) => (
-              <li key={problem}>{problem}</li>
-            ))}
-          </ul>
-        </Notice>
-      )}
+      <Notices cluster={cluster} />
       <Stats
         items={[
           ["Brokers online", `${brokers.filter((it) => it.online).length} of ${brokers.length}`],
@@ -112,7 +141,7 @@ function Details({ cluster }: { cluster: Cluster }) {
 
 function problemsOf({ brokers, partitions, quorumError }: Cluster): string[] {
   const problems = [
-    quorumError && `No active controller responds: ${quorumError}`,
+    quorumError && `No active controller responds: ${quorumError}.`,
     ...brokers.map((it) =>
       it.online ? it.offlineDirs > 0 && `Broker ${it.id} has an offline log directory.` : `Broker ${it.id} is offline.`,
     ),

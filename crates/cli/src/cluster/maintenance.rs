@@ -56,8 +56,8 @@ async fn enable(admin: &Admin, id: i32) -> anyhow::Result<()> {
         if view.topics.is_some() && movable.is_empty() {
             ensure!(
                 stuck.is_empty(),
-                "broker {id} is in maintenance, but still leads {} that no other in-sync replica can lead; add replicas or wait for them to \
-                 catch up, or run `milena cluster maintenance disable {id}`",
+                "broker {id} is in maintenance, but still leads {} that no other in-sync replica can lead; add replicas or wait for \
+                 them to catch up, or run `milena cluster maintenance disable {id}`",
                 names(&stuck)
             );
             println!("Broker {id} is in maintenance and leads no partition.");

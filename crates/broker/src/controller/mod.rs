@@ -15,11 +15,13 @@
 //! - K5: a node that has lost acknowledged entries neither leads nor votes for a log that may lack them.
 //!
 //! Reading order: this file, `active`, `quorum` with `types`; `election`, `watchdog`, `observer`, `founding`, `voters`, `trimming`,
-//! `scrubbing`, `succession`; `rpc` with `network` and `service`; `machine` with `publisher`; `store` with its formats `entry`, `log_file`,
-//! `promise`, `state_files` and `snapshot`.
+//! `scrubbing`, `succession`, `discovery`, `clones`; `rpc` with `network` and `service`; `machine` with `publisher`; `store` with its formats
+//! `entry`, `log_file`, `promise`, `state_files` and `snapshot`.
 
 mod active;
+mod clones;
 mod describe;
+mod discovery;
 mod election;
 mod entry;
 mod founding;
@@ -198,6 +200,10 @@ impl Controller {
         let (task_mailbox, broker_runtime) = (Arc::clone(&mailbox), Handle::current());
         let serve = async move {
             let quorum = Arc::new(Quorum::start(dialer, config, cluster_id, id, store, task_mailbox).await?);
+            if let Err(error) = Box::pin(clones::check_at_startup(&quorum)).await {
+                quorum.shutdown().await;
+                return Err(error);
+            }
             drop(send_quorum.send(Arc::clone(&quorum)));
             Box::pin(run(&quorum, &options, asked, &broker_runtime)).await
         };
@@ -338,6 +344,7 @@ async fn run(quorum: &Quorum, options: &Options, asked: mpsc::Receiver<Ask>, bro
         Err(error) = watchdog::run(quorum, broker_runtime) => Err(error),
         Err(error) = observer::run(quorum) => Err(error),
         Err(error) = voters::keep_joined(quorum) => Err(error),
+        Err(error) = discovery::run(quorum) => Err(error),
         Err(error) = trimming::run(quorum) => Err(error),
         Err(error) = scrubbing::run(quorum) => Err(error),
         result = control => result,

@@ -21,6 +21,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 
+use super::discovery::Discovered;
 use super::rpc::{self, Header, Request, Response, Status};
 use super::snapshot::Snapshot;
 use super::types::{Ballot, Identity, LogId, Types, Voter, lineage_of};
@@ -41,6 +42,8 @@ pub(super) struct Origin {
     pub(super) identity: Identity,
     /// `controller.quorum.voters`. These addresses take precedence over those in the membership.
     pub(super) static_voters: BTreeMap<u64, Address>,
+    /// Where voters were found that no longer respond at their recorded addresses.
+    pub(super) discovered: Discovered,
     /// The current membership, once the Raft instance runs.
     pub(super) server: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
     pub(super) request_timeout: Duration,
@@ -52,9 +55,11 @@ pub(super) struct Origin {
 
 impl Origin {
     pub(super) fn address_of(&self, node: u64) -> Option<Address> {
-        let recorded =
-            || Some(self.server.get()?.borrow_watched().membership_config.membership().get_node(&node)?.endpoint.clone()?.address);
-        self.static_voters.get(&node).cloned().or_else(recorded)
+        self.static_voters.get(&node).cloned().or_else(|| {
+            let membership = Arc::clone(&self.server.get()?.borrow_watched().membership_config);
+            let voter = membership.membership().get_node(&node)?;
+            self.discovered.get(node, voter).or_else(|| Some(voter.endpoint.clone()?.address))
+        })
     }
 
     pub(super) fn lineage(&self) -> Option<[u8; 16]> {

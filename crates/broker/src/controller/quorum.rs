@@ -23,6 +23,7 @@ use openraft::raft::Raft;
 use openraft::{Config, ServerState, SnapshotPolicy};
 
 use super::ActiveController;
+use super::discovery::Discovered;
 use super::machine::Machine;
 use super::network::{Network, Origin};
 use super::publisher::Mailbox;
@@ -110,6 +111,7 @@ impl Quorum {
             node,
             identity: log.identity,
             static_voters: options.voters.iter().map(|voter| (voter.id.unsigned_abs().into(), address(&voter.address))).collect(),
+            discovered: Discovered::default(),
             server: OnceLock::new(),
             request_timeout: options.request_timeout.max(MIN_TIMEOUT),
             snapshot_chunk_bytes: options.fetch_snapshot_max_bytes.min(MAX_FETCH_BYTES),

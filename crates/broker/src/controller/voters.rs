@@ -18,7 +18,7 @@ use super::network::Link;
 use super::quorum::{Quorum, QuorumStopped, address};
 use super::rpc::{Request, Response};
 use super::types::{Identity, Membership, Voter, VoterEndpoint, broker_id, end_of};
-use super::{Ask, Controller};
+use super::{Ask, Controller, clones};
 
 /// How often the leader checks whether a new voter has caught up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
@@ -265,6 +265,9 @@ pub(super) async fn keep_joined(quorum: &Quorum) -> Result<Infallible, QuorumSto
         }
         let wanted = if is_voter { moved(quorum).is_some() } else { may_join };
         if let (true, Some(leader), Some(endpoint)) = (wanted, leader.and_then(|leader| leader.address), own_endpoint(quorum)) {
+            if is_voter {
+                clones::check_before_move(quorum).await?;
+            }
             let mut link = Link::new(&quorum.origin, leader, None);
             let joined = link.call(&Request::Join(endpoint), 3 * quorum.origin.request_timeout + 3 * quorum.fetch_timeout()).await;
             attempt = if matches!(joined, Ok(Response::Done)) { 0 } else { attempt + 1 };

@@ -30,6 +30,7 @@ mod power_safe;
 mod public_context;
 mod public_paths;
 mod quorum;
+mod quorum_addresses;
 mod quotas;
 mod repair;
 mod replication;

@@ -1,5 +1,6 @@
 //! The metadata quorum: elections, snapshots, observers and changes of the voters. Most tests run controllers only, in virtual time.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,13 +40,17 @@ async fn connect(cluster: &TestCluster, id: i32) -> Option<Client> {
 
 /// The quorum as node `id` describes it, if that node leads.
 async fn describe(cluster: &TestCluster, id: i32) -> Option<PartitionData> {
+    describe_at(cluster, cluster.controller_address(id)).await
+}
+
+pub(crate) async fn describe_at(cluster: &TestCluster, address: SocketAddr) -> Option<PartitionData> {
     let topic = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".to_owned(),
         partitions: vec![describe_quorum_request::PartitionData::default()],
         ..Default::default()
     };
     let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-    let mut response = connect(cluster, id).await?.call(&request, 2).await.ok()?;
+    let mut response = Client::connect(&cluster.os().net, address).await.ok()?.call(&request, 2).await.ok()?;
     response.topics.pop()?.partitions.pop().filter(|partition| partition.error_code == 0)
 }
 
@@ -70,12 +75,12 @@ fn ids(replicas: &[ReplicaState]) -> Vec<i32> {
     replicas.iter().map(|replica| replica.replica_id).collect()
 }
 
-async fn wait_for_voters(cluster: &TestCluster, voters: &[i32]) -> PartitionData {
+pub(crate) async fn wait_for_voters(cluster: &TestCluster, voters: &[i32]) -> PartitionData {
     let is_caught_up = |quorum: &PartitionData| quorum.current_voters.iter().all(|voter| voter.log_end_offset == quorum.high_watermark);
     wait_for_quorum(cluster, voters, |quorum| ids(&quorum.current_voters) == voters && is_caught_up(quorum)).await
 }
 
-fn others(cluster: &TestCluster, id: i32) -> Vec<i32> {
+pub(crate) fn others(cluster: &TestCluster, id: i32) -> Vec<i32> {
     cluster.ids().into_iter().filter(|other| *other != id).collect()
 }
 
@@ -91,12 +96,12 @@ async fn alter(cluster: &TestCluster, id: i32, name: &str, remove: bool) -> bool
     timeout(Duration::from_secs(5), call).await.ok().flatten().is_some_and(|response| response.entries[0].error_code == 0)
 }
 
-async fn write(cluster: &TestCluster, id: i32, name: &str) -> bool {
+pub(crate) async fn write(cluster: &TestCluster, id: i32, name: &str) -> bool {
     alter(cluster, id, name, false).await
 }
 
 /// Waits until `ids` publish the same image, and returns the names that were written.
-async fn converged(cluster: &TestCluster, ids: &[i32]) -> Vec<String> {
+pub(crate) async fn converged(cluster: &TestCluster, ids: &[i32]) -> Vec<String> {
     let end = wait_for_quorum(cluster, ids, |_| true).await.high_watermark;
     let probe = async || {
         let mut images = ids.iter().map(|id| cluster.inspect(*id, |server| server.broker().image())).collect::<Option<Vec<_>>>()?;
@@ -107,11 +112,11 @@ async fn converged(cluster: &TestCluster, ids: &[i32]) -> Vec<String> {
     cluster.wait_for("equal images", probe).await.all_client_quotas().map(|(entity, _)| name(entity)).collect()
 }
 
-async fn failure(cluster: &TestCluster, id: i32) -> String {
+pub(crate) async fn failure(cluster: &TestCluster, id: i32) -> String {
     cluster.wait_for("the node to fail", async || if let Status::Failed(reason) = cluster.status(id) { Some(reason) } else { None }).await
 }
 
-fn disk(cluster: &TestCluster, id: i32) -> Disk {
+pub(crate) fn disk(cluster: &TestCluster, id: i32) -> Disk {
     Disk::Sim(cluster.disk(id).clone())
 }
 
@@ -151,7 +156,7 @@ async fn remove_voter(cluster: &TestCluster, at: i32, id: i32, directory: Uuid) 
 }
 
 /// Three controllers of a dynamic quorum, not started. Node 1 is its only voter.
-fn dynamic(options: &[(&str, &str)]) -> TestCluster {
+pub(crate) fn dynamic(options: &[(&str, &str)]) -> TestCluster {
     let mut cluster = TestCluster::builder().controllers(3).options(options).format();
     let servers = cluster.ids().iter().map(|id| cluster.controller_address(*id).to_string()).collect::<Vec<_>>().join(",");
     for id in cluster.ids() {

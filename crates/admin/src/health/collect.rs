@@ -103,7 +103,7 @@ fn record(view: &mut ClusterView, id: i32, address: String, result: Result<Probe
         Ok(Probed::Plain(directories)) => {
             view.node(id).set_report(NodeReport { disks: directories.into_iter().map(disk).collect(), ..NodeReport::default() });
         }
-        Err(StorageError::Client(error)) if error.code().is_none() && error.kind() != ErrorKind::UnsupportedVersion => {
+        Err(StorageError::Client(error)) if error.code().is_none() && !is_unsupported(&error) => {
             contact = Contact::Unreachable { reason: error.to_string() };
         }
         Err(error) => view.gaps.push(report_gap(id, "gave no health report", &error)),
@@ -142,7 +142,7 @@ async fn complete(admin: &Admin, view: &mut ClusterView, sources: &[Source]) {
     }
     let unlisted = view.brokers().filter(|(_, broker)| broker.contact == Contact::NotProbed && !broker.is_fenced).map(|(node, _)| {
         let message = format!("broker {} was not probed: the bootstrap server lists no address for it on this listener", node.id);
-        Gap { node: Some(node.id), is_denied: false, message }
+        Gap { node: Some(node.id), message, ..Gap::default() }
     });
     let unlisted: Vec<Gap> = unlisted.collect();
     view.gaps.extend(unlisted);
@@ -151,13 +151,17 @@ async fn complete(admin: &Admin, view: &mut ClusterView, sources: &[Source]) {
 fn report_gap(id: i32, what: &str, error: &StorageError) -> Gap {
     match error {
         StorageError::Client(error) => Gap::of(Some(id), &format!("broker {id} {what}"), error),
-        _ => Gap { node: Some(id), is_denied: false, message: format!("broker {id} {what}: {error}") },
+        _ => Gap { node: Some(id), message: format!("broker {id} {what}: {error}"), ..Gap::default() },
     }
+}
+
+fn is_unsupported(error: &Error) -> bool {
+    error.kind() == ErrorKind::UnsupportedVersion || error.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
 impl Gap {
     pub(super) fn of(node: Option<i32>, what: &str, error: &Error) -> Self {
         let is_denied = matches!(error.code(), Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed));
-        Self { node, is_denied, message: format!("{what}: {error}") }
+        Self { node, is_denied, is_unsupported: is_unsupported(error), message: format!("{what}: {error}") }
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn complete(admin: &Admin, view: &mut ClusterView) {
 }
 
 fn gap(message: &str) -> Gap {
-    Gap { node: None, is_denied: false, message: message.to_owned() }
+    Gap { message: message.to_owned(), ..Gap::default() }
 }
 
 async fn topics(admin: &Admin) -> Result<Vec<TopicView>, Gap> {

@@ -64,6 +64,8 @@ impl Severity {
 impl Finding {
     /// The code of the finding for a missing permission.
     pub const NOT_AUTHORIZED: &'static str = "not_authorized";
+    /// The code of the finding for an API that the cluster lacks.
+    pub const NOT_SUPPORTED: &'static str = "not_supported";
 
     pub(super) fn problem(code: &'static str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Problem, code, node: None, message: message.into(), remedy: remedy.into() }

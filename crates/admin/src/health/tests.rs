@@ -1,1 +1,229 @@
 //! Tests of the rules on constructed views.
+
+use super::*;
+use crate::storage::{DirectoryReport, ReplicaReport, StorageReport};
+
+/// Healthy nodes that are all brokers and voters, with `__consumer_offsets` and `t` on every one of them.
+fn cluster(size: i32) -> ClusterView {
+    let ids: Vec<i32> = (1..=size).collect();
+    let min_isr = if size >= 3 { 2 } else { 1 };
+    let partition = PartitionView { leader: Some(1), replicas: ids.clone(), isr: ids.clone(), min_isr, ..PartitionView::default() };
+    let topics = ["__consumer_offsets", "t"].map(|name| TopicView { name: name.to_owned(), partitions: vec![partition.clone()] });
+    let mut view =
+        ClusterView { quorum: Some(QuorumView { leader: Some(1), epoch: 1 }), topics: Some(topics.into()), ..Default::default() };
+    for id in ids {
+        let node = view.node(id);
+        node.broker = Some(BrokerView { contact: Contact::Reached, ..BrokerView::default() });
+        node.voter = Some(VoterView { contact: Contact::Reached, lag: Some(0), ..VoterView::default() });
+        node.set_report(NodeReport { incarnation: Some("a".to_owned()), storage: Some(StorageReport::default()), ..Default::default() });
+    }
+    view
+}
+
+fn refused() -> Contact {
+    Contact::Unreachable { reason: "connection refused".to_owned() }
+}
+
+/// The metadata does not notice.
+fn kill(view: &mut ClusterView, id: i32) {
+    (broker(view, id).contact, voter(view, id).contact) = (refused(), refused());
+    view.node(id).report = None;
+}
+
+fn broker(view: &mut ClusterView, id: i32) -> &mut BrokerView {
+    view.node(id).broker.as_mut().unwrap()
+}
+
+fn voter(view: &mut ClusterView, id: i32) -> &mut VoterView {
+    view.node(id).voter.as_mut().unwrap()
+}
+
+fn report(view: &mut ClusterView, id: i32) -> &mut NodeReport {
+    view.node(id).report.as_mut().unwrap()
+}
+
+fn storage(view: &mut ClusterView, id: i32) -> &mut StorageReport {
+    report(view, id).storage.as_mut().unwrap()
+}
+
+/// The partition of `t`.
+fn partition(view: &mut ClusterView) -> &mut PartitionView {
+    &mut view.topics.as_mut().unwrap()[1].partitions[0]
+}
+
+fn damage(view: &mut ClusterView, id: i32) {
+    storage(view, id).replicas.push(ReplicaReport { topic: "t".to_owned(), is_outdated: true, ..ReplicaReport::default() });
+}
+
+fn fill(view: &mut ClusterView, id: i32) {
+    storage(view, id).directories.push(DirectoryReport { is_full: true, ..DirectoryReport::default() });
+}
+
+fn set_replicas(view: &mut ClusterView, replicas: &[i32], min_isr: usize) {
+    let partition = partition(view);
+    (partition.replicas, partition.isr, partition.min_isr) = (replicas.into(), replicas.into(), min_isr);
+}
+
+fn codes(findings: &[Finding]) -> Vec<&'static str> {
+    findings.iter().map(|finding| finding.code).collect()
+}
+
+#[track_caller]
+fn check(change: impl FnOnce(&mut ClusterView), status: Status, expected: &[&str]) {
+    let mut view = cluster(3);
+    change(&mut view);
+    let health = assess(&view);
+    assert_eq!((health.status, codes(&health.findings).as_slice()), (status, expected));
+}
+
+/// Checks the obstacles to stopping node 1, without and with `allow_downtime`.
+#[track_caller]
+fn check_stop(size: i32, change: impl FnOnce(&mut ClusterView), strict: &[&str], with_downtime: &[&str]) {
+    let mut view = cluster(size);
+    change(&mut view);
+    assert_eq!(codes(&can_stop(&view, 1, false)), strict);
+    assert_eq!(codes(&can_stop(&view, 1, true)), with_downtime);
+}
+
+#[test]
+fn voters_that_do_not_count_are_problems() {
+    check(|_| {}, Status::Healthy, &[]);
+    check(|view| voter(view, 2).lag = Some(3), Status::Healthy, &[]);
+    check(|view| voter(view, 2).lag = Some(5000), Status::Degraded, &["voter_lagging"]);
+    check(|view| voter(view, 2).is_silent = true, Status::Degraded, &["voter_lagging"]);
+    check(|view| voter(view, 2).contact = refused(), Status::Degraded, &["voter_down"]);
+    check(|view| voter(view, 2).contact = Contact::Replaced, Status::Degraded, &["voter_replaced"]);
+    check(|view| view.quorum = Some(QuorumView::default()), Status::Unavailable, &["no_controller"]);
+}
+
+#[test]
+fn stale_metadata_does_not_hide_a_lost_majority() {
+    let mut view = cluster(3);
+    kill(&mut view, 2);
+    kill(&mut view, 3);
+    let health = assess(&view);
+    assert_eq!((health.status, health.findings[0].code, view.active_controller()), (Status::Unavailable, "quorum_lost", None));
+    assert!(codes(&health.findings).ends_with(&["partitions_under_min_isr", "partitions_under_replicated", "coordinators_unavailable"]));
+    assert!(health.findings.iter().any(|finding| finding.message.starts_with("broker 2 is down")));
+    assert!(health.findings.iter().all(|finding| finding.node != Some(1)));
+}
+
+#[test]
+fn a_running_broker_at_a_wrong_address_is_not_called_down() {
+    let expected = ["broker_unreachable", "partitions_offline", "coordinators_unavailable"];
+    check(|view| broker(view, 1).contact = refused(), Status::Unavailable, &expected);
+    check(|view| broker(view, 1).contact = Contact::OtherNode { responder: "broker 2".to_owned() }, Status::Unavailable, &expected);
+    check(|view| broker(view, 2).is_fenced = true, Status::Degraded, &["broker_fenced", "partitions_under_replicated"]);
+}
+
+#[test]
+fn node_reports_become_findings() {
+    let disk = |free| DiskReport { total_bytes: Some(100), free_bytes: Some(free), ..DiskReport::default() };
+    let certificate = |seconds| [("TLS".to_owned(), seconds)].into();
+    check(|view| damage(view, 2), Status::Degraded, &["replica_damaged"]);
+    check(|view| fill(view, 2), Status::Degraded, &["disk_full"]);
+    check(|view| report(view, 2).disks = vec![disk(10)], Status::Healthy, &[]);
+    check(|view| report(view, 2).disks = vec![disk(9)], Status::Healthy, &["disk_nearly_full"]);
+    check(|view| report(view, 2).disks = vec![DiskReport { is_offline: true, ..disk(50) }], Status::Degraded, &["directory_offline"]);
+    check(|view| report(view, 2).certificates = certificate(15 * 86_400), Status::Healthy, &[]);
+    check(|view| report(view, 2).certificates = certificate(60), Status::Healthy, &["certificate_expiring"]);
+    check(|view| report(view, 2).certificates = certificate(-1), Status::Degraded, &["certificate_expired"]);
+    check(|view| report(view, 2).failed_coordinators = vec!["p-0".to_owned()], Status::Unavailable, &["coordinators_failed"]);
+    check(|view| view.node(2).set_report(NodeReport::default()), Status::Healthy, &["report_unsupported"]);
+    check(|view| broker(view, 2).in_maintenance = true, Status::Healthy, &["broker_in_maintenance"]);
+}
+
+#[test]
+fn risky_replication_options_are_warnings() {
+    check(|view| partition(view).min_isr = 1, Status::Healthy, &["min_isr_one"]);
+    check(|view| partition(view).min_isr = 3, Status::Healthy, &["min_isr_equals_replicas"]);
+    check(|view| set_replicas(view, &[1], 1), Status::Healthy, &["single_replica"]);
+    check(|view| view.throttled = vec!["broker 1".to_owned()], Status::Healthy, &["throttles_left"]);
+    assert_eq!(assess(&cluster(1)).findings, []);
+}
+
+#[test]
+fn a_reassignment_is_no_finding() {
+    let reassign = |view: &mut ClusterView| {
+        view.throttled = vec!["broker 1".to_owned()];
+        let partition = partition(view);
+        (partition.isr, partition.adding) = (vec![1, 2], vec![3]);
+    };
+    check(reassign, Status::Healthy, &[]);
+}
+
+#[test]
+fn an_offsets_topic_that_cannot_be_created_is_a_problem() {
+    let want = |factor| {
+        move |view: &mut ClusterView| {
+            view.topics = Some(Vec::new());
+            report(view, 1).offsets_replication_factor = Some(factor);
+        }
+    };
+    check(want(3), Status::Healthy, &[]);
+    check(want(4), Status::Unavailable, &["offsets_topic_impossible"]);
+}
+
+#[test]
+fn what_was_not_collected_is_unknown() {
+    let deny = |view: &mut ClusterView| view.gaps.push(Gap { is_denied: true, ..Gap::default() });
+    check(deny, Status::Unknown, &["not_authorized"]);
+    check(|view| view.gaps.push(Gap { is_unsupported: true, ..Gap::default() }), Status::Unknown, &["not_supported"]);
+    check(|view| view.topics = None, Status::Unknown, &["not_collected"]);
+    check_stop(3, deny, &["not_authorized"], &["not_authorized"]);
+    assert_eq!(codes(&can_stop(&ClusterView::default(), 1, true)), ["not_collected"]);
+    assert_eq!(codes(&can_stop(&cluster(3), 9, true)), ["unknown_node"]);
+}
+
+#[test]
+fn a_node_cannot_stop_while_another_is_impaired() {
+    let (quorum, partitions, both) = (["quorum_at_risk"], ["partitions_at_risk"], ["quorum_at_risk", "partitions_at_risk"]);
+    check_stop(3, |_| {}, &[], &[]);
+    check_stop(5, |view| kill(view, 2), &[], &[]);
+    check_stop(3, |view| kill(view, 2), &both, &both);
+    check_stop(3, |view| voter(view, 2).contact = Contact::Replaced, &quorum, &quorum);
+    check_stop(3, |view| voter(view, 2).is_repairing = true, &quorum, &quorum);
+    check_stop(3, |view| damage(view, 2), &partitions, &partitions);
+    check_stop(3, |view| fill(view, 2), &partitions, &partitions);
+    check_stop(3, |view| partition(view).isr = vec![1, 2], &partitions, &partitions);
+    check_stop(3, |view| view.quorum = Some(QuorumView::default()), &["no_controller"], &["no_controller"]);
+}
+
+#[test]
+fn downtime_is_accepted_only_where_no_node_can_be_spared() {
+    check_stop(1, |_| {}, &["quorum_too_small", "partitions_too_small"], &[]);
+    check_stop(3, |view| set_replicas(view, &[1], 1), &["partitions_too_small"], &[]);
+    check_stop(3, |view| set_replicas(view, &[1, 2, 3], 3), &["partitions_too_small"], &[]);
+    check_stop(2, |view| voter(view, 2).is_silent = true, &["quorum_at_risk"], &["quorum_at_risk"]);
+}
+
+#[test]
+fn only_a_node_that_the_cluster_has_lost_counts_as_down() {
+    check_stop(3, |view| [1, 2].into_iter().for_each(|id| kill(view, id)), &[], &[]);
+    let misaddress = |view: &mut ClusterView| {
+        broker(view, 1).contact = refused();
+        damage(view, 2);
+    };
+    check_stop(3, misaddress, &["partitions_at_risk"], &["partitions_at_risk"]);
+}
+
+#[test]
+fn a_node_has_rejoined_when_all_its_roles_have() {
+    let changes: [fn(&mut ClusterView); 5] = [
+        |view| kill(view, 2),
+        |view| broker(view, 2).is_fenced = true,
+        |view| voter(view, 2).lag = Some(5000),
+        |view| partition(view).isr = vec![1, 3],
+        |view| report(view, 2).loading_coordinators = vec!["p-0".to_owned()],
+    ];
+    for change in changes {
+        let mut view = cluster(3);
+        change(&mut view);
+        assert_eq!((view.has_rejoined(2), view.has_rejoined(3)), (false, true));
+    }
+}
+
+#[test]
+fn sizes_use_binary_units() {
+    assert_eq!([0, 1023, 1536, 64 << 20].map(wording::bytes), ["0 B", "1023 B", "1.50 KiB", "64.00 MiB"]);
+}

@@ -26,12 +26,14 @@ pub struct ClusterView {
 }
 
 /// Something that could not be collected.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
     pub node: Option<i32>,
     /// The client lacks a permission.
     pub is_denied: bool,
+    /// The cluster lacks an API, as old Kafka releases and those that use ZooKeeper do.
+    pub is_unsupported: bool,
     pub message: String,
 }
 

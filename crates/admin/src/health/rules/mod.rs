@@ -45,7 +45,11 @@ pub(super) fn unknowns(view: &ClusterView) -> Vec<Finding> {
     const RETRY: &str = "Run `milena doctor` to check the connections, then try again.";
     const GRANT: &str = "Grant Describe on the cluster: `milena acls --add --allow-principal User:NAME --operation Describe --cluster`.";
     let finding = |gap: &Gap| {
-        let (code, remedy) = if gap.is_denied { (Finding::NOT_AUTHORIZED, GRANT) } else { ("not_collected", RETRY) };
+        let (code, remedy) = match gap {
+            Gap { is_denied: true, .. } => (Finding::NOT_AUTHORIZED, GRANT),
+            Gap { is_unsupported: true, .. } => (Finding::NOT_SUPPORTED, "This check needs Milena, or Kafka in KRaft mode."),
+            _ => ("not_collected", RETRY),
+        };
         Finding { node: gap.node, ..Finding::unknown(code, &gap.message, remedy) }
     };
     if view.gaps.is_empty() && (view.quorum.is_none() || view.topics.is_none()) {

@@ -63,6 +63,7 @@ pub mod fetch;
 mod find_coordinator;
 mod forwarding;
 mod get_telemetry_subscriptions;
+pub(crate) mod health_report;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;

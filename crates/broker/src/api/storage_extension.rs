@@ -8,7 +8,7 @@ use milena_engine::types::PartitionIndex;
 use milena_protocol::ErrorCode;
 
 use super::access::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::context::{Broker, Context};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::refusal::Refusal;
@@ -17,21 +17,25 @@ use crate::runtime::refusal::Refusal;
 const REQUEST_BYTES_MAX: usize = 4096;
 
 /// Returns the JSON of the report.
-pub(super) fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let request = Some(body).filter(|body| body.len() <= REQUEST_BYTES_MAX).and_then(|body| serde_json::from_slice(body).ok());
     let request: StorageRequest = request.ok_or(Refusal::of(ErrorCode::InvalidRequest))?;
-    if request != StorageRequest::Describe {
+    if !matches!(request, StorageRequest::Describe | StorageRequest::Health { .. }) {
         context.authorize(Operation::Alter, Resource::CLUSTER)?;
     }
     match request {
         StorageRequest::Describe => {}
+        StorageRequest::Health { cluster } => {
+            let response = Box::pin(super::health_report::response(context.broker, cluster)).await;
+            return Ok(serde_json::to_vec(&response).expect("the keys of the report are strings or numbers"));
+        }
         StorageRequest::Scrub { topic } => {
             context.broker.maintenance.scrub.request(topic).then_some(()).ok_or(Refusal::of(ErrorCode::PolicyViolation))?;
         }
         StorageRequest::AcceptLoss { topic, partition } => accept_loss(context, &topic, PartitionIndex(partition))?,
         _ => return Err(Refusal::of(ErrorCode::InvalidRequest)),
     }
-    Ok(serde_json::to_vec(&report(context)).expect("the report has only string keys"))
+    Ok(serde_json::to_vec(&report(context.broker)).expect("the report has only string keys"))
 }
 
 fn accept_loss(context: &Context<'_>, topic: &str, index: PartitionIndex) -> Result<(), Refusal> {
@@ -43,12 +47,12 @@ fn accept_loss(context: &Context<'_>, topic: &str, index: PartitionIndex) -> Res
     Ok(())
 }
 
-fn report(context: &Context<'_>) -> StorageReport {
-    let (replicas, mut report) = (context.replicas, StorageReport::default());
+pub(super) fn report(broker: &Broker) -> StorageReport {
+    let (replicas, mut report) = (&*broker.replicas, StorageReport::default());
     // First, so that the damage that a completed scrub found is in the same report.
-    report.scrub = context.broker.maintenance.scrub.progress();
-    report.scrub.broker_epoch = context.node.cluster.broker_epoch().unwrap_or(-1);
-    let (hosted, image) = (replicas.partitions.hosted(), context.node.image());
+    report.scrub = broker.maintenance.scrub.progress();
+    report.scrub.broker_epoch = broker.node.cluster.broker_epoch().unwrap_or(-1);
+    let (hosted, image) = (replicas.partitions.hosted(), broker.node.image());
     for partition in hosted.topics().flat_map(|topic| topic.partitions()) {
         let is_leaderless = image.partition(&partition.topic, partition.index).is_some_and(|published| published.leader.is_none());
         if is_leaderless || !partition.integrity(|integrity| integrity.is_healthy()) {
@@ -58,7 +62,7 @@ fn report(context: &Context<'_>) -> StorageReport {
     report.repairs = replicas.damage.history();
     let online = replicas.log_directories.paths().filter(|path| !replicas.log_directories.is_offline(path));
     report.directories = online.map(|path| directory_report(replicas, path)).collect();
-    let overridden = context.node.options.overridden().into_iter().map(|(name, in_file, in_effect)| {
+    let overridden = broker.node.options.overridden().into_iter().map(|(name, in_file, in_effect)| {
         let mut option = OverriddenOption::default();
         (option.name, option.in_file, option.in_effect) = (name, in_file, in_effect);
         option

@@ -15,7 +15,8 @@
 //! - K5: a node that has lost acknowledged entries neither leads nor votes for a log that may lack them.
 //!
 //! Reading order: this file, `active`, `quorum` with `types`; `election`, `watchdog`, `observer`, `founding`, `voters`, `trimming`,
-//! `scrubbing`, `succession`; `rpc` with `network` and `service`; `machine` with `publisher`; `store` with its formats `entry`, `log_file`,
+//! `scrubbing`, `succession`; `rpc` with `network` and `service`; `report` with `probe`;
+//! `machine` with `publisher`; `store` with its formats `entry`, `log_file`,
 //! `promise`, `state_files` and `snapshot`.
 
 mod active;
@@ -27,10 +28,12 @@ mod log_file;
 mod machine;
 mod network;
 mod observer;
+mod probe;
 mod promise;
 mod publisher;
 mod quorum;
 mod raft_runtime;
+mod report;
 mod rpc;
 mod scrubbing;
 mod service;
@@ -49,7 +52,7 @@ mod watchdog;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -143,6 +146,8 @@ pub struct Controller {
     quorum: Arc<Quorum>,
     published: Arc<Published>,
     runtime: Handle,
+    /// Identifies this process in health reports. It is drawn for the first report.
+    incarnation: Arc<OnceLock<[u8; 16]>>,
 }
 
 #[derive(Debug)]
@@ -220,7 +225,7 @@ impl Controller {
             ended = &mut running => return Err(failure(ended).into()),
             () = ready => {}
         }
-        Ok((Self { requests, quorum, published: Arc::clone(published), runtime }, running))
+        Ok((Self { requests, quorum, published: Arc::clone(published), runtime, incarnation: Arc::default() }, running))
     }
 
     /// Asks and waits until the reply is committed (K1) and published. In a cluster the wait for the publication is bounded.

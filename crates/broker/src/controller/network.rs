@@ -109,6 +109,17 @@ impl Link {
 
     /// `extra`: how long the receiver may take beyond the request timeout.
     pub(super) async fn call(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
+        let result = self.call_quietly(request, extra).await;
+        if let Err(error @ (CallError::Refused(_) | CallError::OtherCluster { .. } | CallError::OtherLineage)) = &result
+            && self.origin.warnings.is_due(&self.origin.os, &self.address().to_string())
+        {
+            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
+        }
+        result
+    }
+
+    /// As [`Link::call`], without logging a refusal.
+    pub(super) async fn call_quietly(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
         self.header.lineage = self.origin.lineage();
         let (header, timeout) = (&self.header, self.origin.request_timeout + extra);
         let body = self.peer.call_encoded(|out, correlation_id| rpc::encode_request(out, correlation_id, header, request), timeout).await?;
@@ -122,9 +133,6 @@ impl Link {
             }
             response => return Ok(response),
         };
-        if self.origin.warnings.is_due(&self.origin.os, &self.address().to_string()) {
-            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
-        }
         Err(error)
     }
 

@@ -59,6 +59,8 @@ pub(super) enum Request {
     },
     /// A controller asks to be a voter at this endpoint.
     Join(VoterEndpoint),
+    /// Asks for the receiver's health report. Older releases refuse it.
+    Report,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,8 @@ pub(super) enum Response {
     Snapshot(Ballot, Chunk),
     /// The fetch position is not a committed entry.
     Diverged,
+    /// The JSON of `report`.
+    Report(Bytes),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,6 +124,7 @@ pub(super) fn encode_request(out: &mut Encoder, correlation_id: i32, header: &He
         Request::Fetch { position, wait } => start(out, 6).and_then(|()| (*position, *wait).put(out)),
         Request::FetchSnapshot { last, position } => start(out, 7).and_then(|()| (*last, *position).put(out)),
         Request::Join(endpoint) => start(out, 8).and_then(|()| (endpoint.listener.clone(), endpoint.address.clone()).put(out)),
+        Request::Report => start(out, 20),
     }
 }
 
@@ -140,6 +145,7 @@ pub(super) fn decode_request(frame: &[u8]) -> io::Result<(Header, Request)> {
         6 => Request::Fetch { position: Field::take(input)?, wait: Field::take(input)? },
         7 => Request::FetchSnapshot { last: Field::take(input)?, position: Field::take(input)? },
         8 => Request::Join(VoterEndpoint { listener: Field::take(input)?, address: Field::take(input)? }),
+        20 => Request::Report,
         _ => return Err(invalid(format!("API key {key} is not supported"))),
     };
     finish(input, (header, request))
@@ -168,6 +174,7 @@ pub(super) fn encode_response(out: &mut Encoder, response: &Response) -> io::Res
         Response::Diverged => kind(out, 13, &()),
         Response::OtherLineage => kind(out, 14, &()),
         Response::Superseded => kind(out, 15, &()),
+        Response::Report(json) => kind(out, 20, json),
     }
 }
 
@@ -190,6 +197,7 @@ pub(super) fn decode_response(body: &[u8]) -> io::Result<Response> {
         13 => Response::Diverged,
         14 => Response::OtherLineage,
         15 => Response::Superseded,
+        20 => Response::Report(Field::take(input)?),
         kind => return Err(invalid(format!("unknown response kind {kind}"))),
     };
     finish(input, response)
@@ -443,6 +451,7 @@ mod tests {
         let chunk = Chunk { last: log_id(6), size: 9, position: 3, bytes: Bytes::from_static(b"abc") };
         let requests = vec![
             Request::Status,
+            Request::Report,
             Request::Append(append(7)),
             Request::Vote(VoteRequest { vote, last_log_id: log_id(6), leadership_transfer: true }),
             Request::PreVote(VoteRequest::new(vote, None)),
@@ -454,6 +463,7 @@ mod tests {
         ];
         let responses = vec![
             Response::Done,
+            Response::Report(Bytes::from_static(b"{}")),
             Response::Refused("why".to_owned()),
             Response::OtherCluster("id".to_owned()),
             Response::NotLeader(Some(address)),

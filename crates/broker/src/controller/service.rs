@@ -49,6 +49,7 @@ impl Controller {
         let is_addressed = |vote: &Ballot| header.receiver.is_some() && is_from_voter(vote);
         Ok(match request {
             Request::Status => Response::Status(status(quorum).await?),
+            Request::Report => Response::Report(serde_json::to_vec(&self.voter_report())?.into()),
             Request::Append(request) if is_addressed(&request.vote) => Response::Append(append(quorum, request).await?),
             Request::Vote(request) | Request::PreVote(request) if is_addressed(&request.vote) && !quorum.may_elect(request.last_log_id) => {
                 let vote = raft.server_metrics().borrow_watched().vote;

@@ -90,6 +90,11 @@ impl Coordinator {
         self.groups.all()
     }
 
+    /// The partition of each shard of any coordinator that is not loaded, and whether its last attempt to load failed.
+    pub(crate) fn unloaded(&self) -> impl Iterator<Item = (String, bool)> {
+        [self.groups.unloaded(), self.transactions.unloaded(), self.share_state.shards.unloaded()].into_iter().flatten()
+    }
+
     /// Follows one published change, after the partitions have: shards come and go with their partitions, deleted topics lose
     /// what was committed for them, and options that changed (the broker's have been published before) count from now on.
     pub(crate) fn follow(&self, replicas: &Arc<Replicas>, image: &Image, delta: &Delta, options_changed: bool) {

@@ -557,6 +557,11 @@ impl<M: Machine> Shard<M> {
         self.signal.raise();
     }
 
+    /// `None` unless the shard is loading; then, whether its last attempt failed.
+    pub(super) fn load_failed(&self) -> Option<bool> {
+        if let Stage::Loading { failed, .. } = &*self.lock() { Some(*failed) } else { None }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Stage<M>> {
         self.stage.lock().unwrap_or_else(|poisoned| {
             // Somebody panicked over the machine: what it holds is in doubt (B3).

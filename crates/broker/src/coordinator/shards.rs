@@ -43,6 +43,13 @@ impl<M: Machine> Shards<M> {
         self.shards.read().unwrap_or_else(PoisonError::into_inner).values().map(Arc::clone).collect()
     }
 
+    /// The partition of each shard that is not loaded, and whether its last attempt to load failed.
+    pub(super) fn unloaded(&self) -> Vec<(String, bool)> {
+        let unloaded =
+            |shard: &Arc<Shard<M>>| shard.load_failed().map(|failed| (format!("{}-{}", M::TOPIC, shard.partition.index.get()), failed));
+        self.all().iter().filter_map(unloaded).collect()
+    }
+
     /// Starts a shard for each partition that this broker has begun to lead, and retires those of the others.
     pub(super) fn follow_partitions(&self, replicas: &Arc<Replicas>) {
         let mut shards = self.shards.write().unwrap_or_else(PoisonError::into_inner);

@@ -26,8 +26,8 @@ use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
 use self::series::{
-    ByDirectory, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, ByTransaction, Counts,
-    Numbers, Series,
+    ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, ByTransaction,
+    Counts, Numbers, Series,
 };
 use self::versions::ByVersion;
 use crate::observability::pushed::Pushed;
@@ -309,6 +309,10 @@ metrics! {
     cluster_partitions_imbalanced: Gauge = "milena_cluster_partitions_without_preferred_leader", kafka "kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount";
     /// Partitions of internal topics that have fewer than three replicas, and fewer than there are brokers.
     cluster_internal_too_few_replicas: Gauge = "milena_cluster_internal_partitions_with_too_few_replicas";
+    /// 1 while this node is ready, as `/ready` reports it, else 0.
+    node_ready: Gauge = "milena_node_ready";
+    /// Findings of the health model, from this node's own state and metadata. Codes without a finding are left out.
+    health_findings: Series<Numbers, ByFinding> = "milena_health_findings";
     /// Topics in the metadata of the cluster.
     metadata_topics: Gauge = "milena_metadata_topics", kafka "kafka.controller:type=KafkaController,name=GlobalTopicCount";
     /// Last entry of the metadata log that this node has applied.

@@ -1,4 +1,4 @@
-//! Serves `/metrics` and `/health` over HTTP/1.1, on a listener of their own.
+//! Serves `/metrics`, `/health` and `/ready` over HTTP/1.1, on a listener of their own.
 //!
 //! It answers GET and HEAD, one request per connection.
 //! Not here: what is measured (`metrics`). [`Mode::SingleRequest`] sets the limits on connections, request size and time.
@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use milena_admin::health::Finding;
 use milena_config::HostPort;
 use milena_http::prometheus;
 use milena_http::server::{CloseReason, Event, IncomingRequest, Mode, Server, service_fn};
@@ -38,12 +39,25 @@ pub enum Health {
 /// The text of all metrics, when it is made; `None`: it cannot be.
 pub type Scrape = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
 
+/// A node's verdict on itself.
+#[derive(Debug, Default)]
+pub(crate) struct Readiness {
+    /// Why the node is not ready; empty if it is.
+    pub(crate) obstacles: Vec<Finding>,
+    /// Everything that the node can see in the cluster.
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// Resolves to `None` if the check could not run.
+pub(crate) type ReadinessCheck = Pin<Box<dyn Future<Output = Option<Readiness>> + Send>>;
+
 /// What is served.
 #[derive(Default)]
 pub struct Exposed {
     health: Mutex<Health>,
     /// Not before there is something to measure.
     scrape: OnceLock<Box<dyn Fn() -> Scrape + Send + Sync>>,
+    readiness: OnceLock<Box<dyn Fn() -> ReadinessCheck + Send + Sync>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +76,11 @@ impl Exposed {
 
     async fn metrics(&self) -> Option<String> {
         self.scrape.get()?().await
+    }
+
+    /// `check` is called for each request of `/ready` while the node is serving.
+    pub(crate) fn check_readiness_by(&self, check: impl Fn() -> ReadinessCheck + Send + Sync + 'static) {
+        self.readiness.get_or_init(|| Box::new(check));
     }
 
     pub fn set_health(&self, health: Health) {
@@ -114,7 +133,8 @@ async fn answer(request: Parts, exposed: &Exposed) -> Response<String> {
             None => (StatusCode::SERVICE_UNAVAILABLE, "text/plain", "The metrics could not be made.\n".to_owned()),
         },
         (&Method::GET | &Method::HEAD, "/health") => health(&exposed.health()),
-        (&Method::GET | &Method::HEAD, _) => (StatusCode::NOT_FOUND, "text/plain", "Here are /metrics and /health.\n".to_owned()),
+        (&Method::GET | &Method::HEAD, "/ready") => ready(exposed).await,
+        (&Method::GET | &Method::HEAD, _) => (StatusCode::NOT_FOUND, "text/plain", "Here are /metrics, /health and /ready.\n".to_owned()),
         _ => (StatusCode::METHOD_NOT_ALLOWED, "text/plain", "Only GET and HEAD.\n".to_owned()),
     };
     let mut response = Response::new(body);
@@ -133,6 +153,20 @@ fn health(health: &Health) -> (StatusCode, &'static str, String) {
         }
     };
     (status, "application/json", body + "\n")
+}
+
+async fn ready(exposed: &Exposed) -> (StatusCode, &'static str, String) {
+    let (status, readiness) = match (exposed.health(), exposed.readiness.get()) {
+        (Health::Serving, Some(check)) => ("serving", check().await),
+        (Health::Serving, None) => ("serving", None),
+        (Health::Starting, _) => ("starting", None),
+        (Health::Stopping, _) => ("stopping", None),
+        (Health::Failed(_), _) => ("failed", None),
+    };
+    let is_ready = readiness.as_ref().is_some_and(|readiness| readiness.obstacles.is_empty());
+    let Readiness { obstacles, findings } = readiness.unwrap_or_default();
+    let body = serde_json::json!({"ready": is_ready, "status": status, "obstacles": obstacles, "findings": findings});
+    (if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, "application/json", format!("{body}\n"))
 }
 
 #[cfg(test)]
@@ -206,6 +240,18 @@ mod tests {
             world.exposed.set_health(health);
             let answer = ask(&world, b"GET /health HTTP/1.0\r\n\r\n").await;
             assert!(answer.replace("HTTP/1.0", "HTTP/1.1").starts_with(status) && answer.ends_with(body), "{answer}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_serving_node_without_obstacles_is_ready() {
+        let (world, request) = (world().await, b"GET /ready HTTP/1.1\r\n\r\n");
+        world.exposed.check_readiness_by(|| Box::pin(async { Some(Readiness::default()) }));
+        for (health, status) in [(Health::Starting, "503"), (Health::Serving, "200"), (Health::Stopping, "503")] {
+            world.exposed.set_health(health);
+            let response = ask(&world, request).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
+            assert_eq!(response.contains(r#""ready":true"#), status == "200", "{response}");
         }
     }
 

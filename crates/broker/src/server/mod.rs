@@ -462,6 +462,11 @@ fn expose(broker: &Arc<Broker>, census: &Arc<Census>, exposed: &Exposed) -> Resu
         let scraper = Arc::clone(&scraping);
         Box::pin(async move { scraper.text().await })
     });
+    let checking = Arc::clone(&scraper);
+    exposed.check_readiness_by(move || {
+        let scraper = Arc::clone(&checking);
+        Box::pin(async move { scraper.readiness().await })
+    });
     Ok(scraper)
 }
 

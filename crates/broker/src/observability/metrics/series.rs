@@ -71,6 +71,8 @@ labelled! {
     ByDirectory = "directory";
     /// One for each type and state of groups.
     ByGroupKind = "type, state";
+    /// One for each code and severity of health findings.
+    ByFinding = "code, severity";
     /// One for each group.
     ByGroup = "group";
     /// One for each group, with what is told of it.

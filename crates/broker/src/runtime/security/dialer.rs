@@ -29,6 +29,10 @@ impl Dialer {
         &self.security.0.os
     }
 
+    pub(crate) fn security(&self) -> &Security {
+        &self.security
+    }
+
     /// Performs the TLS handshake with `host`, if the listener has TLS.
     pub(crate) async fn encrypt(&self, stream: Stream, host: &str) -> io::Result<Transport> {
         let mut transport = Transport::plain(stream);

@@ -143,6 +143,14 @@ impl Security {
         self.0.listeners.iter().map(|(name, listener)| (name.as_str(), listener.loaded.load_full()))
     }
 
+    /// The seconds until each TLS listener's certificate expires, negative if it has expired.
+    pub(crate) fn certificate_lifetimes(&self) -> BTreeMap<String, i64> {
+        let now = self.0.os.clock.now().0 / 1000;
+        self.listeners()
+            .filter_map(|(name, loaded)| Some((name.to_owned(), loaded.tls.as_ref()?.expires_at().saturating_sub(now))))
+            .collect()
+    }
+
     /// Reserves memory for a frame of an unauthenticated client until the result is dropped; `None` if there is none.
     pub(crate) fn reserve_login_memory(&self, listener: &str, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let memory = Arc::clone(&self.0.listeners.get(listener)?.login_memory);

@@ -8,10 +8,11 @@
 //!
 //! Not here: counting (`metrics` and who does something), serving the text (`metrics_listener`).
 //!
-//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`, `transactions`.
+//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`, `transactions`, `health`.
 
 mod cluster;
 mod groups;
+mod health;
 mod lags;
 mod remote;
 mod replication;
@@ -33,6 +34,7 @@ use self::remote::Remote;
 use crate::api::context::Broker;
 use crate::network::listener::Census;
 use crate::observability::metrics::series::label;
+use crate::observability::metrics_listener::Readiness;
 use crate::replica::Replicas;
 use crate::runtime::shutdown::Stop;
 
@@ -121,6 +123,12 @@ impl Scraper {
         .await
     }
 
+    /// `None` if the broker is gone or the thread's queue is full.
+    pub(crate) async fn readiness(&self) -> Option<Readiness> {
+        let broker = self.broker.upgrade()?;
+        self.worker.run(move || health::readiness(&broker)).await.ok()
+    }
+
     /// Runs `scrape` on the thread, with what the last one has left of ages.
     async fn run<T: Send + 'static>(&self, scrape: impl FnOnce(&mut Lags) -> T + Send + 'static) -> Option<T> {
         let left = Arc::clone(&self.lags);
@@ -157,6 +165,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     let mut directories = Directories::new(&broker.replicas);
     let topics_left_out = topics::look(&broker.maintenance, limits, &mut directories);
     directories.tell(&broker.replicas);
+    health::report(broker);
     let groups_left_out = groups::look(broker, limits, lags) + shares::report(broker, limits, &lags.remote);
     metrics.left_out.set_count(topics_left_out + groups_left_out + transactions::report(broker));
     metrics.scrape_time.observe(broker.node.now().monotonic - began);

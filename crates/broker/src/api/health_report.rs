@@ -1,0 +1,126 @@
+//! Builds this node's contribution to the health model (`milena_admin::health`), for the `health` storage request and for `/ready`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use milena_admin::health::{
+    ClusterReport, ClusterView, Contact, DiskReport, HealthResponse, NodeReport, PartitionView, QuorumView, Registration, TopicView,
+    VoterProbe,
+};
+use milena_config::settings::Settings;
+use milena_engine::metadata::{ConfigKind, ConfigResource, Image, Topic};
+use milena_engine::types::BrokerId;
+
+use crate::api::context::Broker;
+use crate::cluster::NodeContext;
+use crate::coordinator::OFFSETS_TOPIC;
+use crate::replica::Replicas;
+
+const MAINTENANCE: &str = "milena.maintenance";
+/// The infix of the four options that throttle a reassignment.
+const THROTTLED: &str = ".replication.throttled.";
+
+/// With `with_cluster`, it probes the voters and adds the metadata.
+pub(super) async fn response(broker: &Broker, with_cluster: bool) -> HealthResponse {
+    let (node, mut response) = (&*broker.node, HealthResponse::default());
+    if with_cluster {
+        response.cluster = Some(cluster_report(node, node.cluster.controller.probe_voters().await));
+    }
+    (response.cluster_id, response.node_id) = (node.cluster.id.clone(), node.id().get());
+    response.metadata_offset = node.image().offset().get();
+    response.controller = node.cluster.controller.active().borrow().as_ref().map(|active| active.node.get());
+    response.node = node_report(broker);
+    response
+}
+
+/// The cluster as this node knows it without sending a request. Other nodes count as up unless the metadata says otherwise.
+pub(crate) fn local_view(broker: &Broker) -> ClusterView {
+    let (node, mut view) = (&*broker.node, ClusterView::default());
+    view.cluster_id.clone_from(&node.cluster.id);
+    view.merge(cluster_report(node, node.cluster.controller.known_voters()));
+    let own = view.node(node.id().get());
+    own.set_report(node_report(broker));
+    if node.config.roles().broker {
+        // A broker that has been unregistered serves no clients either.
+        let is_fenced = own.broker.as_ref().is_none_or(|registered| registered.is_fenced);
+        let registered = own.broker.get_or_insert_default();
+        (registered.is_fenced, registered.contact) = (is_fenced, Contact::Reached);
+    }
+    view
+}
+
+fn node_report(broker: &Broker) -> NodeReport {
+    let cluster = &broker.node.cluster;
+    let mut report = cluster.controller.process_report();
+    if broker.node.config.roles().broker {
+        report.storage = Some(super::storage_extension::report(broker));
+        report.disks = disks(&broker.replicas);
+        report.offsets_replication_factor = usize::try_from(cluster.topic_on_first_use(OFFSETS_TOPIC).replication_factor).ok();
+        for (partition, has_failed) in broker.coordinator.unloaded() {
+            if has_failed { &mut report.failed_coordinators } else { &mut report.loading_coordinators }.push(partition);
+        }
+    }
+    report.disks.extend(cluster.controller.metadata_disk());
+    report
+}
+
+fn disks(replicas: &Replicas) -> Vec<DiskReport> {
+    let (disk, directories) = (&replicas.node.os.disk, &replicas.log_directories);
+    let mut sizes: BTreeMap<&Path, u64> = directories.paths().map(|path| (path, 0)).collect();
+    let hosted = replicas.partitions.hosted();
+    for placed in hosted.topics().flat_map(|topic| topic.partitions()).flat_map(|partition| partition.placed()) {
+        if let Some(size) = placed.folder.parent().filter(|_| !placed.future).and_then(|parent| sizes.get_mut(parent)) {
+            *size += placed.bytes;
+        }
+    }
+    let report = |(path, size): (&Path, u64)| {
+        let mut report = DiskReport::default();
+        (report.path, report.is_offline) = (disk.absolute(path).display().to_string(), directories.is_offline(path));
+        // A call to the disk of an offline directory may hang.
+        if !report.is_offline {
+            (report.total_bytes, report.free_bytes) = (disk.total_bytes(path).ok(), disk.free_bytes(path).ok());
+            (report.is_cordoned, report.log_bytes) = (directories.is_cordoned(path), size);
+        }
+        report
+    };
+    sizes.into_iter().map(report).collect()
+}
+
+fn cluster_report(node: &NodeContext, (quorum, voters): (QuorumView, BTreeMap<i32, VoterProbe>)) -> ClusterReport {
+    let (image, mut report) = (node.image(), ClusterReport::default());
+    (report.quorum, report.voters) = (quorum, voters);
+    report.brokers = image.brokers().map(|broker| (broker.id.get(), registration(&image, broker.id))).collect();
+    report.topics = image.topics().map(|topic| topic_view(&image, topic, &node.config.settings)).collect();
+    let throttled =
+        image.all_configs().filter(|(_, options)| options.iter().any(|(name, value)| name.contains(THROTTLED) && !value.is_empty()));
+    let name = |resource: &ConfigResource| match resource.kind {
+        ConfigKind::Topic => format!("topic {}", resource.name),
+        _ if resource.name.is_empty() => "all brokers".to_owned(),
+        _ => format!("broker {}", resource.name),
+    };
+    report.throttled = throttled.map(|(resource, _)| name(resource)).collect();
+    report
+}
+
+fn registration(image: &Image, id: BrokerId) -> Registration {
+    let mut registration = Registration::default();
+    registration.is_fenced = !image.is_live(id);
+    let maintenance = image.configs(&ConfigResource::broker(id)).and_then(|options| options.get(MAINTENANCE));
+    registration.in_maintenance = maintenance.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    registration
+}
+
+fn topic_view(image: &Image, topic: &Topic, settings: &Settings) -> TopicView {
+    let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.get()).collect::<Vec<i32>>();
+    let partitions = topic.partitions.iter().map(|(index, partition)| {
+        let mut view = PartitionView::default();
+        (view.index, view.leader) = (index.get(), partition.leader.map(BrokerId::get));
+        (view.replicas, view.isr) = (ids(&partition.replicas), ids(&partition.isr));
+        (view.adding, view.removing) = (ids(&partition.adding), ids(&partition.removing));
+        view.min_isr = image.min_insync_replicas(&topic.name, partition, settings);
+        view
+    });
+    let mut view = TopicView::default();
+    (view.name, view.partitions) = (topic.name.to_string(), partitions.collect());
+    view
+}

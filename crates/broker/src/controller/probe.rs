@@ -1,0 +1,125 @@
+//! Asks each voter for its state, which works without a leader, and combines the responses for the health model.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_admin::health::{Contact, QuorumView, VoterProbe};
+use milena_engine::types::BrokerId;
+
+use super::Controller;
+use super::network::{CallError, Link};
+use super::report::VoterReport;
+use super::rpc::{Request, Response};
+use super::types::broker_id;
+use crate::runtime::peer::Address;
+
+/// For both requests to one voter.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The leadership, and each voter by id.
+type QuorumState = (QuorumView, BTreeMap<i32, VoterProbe>);
+
+#[derive(Default)]
+struct Outcome {
+    contact: Contact,
+    /// `None` for an older release.
+    report: Option<VoterReport>,
+    /// From the Status response, which older releases send too.
+    is_leader: bool,
+}
+
+impl From<Contact> for Outcome {
+    fn from(contact: Contact) -> Self {
+        Self { contact, ..Self::default() }
+    }
+}
+
+impl Controller {
+    /// Probes all voters concurrently, for at most a second. The leader is the voter that claims to be.
+    pub(crate) async fn probe_voters(&self) -> QuorumState {
+        let probes = self.voters().into_iter().map(|(id, address)| async move {
+            let outcome = match &address {
+                _ if self.is_self(id) => self.own_outcome(),
+                Some(address) => {
+                    let late = || unreachable(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()));
+                    self.quorum.within(PROBE_TIMEOUT, Box::pin(self.probe(id, address))).await.unwrap_or_else(late)
+                }
+                None => unreachable(CallError::NoAddress),
+            };
+            (id, address, outcome)
+        });
+        self.combine(join_all(probes).await)
+    }
+
+    /// The quorum as this node knows it, without sending a request.
+    pub(crate) fn known_voters(&self) -> QuorumState {
+        let outcome = |id| if self.is_self(id) { self.own_outcome() } else { Outcome::default() };
+        let (mut quorum, voters) = self.combine(self.voters().into_iter().map(|(id, address)| (id, address, outcome(id))).collect());
+        if let Some(active) = self.quorum.active.borrow().as_ref() {
+            (quorum.leader, quorum.epoch) = (Some(active.node.get()), active.epoch);
+        }
+        (quorum, voters)
+    }
+
+    fn is_self(&self, id: BrokerId) -> bool {
+        id == broker_id(self.quorum.node())
+    }
+
+    fn own_outcome(&self) -> Outcome {
+        let contact = if self.quorum.is_voter() { Contact::Reached } else { Contact::Replaced };
+        Outcome { contact, report: Some(self.voter_report()), is_leader: false }
+    }
+
+    async fn probe(&self, id: BrokerId, address: &Address) -> Outcome {
+        // Without a receiver, so that a node with a new disk responds too.
+        let mut link = Link::new(&self.quorum.origin, address.clone(), None);
+        let status = match link.call_quietly(&Request::Status, Duration::ZERO).await {
+            Ok(Response::Status(status)) if broker_id(status.node) == id => status,
+            Ok(Response::Status(status)) => return Contact::OtherNode { responder: format!("node {}", status.node) }.into(),
+            Ok(_) => return unreachable(CallError::Unexpected),
+            Err(CallError::OtherCluster { theirs, .. }) => {
+                return Contact::OtherNode { responder: format!("a node of cluster {theirs}") }.into();
+            }
+            Err(error) => return unreachable(error),
+        };
+        let report = match link.call_quietly(&Request::Report, Duration::ZERO).await {
+            Ok(Response::Report(json)) => serde_json::from_slice(&json).ok(),
+            Err(error @ CallError::Peer(_)) => return unreachable(error),
+            Ok(_) | Err(_) => None,
+        };
+        let membership = self.quorum.membership();
+        let is_same = membership.membership().get_node(&status.node).is_some_and(|voter| voter.identity.token == status.identity.token);
+        Outcome { contact: if is_same { Contact::Reached } else { Contact::Replaced }, report, is_leader: status.is_leader }
+    }
+
+    fn combine(&self, outcomes: Vec<(BrokerId, Option<Address>, Outcome)>) -> QuorumState {
+        let known_epoch = self.quorum.active.borrow().as_ref().map_or(-1, |active| active.epoch);
+        let (mut quorum, mut progress, mut voters) = (QuorumView::default(), BTreeMap::new(), BTreeMap::new());
+        for (id, address, Outcome { contact, mut report, is_leader }) in outcomes {
+            let claim = match &mut report {
+                Some(report) => report.leadership.take().map(|leadership| (leadership.epoch, leadership.voters)),
+                None => is_leader.then(|| (known_epoch, BTreeMap::new())),
+            };
+            // A deposed leader may not know it yet.
+            if let Some(claim) =
+                claim.filter(|(epoch, _)| contact == Contact::Reached && (quorum.leader.is_none() || *epoch > quorum.epoch))
+            {
+                (quorum.leader, (quorum.epoch, progress)) = (Some(id.get()), claim);
+            }
+            let mut probe = VoterProbe::default();
+            (probe.voter.address, probe.voter.contact) = (address.map(|address| address.to_string()).unwrap_or_default(), contact);
+            probe.voter.is_repairing = report.as_ref().is_some_and(|report| report.is_repairing);
+            probe.report = report.map(|report| report.node);
+            voters.insert(id.get(), probe);
+        }
+        for (id, progress) in progress {
+            voters.entry(id).and_modify(|probe| (probe.voter.lag, probe.voter.is_silent) = (progress.lag, progress.is_silent));
+        }
+        (quorum, voters)
+    }
+}
+
+fn unreachable(reason: impl ToString) -> Outcome {
+    Contact::Unreachable { reason: reason.to_string() }.into()
+}

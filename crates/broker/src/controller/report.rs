@@ -1,0 +1,72 @@
+//! What a node of the quorum reports about itself for the health model. It travels as JSON, so fields can be added.
+
+use std::collections::BTreeMap;
+
+use milena_admin::health::{DiskReport, NodeReport};
+use milena_protocol::Uuid;
+use serde::{Deserialize, Serialize};
+
+use super::Controller;
+
+/// The response to a `Report` request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct VoterReport {
+    pub(super) node: NodeReport,
+    /// The node has lost acknowledged entries (K5).
+    pub(super) is_repairing: bool,
+    /// Present on the active controller.
+    pub(super) leadership: Option<Leadership>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Leadership {
+    pub(super) epoch: i32,
+    pub(super) voters: BTreeMap<i32, Progress>,
+}
+
+/// A voter as the leader sees it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    /// `None` if the leader has not heard from it.
+    pub(super) lag: Option<i64>,
+    pub(super) is_silent: bool,
+}
+
+impl Controller {
+    /// The part of a node's report that does not depend on the broker role: the incarnation and the certificates.
+    pub(crate) fn process_report(&self) -> NodeReport {
+        let (origin, mut report) = (&self.quorum.origin, NodeReport::default());
+        report.incarnation = Some(Uuid(*self.incarnation.get_or_init(|| origin.os.entropy.uuid())).to_string());
+        report.certificates = origin.dialer.security().certificate_lifetimes();
+        report
+    }
+
+    /// The space of the metadata directory. `None` if that is one of a broker's log directories, which the quorum must not wait for (K4).
+    pub(crate) fn metadata_disk(&self) -> Option<DiskReport> {
+        let (config, disk) = (&self.quorum.config, &self.quorum.origin.os.disk);
+        let path = &config.metadata_log_dir;
+        if config.roles().broker && config.log_dirs.contains(path) {
+            return None;
+        }
+        let mut report = DiskReport::default();
+        (report.path, report.is_metadata_only) = (disk.absolute(path).display().to_string(), true);
+        (report.total_bytes, report.free_bytes) = (disk.total_bytes(path).ok(), disk.free_bytes(path).ok());
+        Some(report)
+    }
+
+    pub(super) fn voter_report(&self) -> VoterReport {
+        let (quorum, mut node) = (&*self.quorum, self.process_report());
+        node.disks.extend(self.metadata_disk());
+        let leadership = self.describe().map(|description| {
+            let voters = description.voters.iter().map(|voter| {
+                let lag = voter.log_end.map(|end| (description.high_watermark - end).max(0));
+                (voter.id.get(), Progress { lag, is_silent: voter.since_contact.is_none_or(|since| since >= quorum.fetch_timeout()) })
+            });
+            Leadership { epoch: description.epoch, voters: voters.collect() }
+        });
+        VoterReport { node, is_repairing: !quorum.may_elect(quorum.store.last_log_id()), leadership }
+    }
+}

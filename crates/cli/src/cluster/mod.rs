@@ -1,9 +1,12 @@
 //! `milena cluster`: runs a local cluster, and inspects or rebalances any cluster through its admin APIs.
 //!
 //! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `plan` (what should move) and `moves`.
+//! `status` and `can_stop` print the `findings` of `milena_admin::health`.
 //! `storage`, `scrub` and `accept_loss` work only with Milena brokers.
 
 mod accept_loss;
+mod can_stop;
+mod findings;
 mod local;
 mod moves;
 mod plan;
@@ -37,6 +40,7 @@ pub(crate) struct Arguments {
 enum Command {
     Up(up::Arguments),
     Status(status::Arguments),
+    CanStop(can_stop::Arguments),
     Scrub(scrub::Arguments),
     AcceptLoss(accept_loss::Arguments),
     Rebalance(rebalance::RebalanceArguments),
@@ -58,6 +62,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.command {
         Command::Up(arguments) => runtime.block_on(up::run(arguments)),
         Command::Status(arguments) => runtime.block_on(status::run(arguments)),
+        Command::CanStop(arguments) => runtime.block_on(can_stop::run(arguments)),
         Command::Scrub(arguments) => runtime.block_on(scrub::run(arguments)),
         Command::AcceptLoss(arguments) => runtime.block_on(accept_loss::run(arguments)),
         Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),

@@ -1,129 +1,142 @@
 //! `milena cluster status`: the quorum, the brokers and whatever needs attention.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
 use indicatif::HumanBytes;
-use milena_admin::storage::{StorageError, StorageRequest};
+use milena_admin::health::{self, BrokerView, ClusterView, Contact, DiskReport, Health, NodeState, NodeView, Severity, Status};
 use milena_client::TopicPartition;
-use milena_client::admin::{QuorumDescription, Reassignment};
+use milena_client::admin::Admin;
+use serde_json::{Value, json};
 
-use super::plan::{BrokerState, Goal};
-use super::snapshot::{Broker, Partition, Snapshot};
-use super::{Connection, count, join, storage};
+use super::findings::{self, Format, TIMEOUT};
+use super::plan::Goal;
+use super::snapshot::Snapshot;
+use super::{Connection, count};
 
-/// Short, because this command is used while parts of the cluster are down.
-const TIMEOUT: Duration = Duration::from_secs(6);
 const PARTITIONS_NAMED: usize = 5;
 
-/// Show the metadata quorum, the brokers and any partitions that need attention.
+/// Show the metadata quorum, the brokers and whatever needs attention.
 ///
-/// Exits with code 1 if it finds a problem: no active controller, a broker or log directory that is down, a full disk, a damaged
-/// replica, or a partition that is offline or under-replicated.
+/// Exits with code 1 if it finds a problem or cannot check something. Problems include a missing controller, a voter, broker or log
+/// directory that is down, a full disk, a damaged replica, an expired certificate, and a partition that is offline or under-replicated.
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
+    /// The format of the result.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
+    output: Format,
     #[command(flatten)]
     connection: Connection,
 }
 
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let admin = arguments.connection.admin(TIMEOUT)?;
-    let (snapshot, quorum, moving) = tokio::join!(Snapshot::take(&admin), admin.describe_quorum(), admin.list_reassignments());
-    let snapshot = snapshot?;
-    let mut problems = Vec::new();
-    println!("Cluster {}", snapshot.cluster_id);
-    match &quorum {
-        Ok(quorum) => println!("{}", quorum_line(quorum)),
-        Err(error) => problems.push(format!("no active controller responds: {error}")),
+    let view = health::collect(&admin).await;
+    let health = health::assess(&view);
+    match (arguments.output, view.gaps.first()) {
+        (Format::Json, _) => println!("{:#}", document(&view, &health)),
+        (Format::Text, Some(gap)) if view.cluster_id.is_empty() && view.nodes.is_empty() => anyhow::bail!("{}", gap.message),
+        (Format::Text, _) => print(&admin, &view, &health).await,
     }
-    let moving = moving.unwrap_or_else(|error| {
-        problems.extend(quorum.is_ok().then(|| format!("cannot list reassignments: {error}")));
-        BTreeMap::new()
-    });
-    problems.extend(find_problems(&snapshot, &moving));
-    let topics: BTreeSet<&str> = snapshot.partitions.keys().map(TopicPartition::topic).collect();
-    println!("{}, {}\n\n{}", count(topics.len(), "topic"), count(snapshot.partitions.len(), "partition"), broker_table(&snapshot));
+    if health.status == Status::Healthy { Ok(()) } else { Err(crate::Told.into()) }
+}
+
+async fn print(admin: &Admin, view: &ClusterView, health: &Health) {
+    println!("Cluster {}", view.cluster_id);
+    if let Some(line) = quorum_line(view) {
+        println!("{line}");
+    }
+    if let Some(topics) = &view.topics {
+        println!("{}, {}", count(topics.len(), "topic"), count(view.partitions().count(), "partition"));
+    }
+    println!("\n{}", broker_table(view));
+    let moving = view.partitions().filter(|(_, partition)| partition.is_reassigning());
+    let moving: Vec<TopicPartition> = moving.map(|(topic, partition)| TopicPartition::new(topic.name.as_str(), partition.index)).collect();
     if !moving.is_empty() {
-        println!("Being reassigned: {}", summary(moving.keys().collect()));
-    } else if let Ok(moves) = snapshot.plan(Goal::Balance { replication_factor: None })
+        println!("Being reassigned: {}", summary(moving.iter().collect()));
+    } else if health.status == Status::Healthy
+        && let Ok(snapshot) = Snapshot::take(admin).await
+        && let Ok(moves) = snapshot.plan(Goal::Balance { replication_factor: None })
         && !moves.is_empty()
     {
         println!("`milena cluster rebalance` would change {}.", count(moves.len(), "partition"));
     }
-    for (id, report) in storage::ask_all(&admin, &snapshot, &StorageRequest::Describe).await {
-        match report {
-            Ok(report) => {
-                problems.extend(storage::problems(id, &report));
-                storage::warnings(id, &report).iter().for_each(|warning| println!("Warning: {warning}"));
-            }
-            Err(StorageError::Unsupported) => println!("Warning: broker {id} does not report damaged replicas or full disks"),
-            Err(error) => problems.push(format!("broker {id} gave no storage report: {error}")),
-        }
-    }
-    if problems.is_empty() {
+    let (warnings, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.severity == Severity::Warning);
+    findings::print(warnings.into_iter().chain(others));
+    if health.status == Status::Healthy {
         println!("No problems found.");
-        return Ok(());
     }
-    problems.iter().for_each(|problem| println!("Problem: {problem}"));
-    Err(crate::Told.into())
 }
 
-fn quorum_line(quorum: &QuorumDescription) -> String {
-    let voters = quorum.voters.iter().map(|voter| match quorum.high_watermark - voter.log_end_offset.max(0) {
-        lag if lag > 0 => format!("{} ({lag} behind)", voter.id),
-        _ => voter.id.to_string(),
+fn document(view: &ClusterView, health: &Health) -> Value {
+    let node = |node: &NodeView| {
+        let mut document = json!({"id": node.id, "host": node.host, "state": node.state(), "incarnation": node.incarnation, "broker": node.broker, "voter": node.voter});
+        if node.broker.is_some() {
+            let (replicas, leaders) = load(view, node.id).unzip();
+            (document["broker"]["replicas"], document["broker"]["leaders"]) = (json!(replicas), json!(leaders));
+            document["broker"]["size_bytes"] = json!(size(node));
+        }
+        document
+    };
+    json!({
+        "status": health.status,
+        "cluster_id": Some(&view.cluster_id).filter(|id| !id.is_empty()),
+        "active_controller": view.active_controller(),
+        "topics": view.topics.as_ref().map(Vec::len),
+        "partitions": view.topics.as_ref().map(|_| view.partitions().count()),
+        "nodes": view.nodes.values().map(node).collect::<Vec<_>>(),
+        "findings": health.findings,
+    })
+}
+
+fn quorum_line(view: &ClusterView) -> Option<String> {
+    let voters = view.voters().map(|(node, voter)| match (&voter.contact, voter.lag) {
+        (Contact::Replaced, _) => format!("{} (replaced)", node.id),
+        (contact, _) if contact.has_failed() => format!("{} (down)", node.id),
+        (_, Some(lag)) if lag > 0 => format!("{} ({lag} behind)", node.id),
+        _ => node.id.to_string(),
     });
-    format!("Active controller {} in epoch {}; voters {}", quorum.leader, quorum.leader_epoch, voters.collect::<Vec<_>>().join(", "))
+    let voters = voters.collect::<Vec<_>>().join(", ");
+    match view.active_controller() {
+        Some(leader) => Some(format!("Active controller {leader} in epoch {}; voters {voters}", view.quorum.as_ref()?.epoch)),
+        None => (!voters.is_empty()).then(|| format!("No active controller; voters {voters}")),
+    }
 }
 
-fn broker_table(snapshot: &Snapshot) -> String {
-    let row = |(id, broker): (&i32, &Broker)| {
-        let state = match broker.state() {
-            BrokerState::Active => "up",
-            BrokerState::Cordoned => "cordoned",
-            BrokerState::Down if broker.fenced => "fenced",
-            BrokerState::Down => "unreachable",
+/// The numbers of replicas and leaders that the metadata assigns to broker `id`.
+fn load(view: &ClusterView, id: i32) -> Option<(usize, usize)> {
+    let replicas = view.partitions().filter(|(_, partition)| partition.replicas.contains(&id)).count();
+    let leaders = view.partitions().filter(|(_, partition)| partition.leader == Some(id)).count();
+    view.topics.as_ref().map(|_| (replicas, leaders))
+}
+
+/// The broker's online log directories.
+fn log_directories(node: &NodeView) -> Vec<&DiskReport> {
+    node.report.iter().flat_map(|report| &report.disks).filter(|disk| !disk.is_metadata_only && !disk.is_offline).collect()
+}
+
+fn size(node: &NodeView) -> Option<u64> {
+    log_directories(node).into_iter().map(|disk| disk.log_bytes).reduce(u64::saturating_add)
+}
+
+fn broker_table(view: &ClusterView) -> String {
+    let row = |(node, broker): (&NodeView, &BrokerView)| {
+        let directories = log_directories(node);
+        let state = match node.state() {
+            NodeState::Up if broker.in_maintenance => "maintenance",
+            NodeState::Up if !directories.is_empty() && directories.iter().all(|disk| disk.is_cordoned) => "cordoned",
+            NodeState::Up => "up",
+            NodeState::Fenced => "fenced",
+            _ => "unreachable",
         };
-        let partitions = || snapshot.partitions.values();
-        [
-            id.to_string(),
-            broker.address.clone(),
-            broker.rack.clone().unwrap_or("-".to_owned()),
-            state.to_owned(),
-            partitions().filter(|partition| partition.replicas.contains(id)).count().to_string(),
-            partitions().filter(|partition| partition.leader == Some(*id)).count().to_string(),
-            broker.storage.as_ref().map_or("-".to_owned(), |storage| HumanBytes(storage.sizes.values().sum()).to_string()),
-        ]
+        let (replicas, leaders) = load(view, node.id).map(|(replicas, leaders)| (replicas.to_string(), leaders.to_string())).unzip();
+        let address = Some(broker.address.clone()).filter(|address| !address.is_empty());
+        let size = size(node).map(|size| HumanBytes(size).to_string());
+        [Some(node.id.to_string()), address, broker.rack.clone(), Some(state.to_owned()), replicas, leaders, size]
+            .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
     };
     let header = ["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE"].map(str::to_owned);
-    let rows: Vec<[String; 7]> = [header].into_iter().chain(snapshot.brokers.iter().map(row)).collect();
+    let rows: Vec<[String; 7]> = [header].into_iter().chain(view.brokers().map(row)).collect();
     let widths: [usize; 7] = std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     let line = |row: &[String; 7]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")).collect::<String>();
     rows.iter().map(|row| format!("{}\n", line(row).trim_end())).collect()
-}
-
-fn find_problems(snapshot: &Snapshot, moving: &BTreeMap<TopicPartition, Reassignment>) -> Vec<String> {
-    let mut problems = Vec::new();
-    for (id, broker) in &snapshot.brokers {
-        match &broker.storage {
-            None => problems.push(format!("broker {id} is down")),
-            Some(storage) if storage.offline_directories.is_empty() => {}
-            Some(storage) => problems.push(format!("broker {id} has offline log directories: {}", join(&storage.offline_directories))),
-        }
-    }
-    let mut report = |description: &str, applies: &dyn Fn(&TopicPartition, &Partition) -> bool| {
-        let found: Vec<_> = snapshot.partitions.iter().filter(|(name, partition)| applies(name, partition)).map(|(name, _)| name).collect();
-        problems.extend((!found.is_empty()).then(|| format!("{description}: {}", summary(found))));
-    };
-    report("offline", &|_, partition| partition.leader.is_none());
-    report("under-replicated", &|name, partition| {
-        let is_being_added = |replica: &i32| moving.get(name).is_some_and(|reassignment| reassignment.adding.contains(replica));
-        partition.leader.is_some() && partition.replicas.iter().any(|replica| !partition.isr.contains(replica) && !is_being_added(replica))
-    });
-    report("internal topics have no second replica; run `milena cluster rebalance`", &|_, partition| {
-        partition.internal && partition.replicas.len() == 1 && snapshot.brokers.len() > 1
-    });
-    problems
 }
 
 /// The number of partitions and the first few names.
@@ -135,37 +148,27 @@ pub(super) fn summary(partitions: Vec<&TopicPartition>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::snapshot::Storage;
 
     #[test]
-    fn fenced_broker_and_its_partitions_are_reported() {
-        let broker = |storage: Option<Storage>| Broker { address: "host:9092".to_owned(), rack: None, fenced: storage.is_none(), storage };
-        let partition = |topic: &str, leader, replicas: &[i32], isr: &[i32]| {
-            let state = Partition { internal: topic.starts_with("__"), leader, replicas: replicas.to_vec(), isr: isr.to_vec() };
-            (TopicPartition::new(topic, 0), state)
-        };
-        let snapshot = Snapshot {
-            cluster_id: String::new(),
-            brokers: [(1, broker(Some(Storage::default()))), (2, broker(None))].into(),
-            partitions: [
-                partition("__consumer_offsets", Some(1), &[1], &[1]),
-                partition("lagging", Some(1), &[2, 1], &[1]),
-                partition("leaderless", None, &[2], &[]),
-            ]
-            .into(),
-        };
-        let problems = [
-            "broker 2 is down",
-            "offline: 1 partition (leaderless-0)",
-            "under-replicated: 1 partition (lagging-0)",
-            "internal topics have no second replica; run `milena cluster rebalance`: 1 partition (__consumer_offsets-0)",
-        ];
-        assert_eq!(find_problems(&snapshot, &BTreeMap::new()), problems);
+    fn fenced_broker_is_shown_in_the_table_and_the_document() {
+        let report = json!({
+            "brokers": {"1": {}, "2": {"is_fenced": true}},
+            "quorum": {"leader": 1, "epoch": 4},
+            "voters": {"1": {"voter": {"contact": {"result": "reached"}}, "report": {"disks": [{"path": "/data"}]}}},
+            "topics": [{"name": "t", "partitions": [{"leader": 1, "replicas": [2, 1], "isr": [1], "min_isr": 1}]}],
+        });
+        let mut view = ClusterView::default();
+        view.merge(serde_json::from_str(&report.to_string()).unwrap());
+        view.nodes.values_mut().flat_map(|node| &mut node.broker).for_each(|broker| broker.address = "host:9092".to_owned());
         let table = [
             "BROKER  ADDRESS    RACK  STATE   REPLICAS  LEADERS  SIZE",
-            "1       host:9092  -     up      2         2        0 B",
-            "2       host:9092  -     fenced  2         0        -",
+            "1       host:9092  -     up      1         1        0 B",
+            "2       host:9092  -     fenced  1         0        -",
         ];
-        assert_eq!(broker_table(&snapshot).lines().collect::<Vec<_>>(), table);
+        assert_eq!(broker_table(&view).lines().collect::<Vec<_>>(), table);
+        assert_eq!(quorum_line(&view).unwrap(), "Active controller 1 in epoch 4; voters 1");
+        let document = document(&view, &health::assess(&view));
+        assert_eq!((&document["status"], &document["nodes"][1]["state"]), (&json!("degraded"), &json!("fenced")));
+        assert_eq!(document["findings"][0]["message"], "broker 2 is down");
     }
 }

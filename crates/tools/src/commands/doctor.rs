@@ -1,8 +1,12 @@
-//! `milena doctor`: follows the steps that a client takes to reach a cluster, and says which one fails.
+//! `milena doctor`: follows the steps that a client takes to reach a cluster, and says which one fails. It then reports the
+//! findings of the health model.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use milena_admin::health::{self, Finding, Severity};
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
 use milena_client::wire::LoginError;
 use milena_protocol::ApiKey;
 use milena_protocol::messages::metadata_request::MetadataRequest;
@@ -12,20 +16,24 @@ use milena_security::tls::is_refusal;
 use serde_json::json;
 
 use crate::arguments::{Output, join, plural};
-use crate::connect::{Connection, DEFAULT_BOOTSTRAP};
-use crate::context::Context;
+use crate::connect::{Connection, DEFAULT_BOOTSTRAP, Settings};
+use crate::context::{Context, Mode};
 use crate::failure::{Result, rejected, usage};
 use crate::probe::{self, Link, Problem};
 
 /// The lowest versions with which Milena's client can produce and consume: those of the current record format.
 const NEEDED: [(ApiKey, i16); 3] = [(ApiKey::Produce, 3), (ApiKey::Fetch, 4), (ApiKey::Metadata, 1)];
+/// The subject and the step of the health model's checks.
+const CLUSTER: &str = "cluster";
+const HEALTH: &str = "health";
 const FIX_ADVERTISED: &str = "Clients connect to the address that a broker advertises, not to the bootstrap address. Check that the broker is \
                               running, and set its advertised.listeners to a host and port that work from this machine.";
 
-/// Check that clients on this machine can reach the cluster, and explain how to fix what fails.
+/// Check that clients on this machine can reach the cluster and that it is healthy, and explain how to fix what fails.
 ///
 /// For each bootstrap address it checks name resolution, the connection, TLS, the protocol versions, SASL and the metadata. It then does the same
-/// for the address that each broker advertises. It changes nothing.
+/// for the address that each broker advertises. Finally it checks the quorum, the brokers, their disks and the partitions, as
+/// `milena cluster status` does. It changes nothing.
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Arguments {
     /// The addresses that your clients are configured with, separated by commas.
@@ -46,7 +54,9 @@ struct Check {
     step: &'static str,
     detail: String,
     /// Present if the step failed.
-    fix: Option<&'static str>,
+    fix: Option<String>,
+    /// What the health model found, for the checks of the cluster.
+    finding: Option<Finding>,
 }
 
 struct Examination<'a> {
@@ -62,15 +72,24 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     if addresses.is_empty() {
         return usage("--bootstrap-server has no address");
     }
-    let security = Connection { bootstrap_server: None, command_config: arguments.command_config }.settings(context, &[])?.security()?;
+    let settings = Connection { bootstrap_server: None, command_config: arguments.command_config }.settings(context, &[])?;
+    let security = settings.security()?;
     let live = (!arguments.output.is_json()).then_some(&mut *context);
     let mut examination =
         Examination { limit: Duration::from_millis(arguments.timeout.into()), security, checks: Vec::new(), context: live };
-    examination.cluster(&addresses).await;
+    let reachable = examination.cluster(&addresses).await;
+    if !reachable.is_empty() {
+        examination.health(settings, &reachable).await;
+    }
     let checks = examination.checks;
     if arguments.output.is_json() {
-        let document =
-            |it: &Check| json!({"subject": it.subject, "step": it.step, "ok": it.fix.is_none(), "detail": it.detail, "fix": it.fix});
+        let document = |it: &Check| {
+            let mut check = json!({"subject": it.subject, "step": it.step, "ok": it.fix.is_none(), "detail": it.detail, "fix": it.fix});
+            if let Some(finding) = &it.finding {
+                check["finding"] = json!(finding);
+            }
+            check
+        };
         context.json(&checks.iter().map(document).collect());
     }
     match checks.iter().filter(|check| check.fix.is_some()).count() {
@@ -80,7 +99,8 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
 }
 
 impl Examination<'_> {
-    async fn cluster(&mut self, addresses: &[String]) {
+    /// Returns the advertised addresses that lead to the cluster.
+    async fn cluster(&mut self, addresses: &[String]) -> Vec<String> {
         let mut first: Option<MetadataResponse> = None;
         for address in addresses {
             let subject = format!("bootstrap server {address}");
@@ -91,17 +111,19 @@ impl Examination<'_> {
             }
             first.get_or_insert(metadata);
         }
-        let Some(mut cluster) = first else { return };
+        let Some(mut cluster) = first else { return Vec::new() };
         cluster.brokers.sort_by_key(|broker| broker.node_id);
+        let mut reachable = Vec::new();
         for broker in &cluster.brokers {
-            self.advertised(broker, &cluster).await;
+            reachable.extend(self.advertised(broker, &cluster).await);
         }
+        reachable
     }
 
-    async fn advertised(&mut self, broker: &MetadataResponseBroker, cluster: &MetadataResponse) {
+    async fn advertised(&mut self, broker: &MetadataResponseBroker, cluster: &MetadataResponse) -> Option<String> {
         let address = probe::address(&broker.host, broker.port);
         let subject = format!("broker {}, advertised as {address}", broker.node_id);
-        let Some(metadata) = self.node(&subject, &address, Some(FIX_ADVERTISED)).await else { return };
+        let metadata = self.node(&subject, &address, Some(FIX_ADVERTISED)).await?;
         let twin = cluster
             .brokers
             .iter()
@@ -110,6 +132,27 @@ impl Examination<'_> {
             self.record(&subject, "identity", "from here, this address leads to another cluster".to_owned(), Some(FIX_ADVERTISED));
         } else if let Some(twin) = twin {
             self.record(&subject, "identity", format!("broker {} advertises the same address", twin.node_id), Some(FIX_ADVERTISED));
+        }
+        (metadata.cluster_id == cluster.cluster_id).then_some(address)
+    }
+
+    /// Records the findings of the health model. Clients work without the permissions and APIs that it needs, so their absence is no failure.
+    async fn health(&mut self, settings: Settings, addresses: &[String]) {
+        let admin = match admin(settings, addresses, self.limit) {
+            Ok(admin) => admin,
+            Err(error) => return self.record(CLUSTER, HEALTH, format!("not checked: {error}"), None),
+        };
+        let mut findings = health::assess(&health::collect(&admin).await).findings;
+        let mut is_denied = false;
+        findings.retain(|finding| finding.code != Finding::NOT_AUTHORIZED || !std::mem::replace(&mut is_denied, true));
+        if findings.iter().all(|finding| finding.severity == Severity::Warning) {
+            self.record(CLUSTER, HEALTH, "no problems found".to_owned(), None);
+        }
+        for finding in findings {
+            let is_failure =
+                finding.severity != Severity::Warning && ![Finding::NOT_AUTHORIZED, Finding::NOT_SUPPORTED].contains(&finding.code);
+            let (detail, fix) = (finding.message.clone(), is_failure.then(|| finding.remedy.clone()));
+            self.add(Check { subject: CLUSTER.to_owned(), step: HEALTH, detail, fix, finding: Some(finding) });
         }
     }
 
@@ -163,17 +206,35 @@ impl Examination<'_> {
     }
 
     fn record(&mut self, subject: &str, step: &'static str, detail: String, fix: Option<&'static str>) {
+        self.add(Check { subject: subject.to_owned(), step, detail, fix: fix.map(str::to_owned), finding: None });
+    }
+
+    fn add(&mut self, check: Check) {
         if let Some(context) = &mut self.context {
-            if self.checks.last().is_none_or(|last| last.subject != subject) {
+            let Check { subject, step, detail, fix, finding } = &check;
+            if self.checks.last().is_none_or(|last| last.subject != *subject) {
                 outln!(context, "{subject}");
             }
-            outln!(context, "  {:6} {step:8}  {detail}", if fix.is_some() { "FAILED" } else { "ok" });
-            fix.iter().for_each(|fix| outln!(context, "         {fix}"));
+            let (result, advice) = match (fix, finding) {
+                (Some(fix), _) => ("FAILED", Some(fix)),
+                (None, Some(finding)) => ("WARN", Some(&finding.remedy)),
+                (None, None) => ("ok", None),
+            };
+            outln!(context, "  {result:6} {step:8}  {detail}");
+            advice.iter().for_each(|fix| outln!(context, "         {fix}"));
             // An error is kept, and reported when the tool ends.
             let _ = context.flush();
         }
-        self.checks.push(Check { subject: subject.to_owned(), step, detail, fix });
+        self.checks.push(check);
     }
+}
+
+fn admin(mut settings: Settings, addresses: &[String], limit: Duration) -> Result<Admin> {
+    settings.set("bootstrap.servers", Some(addresses.join(",")));
+    settings.set("request.timeout.ms", Some(limit.as_millis()));
+    settings.set("default.api.timeout.ms", Some(limit.as_millis()));
+    settings.set_default("client.id", "milena-doctor");
+    Admin::new(settings.configure_quietly::<ClientConfig>(Mode::Milena)?.0).map_err(crate::connect::setup)
 }
 
 fn check_versions(link: Link) -> std::result::Result<Link, Problem> {

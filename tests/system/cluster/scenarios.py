@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable
 
 import damage
+import diagnosis
 import disks
 import operations
 import queues
@@ -199,6 +200,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "lost_voters": lost_voters,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **damage.SCENARIOS,
+    **diagnosis.SCENARIOS,
     **operations.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,

@@ -15,8 +15,8 @@
 //! - K5: a node that has lost acknowledged entries neither leads nor votes for a log that may lack them.
 //!
 //! Reading order: this file, `active`, `quorum` with `types`; `election`, `watchdog`, `observer`, `founding`, `voters`, `trimming`,
-//! `scrubbing`, `succession`, `discovery`, `clones`; `rpc` with `network` and `service`; `machine` with `publisher`; `store` with its formats
-//! `entry`, `log_file`, `promise`, `state_files` and `snapshot`.
+//! `scrubbing`, `succession`, `discovery`, `clones`; `rpc` with `network` and `service`; `report` with `probe`; `machine` with `publisher`;
+//! `store` with its formats `entry`, `log_file`, `promise`, `state_files` and `snapshot`.
 
 mod active;
 mod clones;
@@ -29,10 +29,12 @@ mod log_file;
 mod machine;
 mod network;
 mod observer;
+mod probe;
 mod promise;
 mod publisher;
 mod quorum;
 mod raft_runtime;
+mod report;
 mod rpc;
 mod scrubbing;
 mod service;

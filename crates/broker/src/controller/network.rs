@@ -49,6 +49,8 @@ pub(super) struct Origin {
     pub(super) request_timeout: Duration,
     pub(super) snapshot_chunk_bytes: usize,
     pub(super) warnings: Warnings,
+    /// Identifies this process. It is drawn at its first use.
+    pub(super) incarnation: OnceLock<[u8; 16]>,
     /// Set when a node of a later lineage was met (`succession`).
     pub(super) is_superseded: watch::Sender<bool>,
 }
@@ -114,6 +116,17 @@ impl Link {
 
     /// `extra`: how long the receiver may take beyond the request timeout.
     pub(super) async fn call(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
+        let result = self.call_quietly(request, extra).await;
+        if let Err(error @ (CallError::Refused(_) | CallError::OtherCluster { .. } | CallError::OtherLineage)) = &result
+            && self.origin.warnings.is_due(&self.origin.os, &self.address().to_string())
+        {
+            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
+        }
+        result
+    }
+
+    /// As [`Link::call`], without logging a refusal.
+    pub(super) async fn call_quietly(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
         self.header.lineage = self.origin.lineage();
         let (header, timeout) = (&self.header, self.origin.request_timeout + extra);
         let body = self.peer.call_encoded(|out, correlation_id| rpc::encode_request(out, correlation_id, header, request), timeout).await?;
@@ -127,9 +140,6 @@ impl Link {
             }
             response => return Ok(response),
         };
-        if self.origin.warnings.is_due(&self.origin.os, &self.address().to_string()) {
-            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
-        }
         Err(error)
     }
 

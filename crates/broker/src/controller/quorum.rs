@@ -17,6 +17,7 @@ use milena_config::BrokerConfig;
 use milena_config::broker_config::RaftConfig;
 use milena_config::listener::HostPort;
 use milena_engine::planted::Planted;
+use milena_protocol::Uuid;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::Raft;
@@ -116,6 +117,7 @@ impl Quorum {
             request_timeout: options.request_timeout.max(MIN_TIMEOUT),
             snapshot_chunk_bytes: options.fetch_snapshot_max_bytes.min(MAX_FETCH_BYTES),
             warnings: Warnings::default(),
+            incarnation: OnceLock::new(),
             is_superseded: watch::Sender::new(false),
         });
         let (machine, applied) = Machine::new(store.clone(), mailbox);
@@ -135,6 +137,10 @@ impl Quorum {
 
     pub(super) fn node(&self) -> u64 {
         self.origin.node
+    }
+
+    pub(super) fn incarnation(&self) -> Uuid {
+        Uuid(*self.origin.incarnation.get_or_init(|| self.origin.os.entropy.uuid()))
     }
 
     pub(super) fn now(&self) -> Duration {

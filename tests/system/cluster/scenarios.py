@@ -8,9 +8,11 @@ from collections.abc import Callable
 
 import balancing
 import damage
+import diagnosis
 import disks
 import operations
 import queues
+import restarts
 import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
@@ -201,7 +203,9 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **balancing.SCENARIOS,
     **damage.SCENARIOS,
+    **diagnosis.SCENARIOS,
     **operations.SCENARIOS,
+    **restarts.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,
 }

@@ -21,6 +21,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 
+use super::discovery::Discovered;
 use super::rpc::{self, Header, Request, Response, Status};
 use super::snapshot::Snapshot;
 use super::types::{Ballot, Identity, LogId, Types, Voter, lineage_of};
@@ -41,20 +42,26 @@ pub(super) struct Origin {
     pub(super) identity: Identity,
     /// `controller.quorum.voters`. These addresses take precedence over those in the membership.
     pub(super) static_voters: BTreeMap<u64, Address>,
+    /// Where voters were found that no longer respond at their recorded addresses.
+    pub(super) discovered: Discovered,
     /// The current membership, once the Raft instance runs.
     pub(super) server: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
     pub(super) request_timeout: Duration,
     pub(super) snapshot_chunk_bytes: usize,
     pub(super) warnings: Warnings,
+    /// Identifies this process. It is drawn at its first use.
+    pub(super) incarnation: OnceLock<[u8; 16]>,
     /// Set when a node of a later lineage was met (`succession`).
     pub(super) is_superseded: watch::Sender<bool>,
 }
 
 impl Origin {
     pub(super) fn address_of(&self, node: u64) -> Option<Address> {
-        let recorded =
-            || Some(self.server.get()?.borrow_watched().membership_config.membership().get_node(&node)?.endpoint.clone()?.address);
-        self.static_voters.get(&node).cloned().or_else(recorded)
+        self.static_voters.get(&node).cloned().or_else(|| {
+            let membership = Arc::clone(&self.server.get()?.borrow_watched().membership_config);
+            let voter = membership.membership().get_node(&node)?;
+            self.discovered.get(node, voter).or_else(|| Some(voter.endpoint.clone()?.address))
+        })
     }
 
     pub(super) fn lineage(&self) -> Option<[u8; 16]> {
@@ -109,6 +116,17 @@ impl Link {
 
     /// `extra`: how long the receiver may take beyond the request timeout.
     pub(super) async fn call(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
+        let result = self.call_quietly(request, extra).await;
+        if let Err(error @ (CallError::Refused(_) | CallError::OtherCluster { .. } | CallError::OtherLineage)) = &result
+            && self.origin.warnings.is_due(&self.origin.os, &self.address().to_string())
+        {
+            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
+        }
+        result
+    }
+
+    /// As [`Link::call`], without logging a refusal.
+    pub(super) async fn call_quietly(&mut self, request: &Request, extra: Duration) -> Result<Response, CallError> {
         self.header.lineage = self.origin.lineage();
         let (header, timeout) = (&self.header, self.origin.request_timeout + extra);
         let body = self.peer.call_encoded(|out, correlation_id| rpc::encode_request(out, correlation_id, header, request), timeout).await?;
@@ -122,9 +140,6 @@ impl Link {
             }
             response => return Ok(response),
         };
-        if self.origin.warnings.is_due(&self.origin.os, &self.address().to_string()) {
-            tracing::warn!(address = %self.address(), reason = %error, "quorum_request_refused");
-        }
         Err(error)
     }
 

@@ -1,19 +1,28 @@
 //! `milena cluster`: runs a local cluster, and inspects or rebalances any cluster through its admin APIs.
 //!
 //! Reading order: `local` and `up`; then `snapshot` (what the cluster looks like), `status`, `rebalance` and `moves`.
+//! `status` and `can_stop` print the `findings` of `milena_admin::health`.
 //! `storage`, `scrub` and `accept_loss` work only with Milena brokers.
+//! `restart` and `maintenance` poll the health model through `waiting`, and share `leadership`.
 
 mod accept_loss;
 mod balancer;
+mod can_stop;
+mod findings;
+mod leadership;
 mod local;
+mod maintenance;
 mod moves;
 mod rebalance;
+mod replace_voter;
+mod restart;
 mod scrub;
 mod snapshot;
 mod status;
 mod storage;
 mod throttle;
 mod up;
+mod waiting;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,11 +47,15 @@ pub(crate) struct Arguments {
 enum Command {
     Up(up::Arguments),
     Status(status::Arguments),
+    CanStop(can_stop::Arguments),
     Scrub(scrub::Arguments),
     AcceptLoss(accept_loss::Arguments),
     Balancer(balancer::Arguments),
     Rebalance(rebalance::RebalanceArguments),
     Decommission(rebalance::DecommissionArguments),
+    RollingRestart(restart::Arguments),
+    Maintenance(maintenance::Arguments),
+    ReplaceVoter(replace_voter::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -60,11 +73,15 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.command {
         Command::Up(arguments) => runtime.block_on(up::run(arguments)),
         Command::Status(arguments) => runtime.block_on(status::run(arguments)),
+        Command::CanStop(arguments) => runtime.block_on(can_stop::run(arguments)),
         Command::Scrub(arguments) => runtime.block_on(scrub::run(arguments)),
         Command::AcceptLoss(arguments) => runtime.block_on(accept_loss::run(arguments)),
         Command::Balancer(arguments) => runtime.block_on(balancer::run(arguments)),
         Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),
         Command::Decommission(arguments) => runtime.block_on(rebalance::decommission(arguments)),
+        Command::RollingRestart(arguments) => runtime.block_on(restart::run(arguments)),
+        Command::Maintenance(arguments) => runtime.block_on(maintenance::run(arguments)),
+        Command::ReplaceVoter(arguments) => runtime.block_on(replace_voter::run(arguments)),
     }
 }
 

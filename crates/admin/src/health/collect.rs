@@ -140,6 +140,9 @@ async fn complete(admin: &Admin, view: &mut ClusterView, sources: &[Source]) {
             Err(error) => view.gaps.push(report_gap(source.id, "did not describe the cluster", &error)),
         }
     }
+    if view.active_controller().is_some() && view.voters().all(|(_, voter)| voter.lag.is_none()) {
+        fallback::add_progress(admin, view).await;
+    }
     let unlisted = view.brokers().filter(|(_, broker)| broker.contact == Contact::NotProbed && !broker.is_fenced).map(|(node, _)| {
         let message = format!("broker {} was not probed: the bootstrap server lists no address for it on this listener", node.id);
         Gap { node: Some(node.id), message, ..Gap::default() }

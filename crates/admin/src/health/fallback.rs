@@ -88,6 +88,21 @@ async fn set_min_isr(admin: &Admin, view: &mut ClusterView) -> Result<(), Gap> {
     Ok(())
 }
 
+/// Adds the voters' lag where the active controller is an earlier release, whose probe does not include it.
+pub(super) async fn add_progress(admin: &Admin, view: &mut ClusterView) {
+    let mut described = ClusterView::default();
+    match timeout(CONTROLLER_TIMEOUT, admin.describe_quorum()).await {
+        Ok(Ok(quorum)) => set_quorum(&mut described, &quorum),
+        Ok(Err(error)) => view.gaps.push(Gap::of(None, "cannot describe the quorum", &error)),
+        Err(_) => view.gaps.push(gap("cannot describe the quorum: timed out")),
+    }
+    for (node, progress) in described.voters() {
+        if let Some(voter) = view.nodes.get_mut(&node.id).and_then(|node| node.voter.as_mut()) {
+            (voter.lag, voter.is_silent) = (progress.lag, progress.is_silent);
+        }
+    }
+}
+
 fn set_quorum(view: &mut ClusterView, quorum: &QuorumDescription) {
     // The leader's own entry has its current time. Old versions have no times at all.
     let now = quorum.voters.iter().filter_map(|voter| voter.last_fetch_ms).max();
@@ -100,7 +115,7 @@ fn set_quorum(view: &mut ClusterView, quorum: &QuorumDescription) {
         };
         let address = voter.endpoints.first().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)).unwrap_or_default();
         let lag = Some((quorum.high_watermark - voter.log_end_offset.max(0)).max(0));
-        view.node(voter.id).set_voter(VoterView { address, contact, lag, ..VoterView::default() });
+        view.node(voter.id).set_voter(VoterView { address, is_silent: contact.has_failed(), contact, lag, ..VoterView::default() });
     }
     view.quorum = Some(QuorumView { leader: Some(quorum.leader), epoch: quorum.leader_epoch });
 }

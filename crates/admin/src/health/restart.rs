@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::finding::Finding;
 use super::rules::{brokers, quorum, resources, unknowns};
-use super::view::{ClusterView, Contact, NodeView, PartitionView, TopicView};
+use super::view::{ClusterView, NodeView, PartitionView, TopicView};
 use super::wording::{count, partitions};
 
 const RESOLVE: &str = "Resolve the problems that `milena cluster status` reports, or wait for the other nodes to catch up.";
@@ -12,10 +12,11 @@ const RESOLVE: &str = "Resolve the problems that `milena cluster status` reports
 /// The reasons not to stop node `id`. Empty if the quorum and every partition stay writable without it, or if it is already down.
 ///
 /// `allow_downtime` accepts the outage of a quorum or partition that is too small to spare any node, if its other members are healthy.
+/// It also ignores partitions that have no replica on the node.
 pub fn can_stop(view: &ClusterView, id: i32, allow_downtime: bool) -> Vec<Finding> {
     let mut obstacles = unknowns(view);
     let Some(node) = view.nodes.get(&id) else { return missing(obstacles, id) };
-    if is_down(node) {
+    if view.is_down(id) {
         return Vec::new();
     }
     match quorum::leadership(view) {
@@ -46,15 +47,6 @@ pub fn rejoin_obstacles(view: &ClusterView, id: i32) -> Vec<Finding> {
 fn missing(unknowns: Vec<Finding>, id: i32) -> Vec<Finding> {
     let message = format!("node {id} is neither a registered broker nor a voter");
     if unknowns.is_empty() { vec![Finding::problem("unknown_node", message, "`milena cluster status` lists the nodes.")] } else { unknowns }
-}
-
-/// The cluster must confirm it: a broker that only this client cannot reach may still lead partitions.
-fn is_down(node: &NodeView) -> bool {
-    let is_voter_down = node.voter.as_ref().map(|voter| matches!(voter.contact, Contact::Unreachable { .. } | Contact::OtherNode { .. }));
-    match &node.broker {
-        Some(broker) => broker.contact.has_failed() && is_voter_down.unwrap_or(broker.is_fenced),
-        None => is_voter_down == Some(true),
-    }
 }
 
 fn quorum_obstacle(view: &ClusterView, node: &NodeView, allow_downtime: bool) -> Option<Finding> {
@@ -90,7 +82,8 @@ fn partition_obstacles(view: &ClusterView, id: i32, allow_downtime: bool) -> [Op
     let is_by_design = |topic: &TopicView, partition: &PartitionView| {
         partition.replicas.contains(&id) && remaining(topic, partition) + 1 == partition.replicas.len()
     };
-    let at_risk = partitions(view, |topic, it| fails(topic, it) && !is_by_design(topic, it)).map(|found| {
+    let matters = |partition: &PartitionView| !allow_downtime || partition.replicas.contains(&id);
+    let at_risk = partitions(view, |topic, it| matters(it) && fails(topic, it) && !is_by_design(topic, it)).map(|found| {
         Finding::problem("partitions_at_risk", format!("without node {id}, too few healthy replicas are in sync for {found}"), RESOLVE)
     });
     let too_small = partitions(view, |topic, it| !allow_downtime && fails(topic, it) && is_by_design(topic, it)).map(|found| {

@@ -194,6 +194,11 @@ fn downtime_is_accepted_only_where_no_node_can_be_spared() {
     check_stop(1, |_| {}, &["quorum_too_small", "partitions_too_small"], &[]);
     check_stop(3, |view| set_replicas(view, &[1], 1), &["partitions_too_small"], &[]);
     check_stop(3, |view| set_replicas(view, &[1, 2, 3], 3), &["partitions_too_small"], &[]);
+    let unrelated = |view: &mut ClusterView| {
+        set_replicas(view, &[2], 1);
+        damage(view, 2);
+    };
+    check_stop(3, unrelated, &["partitions_at_risk"], &[]);
     check_stop(2, |view| voter(view, 2).is_silent = true, &["quorum_at_risk"], &["quorum_at_risk"]);
 }
 
@@ -204,6 +209,12 @@ fn only_a_node_that_the_cluster_has_lost_counts_as_down() {
         broker(view, 1).contact = refused();
         damage(view, 2);
     };
+    let miss_probe = |view: &mut ClusterView| {
+        view.quorum = Some(QuorumView { leader: Some(3), epoch: 1 });
+        (view.node(1).broker, voter(view, 1).contact, voter(view, 2).is_silent) = (None, refused(), true);
+        view.topics = Some(Vec::new());
+    };
+    check_stop(3, miss_probe, &["quorum_at_risk"], &["quorum_at_risk"]);
     check_stop(3, misaddress, &["partitions_at_risk"], &["partitions_at_risk"]);
 }
 

@@ -160,6 +160,22 @@ impl ClusterView {
         super::rejoin_obstacles(self, id).is_empty()
     }
 
+    /// Whether node `id` does not respond, and the active controller, if there is one, agrees. A node that only one observer cannot reach
+    /// may still lead partitions or be needed for the majority.
+    pub fn is_down(&self, id: i32) -> bool {
+        let Some(node) = self.nodes.get(&id) else { return false };
+        let is_unled = self.active_controller().is_none();
+        let is_voter_down = node
+            .voter
+            .as_ref()
+            .map(|voter| matches!(voter.contact, Contact::Unreachable { .. } | Contact::OtherNode { .. }) && (is_unled || voter.is_silent));
+        match (&node.broker, is_voter_down) {
+            (Some(broker), None) => broker.contact.has_failed() && broker.is_fenced,
+            (Some(broker), Some(is_down)) => is_down && broker.contact.has_failed() && (broker.is_fenced || is_unled),
+            (None, is_down) => is_down == Some(true),
+        }
+    }
+
     /// The registered brokers, ordered by id.
     pub fn brokers(&self) -> impl Iterator<Item = (&NodeView, &BrokerView)> {
         self.nodes.values().filter_map(|node| Some((node, node.broker.as_ref()?)))

@@ -32,7 +32,7 @@ const UNCONFIRMED_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// The nodes to restart. Defaults to all brokers and controllers.
+    /// The nodes to restart. Defaults to all brokers and voters.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     nodes: Vec<i32>,
     /// The limit for each wait, and for the command.
@@ -102,7 +102,9 @@ impl Restart<'_> {
     /// The pending node of an earlier run, if its command does not have to run again.
     fn resumable(&self, view: &ClusterView) -> Option<Pending> {
         let pending = self.state.pending.clone().filter(|pending| self.is_wanted(pending.node))?;
-        has_restarted(&pending, view.nodes.get(&pending.node)?).unwrap_or(pending.command_succeeded).then_some(pending)
+        let is_new_process = pending.incarnation.is_some() && has_restarted(&pending, view.nodes.get(&pending.node)?) == Some(true);
+        // A command that succeeded may have queued a restart that is still to come.
+        (pending.command_succeeded || is_new_process).then_some(pending)
     }
 
     fn print_plan(&self, view: &ClusterView) -> anyhow::Result<()> {
@@ -125,9 +127,9 @@ impl Restart<'_> {
             println!("Resuming with node {}.", pending.node);
             self.finish(&pending).await?;
         }
-        while let Some(node) = self.wait_for_next().await? {
+        while let Some((node, was_down)) = self.wait_for_next().await? {
             let words = self.command_for(&node)?;
-            let mut pending = Pending { node: node.id, was_down: is_down(&node), incarnation: node.incarnation, command_succeeded: false };
+            let mut pending = Pending { node: node.id, was_down, incarnation: node.incarnation, command_succeeded: false };
             self.state.set_pending(&pending)?;
             println!("Restarting node {}: {}", pending.node, words.join(" "));
             command::run(&words, self.timeout).await?;
@@ -138,13 +140,13 @@ impl Restart<'_> {
         Ok(())
     }
 
-    /// The next node, once it can stop. `None` if all are done.
-    async fn wait_for_next(&self) -> anyhow::Result<Option<NodeView>> {
+    /// The next node, once it can stop, and whether it is down. `None` if all are done.
+    async fn wait_for_next(&self) -> anyhow::Result<Option<(NodeView, bool)>> {
         waiting::until(&self.admin, self.timeout, "the cluster to spare the next node", |view| {
             waiting::complete(view)?;
             let Some(&node) = self.remaining(view).first() else { return Ok(None) };
             waiting::none_of(&can_stop(view, node.id, self.arguments.allow_downtime))?;
-            Ok(Some(node.clone()))
+            Ok(Some((node.clone(), view.is_down(node.id))))
         })
         .await
     }
@@ -160,6 +162,12 @@ impl Restart<'_> {
                     waiting::none_of(&rejoin_obstacles(view, id))?;
                     return Err(vec![format!("node {id} does not respond")]);
                 }
+                // It may need the other nodes that are down in order to rejoin. `can_stop` still guards the running ones.
+                Some((Some(true), _))
+                    if pending.was_down && view.nodes.keys().any(|it| *it != id && self.is_wanted(*it) && view.is_down(*it)) =>
+                {
+                    return Ok(false);
+                }
                 Some((Some(true), _)) | None => {}
             }
             waiting::none_of(&rejoin_obstacles(view, id))?;
@@ -167,8 +175,12 @@ impl Restart<'_> {
         };
         // The margin keeps a short timeout from expiring during the fixed wait.
         let timeout = if pending.incarnation.is_none() { self.timeout + UNCONFIRMED_WAIT } else { self.timeout };
-        let may_lead = waiting::until(&self.admin, timeout, &format!("node {id} to restart and rejoin"), rejoined).await?;
-        if may_lead && let Err(error) = leadership::elect_preferred(&self.admin, id).await {
+        let may_lead = waiting::until(&self.admin, timeout, &format!("node {id} to restart and rejoin"), rejoined).await;
+        if may_lead.is_err() {
+            // The next run repeats the command, unless the node has restarted by then.
+            self.state.set_pending(&Pending { command_succeeded: false, ..pending.clone() })?;
+        }
+        if may_lead? && let Err(error) = leadership::elect_preferred(&self.admin, id).await {
             eprintln!("milena: warning: {error}");
         }
         self.state.finish_pending()?;

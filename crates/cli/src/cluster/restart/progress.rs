@@ -17,7 +17,9 @@ pub(super) fn is_down(node: &NodeView) -> bool {
 pub(super) fn order(view: &ClusterView, wanted: impl Fn(i32) -> bool, pending: Option<i32>) -> Vec<&NodeView> {
     let mut nodes: Vec<&NodeView> = view.nodes.values().filter(|node| wanted(node.id)).collect();
     let controller = view.active_controller();
-    nodes.sort_by_key(|node| (!is_down(node), Some(node.id) != pending, Some(node.id) == controller));
+    // A broker cannot start without the quorum, so the voters that are down come first.
+    let urgency = |node: &NodeView| if view.is_down(node.id) { u8::from(node.voter.is_none()) } else { 2 };
+    nodes.sort_by_key(|node| (urgency(node), Some(node.id) != pending, Some(node.id) == controller));
     nodes
 }
 
@@ -44,6 +46,7 @@ mod tests {
             node.broker.get_or_insert_default().contact =
                 if id == 3 { Contact::Unreachable { reason: String::new() } } else { Contact::Reached };
         }
+        view.node(3).broker.get_or_insert_default().is_fenced = true;
         view.quorum.get_or_insert_default().leader = Some(1);
         view
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{COOLDOWN_INTERVALS, Cooldown, SETTLE_INTERVALS, Tick};
 use crate::balance::{self, Broker, BrokerState, Disk, Goal, Reason, is_pinned};
 use crate::metadata::Partition;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, Monotonic};
 
 /// The balancer stops when more than one broker, and more than this fraction of them, is down. That is an outage, and copying would add
 /// load to it.

@@ -1,5 +1,6 @@
 """Scenarios in which the cluster reacts to a lost, new or frozen broker by itself."""
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -11,14 +12,14 @@ import wire
 from fixture import new_cluster, start_workload
 from nodes import Cluster, Node
 from operations import assignment, run, throttles
-from support import Context, check, wait_for
+from support import Context, Skipped, check, wait_for
 from workload import PARTITIONS, TOPIC
 
 BALANCER = {
     "milena.balancer.enable": "true",
     "milena.balancer.interval.ms": "300",
     "milena.balancer.broker.timeout.ms": "4000",
-    # The nodes share the test machine's disk, however full it is.
+    # The nodes share the test machine's disk, which may be nearly full.
     "milena.balancer.max.disk.percent": "99",
 }
 DEFAULT_TIMEOUTS = {"broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "replica.lag.time.max.ms": "30000"}
@@ -39,6 +40,9 @@ def wait_until_balanced(cluster: Cluster) -> None:
 
 def self_healing(context: Context) -> None:
     """One of four brokers dies for good and a fifth joins. No command changes anything."""
+    disk = shutil.disk_usage(context.directory)
+    if disk.free < 0.07 * disk.total:
+        raise Skipped("the balancer moves nothing to a disk that is more than 94% full")
     cluster = new_cluster(context)
     cluster.options |= BALANCER
     cluster.create_voters()

@@ -357,16 +357,18 @@ fn new_brokers_are_filled_with_few_bytes_and_noise_moves_nothing() {
     assert!(copied * 10 <= copies(&moves), "{copied} copies after {}", copies(&moves));
 }
 
+/// An optimized build plans for 100,000 replicas.
 #[test]
-#[ignore = "a measurement; run it in an optimized build"]
 #[allow(clippy::disallowed_methods, reason = "it measures real time")]
-fn measure_a_plan_for_100_000_replicas() {
-    for empty in [0, 3, 12, 51] {
-        let (brokers, partitions) = grown_cluster(102, empty, 33_334);
+fn large_plan_moves_little_more_than_the_minimum() {
+    let (count, cases) = if cfg!(debug_assertions) { (10_000, &[12][..]) } else { (33_334, &[0, 3, 12, 51][..]) };
+    for &empty in cases {
+        let (brokers, partitions) = grown_cluster(102, empty, count);
         let started = std::time::Instant::now();
         let moves = plan(&brokers, &partitions, Goal::Maintain).unwrap();
         let (time, overhead) = (started.elapsed(), overhead(&brokers, &partitions, &moves));
         println!("{empty} empty brokers: {time:?}, {} moves, {overhead:.2} times the minimum of bytes", moves.len());
+        assert!(overhead <= 1.2);
         assert!(is_within_a_tenth(&totals(&brokers, &applied(&partitions, &moves), |partition| partition.load.bytes)));
     }
 }

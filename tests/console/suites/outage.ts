@@ -8,6 +8,7 @@ export function outage(): void {
   it("names an offline broker, its partitions and the group that they stall", async () => {
     const cluster = await Cluster.get();
     await Promise.all([cluster.createTopic("fragile", "--replica-assignment 3,1"), cluster.createTopic("stuck", "--replica-assignment 1")]);
+    await cluster.createTopic("stranded", "--replica-assignment 2");
     await cluster.produce("fragile", orders(20));
     await cluster.tool("consume --topic fragile --group shipping --from-beginning --max-messages 20");
     await cluster.killNode(3);
@@ -36,7 +37,6 @@ export function outage(): void {
 
   it("does not trust the metadata once the quorum is lost", async () => {
     const cluster = await Cluster.get();
-    await cluster.createTopic("stranded", "--replica-assignment 2");
     // Node 3 is down already, so no controller remains to fence broker 2.
     await cluster.killNode(2);
     await page.goto(cluster.url);

@@ -183,7 +183,8 @@ def diagnose_advertised_address(context: Context) -> None:
     cluster = three_nodes(context)
     cluster.format_and_start()
     node = cluster.nodes[3]
-    for address, words in ((f"{node.host}:{cluster.network.port()}", "is unreachable at"), (cluster.nodes[1].endpoint, "broker 1 responds")):
+    unused = f"{node.host}:{cluster.network.port()}"
+    for address, words in ((unused, "is unreachable at"), (cluster.nodes[1].endpoint, "broker 1 responds")):
         node.stop()
         node.options["advertised.listeners"] = f"PLAINTEXT://{address}"
         node.start()

@@ -16,7 +16,6 @@ use crate::cluster::NodeContext;
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::replica::Replicas;
 
-const MAINTENANCE: &str = "milena.maintenance";
 /// The infix of the four options that throttle a reassignment.
 const THROTTLED: &str = ".replication.throttled.";
 
@@ -105,8 +104,7 @@ fn cluster_report(node: &NodeContext, (quorum, voters): (QuorumView, BTreeMap<i3
 fn registration(image: &Image, id: BrokerId) -> Registration {
     let mut registration = Registration::default();
     registration.is_fenced = !image.is_live(id);
-    let maintenance = image.configs(&ConfigResource::broker(id)).and_then(|options| options.get(MAINTENANCE));
-    registration.in_maintenance = maintenance.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    registration.in_maintenance = image.is_in_maintenance(id);
     registration
 }
 

@@ -6,12 +6,12 @@ use anyhow::{Context, bail, ensure};
 use milena_admin::health::{ClusterView, collect};
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, ConfigChange, ConfigResource};
+use milena_config::dynamic::MAINTENANCE;
 use milena_os::clock::Clock;
 
 use super::leadership::{elect_preferred, names};
 use super::{Connection, count, waiting};
 
-const OPTION: &str = "milena.maintenance";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Keep partition leadership off a running broker.
@@ -48,7 +48,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 async fn enable(admin: &Admin, id: i32) -> anyhow::Result<()> {
-    alter(admin, id, ConfigChange::set(OPTION, "true")).await?;
+    alter(admin, id, ConfigChange::set(MAINTENANCE, "true")).await?;
     let deadline = Clock::Real.monotonic() + TIMEOUT;
     loop {
         let view = collect(admin).await;
@@ -63,7 +63,7 @@ async fn enable(admin: &Admin, id: i32) -> anyhow::Result<()> {
             println!("Broker {id} is in maintenance and leads no partition.");
             return Ok(());
         } else if Clock::Real.monotonic() >= deadline {
-            bail!("{OPTION} is set for broker {id}, but {}", why_not_moved(&view, &movable));
+            bail!("{MAINTENANCE} is set for broker {id}, but {}", why_not_moved(&view, &movable));
         }
         Clock::Real.sleep(waiting::POLL).await;
     }
@@ -84,7 +84,7 @@ fn why_not_moved(view: &ClusterView, movable: &[TopicPartition]) -> String {
 }
 
 async fn disable(admin: &Admin, id: i32) -> anyhow::Result<()> {
-    alter(admin, id, ConfigChange::delete(OPTION)).await?;
+    alter(admin, id, ConfigChange::delete(MAINTENANCE)).await?;
     println!("Broker {id} is not in maintenance any more.");
     elect_preferred(admin, id).await
 }
@@ -107,7 +107,7 @@ async fn alter(admin: &Admin, id: i32, change: ConfigChange) -> anyhow::Result<(
     let view = waiting::complete_view(admin).await?;
     ensure!(view.brokers().any(|(node, _)| node.id == id), "node {id} is not a registered broker");
     ensure!(view.is_serving(id), "broker {id} is down or fenced; its options can change only while it runs");
-    admin.alter_configs(&ConfigResource::broker(id), &[change]).await.with_context(|| format!("cannot change {OPTION} of broker {id}"))
+    admin.alter_configs(&ConfigResource::broker(id), &[change]).await.with_context(|| format!("cannot change {MAINTENANCE} of broker {id}"))
 }
 
 /// The partitions that broker `id` leads: those that another replica can take, and the others.

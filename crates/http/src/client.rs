@@ -1,6 +1,8 @@
 //! A blocking HTTP/1.1 client for occasional calls. Async callers run it on a thread for blocking work.
 //!
-//! It follows no redirect and uses no proxy, so credentials go only to the URL that the caller names.
+//! It follows no redirect and ignores the environment's proxy variables, so credentials go only where the caller says.
+
+mod tls;
 
 use std::io::Read;
 use std::sync::Arc;
@@ -9,6 +11,8 @@ use std::time::Duration;
 pub use http::{Method, StatusCode, Uri};
 use rustls::pki_types::CertificateDer;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 
 /// Longer timeouts are shortened to this, because adding them to the current time could overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -28,6 +32,10 @@ pub struct Client {
     agent: ureq::Agent,
     max_body_bytes: u64,
 }
+
+/// An HTTP proxy, through which requests are tunnelled with CONNECT. `Debug` does not show its credentials.
+#[derive(Clone)]
+pub struct Proxy(ureq::Proxy);
 
 /// The body of a request.
 #[derive(Clone, Copy)]
@@ -55,6 +63,34 @@ pub enum Error {
     TooLarge(u64),
 }
 
+impl Proxy {
+    /// From `http://[USER:PASSWORD@]HOST[:PORT]`, with percent-encoded credentials; `None` for anything else.
+    pub fn parse(url: &str) -> Option<Self> {
+        let uri: Uri = url.parse().ok()?;
+        let host = uri.host().filter(|host| !host.is_empty())?;
+        // The parser treats an invalid port as an absent one.
+        let has_valid_port = uri.port().is_some() || uri.authority()?.as_str().ends_with(host);
+        let is_plain = uri.scheme_str() == Some("http") && uri.path() == "/" && uri.query().is_none() && !url.contains('#');
+        ureq::Proxy::new(url).ok().filter(|_| is_plain && has_valid_port).map(Self)
+    }
+}
+
+impl std::fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Proxy({}:{})", self.0.host(), self.0.port())
+    }
+}
+
+impl Error {
+    /// The error of the socket or of TLS, if one is the cause.
+    pub fn as_io(&self) -> Option<&std::io::Error> {
+        match self {
+            Self::Transport(ureq::Error::Io(error)) => Some(error),
+            Self::Transport(_) | Self::TooLarge(_) => None,
+        }
+    }
+}
+
 impl Client {
     /// A client that trusts only the certificates in `trusted`.
     pub fn new(trusted: &[CertificateDer<'_>], limits: Limits) -> Self {
@@ -62,16 +98,14 @@ impl Client {
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::new_with_certs(&trusted))
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-        let config = ureq::config::Config::builder()
-            .tls_config(tls.build())
-            .proxy(None)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_connect(Some(limits.connect_timeout.min(MAX_TIMEOUT)))
-            .timeout_global(Some(limits.total_timeout.min(MAX_TIMEOUT)))
-            .accept("application/json")
-            .max_idle_connections(0);
-        Self { agent: config.build().new_agent(), max_body_bytes: limits.max_body_bytes }
+        Self { agent: agent_config(limits).tls_config(tls.build()).build().new_agent(), max_body_bytes: limits.max_body_bytes }
+    }
+
+    /// A client that makes its `https:` connections with `tls`, and all connections through `proxy` if one is given.
+    pub fn with_tls(tls: Arc<rustls::ClientConfig>, proxy: Option<&Proxy>, limits: Limits) -> Self {
+        let config = agent_config(limits).proxy(proxy.map(|proxy| proxy.0.clone())).build();
+        let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls::TlsConnector(tls));
+        Self { agent: ureq::Agent::with_parts(config, connector, DefaultResolver::default()), max_body_bytes: limits.max_body_bytes }
     }
 
     /// Sends one request and waits for the head of the response. `authorization` is the value of that header.
@@ -104,6 +138,11 @@ impl Response {
         self.inner.status()
     }
 
+    /// The `Location` header of a redirect.
+    pub fn location(&self) -> Option<&str> {
+        self.inner.headers().get(http::header::LOCATION)?.to_str().ok()
+    }
+
     /// Reads the whole body, unless it is above the client's limit.
     pub fn read_body(self) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
@@ -111,6 +150,17 @@ impl Response {
         reader.read_to_end(&mut bytes).map_err(ureq::Error::from)?;
         if bytes.len() as u64 > self.max_body_bytes { Err(Error::TooLarge(self.max_body_bytes)) } else { Ok(bytes) }
     }
+}
+
+fn agent_config(limits: Limits) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
+    ureq::config::Config::builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_connect(Some(limits.connect_timeout.min(MAX_TIMEOUT)))
+        .timeout_global(Some(limits.total_timeout.min(MAX_TIMEOUT)))
+        .accept("application/json")
+        .max_idle_connections(0)
 }
 
 fn describe(error: &ureq::Error) -> String {

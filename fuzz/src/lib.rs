@@ -16,6 +16,7 @@
 //! | `sasl` | two messages of a SASL exchange | read or refused; neither side accepts a peer without the password |
 //! | `jaas` | a JAAS file or entry | read or refused; entries read the same inside a section |
 //! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
+//! | `token` | a key set and a JSON Web Token | read or refused; an accepted token has a subject and has not expired |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
 //! Not here: network timing, and what needs a disk that fails (`crates/sim`).
@@ -37,7 +38,7 @@ pub mod stored_records;
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),
@@ -51,5 +52,6 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("sasl", security::sasl),
     ("jaas", security::jaas),
     ("mapping_rules", security::mapping_rules),
+    ("token", security::token),
     ("group_machine", group_machine::group_machine),
 ];

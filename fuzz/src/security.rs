@@ -1,9 +1,10 @@
-//! The parsers of SASL messages, JAAS configurations and principal mapping rules.
+//! The parsers of SASL messages, JAAS configurations, principal mapping rules and JSON Web Tokens.
 
+use milena_security::oauth::Validator;
 use milena_security::sasl::scram::{Challenge, ClientFirst, Hash};
 use milena_security::sasl::{oauthbearer, plain};
 use milena_security::tls::MappingRules;
-use milena_security::{ClientSecurity, jaas, read_file};
+use milena_security::{ClientSecurity, Options, Secret, jaas, read_file};
 
 /// Two messages, separated by a line feed. Every mechanism's server and the SCRAM client read them, and none of them authenticates.
 pub fn sasl(input: &[u8]) {
@@ -45,5 +46,17 @@ pub fn mapping_rules(input: &[u8]) {
     let (subject, rules) = text.split_once('\n').unwrap_or(("", &text));
     if let (Ok(parsed), Ok(with_default)) = (rules.parse::<MappingRules>(), format!("{rules},DEFAULT").parse::<MappingRules>()) {
         assert_eq!(with_default.apply(subject), parsed.apply(subject).or(Some(subject.to_owned())));
+    }
+}
+
+/// A key set and a token, separated by a line feed.
+pub fn token(input: &[u8]) {
+    const NOW_MS: i64 = 1_000_000;
+    let text = String::from_utf8_lossy(input);
+    let (keys, token) = text.split_once('\n').unwrap_or((&text, ""));
+    let options = [("sasl.oauthbearer.jwks.endpoint.url", "file:keys")].into_iter().collect();
+    let Ok(validator) = Validator::load(NOW_MS, &options, &Options::default(), &|_| Ok(keys.into())) else { return };
+    if let Ok(subject) = validator.validate(NOW_MS, &Secret::new(token)) {
+        assert!(!subject.name.is_empty() && subject.expires_at_ms > NOW_MS);
     }
 }

@@ -1,7 +1,6 @@
 //! Why an option has no effect, once for all rows that share the reason. Each follows "has no effect yet:" or "has no effect:".
 
 // What a later release brings.
-pub(crate) const ASSERTIONS: &str = "fetching tokens with JWT assertions comes in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";

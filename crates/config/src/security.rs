@@ -12,7 +12,7 @@ pub const JAAS_FILE: &str = "java.security.auth.login.config";
 /// The environment variable in which Kafka's scripts take JVM flags.
 pub const JVM_VARIABLE: &str = "KAFKA_OPTS";
 
-const PREFIXES: [&str; 3] = ["ssl.", "sasl.", "delegation.token."];
+const PREFIXES: [&str; 5] = ["ssl.", "sasl.", "delegation.token.", "milena.ssl.", "milena.oauth."];
 const NAMES: [&str; 3] = ["connections.max.reauth.ms", "principal.builder.class", "security.providers"];
 /// Kafka reads it without defining it as a broker option.
 const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";

@@ -171,7 +171,7 @@ impl TlsSession {
         self.connection.process_new_packets().map(drop).map_err(|error| {
             // The alert tells the peer why.
             drop(self.try_flush(stream));
-            io::Error::new(io::ErrorKind::InvalidData, error)
+            milena_security::tls::explain(io::Error::new(io::ErrorKind::InvalidData, error))
         })
     }
 }

@@ -49,7 +49,12 @@ impl Connection {
             let waited = config.connect_timeout.as_millis();
             Err(Error::new(ErrorKind::Timeout, format!("connected, but got no {awaited} in {waited} ms; is this a Kafka listener?")))
         });
-        let (stream, versions, renewal) = prepared.map_err(|error| error.context(address))?;
+        let subject = security.tls.as_ref().and_then(|tls| tls.subject()).filter(|_| awaited != "SASL login");
+        let (stream, versions, renewal) =
+            prepared.map_err(|error| match subject.filter(|_| error.kind() == ErrorKind::Authentication) {
+                Some(subject) => error.context(format_args!("{address}, with the client certificate {subject}")),
+                None => error.context(address),
+            })?;
         let (commands, receiver) = mpsc::unbounded_channel();
         let address: Arc<str> = address.into();
         let driver = Driver::new(receiver, Frames::new(config.max_response_bytes), renewal, config.max_idle);

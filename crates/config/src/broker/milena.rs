@@ -51,6 +51,9 @@ options! { MILENA_ROWS:
     /// Whether metrics name each partition: its size, its offsets, the lag of groups in it. Else they are told by topic, so that 10,000 partitions
     /// do not make a scrape of megabytes.
     METRICS_PER_PARTITION: boolean "milena.metrics.per.partition" = "false", Any, Low, ReadOnly, Works, own;
+    /// An HTTP proxy for requests to OAuth key sets and token endpoints: `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`. It takes
+    /// a listener prefix.
+    OAUTH_PROXY_URL: password "milena.oauth.proxy.url" = null, Any, Low, ReadOnly, Works, own;
     /// How long a frozen leader or a slow follower may hold up `acks=all` before the cluster routes around it. 0 leaves that to
     /// `broker.session.timeout.ms` and `replica.lag.time.max.ms`. Values below 1000 count as 1000.
     PEER_STALL_TIMEOUT_MS: int "milena.peer.stall.timeout.ms" = "2000", AtLeast(0), Medium, ReadOnly, Works, own;
@@ -69,4 +72,7 @@ options! { MILENA_ROWS:
     SET_ASIDE_BYTES: long "milena.set.aside.bytes" = "1073741824", AtLeast(0), Low, ReadOnly, Works, own;
     /// How long a broker that was told to stop finishes requests and closes files before it ends regardless.
     SHUTDOWN_TIMEOUT_MS: int "milena.shutdown.timeout.ms" = "5000", AtLeast(0), Medium, ReadOnly, Works, own;
+    /// A file of certificate revocation lists, in PEM or DER. If it is set, every CA in a peer's chain needs a current list there. The file
+    /// is reloaded when it changes. It takes a listener prefix, and an empty value turns the check off for that listener.
+    SSL_CRL_LOCATION: string "milena.ssl.crl.location" = null, Any, Medium, ReadOnly, Works, own;
 }

@@ -1,7 +1,7 @@
 //! Options: TLS and SASL.
 
 use crate::option::options;
-use crate::reasons::{ASSERTIONS, JAVA, KERBEROS, ON_DEMAND, SCOPE};
+use crate::reasons::{JAVA, KERBEROS, ON_DEMAND, SCOPE};
 
 options! { SECURITY_ROWS:
     /// Java classes that provide cryptography.
@@ -109,27 +109,27 @@ options! { SECURITY_ROWS:
     /// Secret with which this broker fetches tokens.
     SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET: password "sasl.oauthbearer.client.credentials.client.secret" = null, Any, Medium, ReadOnly, Works;
     /// Signature of assertions with which tokens are fetched.
-    SASL_OAUTHBEARER_ASSERTION_ALGORITHM: string "sasl.oauthbearer.assertion.algorithm" = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_ALGORITHM: string "sasl.oauthbearer.assertion.algorithm" = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly, Works;
     /// Audience that such an assertion names.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_AUD: string "sasl.oauthbearer.assertion.claim.aud" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_AUD: string "sasl.oauthbearer.assertion.claim.aud" = null, Any, Medium, ReadOnly, Works;
     /// Seconds from now at which such an assertion expires.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_EXP_SECONDS: int "sasl.oauthbearer.assertion.claim.exp.seconds" = "300", Between(0, 86_400), Low, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_EXP_SECONDS: int "sasl.oauthbearer.assertion.claim.exp.seconds" = "300", Between(0, 86_400), Low, ReadOnly, Works;
     /// Issuer that such an assertion names.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_ISS: string "sasl.oauthbearer.assertion.claim.iss" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_ISS: string "sasl.oauthbearer.assertion.claim.iss" = null, Any, Medium, ReadOnly, Works;
     /// Whether such an assertion carries an identifier of its own.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_JTI_INCLUDE: boolean "sasl.oauthbearer.assertion.claim.jti.include" = "false", Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_JTI_INCLUDE: boolean "sasl.oauthbearer.assertion.claim.jti.include" = "false", Any, Medium, ReadOnly, Works;
     /// Seconds before now from which such an assertion is good.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_NBF_SECONDS: int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600), Low, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_NBF_SECONDS: int "sasl.oauthbearer.assertion.claim.nbf.seconds" = "60", Between(0, 3600), Low, ReadOnly, Works;
     /// Subject that such an assertion names.
-    SASL_OAUTHBEARER_ASSERTION_CLAIM_SUB: string "sasl.oauthbearer.assertion.claim.sub" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_CLAIM_SUB: string "sasl.oauthbearer.assertion.claim.sub" = null, Any, Medium, ReadOnly, Works;
     /// File with an assertion that somebody else has made.
-    SASL_OAUTHBEARER_ASSERTION_FILE: string "sasl.oauthbearer.assertion.file" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_FILE: string "sasl.oauthbearer.assertion.file" = null, Any, Medium, ReadOnly, Works;
     /// File with the key that signs assertions.
-    SASL_OAUTHBEARER_ASSERTION_PRIVATE_KEY_FILE: string "sasl.oauthbearer.assertion.private.key.file" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_PRIVATE_KEY_FILE: string "sasl.oauthbearer.assertion.private.key.file" = null, Any, Medium, ReadOnly, Works;
     /// Password of that key.
-    SASL_OAUTHBEARER_ASSERTION_PRIVATE_KEY_PASSPHRASE: password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_PRIVATE_KEY_PASSPHRASE: password "sasl.oauthbearer.assertion.private.key.passphrase" = null, Any, Medium, ReadOnly, Works;
     /// File with further fields of assertions.
-    SASL_OAUTHBEARER_ASSERTION_TEMPLATE_FILE: string "sasl.oauthbearer.assertion.template.file" = null, Any, Medium, ReadOnly, Later(ASSERTIONS);
+    SASL_OAUTHBEARER_ASSERTION_TEMPLATE_FILE: string "sasl.oauthbearer.assertion.template.file" = null, Any, Medium, ReadOnly, Works;
     /// Field of a token that holds its scope.
     SASL_OAUTHBEARER_SCOPE_CLAIM_NAME: string "sasl.oauthbearer.scope.claim.name" = "scope", Any, Low, ReadOnly, Never(SCOPE);
     /// Field of a token that names the principal.

@@ -2,8 +2,11 @@
 //!
 //! Nothing runs in the background. Keys and tokens are fetched by the login that needs them, and those calls block.
 
+mod assertion;
 mod endpoint;
 mod error;
+mod jwt;
+mod redirect;
 mod source;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! Obtains access tokens with the client credentials grant, or from a file.
+//! Obtains access tokens with a client secret, with a JWT assertion (KIP-1139, KIP-1258), or from a file.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,11 +6,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::FetchError;
+use super::assertion::{self, Assertion};
 use super::endpoint::{Endpoint, Form};
+use super::{FetchError, jwt};
 use crate::{ConfigError, Options, ReadFile, Secret};
 
-const RETRIEVERS: [&str; 3] = [
+const RETRIEVER_OPTION: &str = "sasl.oauthbearer.jwt.retriever.class";
+const CLIENT_ID_OPTION: &str = "sasl.oauthbearer.client.credentials.client.id";
+const BEARER_RETRIEVER: &str = "org.apache.kafka.common.security.oauthbearer.JwtBearerJwtRetriever";
+const RETRIEVERS: [&str; 4] = [
+    BEARER_RETRIEVER,
     "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
     "org.apache.kafka.common.security.oauthbearer.ClientCredentialsJwtRetriever",
     "org.apache.kafka.common.security.oauthbearer.FileJwtRetriever",
@@ -21,14 +26,25 @@ const RETRY_PAUSE_MS: i64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct TokenSource {
     endpoint: Endpoint,
-    /// The `Authorization` header; `None` for a file, which is read for every login.
-    authorization: Option<Secret>,
+    /// `None` for a file, which is read for every login.
+    grant: Option<Grant>,
     scope: Option<String>,
     window_factor: f64,
     min_period_ms: f64,
     buffer_ms: f64,
     /// Locked during a request, so that concurrent logins share its token.
     cached: Mutex<Option<Cached>>,
+}
+
+/// How the client proves its identity to the token endpoint.
+#[derive(Debug)]
+enum Grant {
+    /// The `Authorization` header.
+    ClientSecret(Secret),
+    /// RFC 7523, section 2.2.
+    ClientAssertion { assertion: Assertion, client_id: Option<String> },
+    /// RFC 7523, section 2.1.
+    JwtBearer(Assertion),
 }
 
 #[derive(Debug)]
@@ -41,16 +57,11 @@ struct Cached {
 impl TokenSource {
     pub(crate) fn load(options: &Options, module: &Options, read: ReadFile<'_>) -> Result<Self, ConfigError> {
         const FACTOR: &str = "sasl.login.refresh.window.factor";
-        options.require_built_in("sasl.oauthbearer.jwt.retriever.class", &RETRIEVERS)?;
-        for option in ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"] {
-            if options.get(option).is_some() {
-                return Err(ConfigError::new(option, "JWT assertions are not supported; use a client secret or a token file"));
-            }
-        }
+        options.require_built_in(RETRIEVER_OPTION, &RETRIEVERS)?;
         let endpoint = Endpoint::load("sasl.oauthbearer.token.endpoint.url", "sasl.login.retry.backoff", options, module, read)?;
         let factor = options.get(FACTOR).map_or(Some(0.8), |text| text.parse().ok()).filter(|factor| (0.5..=1.0).contains(factor));
         Ok(Self {
-            authorization: (!endpoint.is_file()).then(|| authorization(options, module)).transpose()?,
+            grant: Grant::load(&endpoint, options, module, read)?,
             endpoint,
             scope: options.get("sasl.oauthbearer.scope").or(module.get("scope")).map(str::to_owned),
             window_factor: factor.ok_or_else(|| ConfigError::new(FACTOR, "expected a number from 0.5 to 1"))?,
@@ -62,17 +73,14 @@ impl TokenSource {
 
     /// Blocks unless a cached token is fresh enough.
     pub(crate) fn token(&self, now_ms: i64, read: ReadFile<'_>) -> Result<Secret, FetchError> {
-        let Some(authorization) = &self.authorization else { return self.checked(self.endpoint.fetch(None, read)?.trim()) };
-        let mut fields = vec![("grant_type", "client_credentials")];
-        fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
-        let form = Form { authorization: authorization.expose(), fields: &fields };
+        let Some(grant) = &self.grant else { return self.checked(self.endpoint.fetch(None, read)?.trim()) };
         let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(valid) = cached.as_mut().filter(|cached| now_ms < cached.expires_at_ms) else {
-            let fetched = self.parse(now_ms, &self.endpoint.fetch_with_retries(Some(&form), read)?)?;
+            let fetched = self.parse(now_ms, &self.endpoint.with_retries(|| self.request(now_ms, grant, read))?)?;
             return Ok(cached.insert(fetched).token.clone());
         };
         if now_ms >= valid.renew_at_ms {
-            match self.endpoint.fetch(Some(&form), read).and_then(|body| self.parse(now_ms, &body)) {
+            match self.request(now_ms, grant, read).and_then(|body| self.parse(now_ms, &body)) {
                 Ok(renewed) => *valid = renewed,
                 Err(_) => valid.renew_at_ms = now_ms.saturating_add(RETRY_PAUSE_MS),
             }
@@ -80,10 +88,32 @@ impl TokenSource {
         Ok(valid.token.clone())
     }
 
+    /// Each request gets a new assertion, because a provider may accept an identifier only once.
+    fn request(&self, now_ms: i64, grant: &Grant, read: ReadFile<'_>) -> Result<String, FetchError> {
+        let create = |assertion: &Assertion| assertion.create(now_ms, read).map_err(|error| self.endpoint.invalid(error));
+        let jwt;
+        let (mut fields, mut authorization) = (vec![("grant_type", "client_credentials")], None);
+        match grant {
+            Grant::ClientSecret(header) => authorization = Some(header.expose()),
+            Grant::ClientAssertion { assertion, client_id } => {
+                jwt = create(assertion)?;
+                fields.push(("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"));
+                fields.push(("client_assertion", jwt.expose()));
+                fields.extend(client_id.as_deref().map(|id| ("client_id", id)));
+            }
+            Grant::JwtBearer(assertion) => {
+                jwt = create(assertion)?;
+                fields = vec![("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", jwt.expose())];
+            }
+        }
+        fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
+        self.endpoint.fetch(Some(&Form { authorization, fields: &fields }), read)
+    }
+
     fn parse(&self, now_ms: i64, body: &str) -> Result<Cached, FetchError> {
         let response: Value = serde_json::from_str(body).map_err(|_| self.endpoint.invalid("the response is not JSON"))?;
         let token = response["access_token"].as_str().ok_or_else(|| self.endpoint.invalid("the response has no access_token"))?;
-        let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).unwrap_or_default();
+        let claims = jwt::Token::parse(token).and_then(|token| token.claims()).unwrap_or_default();
         let lifetimes = [response["expires_in"].as_f64().map(|s| s * 1000.0), claims["exp"].as_f64().map(|s| s * 1000.0 - now_ms as f64)];
         let lifetime = lifetimes.into_iter().flatten().reduce(f64::min).unwrap_or(0.0);
         let mut period = lifetime * self.window_factor;
@@ -101,6 +131,27 @@ impl TokenSource {
     }
 }
 
+impl Grant {
+    /// `None` for a token file. As in Kafka, an assertion takes precedence over a client secret.
+    fn load(endpoint: &Endpoint, options: &Options, module: &Options, read: ReadFile<'_>) -> Result<Option<Self>, ConfigError> {
+        let is_bearer = options.get(RETRIEVER_OPTION) == Some(BEARER_RETRIEVER);
+        let has_assertion = is_bearer || options.get(assertion::FILE).or(options.get(assertion::ISSUER)).is_some();
+        if !has_assertion && options.get(assertion::KEY_FILE).is_some() {
+            return Err(ConfigError::new(assertion::KEY_FILE, format_args!("a client assertion also needs {}", assertion::ISSUER)));
+        }
+        Ok(Some(match (endpoint.is_file(), has_assertion) {
+            (true, false) => return Ok(None),
+            (true, true) => return Err(endpoint.invalid("a JWT assertion needs an https: or http: endpoint, not a token file").into()),
+            (false, false) => Self::ClientSecret(authorization(options, module)?),
+            (false, true) if is_bearer => Self::JwtBearer(Assertion::load(options, read)?),
+            (false, true) => {
+                let client_id = options.get(CLIENT_ID_OPTION).or(module.get("clientId")).map(str::to_owned);
+                Self::ClientAssertion { assertion: Assertion::load(options, read)?, client_id }
+            }
+        }))
+    }
+}
+
 fn authorization(options: &Options, module: &Options) -> Result<Secret, ConfigError> {
     let encodes = options.get("sasl.oauthbearer.header.urlencode").map(milena_config::property::boolean) == Some(Ok(true));
     let value = |option: &str, name: &str| -> Result<String, ConfigError> {
@@ -110,7 +161,7 @@ fn authorization(options: &Options, module: &Options) -> Result<Secret, ConfigEr
         let encode = |byte: u8| if is_kept(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
         Ok(if encodes { value.bytes().map(encode).collect() } else { value.to_owned() })
     };
-    let id = value("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
+    let id = value(CLIENT_ID_OPTION, "clientId")?;
     let secret = value("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
     Ok(Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")))))
 }

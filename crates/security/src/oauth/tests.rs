@@ -1,8 +1,13 @@
+mod requests;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair as _, RsaKeyPair, RsaPublicKeyComponents};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use proptest::prelude::*;
 use rcgen::{KeyPair, SigningKey};
 use serde_json::{Value, json};
 
@@ -26,7 +31,7 @@ fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Sec
 }
 
 fn claims() -> Value {
-    json!({"sub": "ann", "aud": ["other", "kafka"], "iss": "idp", "exp": 1100})
+    json!({"sub": "ann", "aud": ["other", "kafka"], "iss": "idp", "iat": 900, "exp": 1100})
 }
 
 fn signed(id: &str, key: &KeyPair, claims: &Value) -> Secret {
@@ -46,14 +51,16 @@ fn validator(key: &KeyPair, audience: &str) -> Validator {
 fn every_claim_is_checked() {
     let key = key();
     let validator = validator(&key, "kafka");
-    let subject = Subject { name: "ann".to_owned(), expires_at_ms: 1_130_000 };
+    let subject = Subject { name: "ann".to_owned(), expires_at_ms: 1_100_000 };
     assert_eq!(validator.validate(NOW_MS, &signed("1", &key, &claims())), Ok(subject));
     let cases = [
         ("aud", json!("other"), TokenError::Audience),
         ("aud", Value::Null, TokenError::Audience),
         ("iss", json!("other"), TokenError::Issuer),
         ("iss", Value::Null, TokenError::Issuer),
-        ("exp", json!(970), TokenError::Expired),
+        ("iss", json!(["idp"]), TokenError::Issuer),
+        ("iat", Value::Null, TokenError::NoIssueTime),
+        ("exp", json!(990), TokenError::Expired),
         ("exp", Value::Null, TokenError::Expired),
         ("nbf", json!(1031), TokenError::NotYetValid),
         ("sub", json!(" "), TokenError::NoSubject),
@@ -90,11 +97,95 @@ fn an_unknown_key_refreshes_the_set_at_a_bounded_rate() {
     let (validator, known, rotated) = (validator(&old, "kafka"), signed("1", &old, &claims()), signed("2", &new, &claims()));
     assert!(!validator.claim_refresh(NOW_MS, &known));
     assert_eq!([0, 9_999, 10_000].map(|ms| validator.claim_refresh(NOW_MS + ms, &rotated)), [true, false, true]);
-    assert!(validator.refresh(NOW_MS, &|_| Ok(b"{\"keys\":[]}".to_vec())).is_err() && validator.validate(NOW_MS, &known).is_ok());
+    assert!(validator.refresh(NOW_MS, &|_| Ok(b"{}".to_vec())).is_err() && validator.validate(NOW_MS, &known).is_ok());
     validator.refresh(NOW_MS, &|_| Ok(key_set("2", &new))).unwrap();
     assert!(validator.validate(NOW_MS, &rotated).is_ok());
     assert_eq!(validator.validate(NOW_MS, &known), Err(TokenError::UnknownKey));
     assert!(validator.claim_refresh(NOW_MS + 3_600_000, &rotated));
+}
+
+#[test]
+fn an_empty_key_set_withdraws_every_key() {
+    let key = key();
+    let (validator, token) = (validator(&key, "kafka"), signed("1", &key, &claims()));
+    validator.refresh(NOW_MS, &|_| Ok(br#"{"keys":[]}"#.to_vec())).unwrap();
+    assert_eq!(validator.validate(NOW_MS, &token), Err(TokenError::UnknownKey));
+    assert!(validator.claim_refresh(NOW_MS, &token));
+}
+
+#[test]
+fn only_ascii_space_is_trimmed_from_the_subject() {
+    let key = key();
+    for (subject, name) in [("admin\u{a0}", "admin\u{a0}"), ("\u{3000}admin", "\u{3000}admin"), (" admin\t", "admin")] {
+        let mut claims = claims();
+        claims["sub"] = subject.into();
+        assert_eq!(validator(&key, "kafka").validate(NOW_MS, &signed("1", &key, &claims)).unwrap().name, name);
+    }
+}
+
+/// The key of one of the test certificates.
+fn fixture(name: &str) -> Vec<u8> {
+    read_file(format!("{}/tests/certificates/{name}.pem", env!("CARGO_MANIFEST_DIR")).as_ref()).unwrap()
+}
+
+fn rsa_key() -> RsaKeyPair {
+    RsaKeyPair::from_pkcs8(crate::tls::private_key("", &fixture("rsa-2048"), None).unwrap().secret_der()).unwrap()
+}
+
+fn rsa_jwk() -> Value {
+    json!({"kty": "RSA", "n": URL_SAFE_NO_PAD.encode(RsaPublicKeyComponents::<Vec<u8>>::from(rsa_key().public_key()).n), "e": "AQAB"})
+}
+
+fn ecdsa_jwk(curve: &str, key: &EcdsaKeyPair) -> Value {
+    let point = &key.public_key().as_ref()[1..];
+    let (x, y) = point.split_at(point.len() / 2);
+    json!({"kty": "EC", "crv": curve, "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)})
+}
+
+fn is_verified(jwk: &Value, token: &str) -> bool {
+    jwt::Key::parse(jwk).and_then(|key| key.verifies(&jwt::Token::parse(token)?)) == Some(true)
+}
+
+#[test]
+fn keys_are_read_as_kafka_reads_them() {
+    let sign = |bytes: &[u8]| {
+        let mut signature = vec![0; 256];
+        rsa_key().sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), bytes, &mut signature).map(|()| signature).unwrap()
+    };
+    let (rs256, modulus) =
+        (token(&json!({"alg": "RS256"}), &claims(), sign), URL_SAFE_NO_PAD.decode(rsa_jwk()["n"].as_str().unwrap()).unwrap());
+    let cases = [
+        ("n", json!(URL_SAFE_NO_PAD.encode([&[0], &modulus[..]].concat())), true),
+        ("n", json!(STANDARD.encode(&modulus)), true),
+        ("key_ops", json!(["verify"]), true),
+        ("key_ops", json!(["encrypt"]), false),
+        ("key_ops", json!("verify"), false),
+        ("use", json!("enc"), false),
+        ("alg", json!("RS512"), false),
+    ];
+    for (name, value, expected) in cases {
+        let mut jwk = rsa_jwk();
+        jwk[name] = value;
+        assert_eq!(is_verified(&jwk, rs256.expose()), expected, "{jwk}");
+    }
+    let key = EcdsaKeyPair::generate(&signature::ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
+    for (algorithm, expected) in [("ES512", true), ("ES256", false), ("RS512", false)] {
+        let token = token(&json!({"alg": algorithm}), &claims(), |bytes| key.sign(&SystemRandom::new(), bytes).unwrap().as_ref().to_vec());
+        assert_eq!(is_verified(&ecdsa_jwk("P-521", &key), token.expose()), expected, "{algorithm}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_altered_token_is_refused(position: prop::sample::Index, removed in 0..3_usize, inserted in "[.=A-Za-z0-9_é-]{0,2}") {
+        let key = key();
+        let original = signed("1", &key, &claims());
+        let (mut altered, start) = (original.expose().to_owned(), position.index(original.expose().len() - 1));
+        altered.replace_range(start..start + removed, &inserted);
+        prop_assert_eq!(validator(&key, "kafka").validate(NOW_MS, &Secret::new(&altered)).is_ok(), altered == original.expose());
+    }
 }
 
 /// Serves one response per connection. Returns its URL, and a thread that ends with the requests.

@@ -2,13 +2,11 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use serde_json::Value;
 
 use super::FetchError;
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, PROXY_OPTION};
+use super::jwt::{Key, Token};
 use crate::{ConfigError, Options, ReadFile, Secret};
 
 const URL_OPTION: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -16,7 +14,6 @@ const VALIDATORS: [&str; 2] =
     ["org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator"];
 /// Anyone can send a token with an unknown key id, so this bounds the load on the identity provider.
 const MIN_REFRESH_PAUSE_MS: u64 = 10_000;
-const MAX_TOKEN_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
 pub struct Validator {
@@ -39,19 +36,12 @@ struct KeySet {
     attempted_at_ms: Option<i64>,
 }
 
-#[derive(Debug)]
-struct Key {
-    id: Option<String>,
-    algorithm: Option<Algorithm>,
-    key: DecodingKey,
-}
-
 /// The holder of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subject {
     pub name: String,
-    /// When the token stops being accepted, including the allowed clock skew.
+    /// When the token stops being accepted: its `exp` claim.
     pub expires_at_ms: i64,
 }
 
@@ -74,6 +64,8 @@ pub enum TokenError {
     Issuer,
     #[error("the token lacks the claim that sasl.oauthbearer.sub.claim.name names")]
     NoSubject,
+    #[error("the token has no valid iat claim")]
+    NoIssueTime,
 }
 
 impl Validator {
@@ -81,7 +73,10 @@ impl Validator {
     pub fn load(now_ms: i64, options: &Options, module: &Options, read: ReadFile<'_>) -> Result<Self, ConfigError> {
         options.require_built_in("sasl.oauthbearer.jwt.validator.class", &VALIDATORS)?;
         let endpoint = Endpoint::load(URL_OPTION, "sasl.oauthbearer.jwks.endpoint.retry.backoff", options, module, read)?;
-        let keys = endpoint.fetch_with_retries(None, read).and_then(|text| parse_keys(&endpoint, &text))?;
+        let keys = endpoint.with_retries(|| endpoint.fetch(None, read)).and_then(|text| parse_keys(&endpoint, &text))?;
+        if keys.is_empty() {
+            return Err(endpoint.invalid("the key set has no RSA, ECDSA or EdDSA signing key").into());
+        }
         Ok(Self {
             endpoint,
             audiences: options.list("sasl.oauthbearer.expected.audience").map(str::to_owned).collect(),
@@ -102,9 +97,10 @@ impl Validator {
     /// Whether the caller should [`refresh`](Self::refresh) first: the key set is old, or lacks the token's key. It returns `true` to
     /// one caller in ten seconds at most.
     pub fn claim_refresh(&self, now_ms: i64, token: &Secret) -> bool {
-        let id = header(token).ok().and_then(|header| header.kid);
+        let id = Token::parse(token.expose()).and_then(|token| token.key_id);
         let mut set = self.key_set();
-        let is_wanted = now_ms.abs_diff(set.fetched_at_ms) >= self.refresh_ms || id.is_some() && set.keys.iter().all(|key| key.id != id);
+        let lacks_key = set.keys.iter().all(|key| id.is_some() && key.id != id);
+        let is_wanted = now_ms.abs_diff(set.fetched_at_ms) >= self.refresh_ms || lacks_key;
         let is_claimed = is_wanted && set.attempted_at_ms.is_none_or(|at| now_ms.abs_diff(at) >= MIN_REFRESH_PAUSE_MS);
         if is_claimed {
             set.attempted_at_ms = Some(now_ms);
@@ -112,7 +108,7 @@ impl Validator {
         is_claimed
     }
 
-    /// Fetches the key set, so it blocks. After an error the previous keys stay in use.
+    /// Fetches the key set, so it blocks. After an error the previous keys stay in use. A set without keys withdraws them all.
     pub fn refresh(&self, now_ms: i64, read: ReadFile<'_>) -> Result<(), FetchError> {
         let keys = parse_keys(&self.endpoint, &self.endpoint.fetch(None, read)?)?;
         let mut set = self.key_set();
@@ -122,47 +118,50 @@ impl Validator {
 
     pub fn validate(&self, now_ms: i64, token: &Secret) -> Result<Subject, TokenError> {
         let claims = self.verified_claims(token)?;
+        self.check_parties(&claims)?;
         let millis = |claim: &str| claims.get(claim).map(|seconds| seconds.as_f64().map(|seconds| seconds * 1000.0));
-        let expires_at_ms = (millis("exp").flatten().ok_or(TokenError::Expired)? + self.clock_skew_ms) as i64;
+        // As in Kafka, the clock skew does not extend a token, because its session ends at `exp`.
+        let expires_at_ms = millis("exp").flatten().ok_or(TokenError::Expired)? as i64;
         if now_ms >= expires_at_ms {
             return Err(TokenError::Expired);
         }
         if millis("nbf").is_some_and(|from| from.is_none_or(|from| (now_ms as f64) < from - self.clock_skew_ms)) {
             return Err(TokenError::NotYetValid);
         }
-        let name = claims[&self.subject_claim].as_str().map(str::trim).filter(|name| !name.is_empty()).ok_or(TokenError::NoSubject)?;
+        millis("iat").flatten().filter(|issued| *issued >= 0.0).ok_or(TokenError::NoIssueTime)?;
+        // Java's `trim`. Removing Unicode spaces too would merge principals that the issuer keeps apart.
+        let name = claims[&self.subject_claim].as_str().map(|name| name.trim_matches(|c| c <= ' '));
+        let name = name.filter(|name| !name.is_empty()).ok_or(TokenError::NoSubject)?;
         Ok(Subject { name: name.to_owned(), expires_at_ms })
     }
 
-    /// Checks the signature, the audience and the issuer. The library would check times against the system's clock.
+    /// The claims, if a key of the set has signed them.
     fn verified_claims(&self, token: &Secret) -> Result<Value, TokenError> {
-        let header = header(token)?;
-        let mut validation = Validation::new(header.alg);
-        validation.validate_exp = false;
-        validation.aud = (!self.audiences.is_empty()).then(|| self.audiences.iter().cloned().collect());
-        validation.iss = self.issuer.clone().map(|issuer| [issuer].into());
-        let required = [validation.aud.as_ref().map(|_| "aud"), validation.iss.as_ref().map(|_| "iss")];
-        validation.required_spec_claims = required.into_iter().flatten().map(str::to_owned).collect();
-        let keys = Arc::clone(&self.key_set().keys);
-        let fits = |key: &&Key| {
-            (header.kid.is_none() || key.id == header.kid)
-                && key.key.family() == header.alg.family()
-                && key.algorithm.is_none_or(|algorithm| algorithm == header.alg)
-        };
+        let (token, keys) = (Token::parse(token.expose()).ok_or(TokenError::Malformed)?, Arc::clone(&self.key_set().keys));
         let mut failure = TokenError::UnknownKey;
-        for key in keys.iter().filter(fits) {
-            match jsonwebtoken::decode::<Value>(token.expose(), &key.key, &validation).map_err(jsonwebtoken::errors::Error::into_kind) {
-                Ok(token) => return Ok(token.claims),
-                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
-                Err(ErrorKind::InvalidIssuer) => return Err(TokenError::Issuer),
-                Err(ErrorKind::MissingRequiredClaim(claim)) => {
-                    return Err(if claim == "aud" { TokenError::Audience } else { TokenError::Issuer });
-                }
-                Err(ErrorKind::InvalidSignature) => failure = TokenError::Signature,
-                Err(_) => failure = TokenError::Malformed,
+        for is_valid in keys.iter().filter_map(|key| key.verifies(&token)) {
+            if is_valid {
+                return token.claims().ok_or(TokenError::Malformed);
             }
+            failure = TokenError::Signature;
         }
         Err(failure)
+    }
+
+    /// A token with an audience is only for those that it names, even if no audience is configured (RFC 7519, 4.1.3).
+    fn check_parties(&self, claims: &Value) -> Result<(), TokenError> {
+        let is_expected = |audience: &Value| self.audiences.iter().any(|expected| audience == expected);
+        let is_addressed = match &claims["aud"] {
+            Value::Null => self.audiences.is_empty(),
+            Value::Array(audiences) => audiences.iter().all(Value::is_string) && audiences.iter().any(is_expected),
+            audience => is_expected(audience),
+        };
+        let is_issued = match (&claims["iss"], &self.issuer) {
+            (issuer, Some(expected)) => issuer == expected,
+            (issuer, None) => issuer.is_null() || issuer.is_string(),
+        };
+        is_addressed.then_some(()).ok_or(TokenError::Audience)?;
+        is_issued.then_some(()).ok_or(TokenError::Issuer)
     }
 
     fn key_set(&self) -> MutexGuard<'_, KeySet> {
@@ -171,24 +170,12 @@ impl Validator {
 }
 
 fn oauth_options(options: &Options) -> Options {
-    options.with_prefix("sasl.oauthbearer.").chain(options.with_prefix("sasl.login.")).collect()
+    ["sasl.oauthbearer.", "sasl.login.", PROXY_OPTION].into_iter().flat_map(|prefix| options.with_prefix(prefix)).collect()
 }
 
-fn header(token: &Secret) -> Result<jsonwebtoken::Header, TokenError> {
-    let token = Some(token.expose()).filter(|token| token.len() <= MAX_TOKEN_BYTES);
-    let header = token.and_then(|token| jsonwebtoken::decode_header(token).ok());
-    header.filter(|header| header.alg.family() != AlgorithmFamily::Hmac && header.crit.is_none()).ok_or(TokenError::Malformed)
-}
-
-/// Skips keys that are for encryption, symmetric, or of an unknown type.
+/// Skips keys that are not for verifying signatures, symmetric, or of an unknown type.
 fn parse_keys(endpoint: &Endpoint, text: &str) -> Result<Arc<[Key]>, FetchError> {
     let set: Value = serde_json::from_str(text).map_err(|_| endpoint.invalid("the key set is not JSON"))?;
-    let parse = |jwk: &Value| {
-        let key = DecodingKey::from_jwk(&serde_json::from_value::<Jwk>(jwk.clone()).ok()?).ok()?;
-        let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
-        let is_usable = key.family() != AlgorithmFamily::Hmac && jwk["use"].as_str().is_none_or(|purpose| purpose == "sig");
-        is_usable.then(|| Key { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key })
-    };
-    let keys: Arc<[Key]> = set["keys"].as_array().into_iter().flatten().filter_map(parse).collect();
-    if keys.is_empty() { Err(endpoint.invalid("the key set has no RSA, ECDSA or EdDSA signing key")) } else { Ok(keys) }
+    let keys = set["keys"].as_array().ok_or_else(|| endpoint.invalid("the key set has no list `keys`"))?;
+    Ok(keys.iter().filter_map(Key::parse).collect())
 }

@@ -19,6 +19,11 @@ impl ClientTls {
         Err(ConfigError::missing_feature("security.protocol", "TLS", "tls"))
     }
 
+    /// The subject of the client's own certificate.
+    pub fn subject(&self) -> Option<&str> {
+        match self.0 {}
+    }
+
     async fn handshake(&self, _: tokio::net::TcpStream, _: &str) -> io::Result<ClientStream> {
         match self.0 {}
     }
@@ -27,4 +32,9 @@ impl ClientTls {
 /// Always false in this build.
 pub fn is_refusal(_: &io::Error) -> bool {
     false
+}
+
+/// Returns `error` unchanged in this build.
+pub fn explain(error: io::Error) -> io::Error {
+    error
 }

@@ -93,7 +93,8 @@ fn parse_rule(text: &str, number: usize) -> Result<(Rule, &str), MappingError> {
     };
     let compile =
         |source: &str| RegexBuilder::new(source).size_limit(MAX_REGEX_BYTES).build().map_err(|e| MappingError::Pattern(number, e));
-    let (pattern, whole) = (compile(source)?, compile(&format!(r"\A(?:{source})\z"))?);
+    let source = super::dialect::from_java(source);
+    let (pattern, whole) = (compile(&source)?, compile(&format!(r"\A(?:{source})\z"))?);
     let replacement = translate(replacement, pattern.captures_len());
     Ok((Rule::Replace { whole, pattern, replacement, case }, rest))
 }
@@ -148,6 +149,7 @@ mod tests {
         let cases = [
             ("CN=Ann,OU=ops,O=x", Some("ann")),
             ("CN=bob,OU=dev", Some("BOB_AT_DEV")),
+            ("CN=josé,OU=dev", None),
             ("CN=a/b", Some("a/b0$3$")),
             ("CN=c,OU=x,O=partial match", None),
         ];

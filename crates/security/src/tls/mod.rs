@@ -1,29 +1,41 @@
 //! rustls configurations from Kafka's `ssl.*` options.
 //!
-//! Sessions are never resumed, so every connection verifies certificates against the current trust store.
+//! Sessions are never resumed, so every connection verifies certificates against the current trust store and revocation lists.
 //!
-//! Reading order: this file, `stores`, `trust`, `name`, `mapping`, `stream`.
+//! Reading order: this file, `stores`, `trust`, `policy`, `x509`, `revocation`, `refusal`, `expiry`, `name`, `mapping`, `dialect`,
+//! `stream`.
 
+mod dialect;
+mod expiry;
 mod mapping;
 mod name;
+mod policy;
+mod refusal;
+mod revocation;
 mod stores;
 mod stream;
 #[cfg(all(test, feature = "keystores"))]
 mod tests;
 mod trust;
+mod x509;
 
 use std::io;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, SupportedProtocolVersion};
 
+pub use self::expiry::{Expiry, Store};
 pub use self::mapping::{MappingError, MappingRules};
 use self::name::Identity;
-pub(crate) use self::stores::trusted_certificates;
+pub use self::refusal::{explain, explanation};
+use self::revocation::Revocations;
+#[cfg(feature = "oauth")]
+pub(crate) use self::stores::private_key;
+use self::stores::trusted_certificates;
 pub use self::stores::{pem_certificates, system_certificates};
 pub use self::stream::ClientStream;
 use self::trust::{ClientVerifier, ServerVerifier, Trust};
@@ -35,8 +47,10 @@ pub use rustls::Connection;
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     config: Arc<ServerConfig>,
+    without_lists: Arc<ServerConfig>,
     rules: Arc<MappingRules>,
     identity: Identity,
+    expiries: Vec<Expiry>,
 }
 
 /// A client certificate that is trusted, but does not yield a principal.
@@ -49,23 +63,36 @@ impl ServerTls {
         let (provider, versions) = negotiable(options)?;
         let missing = || ConfigError::new("ssl.keystore.location", "a TLS listener needs a key store, or ssl.keystore.key");
         let (key, identity) = stores::own_key(options, &provider, read)?.ok_or_else(missing)?;
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions).map_err(no_suite)?;
-        let verifier = |is_required| -> Result<_, ConfigError> {
-            let trust = Trust::new(trusted_certificates(options, read)?, &provider);
-            Ok(Arc::new(ClientVerifier::new(trust, &provider, is_required)))
-        };
-        let builder = match options.get("ssl.client.auth").unwrap_or("none").to_ascii_lowercase().as_str() {
-            "none" => builder.with_no_client_auth(),
-            "requested" => builder.with_client_cert_verifier(verifier(false)?),
-            "required" => builder.with_client_cert_verifier(verifier(true)?),
+        let mut expiries = Vec::from_iter(Expiry::first_of(Store::Key, &key.cert));
+        let is_required = match options.get("ssl.client.auth").unwrap_or("none").to_ascii_lowercase().as_str() {
+            "none" => None,
+            "requested" => Some(false),
+            "required" => Some(true),
             other => return Err(ConfigError::new("ssl.client.auth", format_args!("`{other}` is not required, requested or none"))),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
+        let (trust, of_trust) = is_required.map(|_| load_trust(options, &provider, read)).transpose()?.unzip();
+        expiries.extend(of_trust.into_iter().flatten());
+        let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions).map_err(no_suite)?;
+        let key = Arc::new(SingleCertAndKey::from(key));
+        let build = |trust: Option<Trust>| {
+            let builder = match trust.zip(is_required) {
+                Some((trust, is_required)) => builder.clone().with_client_cert_verifier(Arc::new(ClientVerifier::new(trust, is_required))),
+                None => builder.clone().with_no_client_auth(),
+            };
+            let mut config = builder.with_cert_resolver(key.clone());
+            config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            Arc::new(config)
+        };
+        let (without_lists, config) = (build(trust.as_ref().map(Trust::without_lists)), build(trust));
         let rules = options.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT").parse::<MappingRules>();
         let rules = rules.map_err(|error| ConfigError::new("ssl.principal.mapping.rules", error))?;
-        Ok(Self { config: Arc::new(config), rules: Arc::new(rules), identity })
+        Ok(Self { config, without_lists, rules: Arc::new(rules), identity, expiries })
+    }
+
+    /// A copy that does not check clients for revocation, to test with [`ServerTls::accepts`] whether two stores fit together.
+    pub fn without_revocation_lists(&self) -> Self {
+        Self { config: Arc::clone(&self.without_lists), ..self.clone() }
     }
 
     /// For servers that run on tokio-rustls.
@@ -78,16 +105,22 @@ impl ServerTls {
         ServerConnection::new(Arc::clone(&self.config)).map(Connection::from).map_err(io::Error::other)
     }
 
-    /// The user name of the client of a completed handshake; `None` if it presented no certificate.
+    /// The user name of the client of a completed handshake; `None` if it presented no certificate. As in Kafka, the name
+    /// is empty if the subject is.
     pub fn user_of(&self, connection: &Connection) -> Result<Option<String>, UnmappedSubject> {
         let Some(certificate) = connection.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
-        let subject = Identity::of(certificate).map(|identity| identity.subject).unwrap_or_default();
-        self.rules.apply(&subject).filter(|name| !name.is_empty()).map(Some).ok_or(UnmappedSubject(subject))
+        let subject = Identity::of(certificate).ok_or_else(|| UnmappedSubject(String::new()))?.subject;
+        self.rules.apply(&subject).filter(|name| !name.is_empty() || subject.is_empty()).map(Some).ok_or(UnmappedSubject(subject))
     }
 
     /// When the listener's certificate expires, in seconds since 1970.
     pub fn expires_at(&self) -> i64 {
         self.identity.expires_at
+    }
+
+    /// What expires first in each store that the listener uses. The system's certificates are left out.
+    pub fn expiries(&self) -> &[Expiry] {
+        &self.expiries
     }
 
     /// Whether a handshake with `client`, run in memory, succeeds. The client should not check host names.
@@ -126,7 +159,11 @@ impl ServerTls {
 
 /// The TLS configuration of a client. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ClientTls(Arc<ClientConfig>);
+pub struct ClientTls {
+    config: Arc<ClientConfig>,
+    subject: Option<Arc<str>>,
+    expiries: Arc<[Expiry]>,
+}
 
 impl ClientTls {
     /// Without a trust store, the system's certificates are trusted.
@@ -138,8 +175,10 @@ impl ClientTls {
             https if https.eq_ignore_ascii_case("https") => true,
             other => return Err(ConfigError::new(IDENTIFICATION, format_args!("`{other}` is neither https nor empty"))),
         };
-        let verifier = ServerVerifier { trust: Trust::new(trusted_certificates(options, read)?, &provider), checks_host };
+        let (trust, expiries) = load_trust(options, &provider, read)?;
+        let verifier = ServerVerifier { trust, checks_host };
         let key = stores::own_key(options, &provider, read)?;
+        let subject = key.as_ref().and_then(|(key, _)| key.cert.first()).map(|leaf| name::describe(leaf).into());
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions).map_err(no_suite)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match key {
@@ -147,28 +186,62 @@ impl ClientTls {
             None => builder.with_no_client_auth(),
         };
         config.resumption = rustls::client::Resumption::disabled();
-        Ok(Self(Arc::new(config)))
+        Ok(Self { config: Arc::new(config), subject, expiries: expiries.into() })
+    }
+
+    /// A client without a certificate that trusts only `certificates`, for protocols that Kafka's options do not configure.
+    pub fn trusting(certificates: &[CertificateDer<'_>], checks_host: bool) -> Self {
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let verifier = Arc::new(ServerVerifier { trust: Trust::new(certificates, None, &provider), checks_host });
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = builder.expect("the default provider supports the default versions").dangerous();
+        let mut config = builder.with_custom_certificate_verifier(verifier).with_no_client_auth();
+        config.resumption = rustls::client::Resumption::disabled();
+        Self { config: Arc::new(config), subject: None, expiries: Arc::default() }
+    }
+
+    /// For clients that run rustls themselves. They should pass its errors to [`explain`].
+    pub fn config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// What expires first in the configured trust store and revocation lists.
+    pub fn expiries(&self) -> &[Expiry] {
+        &self.expiries
+    }
+
+    /// The subject of the client's own certificate, quoted for messages. A server's alert does not name what it refused.
+    pub fn subject(&self) -> Option<&str> {
+        self.subject.as_deref()
     }
 
     /// The client side of a new connection to `host`, a name or an IP address.
     pub fn connect(&self, host: &str) -> io::Result<Connection> {
-        ClientConnection::new(Arc::clone(&self.0), server_name(host)?).map(Connection::from).map_err(io::Error::other)
+        ClientConnection::new(Arc::clone(&self.config), server_name(host)?).map(Connection::from).map_err(io::Error::other)
     }
 
     async fn handshake(&self, stream: tokio::net::TcpStream, host: &str) -> io::Result<ClientStream> {
-        let connecting = tokio_rustls::TlsConnector::from(Arc::clone(&self.0)).connect(server_name(host)?, stream);
-        Ok(ClientStream::Tls(Box::new(Box::pin(connecting).await?)))
+        let connecting = tokio_rustls::TlsConnector::from(Arc::clone(&self.config)).connect(server_name(host)?, stream);
+        Ok(ClientStream::Tls(Box::new(Box::pin(connecting).await.map_err(explain)?)))
     }
 }
 
 /// Whether `error` says that one side refused the other's certificate or TLS parameters, so that a retry will not help.
 pub fn is_refusal(error: &io::Error) -> bool {
     use rustls::Error::{AlertReceived, InvalidCertificate, NoCertificatesPresented, PeerIncompatible};
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+    match refusal::tls_error(error) {
         Some(AlertReceived(alert)) => *alert != rustls::AlertDescription::InternalError,
         Some(InvalidCertificate(_) | NoCertificatesPresented | PeerIncompatible(_)) => true,
         _ => false,
     }
+}
+
+fn load_trust(options: &Options, provider: &CryptoProvider, read: ReadFile<'_>) -> Result<(Trust, Vec<Expiry>), ConfigError> {
+    let (certificates, revocations) = (trusted_certificates(options, read)?, Revocations::load(options, read)?);
+    let is_configured = options.get("ssl.truststore.location").or(options.get("ssl.truststore.certificates")).is_some();
+    let of_anchors = is_configured.then(|| Expiry::first_of(Store::Trust, &certificates)).flatten();
+    let of_lists = revocations.as_ref().and_then(|revocations| revocations.expiry.clone());
+    Ok((Trust::new(&certificates, revocations, provider), of_anchors.into_iter().chain(of_lists).collect()))
 }
 
 fn server_name(host: &str) -> io::Result<ServerName<'static>> {

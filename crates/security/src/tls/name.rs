@@ -40,6 +40,26 @@ pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }
 
+/// The quoted subject of a certificate, or its first alternative name if the subject is empty. Safe to log.
+pub(super) fn describe(der: &[u8]) -> String {
+    match Identity::of(der) {
+        Some(Identity { subject, alternative_names, .. }) => {
+            format!("{:?}", abbreviated(alternative_names.first().filter(|_| subject.is_empty()).unwrap_or(&subject)))
+        }
+        None => "with an unreadable name".to_owned(),
+    }
+}
+
+pub(super) fn describe_name(name: &X509Name<'_>) -> String {
+    format!("{:?}", abbreviated(&rfc2253(name).unwrap_or_default()))
+}
+
+/// Bounds the text that a peer can put into a log line.
+pub(super) fn abbreviated(text: &str) -> String {
+    const MAX_CHARS: usize = 256;
+    text.char_indices().nth(MAX_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
+}
+
 fn rfc2253(name: &X509Name<'_>) -> Option<String> {
     let parts = name.iter().map(|part| Some(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+")));
     let mut parts = parts.collect::<Option<Vec<_>>>()?;

@@ -28,6 +28,9 @@ enum StoreError {
     #[cfg(feature = "keystores")]
     #[error("cannot decrypt the private key; check ssl.key.password")]
     KeyPassword,
+    #[cfg(feature = "keystores")]
+    #[error("the private key is encrypted with {0}, which is not supported; convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`")]
+    KeyScheme(String),
     #[error("a PEM block is incomplete or not in base64; an encrypted key must be in PKCS #8 format")]
     Pem,
     #[cfg(feature = "keystores")]
@@ -104,6 +107,21 @@ pub(crate) fn trusted_certificates(options: &Options, read: ReadFile<'_>) -> Res
     let mut trusted = open(&bytes, &passwords, Purpose::Trust).map_err(|error| ConfigError::new(option, error))?.trusted;
     trusted.retain(|certificate| parse(certificate).is_some());
     if trusted.is_empty() { Err(ConfigError::new(option, StoreError::Empty)) } else { Ok(trusted) }
+}
+
+/// The private key in `bytes`, the contents of the file that `option` names: PEM, or only the base64 text of a PKCS #8 key.
+#[cfg(feature = "oauth")]
+pub(crate) fn private_key(option: &str, bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, ConfigError> {
+    let mut text = milena_config::decode_text(bytes).map_err(|error| ConfigError::new(option, error))?;
+    if !text.contains("-----BEGIN ") {
+        text = format!("-----BEGIN {}PRIVATE KEY-----{text}-----END ", if password.is_some() { "ENCRYPTED " } else { "" });
+    }
+    let key = open_pem(&text, &Passwords { store: None, key: password }, Purpose::Key).and_then(|it| it.key.ok_or(StoreError::NoKey));
+    key.map_err(|error| match error {
+        #[cfg(feature = "keystores")]
+        StoreError::KeyPassword => ConfigError::new(option, "cannot decrypt the private key; check its passphrase"),
+        error => ConfigError::new(option, error),
+    })
 }
 
 /// The certificates that the operating system trusts.

@@ -1,3 +1,6 @@
+mod paths;
+mod revocation;
+
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -29,7 +32,7 @@ fn handshake(server: &[&Pairs], client: &[&Pairs], host: &str) -> Result<Option<
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             ends[1 - from].read_tls(&mut rest).unwrap();
-            ends[1 - from].process_new_packets().map_err(|error| format!("{error:?}"))?;
+            ends[1 - from].process_new_packets().map_err(|error| format!("{error:?}: {}", explain(io::Error::other(error.clone()))))?;
         }
     }
     assert!(ends.iter().all(|end| !end.is_handshaking()));
@@ -150,6 +153,16 @@ fn options_that_cannot_be_honoured_are_named_without_secrets() {
     let (one, two) = (party("a", None, |_| {}), party("a", None, |_| {}));
     let mismatched = ServerTls::load(&options(&[&vec![one.key[0].clone(), two.key[1].clone()]]), &read);
     assert!(mismatched.unwrap_err().to_string().contains("no certificate for the private key"));
+}
+
+#[test]
+fn an_unsupported_key_encryption_is_named_instead_of_the_password() {
+    for (file, reason) in [("md5-des.key", "with PBE-MD5-DES"), ("rc4.key", "with PBE-SHA1-RC4-128"), ("encrypted.pem", "ssl.key.password")]
+    {
+        let options = options(&[&pairs(&[("ssl.keystore.location", file), ("ssl.key.password", "hunter2")])]);
+        let error = ServerTls::load(&options, &read).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
 }
 
 #[test]

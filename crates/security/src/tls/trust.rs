@@ -1,76 +1,155 @@
 //! Decides whether a peer's certificate is trusted.
 //!
-//! webpki verifies chains. Java accepts three kinds of certificate that webpki does not, and Kafka installations commonly have them:
-//! - One that is itself in the trust store, even if it is marked as a CA, as `openssl req -x509` marks it.
-//! - One of X.509 version 1, as `openssl x509 -req` wrote it before OpenSSL 3.2. Its issuer must be in the trust store.
-//! - A server certificate without DNS alternative names, whose common name is the host.
-//!
-//! The last two are refused if a CA has name constraints, which only webpki evaluates.
+//! AWS-LC validates the path and its revocation status (`x509`), and `policy` adds the rules of TLS. Two kinds of certificate that Java
+//! accepts have no path in that library:
+//! - One that is itself in the trust store. It needs no issuer, no purpose and no revocation list, but a list can revoke it.
+//! - One with the same name as its issuer and no key identifier, which looks self-signed. Its issuer must be in the trust store and have
+//!   no name constraints, and revocation lists must not be in use.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{GeneralName, X509Certificate, X509Version};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use x509_parser::prelude::X509Certificate;
 
-use super::name::parse;
+use super::name::{describe_name, parse};
+use super::policy::{self, Role};
+use super::refusal::{Reason, Refusal};
+use super::revocation::Revocations;
+use super::x509::{Candidates, Certificate};
+
+/// Java's limit. It includes the peer's own certificate.
+pub(super) const MAX_CHAIN_LENGTH: usize = 10;
+pub(super) const MAX_CHAIN_BYTES: usize = 48 << 10;
 
 type Signed = Result<HandshakeSignatureValid, Error>;
 
 #[derive(Debug)]
 pub(super) struct Trust {
-    certificates: Vec<CertificateDer<'static>>,
-    /// Those that may issue others. Otherwise the holder of a trusted client certificate could issue one with any name.
-    issuers: Arc<RootCertStore>,
+    anchors: Arc<[Certificate]>,
+    revocations: Option<Revocations>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
+/// What a peer presented, and what it must be valid for.
+struct Peer<'a> {
+    leaf: &'a CertificateDer<'a>,
+    intermediates: &'a [CertificateDer<'a>],
+    role: Role,
+    host: Option<&'a ServerName<'a>>,
+}
+
 impl Trust {
-    pub(super) fn new(certificates: Vec<CertificateDer<'static>>, provider: &CryptoProvider) -> Self {
-        let mut issuers = RootCertStore::empty();
-        issuers.add_parsable_certificates(certificates.iter().filter(|der| parse(der).is_some_and(|parsed| may_issue(&parsed))).cloned());
-        Self { certificates, issuers: Arc::new(issuers), algorithms: provider.signature_verification_algorithms }
+    pub(super) fn new(certificates: &[CertificateDer<'_>], revocations: Option<Revocations>, provider: &CryptoProvider) -> Self {
+        let anchors = certificates.iter().filter_map(Certificate::parse).collect();
+        Self { anchors, revocations, algorithms: provider.signature_verification_algorithms }
     }
 
-    /// `verify_chain` is called for every certificate that needs no exception.
-    fn verify(&self, der: &CertificateDer<'_>, now: UnixTime, verify_chain: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
-        let certificate = parse(der).ok_or(CertificateError::BadEncoding)?;
-        if !self.certificates.contains(der) {
-            if certificate.version() != X509Version::V1 {
-                return verify_chain();
-            }
-            if !self.certificates.iter().filter_map(|issuer| parse(issuer)).any(|issuer| self.has_issued(&issuer, &certificate)) {
-                return Err(CertificateError::UnknownIssuer.into());
-            }
+    pub(super) fn without_lists(&self) -> Self {
+        Self { anchors: Arc::clone(&self.anchors), revocations: None, algorithms: self.algorithms }
+    }
+
+    fn verify(&self, now: UnixTime, peer: &Peer<'_>) -> Result<(), Error> {
+        self.check(i64::try_from(now.as_secs()).unwrap_or(i64::MAX), peer).map_err(|refusal| refusal.report(peer.leaf))
+    }
+
+    fn check(&self, now: i64, peer: &Peer<'_>) -> Result<(), Refusal> {
+        let bytes = peer.intermediates.iter().chain([peer.leaf]).map(|der| der.len()).sum::<usize>();
+        if peer.intermediates.len() >= MAX_CHAIN_LENGTH || bytes > MAX_CHAIN_BYTES {
+            return Err(Refusal::new(peer.leaf, Reason::ChainTooLarge));
         }
-        match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
-            now if now < certificate.validity().not_before.timestamp() => Err(CertificateError::NotValidYet.into()),
-            now if now > certificate.validity().not_after.timestamp() => Err(CertificateError::Expired.into()),
-            _ => Ok(()),
-        }
-    }
-
-    fn has_issued(&self, issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
-        let (key, signature) = (&issuer.public_key().subject_public_key.data, &certificate.signature_value.data);
-        issuer.subject() == certificate.issuer()
-            && may_issue(issuer)
-            && !has_name_constraints(issuer)
-            && self
-                .algorithms
-                .all
-                .iter()
-                .any(|algorithm| algorithm.verify_signature(key, certificate.tbs_certificate.as_ref(), signature).is_ok())
-    }
-
-    fn verify_tls12(&self, message: &[u8], der: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        let Some(certificate) = parse(der).filter(|certificate| certificate.version() == X509Version::V1) else {
-            return crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
+        let leaf = Certificate::parse(peer.leaf).ok_or_else(|| Refusal::new(peer.leaf, Reason::Malformed))?;
+        let mut intermediates: Vec<Certificate> = peer.intermediates.iter().filter_map(Certificate::parse).collect();
+        // The library takes the first issuer that fits, so those that may not issue would hide the others.
+        intermediates.sort_by_cached_key(|issuer| require(issuer, policy::check_issuer).is_err());
+        let path = if self.anchors.iter().any(|anchor| anchor.der == leaf.der) {
+            require(&leaf, |leaf| policy::check_dates(leaf, now))?;
+            vec![&leaf]
+        } else {
+            let path = self.find_path(now, &leaf, &intermediates)?;
+            require(&leaf, |leaf| policy::check_purpose(leaf, peer.role))?;
+            path
         };
+        // Path validation does not check the anchor, which may be an intermediate CA or the leaf itself.
+        let anchor = path.last().copied().unwrap_or(&leaf);
+        if self.revocations.iter().flat_map(|revocations| &revocations.lists).any(|list| list.contains(anchor)) {
+            return Err(Refusal::new(&anchor.der, Reason::Revoked));
+        }
+        if let Some(weak) = path.iter().find(|certificate| !policy::has_strong_key(certificate)) {
+            return Err(Refusal::new(&weak.der, Reason::WeakKey));
+        }
+        require(&leaf, policy::check_leaf)?;
+        let Some(host) = peer.host else { return Ok(()) };
+        require(&leaf, |leaf| policy::check_host(leaf, host, path.iter().skip(1).any(|issuer| is_constrained(issuer))))
+    }
+
+    /// Tries each anchor that the chain names. The library would try only the first, but a new CA often keeps the name of the old one.
+    fn find_path<'a>(&'a self, now: i64, leaf: &'a Certificate, intermediates: &'a [Certificate]) -> Result<Vec<&'a Certificate>, Refusal> {
+        let is_named = |anchor: &&Certificate| intermediates.iter().chain([leaf]).any(|certificate| certificate.names_as_issuer(anchor));
+        let mut refusal = None;
+        for anchor in self.anchors.iter().filter(is_named) {
+            match self.validate(now, Candidates { leaf, intermediates, anchor }) {
+                Ok(path) => return Ok(path),
+                // These two only say that it was the wrong anchor.
+                Err(wrong @ Refusal { reason: Reason::UnknownIssuer(_) | Reason::Signature(_), .. }) => refusal = refusal.or(Some(wrong)),
+                Err(other) => refusal = Some(other),
+            }
+        }
+        Err(match refusal {
+            None | Some(Refusal { reason: Reason::UnknownIssuer(_), .. }) => self.missing_link(leaf, intermediates),
+            Some(refusal) => refusal,
+        })
+    }
+
+    fn validate<'a>(&self, now: i64, candidates: Candidates<'a>) -> Result<Vec<&'a Certificate>, Refusal> {
+        let Candidates { leaf, anchor, .. } = candidates;
+        let shares_name = leaf.names_as_issuer(leaf) && leaf.names_as_issuer(anchor) && self.revocations.is_none();
+        let path = match candidates.validate(now, None) {
+            Err(_) if shares_name && !is_constrained(anchor) && leaf.is_signed_by(anchor) => {
+                require(anchor, policy::check_issuer)?;
+                Candidates { leaf, intermediates: &[], anchor: leaf }.validate(now, None)?;
+                vec![leaf, anchor]
+            }
+            path => path?,
+        };
+        for certificate in path.iter().rev().skip(1) {
+            require(certificate, |it| policy::is_strong_signature(&it.signature_algorithm).then_some(()).ok_or(Reason::WeakSignature))?;
+        }
+        // The library skips the path length of a self-issued CA, such as a root.
+        let mut below = 0;
+        for issuer in path.iter().skip(1) {
+            require(issuer, |issuer| policy::check_path_length(issuer, below))?;
+            below += u32::from(!issuer.names_as_issuer(issuer));
+        }
+        let Some(revocations) = &self.revocations else { return Ok(path) };
+        // In a second pass, so that only a chain with valid signatures makes this side hash the lists. A forged list counts as absent.
+        let lists: Vec<_> = revocations.lists.iter().filter(|list| path.iter().skip(1).any(|issuer| list.is_signed_by(issuer))).collect();
+        Ok(candidates.validate(now, Some(&lists))?)
+    }
+
+    /// Follows issuer names from `leaf` to the certificate at which the chain breaks.
+    fn missing_link(&self, leaf: &Certificate, intermediates: &[Certificate]) -> Refusal {
+        let mut last = leaf;
+        for _ in 0..MAX_CHAIN_LENGTH {
+            let mut known = self.anchors.iter().chain(intermediates);
+            let Some(issuer) = known.find(|issuer| issuer.der != last.der && last.names_as_issuer(issuer)) else { break };
+            if let Err(refusal) = require(issuer, policy::check_issuer) {
+                return refusal;
+            }
+            if self.anchors.iter().any(|anchor| anchor.der == issuer.der) {
+                break;
+            }
+            last = issuer;
+        }
+        Refusal::new(&last.der, parse(&last.der).map_or(Reason::Malformed, |last| Reason::UnknownIssuer(describe_name(last.issuer()))))
+    }
+
+    /// rustls's own functions parse the certificate with webpki, which refuses some that are trusted here.
+    fn verify_tls12(&self, message: &[u8], der: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
+        let certificate = parse(der).ok_or(CertificateError::BadEncoding)?;
         let key = &certificate.public_key().subject_public_key.data;
         let mut algorithms = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
         let is_valid = algorithms.any(|algorithm| algorithm.verify_signature(key, message, signed.signature()).is_ok());
@@ -78,20 +157,19 @@ impl Trust {
     }
 
     fn verify_tls13(&self, message: &[u8], der: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
-        let Some(certificate) = parse(der).filter(|certificate| certificate.version() == X509Version::V1) else {
-            return crypto::verify_tls13_signature(message, der, signed, &self.algorithms);
-        };
+        let certificate = parse(der).ok_or(CertificateError::BadEncoding)?;
         let key = SubjectPublicKeyInfoDer::from(certificate.public_key().raw);
         crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 }
 
-fn may_issue(certificate: &X509Certificate<'_>) -> bool {
-    certificate.is_ca() || certificate.version() == X509Version::V1 && certificate.subject() == certificate.issuer()
+fn require(certificate: &Certificate, rule: impl FnOnce(&X509Certificate<'_>) -> Result<(), Reason>) -> Result<(), Refusal> {
+    let outcome = parse(&certificate.der).ok_or(Reason::Malformed).and_then(|parsed| rule(&parsed));
+    outcome.map_err(|reason| Refusal::new(&certificate.der, reason))
 }
 
-fn has_name_constraints(certificate: &X509Certificate<'_>) -> bool {
-    !matches!(certificate.name_constraints(), Ok(None))
+fn is_constrained(issuer: &Certificate) -> bool {
+    parse(&issuer.der).is_none_or(|issuer| policy::has_name_constraints(&issuer))
 }
 
 /// Verifies the certificates of servers.
@@ -101,39 +179,17 @@ pub(super) struct ServerVerifier {
     pub(super) checks_host: bool,
 }
 
-impl ServerVerifier {
-    fn has_common_name(&self, der: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>], name: &ServerName<'_>) -> bool {
-        let (ServerName::DnsName(host), Some(certificate)) = (name, parse(der)) else { return false };
-        let Ok(extension) = certificate.subject_alternative_name() else { return false };
-        let has_dns_name =
-            extension.is_some_and(|names| names.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(_))));
-        let common_name = certificate.subject().iter_common_name().last().and_then(|name| name.as_str().ok()).unwrap_or_default();
-        let matches = match (common_name.strip_prefix("*."), host.as_ref().split_once('.')) {
-            (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
-            _ => common_name.eq_ignore_ascii_case(host.as_ref()),
-        };
-        let is_constrained = |der: &CertificateDer<'_>| parse(der).is_some_and(|issuer| has_name_constraints(&issuer));
-        matches && !has_dns_name && !intermediates.iter().any(is_constrained) && !self.trust.certificates.iter().any(is_constrained)
-    }
-}
-
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        der: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trust { issuers, algorithms, .. } = &self.trust;
-        let verify_chain =
-            || verify_server_cert_signed_by_trust_anchor(&ParsedCertificate::try_from(der)?, issuers, intermediates, now, algorithms.all);
-        self.trust.verify(der, now, verify_chain)?;
-        if self.checks_host && !self.has_common_name(der, intermediates, name) {
-            verify_server_name(&ParsedCertificate::try_from(der).map_err(|_| CertificateError::NotValidForName)?, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
+        let peer = Peer { leaf, intermediates, role: Role::Server, host: self.checks_host.then_some(name) };
+        self.trust.verify(now, &peer).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(&self, message: &[u8], der: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
@@ -153,20 +209,17 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trust: Trust,
-    /// `None` if the trust store has no CA.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
     /// Clients choose their certificate by these.
     subjects: Vec<DistinguishedName>,
     is_required: bool,
 }
 
 impl ClientVerifier {
-    pub(super) fn new(trust: Trust, provider: &Arc<CryptoProvider>, is_required: bool) -> Self {
-        let chains = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.issuers), Arc::clone(provider)).build().ok();
-        let subjects: Vec<Vec<u8>> = trust.certificates.iter().filter_map(|der| Some(parse(der)?.subject().as_raw().to_vec())).collect();
+    pub(super) fn new(trust: Trust, is_required: bool) -> Self {
+        let subjects: Vec<Vec<u8>> = trust.anchors.iter().filter_map(|it| Some(parse(&it.der)?.subject().as_raw().to_vec())).collect();
         // Java refuses handshake messages above 32 KiB. An empty list lets the client send any certificate.
         let fits = subjects.iter().map(Vec::len).sum::<usize>() < 24 << 10;
-        Self { trust, chains, subjects: subjects.into_iter().filter(|_| fits).map(DistinguishedName::from).collect(), is_required }
+        Self { trust, subjects: subjects.into_iter().filter(|_| fits).map(DistinguishedName::from).collect(), is_required }
     }
 }
 
@@ -181,13 +234,11 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn verify_client_cert(
         &self,
-        der: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verify_chain =
-            || self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(der, intermediates, now).map(drop);
-        self.trust.verify(der, now, verify_chain).map(|()| ClientCertVerified::assertion())
+        self.trust.verify(now, &Peer { leaf, intermediates, role: Role::Client, host: None }).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(&self, message: &[u8], der: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {

@@ -8,7 +8,7 @@ use milena_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use milena_client::{
     ClientConfig, Consumer, ConsumerConfig, ErrorCode, OffsetReset, Producer, ProducerConfig, ProducerRecord, TopicPartition,
 };
-use rcgen::{KeyPair, SigningKey};
+use rcgen::{CertificateRevocationListParams, KeyPair, RevokedCertParams, SigningKey};
 use serde_json::json;
 
 use super::{Authority, admin, config, log_in, on_loopback, plain, sasl, write};
@@ -76,6 +76,43 @@ async fn a_client_certificate_names_the_principal() {
     let refused = milena_client::admin::Admin::new(by_name).unwrap().describe_cluster().await.unwrap_err();
     assert!(refused.to_string().contains("not valid for name"), "{refused}");
     assert!(admin(&broker, &[]).describe_cluster().await.unwrap_err().to_string().contains("responded with TLS"));
+}
+
+#[tokio::test]
+async fn a_replaced_revocation_list_refuses_new_connections() {
+    let (authority, issued) = (Authority::new(), rcgen::date_time_ymd(2020, 1, 1));
+    let list = |serial: u64| {
+        let entry = RevokedCertParams { serial_number: serial.into(), revocation_time: issued, reason_code: None, invalidity_date: None };
+        let params = CertificateRevocationListParams {
+            this_update: issued,
+            next_update: rcgen::date_time_ymd(2100, 1, 1),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![entry],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        params.signed_by(&authority.issuer).unwrap().pem().unwrap()
+    };
+    let options = [
+        KEY_STORE,
+        ("ssl.client.auth", "required"),
+        ("ssl.truststore.certificates", &authority.certificate),
+        ("listener.name.client.milena.ssl.crl.location", "/lists.pem"),
+    ];
+    let broker = on_loopback("SSL", &[("/broker.pem", &authority.issue("broker")), ("/lists.pem", &list(1))], &options).await;
+    let [ann, bob] = [1_u64, 2].map(|serial| authority.issue_with("user", |params| params.serial_number = Some(serial.into())));
+    let log_in_as = async |key: &str| log_in(&broker, &[trusting(&authority), presenting(key)].concat()).await;
+    let refused = log_in_as(&ann).await.unwrap_err();
+    assert!(refused.contains(r#"the client certificate "CN=user""#) && refused.contains("it is revoked"), "{refused}");
+    log_in_as(&bob).await.unwrap();
+    write(broker.os(), "/lists.pem", &list(2));
+    let noticed = async {
+        while log_in_as(&bob).await.is_ok() {
+            crate::pause(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), noticed).await.unwrap();
+    log_in_as(&ann).await.unwrap();
 }
 
 #[tokio::test]
@@ -175,7 +212,7 @@ async fn oauth_tokens_are_checked_against_the_current_key_set() {
     let broker = on_loopback("SASL_PLAINTEXT", &[("/keys.json", &key_set("old", &old))], &options).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     let log_in_with = async |algorithm: &str, id: &str, key: &KeyPair, audience: &str| {
-        let parts = [json!({"alg": algorithm, "kid": id}), json!({"sub": "ann", "aud": audience, "exp": 99_999_999_999_i64})];
+        let parts = [json!({"alg": algorithm, "kid": id}), json!({"sub": "ann", "aud": audience, "iat": 0, "exp": 99_999_999_999_i64})];
         let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let signature = if algorithm == "none" { Vec::new() } else { key.sign(signed.as_bytes()).unwrap() };
         std::fs::write(&file, format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))).unwrap();

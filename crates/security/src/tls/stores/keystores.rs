@@ -3,11 +3,39 @@
 use aws_lc_rs::digest;
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::asn1_rs::Sequence;
+use x509_parser::prelude::{AlgorithmIdentifier, FromDer};
 
 use super::{Contents, DER_SEQUENCE, Passwords, Purpose, StoreError};
 
 pub(super) fn open_encrypted_key(encrypted: &[u8], passwords: &Passwords<'_>) -> Result<PrivateKeyDer<'static>, StoreError> {
-    passwords.key.and_then(|password| decrypt_key(encrypted, password)).ok_or(StoreError::KeyPassword)
+    passwords
+        .key
+        .and_then(|password| decrypt_key(encrypted, password))
+        .ok_or_else(|| unsupported_scheme(encrypted).map_or(StoreError::KeyPassword, StoreError::KeyScheme))
+}
+
+/// The encryption scheme of a PKCS #8 key, by OpenSSL's name, if no password could open it here.
+fn unsupported_scheme(encrypted: &[u8]) -> Option<String> {
+    let (_, outer) = Sequence::from_der(encrypted).ok()?;
+    let (_, scheme) = AlgorithmIdentifier::from_der(&outer.content).ok()?;
+    let oid = scheme.algorithm.to_id_string();
+    let name = match oid.strip_prefix("1.2.840.113549.1.").unwrap_or_default() {
+        "5.13" if pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted).is_ok() => return None,
+        // PBE-SHA1-3DES and PBE-SHA1-RC2-40.
+        "12.1.3" | "12.1.6" => return None,
+        "5.13" => "PBES2 and a cipher other than AES or 3DES",
+        "5.3" => "PBE-MD5-DES",
+        "5.6" => "PBE-MD5-RC2-64",
+        "5.10" => "PBE-SHA1-DES",
+        "5.11" => "PBE-SHA1-RC2-64",
+        "12.1.1" => "PBE-SHA1-RC4-128",
+        "12.1.2" => "PBE-SHA1-RC4-40",
+        "12.1.4" => "PBE-SHA1-2DES",
+        "12.1.5" => "PBE-SHA1-RC2-128",
+        _ => return Some(format!("the scheme {oid}")),
+    };
+    Some(name.to_owned())
 }
 
 fn decrypt_key(encrypted: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {

@@ -99,7 +99,8 @@ fn changes(arguments: &Arguments, context: &mut Context) -> Result<Changes> {
 
 /// Parses `a=1,b=[2,3]`. Commas and equals signs inside brackets belong to the value.
 fn assignments(text: &str) -> Result<Vec<(String, String)>> {
-    let shown = if ["password", "secret", "jaas", "SCRAM", "ssl."].iter().any(|word| text.contains(word)) { "[hidden]" } else { text };
+    let shown =
+        if ["password", "secret", "jaas", "SCRAM", "ssl.", "oauth"].iter().any(|word| text.contains(word)) { "[hidden]" } else { text };
     let malformed = || Failure::Usage(format!("--add-config: expected NAME=VALUE or NAME=[VALUE,VALUE] items, found '{shown}'"));
     let items = split_outside_brackets(text, ',').ok_or_else(malformed)?;
     let assignment = |item: &str| match split_outside_brackets(item, '=').as_deref() {

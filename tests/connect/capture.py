@@ -235,7 +235,7 @@ def report_failures(site: Site, database: Database) -> None:
     database.sql("CREATE TABLE copy (id int PRIMARY KEY, n int CHECK (n > 0))", "target")
     pipeline = Pipeline(site, database)
     pipeline.source(database.source_options(certificates(site.directory, "other")))
-    pipeline.wait_for_failure("in", "UnknownIssuer")
+    pipeline.wait_for_failure("in", "neither in the trust store" if isinstance(database, Postgres) else "UnknownIssuer")
     pipeline.source({"database.hostname": "localhost"})
     pipeline.wait_for_failure("in", "not valid for name")
     pipeline.source({"column.exclude.list": ".*secret", "heartbeat.interval.ms": 200, "skipped.operations": "none"})

@@ -7,7 +7,7 @@ use axum::http::{Method, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_http::client::{Body, Client, Limits};
-use milena_security::tls::{pem_certificates, system_certificates};
+use milena_security::tls::{ClientTls, explanation, pem_certificates, system_certificates};
 use milena_security::{Options, Secret, read_file};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -58,7 +58,8 @@ impl Connect {
                 Some(Secret::new(format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.unwrap_or_default())))))
             }
         };
-        Ok(Some(Self { url, client: Client::new(&trusted, LIMITS), authorization, calls: Arc::new(Semaphore::new(MAX_CALLS)) }))
+        let client = Client::with_tls(ClientTls::trusting(&trusted, true).config(), None, LIMITS);
+        Ok(Some(Self { url, client, authorization, calls: Arc::new(Semaphore::new(MAX_CALLS)) }))
     }
 
     /// Each element of `path` is one segment, whatever characters it has. An empty response is `null`.
@@ -84,11 +85,11 @@ impl Connect {
         let call = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let body = body.as_deref().map_or(Body::Empty, Body::Json);
-            let response = client.send(method, url.as_str(), authorization.as_ref().map(Secret::expose), body)?;
-            let status = response.status();
-            response.read_body().map(|bytes| (status, bytes))
+            let response = client.send(method, url.as_str(), authorization.as_ref().map(Secret::expose), body);
+            let exchanged = response.and_then(|response| Ok((response.status(), response.read_body()?)));
+            exchanged.map_err(|error| error.as_io().and_then(explanation).unwrap_or_else(|| error.to_string()))
         });
-        call.await.map_err(|error| self.failed(&error.to_string()))?.map_err(|error| self.failed(&error.to_string()))
+        call.await.map_err(|error| self.failed(&error.to_string()))?.map_err(|reason| self.failed(&reason))
     }
 
     fn url_of(&self, path: &[&str], query: Option<&str>) -> Result<Url> {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use milena_connect_api::support::OwnedTask;
 use milena_connect_api::{Error, Result};
+use milena_security::tls::{ClientTls, explanation, pem_certificates};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::types::{Format, IsNull, ToSql, to_sql_checked};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{self, DigitallySignedStruct, RootCertStore};
+use tokio_rustls::rustls::{self, DigitallySignedStruct};
 
 use crate::endpoint::{Endpoint, KEEPALIVE, TlsMode};
 pub(super) use crate::quoting::postgres as quote;
@@ -31,13 +31,9 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(crate) struct Text(pub(crate) Option<String>);
 
-/// Checks what the TLS mode asks for.
+/// For the TLS modes that encrypt without verifying the server.
 #[derive(Debug)]
-struct Verifier {
-    roots: Option<RootCertStore>,
-    checks_host: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
+struct AnyCertificate(WebPkiSupportedAlgorithms);
 
 impl Client {
     pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Self> {
@@ -93,7 +89,8 @@ pub(crate) fn error(error: tokio_postgres::Error) -> Error {
     let Some(reported) = error.as_db_error() else {
         let io = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>());
         let is_outage = error.is_closed() || io.is_some_and(|io| !milena_security::tls::is_refusal(io));
-        let message = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+        let cause = io.and_then(explanation).or_else(|| error.source().map(ToString::to_string));
+        let message = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
         return if is_outage { Error::retriable(message) } else { Error::failed(message) };
     };
     let code = reported.code().code();
@@ -108,38 +105,26 @@ pub(crate) fn error(error: tokio_postgres::Error) -> Error {
 }
 
 fn tls_config(endpoint: &Endpoint) -> Result<rustls::ClientConfig> {
+    if let Some(path) = endpoint.roots.as_ref().map(std::path::Path::new) {
+        let roots = pem_certificates(&milena_connect_api::support::read_file(path)?);
+        let roots = roots.ok_or_else(|| Error::file(path, "expected certificates in PEM format"))?;
+        return Ok(Arc::unwrap_or_clone(ClientTls::trusting(&roots, endpoint.tls == TlsMode::VerifyFull).config()));
+    }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let load = |path: &String| {
-        let (path, mut roots) = (std::path::Path::new(path), RootCertStore::empty());
-        let pem = milena_connect_api::support::read_file(path)?;
-        let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
-        if added > 0 { Ok(roots) } else { Err(Error::file(path, "expected certificates in PEM format")) }
-    };
-    let verifier = Verifier {
-        roots: endpoint.roots.as_ref().map(load).transpose()?,
-        checks_host: endpoint.tls == TlsMode::VerifyFull,
-        algorithms: provider.signature_verification_algorithms,
-    };
+    let verifier = AnyCertificate(provider.signature_verification_algorithms);
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(Error::failed)?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
         &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
+        _certificate: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
         _ocsp_response: &[u8],
-        now: UnixTime,
+        _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some(roots) = &self.roots {
-            let parsed = rustls::server::ParsedCertificate::try_from(certificate)?;
-            rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
-            if self.checks_host {
-                rustls::client::verify_server_name(&parsed, name)?;
-            }
-        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -149,7 +134,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.0)
     }
 
     fn verify_tls13_signature(
@@ -158,10 +143,10 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.0)
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.0.supported_schemes()
     }
 }

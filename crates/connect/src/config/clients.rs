@@ -13,6 +13,8 @@ const CONNECTION_PREFIXES: &[&str] = &[
     "security.protocol",
     "ssl.",
     "sasl.",
+    "milena.ssl.",
+    "milena.oauth.",
     "java.security.auth.login.config",
     "request.timeout.ms",
     "default.api.timeout.ms",
@@ -107,5 +109,14 @@ impl Clients {
             producer: self.producer.layer(config, &prefix("producer")),
             consumer: self.consumer.layer(config, &prefix("consumer")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_security_property_reaches_the_clients() {
+        let is_lost = |name: &&&str| !super::is_connection_property(name) && **name != "security.providers";
+        assert_eq!(milena_security::ClientSecurity::PROPERTIES.iter().find(is_lost), None);
     }
 }

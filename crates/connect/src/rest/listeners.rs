@@ -87,7 +87,8 @@ fn acceptor(config: &Config, option: &str) -> Result<Tls> {
     let sections = [format!("{option}.https."), "listeners.https.".to_owned()].map(|prefix| config.section(&prefix));
     let chosen = sections.iter().find(|section| section.iter().next().is_some()).unwrap_or(config);
     let mut options = milena_security::Options::default();
-    chosen.iter().filter(|(name, _)| name.starts_with("ssl.")).for_each(|(name, value)| options.set(name, value));
+    let is_tls = |name: &str| name.trim_start_matches("milena.").starts_with("ssl.");
+    chosen.iter().filter(|(name, _)| is_tls(name)).for_each(|(name, value)| options.set(name, value));
     let tls = milena_security::tls::ServerTls::load(&options, &milena_security::read_file);
     Ok(tls.map_err(|error| Error::config(error).context(option))?.config())
 }

@@ -35,6 +35,9 @@ pub struct NodeReport {
     pub disks: Vec<DiskReport>,
     /// The seconds until each TLS listener's certificate expires, by listener name. Negative once it has expired.
     pub certificates: BTreeMap<String, i64>,
+    /// The same for each listener's first revocation list to expire, if it is due for renewal.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub revocation_lists: BTreeMap<String, i64>,
     /// The partitions whose coordinators are loading, such as `__consumer_offsets-7`.
     pub loading_coordinators: Vec<String>,
     /// The partitions whose coordinators failed to load.

@@ -128,6 +128,8 @@ fn node_reports_become_findings() {
     check(|view| report(view, 2).certificates = certificate(15 * 86_400), Status::Healthy, &[]);
     check(|view| report(view, 2).certificates = certificate(60), Status::Healthy, &["certificate_expiring"]);
     check(|view| report(view, 2).certificates = certificate(-1), Status::Degraded, &["certificate_expired"]);
+    check(|view| report(view, 2).revocation_lists = certificate(60), Status::Healthy, &["revocation_list_expiring"]);
+    check(|view| report(view, 2).revocation_lists = certificate(-1), Status::Degraded, &["revocation_list_expired"]);
     check(|view| report(view, 2).failed_coordinators = vec!["p-0".to_owned()], Status::Unavailable, &["coordinators_failed"]);
     check(|view| view.node(2).set_report(NodeReport::default()), Status::Healthy, &["report_unsupported"]);
     check(|view| broker(view, 2).in_maintenance = true, Status::Healthy, &["broker_in_maintenance"]);

@@ -40,6 +40,7 @@ impl Controller {
         let (origin, mut report) = (&self.quorum.origin, NodeReport::default());
         report.incarnation = Some(self.quorum.incarnation().to_string());
         report.certificates = origin.dialer.security().certificate_lifetimes();
+        report.revocation_lists = origin.dialer.security().due_revocation_lists();
         report
     }
 

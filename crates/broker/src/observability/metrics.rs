@@ -26,8 +26,8 @@ use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
 use self::series::{
-    ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByTopic, ByTransaction,
-    Counts, Numbers, Series,
+    ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByPartition, ByStore, ByTopic,
+    ByTransaction, Counts, Numbers, Series,
 };
 use self::versions::ByVersion;
 use crate::observability::pushed::Pushed;
@@ -313,6 +313,9 @@ metrics! {
     node_ready: Gauge = "milena_node_ready";
     /// Findings of the health model, from this node's own state and metadata. Codes without a finding are left out.
     health_findings: Series<Numbers, ByFinding> = "milena_health_findings";
+    /// When the first entry of a listener's store expires, in seconds since 1970. The stores are `keystore`, with the whole chain,
+    /// `truststore` and `crl`.
+    tls_expiry: Series<Numbers, ByStore> = "milena_tls_expiry_timestamp_seconds";
     /// Topics in the metadata of the cluster.
     metadata_topics: Gauge = "milena_metadata_topics", kafka "kafka.controller:type=KafkaController,name=GlobalTopicCount";
     /// Last entry of the metadata log that this node has applied.

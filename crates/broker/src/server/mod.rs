@@ -159,6 +159,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
         disk_watchdog::start(&broker.replicas, &scraper)
             .map_err(|error| StartError::Failed(format!("a thread that watches the disks: {error}")))?,
     );
+    listeners.spawn(until_stopped(&broker.node, broker.node.cluster.security.clone().watch()));
     exposed.set_health(Health::Serving);
     Ok(Server {
         broker,

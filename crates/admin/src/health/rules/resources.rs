@@ -27,6 +27,7 @@ pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
     let is_full = |disk: &DiskReport| report.storage.iter().flat_map(|it| &it.directories).any(|it| it.is_full && it.path == disk.path);
     findings.extend(report.disks.iter().filter(|disk| !is_full(disk)).filter_map(|disk| space(id, disk)));
     findings.extend(report.certificates.iter().filter_map(|(listener, seconds)| certificate(id, listener, *seconds)));
+    findings.extend(report.revocation_lists.iter().map(|(listener, seconds)| revocation_list(id, listener, *seconds)));
     findings.extend(coordinators(id, report));
     findings.into_iter().map(|finding| finding.about(id)).collect()
 }
@@ -91,6 +92,15 @@ fn certificate(id: i32, listener: &str, seconds: i64) -> Option<Finding> {
         _ if seconds < 0 => Some(Finding::problem("certificate_expired", format!("{subject} has expired"), remedy)),
         _ if seconds > CERTIFICATE_WARNING_DAYS * DAY_SECONDS => None,
         days => Some(Finding::warning("certificate_expiring", format!("{subject} expires within {}", count(days + 1, "day")), remedy)),
+    }
+}
+
+fn revocation_list(id: i32, listener: &str, seconds: i64) -> Finding {
+    let subject = format!("a revocation list of listener {listener} on node {id}");
+    let remedy = "Replace the file that milena.ssl.crl.location names. While a list is expired, its CA's certificates are refused.";
+    match usize::try_from(seconds).map(|seconds| seconds / 3600) {
+        Ok(hours) => Finding::warning("revocation_list_expiring", format!("{subject} expires within {}", count(hours + 1, "hour")), remedy),
+        Err(_) => Finding::problem("revocation_list_expired", format!("{subject} has expired"), remedy),
     }
 }
 

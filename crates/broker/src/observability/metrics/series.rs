@@ -73,6 +73,8 @@ labelled! {
     ByGroupKind = "type, state";
     /// One for each code and severity of health findings.
     ByFinding = "code, severity";
+    /// One for each TLS store of each listener.
+    ByStore = "listener, store";
     /// One for each group.
     ByGroup = "group";
     /// One for each group, with what is told of it.

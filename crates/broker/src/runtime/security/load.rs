@@ -17,6 +17,7 @@ use milena_security::sasl::{Mechanism, plain, scram};
 use milena_security::tls::{ClientTls, ServerTls};
 use milena_security::{ClientSecurity, ConfigError, MAX_FILE_BYTES, Options, ReadFile, jaas};
 
+const CRL_OPTION: &str = "milena.ssl.crl.location";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const VALIDATOR_HANDLERS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
@@ -61,8 +62,8 @@ pub(crate) struct Loaded {
     /// `sasl.server.max.receive.size`.
     pub(crate) max_login_bytes: usize,
     pub(super) client: Result<ClientSecurity, ConfigError>,
-    /// On a listener that nodes use among themselves: their TLS client, without the host name check.
-    probe: Option<ClientTls>,
+    /// On a listener that nodes use among themselves: both sides of their TLS, without the host name and revocation checks.
+    probe: Option<(ClientTls, ServerTls)>,
     /// What it was built from. The options include those with a mechanism prefix.
     options: Options,
     files: BTreeMap<PathBuf, u64>,
@@ -104,20 +105,27 @@ impl Loaded {
             client => client,
         };
         let max_login_bytes = usize::try_from(options.number("sasl.server.max.receive.size", 512 << 10)?).unwrap_or(usize::MAX);
-        let is_peer = tls.is_some() && usage.mechanism_option.is_some() && !usage.is_standalone;
-        let probe = is_peer.then(|| loader.probe(options.clone())).transpose()?;
+        let is_peer = usage.mechanism_option.is_some() && !usage.is_standalone;
+        let probe = tls.as_ref().filter(|_| is_peer).map(|tls| loader.probe(options.clone(), tls)).transpose()?;
         let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take() };
         // An old certificate that fails by itself, for example because it has expired, proves nothing.
-        if previous.is_some_and(|old| old.reaches(old) && !(old.reaches(&loaded) && loaded.reaches(old))) {
-            let reason = "nodes with the old and the new stores would not trust each other; first add a new CA to every trust store";
+        if previous.is_some_and(|old| old.reaches(old) && !loaded.reaches(&loaded)) {
+            let reason = "nodes with the new stores would not trust each other; the trust store must have the CA of the key store";
             return Err(ConfigError::new("ssl.keystore.location", reason));
         }
         Ok(loaded)
     }
 
+    /// Checks that nodes with this configuration and nodes that still have `old` can connect to each other.
+    pub(super) fn check_interoperates(&self, old: &Self) -> Result<(), ConfigError> {
+        let reason = "nodes with the old and the new stores would not trust each other; first add a new CA to every trust store";
+        let is_broken = old.reaches(old) && !(old.reaches(self) && self.reaches(old));
+        if is_broken { Err(ConfigError::new("ssl.keystore.location", reason)) } else { Ok(()) }
+    }
+
     /// Whether a node with this configuration can complete a TLS handshake with one that has `server`.
     fn reaches(&self, server: &Self) -> bool {
-        self.probe.as_ref().zip(server.tls.as_ref()).is_some_and(|(client, server)| server.accepts(client))
+        self.probe.as_ref().zip(server.probe.as_ref()).is_some_and(|((client, _), (_, server))| server.accepts(client))
     }
 
     /// Whether the options and files are those that it was built from. Blocks.
@@ -161,9 +169,11 @@ impl Loader<'_> {
         Ok(tls)
     }
 
-    fn probe(&self, mut options: Options) -> Result<ClientTls, ConfigError> {
+    /// It ignores revocation lists, so that a list that revokes this node's own certificate is still loaded.
+    fn probe(&self, mut options: Options, tls: &ServerTls) -> Result<(ClientTls, ServerTls), ConfigError> {
         options.set("ssl.endpoint.identification.algorithm", "");
-        ClientTls::load(&options, self.read)
+        options.set(CRL_OPTION, "");
+        Ok((ClientTls::load(&options, self.read)?, tls.without_revocation_lists()))
     }
 
     fn mechanisms(&self, options: &Options) -> Result<Vec<ServerMechanism>, ConfigError> {

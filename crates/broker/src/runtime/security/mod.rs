@@ -1,16 +1,17 @@
 //! This node's TLS and SASL configuration, for the connections that it accepts and for those that it opens.
 //!
-//! A listener's configuration is rebuilt when its dynamic options or one of its files have changed. New connections trigger the
-//! check, so an idle node has no timer. Open connections keep the configuration that they started with.
+//! A listener's configuration is rebuilt when its dynamic options or one of its files have changed. A timer and new connections
+//! trigger the check. Open connections keep the configuration that they started with.
 //!
 //! Invariants
 //! - A1: startup fails if a listener's options cannot be honoured. A failed reload keeps the previous configuration.
 //! - A2: after startup, files and identity providers are read only on the `security` thread.
 //!
-//! Reading order: this file, `load`, `dialer`.
+//! Reading order: this file, `load`, `watch`, `dialer`.
 
 mod dialer;
 mod load;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,7 +38,7 @@ use self::load::{Use, uses};
 use super::image::Published;
 use super::interval::Interval;
 
-/// How often new connections make a listener compare its files.
+/// How often the timer, and new connections, make a listener compare its files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection waits for that check before it uses the previous configuration.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -143,14 +144,6 @@ impl Security {
         self.0.listeners.iter().map(|(name, listener)| (name.as_str(), listener.loaded.load_full()))
     }
 
-    /// The seconds until each TLS listener's certificate expires, negative if it has expired.
-    pub(crate) fn certificate_lifetimes(&self) -> BTreeMap<String, i64> {
-        let now = self.0.os.clock.now().0 / 1000;
-        self.listeners()
-            .filter_map(|(name, loaded)| Some((name.to_owned(), loaded.tls.as_ref()?.expires_at().saturating_sub(now))))
-            .collect()
-    }
-
     /// Reserves memory for a frame of an unauthenticated client until the result is dropped; `None` if there is none.
     pub(crate) fn reserve_login_memory(&self, listener: &str, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let memory = Arc::clone(&self.0.listeners.get(listener)?.login_memory);
@@ -209,7 +202,8 @@ impl Security {
         for (name, listener) in &self.0.listeners {
             listener.checks.reset();
             let (os, levels, listener) = (self.0.os.clone(), levels.clone(), Arc::clone(listener));
-            let check = move || Loaded::load(&os, &listener.usage, &levels, Some(&listener.loaded.load_full())).map(drop);
+            let old = listener.loaded.load_full();
+            let check = move || Loaded::load(&os, &listener.usage, &levels, Some(&old))?.check_interoperates(&old);
             let checked = self.0.worker.run(check).await.map_err(|lost| SecurityError::Thread(lost.to_string()))?;
             checked.map_err(|source| SecurityError::Listener { listener: name.clone(), source })?;
         }
@@ -254,6 +248,10 @@ impl Listener {
             true => None,
             false => match Loaded::load(os, &self.usage, levels, Some(&old)) {
                 Ok(new) => {
+                    // Refusing would keep a retired CA trusted for ever if this node missed a step of a CA change.
+                    if let Err(error) = new.check_interoperates(&old) {
+                        tracing::warn!(%listener, %error, "listener_trust_changed_abruptly");
+                    }
                     self.loaded.store(Arc::new(new));
                     tracing::info!(%listener, "listener_security_reloaded");
                     None

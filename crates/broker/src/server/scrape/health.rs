@@ -33,4 +33,7 @@ pub(super) fn report(broker: &Broker) {
     }
     let series = |((code, severity), count)| (format!("{},{}", label("code", code), label("severity", severity)).into(), count);
     metrics.health_findings.set(counts.into_iter().map(series).collect());
+    let expiries = broker.node.cluster.security.expiries().into_iter();
+    let series = |listener: &str, store| format!("{},{}", label("listener", listener), label("store", store)).into();
+    metrics.tls_expiry.set(expiries.map(|(listener, expiry)| (series(&listener, expiry.store.name()), expiry.at as f64)).collect());
 }

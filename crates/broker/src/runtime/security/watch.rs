@@ -1,0 +1,88 @@
+//! Checks the files of every secured listener on a timer, and warns before a certificate or revocation list expires.
+//!
+//! Nodes keep their connections to each other, so without the timer a listener would not see the steps of a CA change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_security::tls::{Expiry, Store};
+
+use super::{CHECK_INTERVAL, Security, lock};
+
+/// After a failed reload. Each attempt decrypts the stores and may call an identity provider.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL_SECONDS: i64 = 86_400;
+
+impl Security {
+    /// Runs until it is dropped. It returns at once if every listener is PLAINTEXT.
+    pub(crate) async fn watch(self) {
+        let mut warnings = Warnings::default();
+        while !self.0.listeners.is_empty() {
+            let mut pause = CHECK_INTERVAL;
+            for listener in self.0.listeners.values() {
+                let (shared, checked) = (Arc::clone(&self.0), Arc::clone(listener));
+                let reload = move || {
+                    // Read when the job runs, so that it cannot undo a change of options that was applied while it waited.
+                    let levels = lock(&shared.levels).clone();
+                    checked.reload(&shared.os, &levels);
+                };
+                if self.0.worker.run(reload).await.is_err() || lock(&listener.failure).is_some() {
+                    pause = RETRY_INTERVAL;
+                }
+            }
+            let now = self.0.os.clock.now().0 / 1000;
+            for (listener, Expiry { store, name, at, .. }) in self.expiries().into_iter().filter(|(name, it)| warnings.claim(now, name, it))
+            {
+                tracing::warn!(%listener, store = store.name(), %name, seconds_left = at - now, "listener_store_expiring");
+            }
+            self.0.os.clock.sleep(pause).await;
+        }
+    }
+
+    /// What expires first in each store of each listener, with the listener's name.
+    pub(crate) fn expiries(&self) -> Vec<(String, Expiry)> {
+        let mut all: Vec<(String, Expiry)> = Vec::new();
+        for (name, loaded) in self.listeners() {
+            let inbound = loaded.tls.iter().flat_map(|tls| tls.expiries());
+            let outbound = loaded.client.iter().filter_map(|client| client.tls.as_ref()).flat_map(|tls| tls.expiries());
+            for entry in inbound.chain(outbound).map(|expiry| (name.to_owned(), expiry.clone())) {
+                if !all.contains(&entry) {
+                    all.push(entry);
+                }
+            }
+        }
+        all
+    }
+
+    /// The seconds until each listener's certificate or one of its chain expires, negative if one has expired.
+    pub(crate) fn certificate_lifetimes(&self) -> BTreeMap<String, i64> {
+        let now = self.0.os.clock.now().0 / 1000;
+        let chains = self.expiries().into_iter().filter(|(_, expiry)| expiry.store == Store::Key);
+        chains.map(|(listener, expiry)| (listener, expiry.at.saturating_sub(now))).collect()
+    }
+
+    /// The seconds until the first revocation list of each listener expires, for those that are due for renewal.
+    pub(crate) fn due_revocation_lists(&self) -> BTreeMap<String, i64> {
+        let now = self.0.os.clock.now().0 / 1000;
+        let due = self.expiries().into_iter().filter(|(_, expiry)| expiry.store == Store::RevocationLists && now >= expiry.warn_at);
+        due.map(|(listener, expiry)| (listener, expiry.at.saturating_sub(now))).collect()
+    }
+}
+
+/// By listener and store: the expiry of the last warning, and when the next one is due. Both are in seconds since 1970.
+#[derive(Default)]
+struct Warnings(BTreeMap<(String, &'static str), (i64, i64)>);
+
+impl Warnings {
+    /// Whether to warn now: daily from `warn_at`, and at the expiry.
+    fn claim(&mut self, now: i64, listener: &str, expiry: &Expiry) -> bool {
+        let key = (listener.to_owned(), expiry.store.name());
+        let is_due = now >= expiry.warn_at && self.0.get(&key).is_none_or(|(at, next)| *at != expiry.at || now >= *next);
+        if is_due {
+            let tomorrow = now + WARNING_INTERVAL_SECONDS;
+            self.0.insert(key, (expiry.at, if now < expiry.at { tomorrow.min(expiry.at) } else { tomorrow }));
+        }
+        is_due
+    }
+}

@@ -13,6 +13,7 @@ import disks
 import operations
 import queues
 import restarts
+import rotation
 import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
@@ -200,6 +201,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "wiped_disk": wiped_disk,
     "older_disk": older_disk,
     "lost_voters": lost_voters,
+    "ca_change": rotation.ca_change,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **balancing.SCENARIOS,
     **damage.SCENARIOS,

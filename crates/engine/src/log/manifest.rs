@@ -31,7 +31,9 @@ pub struct ListedSegment {
 }
 
 impl Log {
-    /// The contents of [`MANIFEST`], listing the fsynced closed segments from `from` on. `None` if there are none.
+    /// The contents of [`MANIFEST`], listing the fsynced closed segments from `from` on.
+    ///
+    /// `None` if there are none and the log was never compacted.
     pub fn manifest(&self, from: Offset, cleaned_to: Option<Offset>) -> Option<Vec<u8>> {
         let ends = self.segments.iter().skip(1).map(|next| next.base);
         let listed = self.segments.iter().zip(ends).filter(|(segment, end)| segment.base >= from && *end <= self.recovery_point);
@@ -44,16 +46,16 @@ impl Log {
             entries.extend([segment.size, crc32c(&index)].into_iter().flat_map(u32::to_be_bytes));
         }
         let body = [&cleaned_to.unwrap_or(Offset::ZERO).get().to_be_bytes()[..], &entries].concat();
-        (!entries.is_empty()).then(|| [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat())
+        (!entries.is_empty() || cleaned_to > Some(Offset::ZERO)).then(|| [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat())
     }
 }
 
-/// The file without the segments that start in `bases`. `None` if it is damaged, or none is left.
+/// The file without the segments that start in `bases`. `None` if it is damaged, or would say nothing.
 pub fn without(bytes: &[u8], bases: std::ops::RangeInclusive<Offset>) -> Option<Vec<u8>> {
     let (known, entries) = bytes.get(MAGIC.len() + 4..)?.split_first_chunk::<8>()?;
     let kept = parse(bytes, None).into_iter().zip(entries.chunks_exact(24)).filter(|(listed, _)| !bases.contains(&listed.base));
     let body: Vec<u8> = known.iter().chain(kept.flat_map(|(_, entry)| entry)).copied().collect();
-    (body.len() > known.len()).then(|| [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat())
+    (body.len() > known.len() || cleaned_to(bytes) > Offset::ZERO).then(|| [&MAGIC[..], &crc32c(&body).to_be_bytes(), &body].concat())
 }
 
 /// The entries that still hold. A damaged file has none.

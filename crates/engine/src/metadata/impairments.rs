@@ -23,6 +23,8 @@ pub enum Impairment {
     Full,
     /// Its disk is full and it has refused the leader's records. It leaves the ISR without waiting for `replica.lag.time.max.ms`.
     Stalled,
+    /// Its compacted log may be wrong anywhere, so its end offset does not prove that it is complete. It is also `Short`.
+    Outdated,
 }
 
 /// One impairment of one replica.
@@ -67,7 +69,7 @@ impl Metadata {
                 // Once it is unfenced, it may have caught up or been elected since it sent the report.
                 Impairment::Short if broker.fenced => change.restarted(broker.id, Restart::DataLost),
                 Impairment::Stalled => change.without_follower(broker.id),
-                Impairment::Short | Impairment::Doubtful | Impairment::Damaged | Impairment::Full => change,
+                Impairment::Short | Impairment::Doubtful | Impairment::Damaged | Impairment::Full | Impairment::Outdated => change,
             });
         }
         // A reassignment may have waited for the repair.

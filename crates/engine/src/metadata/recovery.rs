@@ -3,9 +3,9 @@
 //! Brokers report where their logs end for every partition without a leader. The *holders* of a partition are its ISR, ELR and last known
 //! ELR: each had all committed records. A holder is *intact* unless another replica's high watermark proves that it has lost some.
 //!
-//! The controller elects the intact holder with the highest leader epoch and end offset, or a replica whose log extends that holder's. Any
-//! other replica may end in a later epoch and still lack committed records, so it is elected only if no holder is intact. The election
-//! takes place as soon as one of these holds:
+//! The controller elects the intact holder with the highest leader epoch and end offset, or a replica whose log extends that holder's and
+//! is not outdated. Any other replica may end in a later epoch and still lack committed records, so it is elected only if no holder is
+//! intact. The election takes place as soon as one of these holds:
 //!
 //! 1. Every registered replica has reported.
 //! 2. A session timeout has passed, every holder has reported, and one is intact.
@@ -104,7 +104,16 @@ impl Reports<'_> {
         }
         let reports = self.positions.of(image, key, partition);
         let is_settled = reports.len() == live.len() || self.has_waited(&reports);
-        longest(reports.iter().map(|(id, report)| (*id, report.position))).filter(|_| is_settled).map(|(id, _)| id)
+        self.longest(reports.iter().map(|(id, report)| (*id, report.position))).filter(|_| is_settled).map(|(id, _)| id)
+    }
+
+    /// In a tie, an outdated replica loses, and otherwise the earliest wins.
+    fn longest(self, logs: impl DoubleEndedIterator<Item = (BrokerId, LogPosition)>) -> Option<(BrokerId, LogPosition)> {
+        logs.rev().max_by_key(|(id, log)| (log.last_epoch, log.end_offset, !self.is_outdated(*id, log)))
+    }
+
+    fn is_outdated(self, broker: BrokerId, log: &LogPosition) -> bool {
+        self.impairments.has(broker, (log.topic_id, log.index), Impairment::Outdated)
     }
 
     fn has_waited(self, reports: &[(BrokerId, Report)]) -> bool {
@@ -139,9 +148,12 @@ fn choose(all: Reports<'_>, image: &Image, partition: &Partition, reports: &[(Br
     let has_reported = |id: &BrokerId| reports.iter().any(|(reporter, _)| reporter == id);
     let logs = || reports.iter().map(|(id, report)| (*id, report.position));
     let intact = || logs().filter(|(id, log)| holders().any(|holder| holder == id) && !has_lost_records(log, reports));
-    let best_holder = longest(intact());
+    let best_holder = all.longest(intact());
     // Logs that end in the same leader epoch are prefixes of that leader's log.
-    let (best, _) = longest(logs().filter(|(_, log)| best_holder.is_none_or(|(_, holder)| log.last_epoch == holder.last_epoch)))?;
+    let may_replace = |(id, log): &(BrokerId, LogPosition)| {
+        best_holder.is_none_or(|(holder, held)| log.last_epoch == held.last_epoch && (*id == holder || !all.is_outdated(*id, log)))
+    };
+    let (best, _) = all.longest(logs().filter(may_replace))?;
     let election = if best_holder.is_some() { Election::Recovered(best) } else { Election::BestRemaining(best) };
 
     let all_holders = holders().all(has_reported);
@@ -157,9 +169,4 @@ fn choose(all: Reports<'_>, image: &Image, partition: &Partition, reports: &[(Br
 /// A high watermark in an earlier epoch proves nothing: it may belong to records that an unclean election has discarded.
 fn has_lost_records(log: &LogPosition, reports: &[(BrokerId, Report)]) -> bool {
     reports.iter().any(|(_, Report { position: other, .. })| other.last_epoch >= log.last_epoch && other.high_watermark > log.end_offset)
-}
-
-/// The earliest replica wins a tie.
-fn longest(logs: impl DoubleEndedIterator<Item = (BrokerId, LogPosition)>) -> Option<(BrokerId, LogPosition)> {
-    logs.rev().max_by_key(|(_, log)| (log.last_epoch, log.end_offset))
 }

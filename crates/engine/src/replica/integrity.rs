@@ -145,6 +145,7 @@ impl Integrity {
             (self.short_of.is_some() || self.is_outdated, Impairment::Short),
             (self.is_doubtful, Impairment::Doubtful),
             (self.is_damaged(), Impairment::Damaged),
+            (self.is_outdated, Impairment::Outdated),
         ];
         states.into_iter().filter_map(|(applies, impairment)| applies.then_some(impairment))
     }

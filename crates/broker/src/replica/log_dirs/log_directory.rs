@@ -493,6 +493,8 @@ impl LogDirectories {
         }
         // The others may have removed tombstones between this log's end and where it had been compacted to.
         findings.is_outdated |= cleaned_to.is_some_and(|cleaned| log.start() < log.end() && log.end() < cleaned.min(promised.synced));
+        // The manifest records a compaction before the checkpoint does. In an older directory, lost records look like compaction gaps.
+        findings.is_outdated |= log.start() < log.end() && compacted_to.is_some_and(|own| Some(own.max(log.start())) < cleaned_to);
         let compacted_to = if findings.is_outdated { Some(log.start()) } else { compacted_to };
         let has_holes = !findings.holes.is_empty();
         let judged = replication.map(|replication| replication.judge((&mut log, &files), promised, findings, now));

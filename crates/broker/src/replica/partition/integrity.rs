@@ -184,6 +184,9 @@ impl Partition {
     /// Ends the states that last until the replica is in sync.
     pub(super) fn follow_isr(self: &Arc<Self>, replicas: &Replicas, state: &mut State, Assignment { me, published, .. }: Assignment<'_>) {
         state.is_in_sync = published.leader.is_some() && published.isr.contains(&me);
+        if published.leader == Some(me) && state.integrity.is_outdated() {
+            tracing::error!(topic = &*self.topic, partition = self.index.get(), "outdated_replica_elected");
+        }
         let Some(reached) = state.is_in_sync.then(|| state.integrity.on_in_sync()).flatten() else { return };
         let (topic, partition, log_end) = (&*self.topic, self.index.get(), state.log.end());
         if published.leader == Some(me) && log_end < reached {

@@ -187,8 +187,8 @@ impl Recovery {
         let was_synced = !found.unsynced || offsets.start < self.synced_mark();
         let has_lost_end = was_synced && (has_invalid_end || (found.unsynced && base >= self.cleaned_to));
         let differs = self.expected.segments.iter().any(|listed| listed.base == base && u64::from(listed.size) != size);
-        // A shortened file rarely ends between two batches. An earlier version of a compacted segment always does.
-        self.findings.is_outdated |= differs && base < self.cleaned_to && size > 0 && !has_invalid_end;
+        // What is left may be from an earlier version of the segment, with values whose tombstones the other replicas have removed.
+        self.findings.is_outdated |= differs && base < self.cleaned_to && size > 0;
         let is_short = !offsets.is_empty() && (has_lost_end || self.suspects_of(base).any(|suspect| suspect.is_short));
         if is_short {
             self.add_hole(Hole { is_short, ..Hole::corrupt(base, offsets) });

@@ -1,0 +1,96 @@
+//! Replicas of compacted topics whose files are replaced by older, incomplete copies.
+
+use milena_testkit::cluster::Files;
+use milena_testkit::simulate;
+
+use super::*;
+
+const CLEANER: [(&str, &str); 2] = [("log.cleaner.backoff.ms", "300"), ("log.initial.task.delay.ms", "100")];
+const COMPACTED: [(&str, &str); 5] = [
+    ("cleanup.policy", "compact"),
+    ("delete.retention.ms", "1000"),
+    ("segment.ms", "500"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("min.compaction.lag.ms", "5000"),
+];
+
+async fn put(cluster: &TestCluster, key: &str, value: Option<&str>) {
+    let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
+    assert_eq!(send(cluster, 1, records).await, ErrorCode::None);
+}
+
+async fn keys(cluster: &TestCluster, node: i32) -> Option<Vec<String>> {
+    let records = read(cluster, node, 0).await.ok()?;
+    let keys = records.into_iter().map(|record| String::from_utf8(record.key.unwrap().to_vec()).unwrap());
+    Some(keys.filter(|key| key != "filler").collect())
+}
+
+async fn fill(cluster: &TestCluster, seconds: usize) {
+    for _ in 0..seconds {
+        put(cluster, "filler", Some("1")).await;
+        sleep(cluster, 1).await;
+    }
+}
+
+/// The first segment holds `gone`, `kept` and a tombstone for `gone`. Returns node 3's files from before any compaction.
+async fn started() -> (TestCluster, Files) {
+    let cluster = filled(&CLEANER, &COMPACTED, 0).await;
+    for (key, value) in [("gone", Some("old")), ("kept", Some("1")), ("gone", None)] {
+        put(&cluster, key, value).await;
+    }
+    sleep(&cluster, 1).await;
+    fill(&cluster, 2).await;
+    let files = cluster.read_files(3, &folder("t-0"));
+    (cluster, files)
+}
+
+async fn assert_recovers(cluster: &mut TestCluster) {
+    cluster.restart(3).await;
+    sleep(cluster, 10).await;
+    cluster.wait_for_isr(TOPIC, 0, &ALL).await;
+    assert_eq!(keys(cluster, 3).await, keys(cluster, 1).await);
+}
+
+#[test]
+fn a_torn_older_segment_does_not_bring_back_a_deleted_key() {
+    simulate(1, async {
+        let (mut cluster, old) = started().await;
+        fill(&cluster, 20).await;
+        assert_eq!(keys(&cluster, 1).await.unwrap(), ["kept"], "the tombstone is gone");
+        cluster.stop(3).await;
+        cluster.write_file(3, &folder("t-0").join(FIRST), &old[FIRST][..old[FIRST].len() - 5]);
+        assert_recovers(&mut cluster).await;
+    });
+}
+
+#[test]
+fn records_that_an_older_directory_lacks_are_not_taken_for_a_compaction_gap() {
+    simulate(2, async {
+        let (mut cluster, mut old) = started().await;
+        sleep(&cluster, 10).await;
+        assert!(cluster.read_files(3, &folder("t-0"))[FIRST] != old[FIRST], "it is compacted");
+        cluster.stop(3).await;
+        // A snapshot of the disk from before the first segment was fsynced.
+        old.insert(FIRST.to_owned(), Vec::new());
+        old.remove("milena-segments");
+        cluster.restore_folder(3, &folder("t-0"), &old);
+        assert_recovers(&mut cluster).await;
+    });
+}
+
+#[test]
+fn an_outdated_replica_does_not_win_the_election_after_all_nodes_were_killed() {
+    simulate(3, async {
+        let (mut cluster, old) = started().await;
+        fill(&cluster, 20).await;
+        cluster.kill_all(&ALL).await;
+        // The preferred replica would win a tie.
+        cluster.write_file(1, &folder("t-0").join(FIRST), &old[FIRST][..old[FIRST].len() - 5]);
+        cluster.restart_all(&ALL).await;
+        sleep(&cluster, 20).await;
+        cluster.wait_for_isr(TOPIC, 0, &ALL).await;
+        for node in ALL {
+            assert_eq!(keys(&cluster, node).await.unwrap(), ["kept"], "node {node}");
+        }
+    });
+}

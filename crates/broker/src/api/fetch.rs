@@ -556,9 +556,10 @@ impl Item {
                 return;
             }
         };
-        // Who was at the end gets what was written since.
-        let at_end =
-            matches!(&self.found, Found::Read(read) if read.slice.is_none() && read.view.end(ask.isolation) == self.want.fetch_offset);
+        // A reader at the end gets what was written since. Records behind an open transaction may be old, and no longer cached.
+        let end =
+            |read: &Read| if ask.isolation == Isolation::ReadCommitted { read.view.high_watermark } else { read.view.end(ask.isolation) };
+        let at_end = matches!(&self.found, Found::Read(read) if read.slice.is_none() && end(read) == self.want.fetch_offset);
         let was_cold = self.cold.take().is_some();
         let access = [(was_cold, Access::Blocking), (at_end, Access::Fresh)].into_iter().find(|(applies, _)| *applies);
         let read = partition.read_with(replicas, ask, access.map_or(Access::Warm, |(_, access)| access));

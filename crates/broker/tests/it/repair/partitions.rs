@@ -6,6 +6,7 @@ use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use milena_testkit::cluster::Status;
 use milena_testkit::simulate;
+use milena_testkit::transactions::{self, Transactor};
 
 use super::*;
 
@@ -88,6 +89,34 @@ fn a_lagging_consumer_is_not_sent_a_corrupt_batch_from_the_page_cache() {
         damage_record(&cluster, 1, 150);
         assert_eq!(read(&cluster, 1, 0).await.unwrap_err().0, 150);
         assert_whole(&cluster, &ALL, 200).await;
+    });
+}
+
+#[test]
+fn a_reader_that_waits_behind_a_transaction_is_not_sent_a_corrupt_batch_from_the_disk() {
+    simulate(12, async {
+        let cluster = filled(&[("transaction.state.log.num.partitions", "1")], &[], 0).await;
+        let begin = async || {
+            let node = cluster.client(1).await.call(&transactions::find_coordinator("id"), 4).await.unwrap().coordinators[0].node_id;
+            let client = cluster.client(Some(node).filter(|node| *node > 0)?);
+            let identity = client.await.call(&transactions::init("id", 60_000), 5).await.unwrap();
+            let producer = Transactor { id: "id".to_owned(), producer_id: identity.producer_id, epoch: identity.producer_epoch };
+            (identity.error_code == 0).then_some((node, producer))
+        };
+        let (coordinator, producer) = cluster.wait_for("a producer ID", begin).await;
+        cluster.client(1).await.call(&producer.produce((TOPIC, 0), 0, cluster.os().clock.now().0, &value(0)), 12).await.unwrap();
+        write(&cluster, 1..3).await;
+        let mut request = requests::fetch(TOPIC, 0, 1 << 20);
+        (request.isolation_level, request.max_wait_ms, request.min_bytes) = (1, 10_000, 1);
+        let waiting = async { cluster.client(1).await.call(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0) };
+        let committing = async {
+            sleep(&cluster, 1).await;
+            cluster.disk(1).set_cold(true);
+            damage_record(&cluster, 1, 2);
+            assert_eq!(cluster.client(coordinator).await.call(&producer.end(true), 5).await.unwrap().error_code, 0);
+        };
+        let (data, ()) = tokio::join!(waiting, committing);
+        assert_eq!(batches::read(&data.records).expect("no corrupt batch").len(), 2);
     });
 }
 

@@ -64,6 +64,16 @@ pub enum Planted {
     VoteWhileDamaged,
     /// Compaction removes tombstones and markers without asking the other replicas.
     PurgeAlone,
+    /// A leader that loads a share partition ignores the stored state of the records after its start offset.
+    ForgetDeliveryState,
+    /// A record is delivered while an earlier one holds its key.
+    IgnoreKeyOrder,
+    /// A delayed record is delivered at once.
+    DeliverEarly,
+    /// A rejected record is finished without its dead letter.
+    SkipDeadLetter,
+    /// A leader delivers records without confirming that it still leads.
+    DeliverWhileDeposed,
 }
 
 /// Whether this build can plant bugs.

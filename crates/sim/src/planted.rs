@@ -119,9 +119,18 @@ impl Bug {
         line("purge-alone", "compaction removes tombstones that a replica has not seen", World::Cluster, Planted::PurgeAlone),
     ];
 
+    /// The bugs in share groups.
+    const QUEUES: [Self; 5] = [
+        line("forget-delivery-state", "a new leader delivers accepted jobs again", World::Cluster, Planted::ForgetDeliveryState),
+        line("ignore-key-order", "a job overtakes an earlier one of its key", World::Cluster, Planted::IgnoreKeyOrder),
+        line("deliver-early", "a delayed job is delivered at once", World::Cluster, Planted::DeliverEarly),
+        line("skip-dead-letter", "a rejected job gets no dead letter", World::Cluster, Planted::SkipDeadLetter),
+        line("deliver-while-deposed", "a deposed leader delivers jobs", World::Cluster, Planted::DeliverWhileDeposed),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
-        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS, &Self::REPAIR].concat()
+        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS, &Self::REPAIR, &Self::QUEUES].concat()
     }
 
     pub fn named(name: &str) -> Option<Self> {

@@ -12,9 +12,12 @@ use milena_protocol::messages::read_share_group_state_response::{
 };
 
 use super::share_state::{serve, state_api};
+use crate::coordinator::share_state::StateCall;
+use crate::coordinator::share_state::remote::reused_from;
 
 state_api!(ReadShareGroupStateRequest => ReadShareGroupStateResponse { ReadStateResult }, |context, key, asked| {
-    let stored = serve(context, key, Operation::Read { leader_epoch: LeaderEpoch(asked.leader_epoch) }).await?;
+    let operation = Operation::Read { leader_epoch: LeaderEpoch(asked.leader_epoch) };
+    let stored = serve(context, key, StateCall { operation, reused_from: reused_from(&asked) }).await?;
     let state_batches = stored.changes.into_iter().map(|change| to_state_batch!(StateBatch, change)).collect();
     Ok(PartitionResult { state_epoch: stored.state_epoch, start_offset: stored.start.get(), state_batches, ..Default::default() })
 });

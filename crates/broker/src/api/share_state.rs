@@ -1,11 +1,12 @@
 //! What the five APIs of the share coordinator have in common. Each response lists its request's partitions in the same order.
 
 use milena_engine::group::GroupId;
-use milena_engine::share::{Operation, ShareKey, Stored};
+use milena_engine::share::{ShareKey, Stored};
 use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::{ErrorCode, Uuid};
 
 use crate::api::context::Context;
+use crate::coordinator::share_state::StateCall;
 
 pub(super) fn key(group: &GroupId, topic: Uuid, partition: i32) -> Result<ShareKey, ErrorCode> {
     if group.as_str().is_empty() || partition < 0 {
@@ -14,8 +15,12 @@ pub(super) fn key(group: &GroupId, topic: Uuid, partition: i32) -> Result<ShareK
     Ok(ShareKey { group: group.clone(), topic: TopicId(topic.0), partition: PartitionIndex(partition) })
 }
 
-pub(super) async fn serve(context: &Context<'_>, key: Result<ShareKey, ErrorCode>, operation: Operation) -> Result<Stored, ErrorCode> {
-    context.broker.coordinator.serve_share_state(context.replicas, key?, operation).await
+pub(super) async fn serve(
+    context: &Context<'_>,
+    key: Result<ShareKey, ErrorCode>,
+    call: impl Into<StateCall>,
+) -> Result<Stored, ErrorCode> {
+    context.broker.coordinator.serve_share_state(context.replicas, key?, call.into()).await
 }
 
 /// Defines `handle` and the response to a denied request. `$body` gives one partition's `PartitionResult` or error; all partitions are

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use milena_config::broker as options;
 use milena_engine::share::{Operation, Request, ShareKey, StateError, Stored, Summary};
-use milena_engine::types::BrokerId;
+use milena_engine::types::{BrokerId, Offset};
 use milena_protocol::ErrorCode;
 
 use self::machine::{StateMachine, StateRequest};
@@ -31,6 +31,20 @@ pub(super) struct ShareState {
     written: Signal,
 }
 
+/// An operation on the state of one share partition.
+#[derive(Debug, Clone)]
+pub(crate) struct StateCall {
+    pub(crate) operation: Operation,
+    /// For a `Read`: the first offset that an unclean election has given to another record than the one that the state describes.
+    pub(crate) reused_from: Option<Offset>,
+}
+
+impl From<Operation> for StateCall {
+    fn from(operation: Operation) -> Self {
+        Self { operation, reused_from: None }
+    }
+}
+
 impl ShareState {
     pub(super) fn drop_deleted_topics(&self) {
         self.shards.all().iter().for_each(|shard| shard.notify(StateRequest::DropDeletedTopics));
@@ -38,13 +52,13 @@ impl ShareState {
 }
 
 impl Coordinator {
-    /// Performs `operation` at the share coordinator of `key`, wherever it is. While there is none, it is repeated for
+    /// Performs `call` at the share coordinator of `key`, wherever it is. While there is none, it is repeated for
     /// `share.coordinator.write.timeout.ms`.
-    pub(crate) async fn call_share_state(&self, replicas: &Replicas, key: &ShareKey, operation: &Operation) -> Result<Stored, ErrorCode> {
+    pub(crate) async fn call_share_state(&self, replicas: &Replicas, key: &ShareKey, call: &StateCall) -> Result<Stored, ErrorCode> {
         retry(&replicas.node, || async {
             match coordinator_of(&replicas.node, key)? {
-                id if id == replicas.node.id() => self.serve_share_state(replicas, key.clone(), operation.clone()).await,
-                id => Box::pin(self.share_state.requests.call(&replicas.node, id, key.clone(), operation.clone())).await,
+                id if id == replicas.node.id() => self.serve_share_state(replicas, key.clone(), call.clone()).await,
+                id => Box::pin(self.share_state.requests.call(&replicas.node, id, key.clone(), call.clone())).await,
             }
         })
         .await
@@ -64,11 +78,11 @@ impl Coordinator {
         .await
     }
 
-    /// Performs `operation` as the share coordinator, and waits until the result is committed.
-    pub(crate) async fn serve_share_state(&self, replicas: &Replicas, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
+    /// Performs `call` as the share coordinator, and waits until the result is committed.
+    pub(crate) async fn serve_share_state(&self, replicas: &Replicas, key: ShareKey, call: StateCall) -> Result<Stored, ErrorCode> {
         let shard = self.share_shard(&replicas.node, &key)?;
         self.share_state.written.raise();
-        let request = |waiter| StateRequest::Operation(Request { waiter, key, operation });
+        let request = |waiter| StateRequest::Operation(Request { waiter, key, operation: call.operation }, call.reused_from);
         shard.ask(replicas, request).await.map_err(code_of)?.map_err(|error| match error {
             StateError::Uninitialized => ErrorCode::InvalidRequest,
             StateError::FencedStateEpoch { .. } => ErrorCode::FencedStateEpoch,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use milena_protocol::batch::BatchOptions;
 use milena_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use milena_protocol::messages::alter_share_group_offsets_request::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic};
+use milena_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
@@ -299,6 +300,24 @@ fn fetched_records_count_against_the_consumer_quota() {
         let response = world.member("a").await.call(&[], |_| {}).await;
         assert_eq!(acquired(&response).len(), 400);
         assert!(response.throttle_time_ms > 10_000, "{}", response.throttle_time_ms);
+    });
+}
+
+#[test]
+fn an_added_partition_starts_at_its_first_record_even_with_the_default_reset() {
+    simulate(9, async {
+        let world = World::start(&[], &[]).await;
+        world.succeed(&share::configure(GROUP, &[("share.auto.offset.reset", "latest")])).await;
+        world.produce(&jobs(2)).await;
+        let topics: Vec<CreatePartitionsTopic> = one! { name: TOPIC.to_owned(), count: 2, assignments: None };
+        world.succeed(&CreatePartitionsRequest { topics, timeout_ms: 5000, ..Default::default() }).await;
+        let mut request = requests::produce(TOPIC, share::batch(BatchOptions::default(), world.cluster.os().clock.now().0, &jobs(3)));
+        request.topic_data[0].partition_data[0].index = 1;
+        assert_eq!(errors(&world.cluster.client(1).await.call(&request, 9).await.unwrap()), []);
+        world.succeed(&share::heartbeat(GROUP, "a", 0, TOPIC)).await;
+        assert_eq!(world.member("a").await.fetch(&[]).await, [], "the partition that the group began with starts at its end");
+        let added = ShareFetchRequest { max_wait_ms: 500, ..share::fetch(GROUP, "b", 0, (world.topic_id, 1), &[]) };
+        assert_eq!(acquired(&world.call(&added).await), [(0, 1), (1, 1), (2, 1)]);
     });
 }
 

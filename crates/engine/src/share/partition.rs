@@ -19,6 +19,7 @@ use super::inspect::Key;
 use super::ranges::RangeMap;
 use super::{Cause, Change, DeliveryState, Span};
 use crate::group::MemberId;
+use crate::planted::Planted;
 use crate::types::{Monotonic, Now, Offset, Timestamp};
 
 /// Delays follow the wall clock, which may jump while a timer runs.
@@ -122,7 +123,7 @@ impl SharePartition {
     /// `stored` is what the share coordinator holds from `start` on, without overlaps.
     pub fn new(config: Arc<ShareConfig>, start: Offset, stored: &[Change]) -> Self {
         let mut restored = RangeMap::default();
-        for change in stored {
+        for change in stored.iter().filter(|_| !Planted::ForgetDeliveryState.is_on()) {
             // Another broker sent them, so an overlap must not fail an assertion.
             restored.take(change.span);
             restored.insert(change.span, change.state);
@@ -288,7 +289,7 @@ impl SharePartition {
 
     /// For records that hold their key, or need none.
     fn schedule(&mut self, now: Timestamp, span: Span, ticket: Ticket, due: Timestamp) {
-        if due <= now || span.last < self.floor {
+        if due <= now || span.last < self.floor || Planted::DeliverEarly.is_on() {
             return self.ready.insert(span, ticket);
         }
         self.delayed_count += span.count();

@@ -152,6 +152,29 @@ impl StateShard {
         }
     }
 
+    /// As [`StateShard::decide`]. The first `Read` of a leader epoch also discards the state from `reused_from` on, because an unclean
+    /// election has given those offsets to other records. One record both rewinds and fences, so no failover can separate the two.
+    pub fn decide_rewinding(&self, now: Timestamp, request: Request, reused_from: Offset) -> Decision {
+        let (Operation::Read { leader_epoch }, Some(state)) = (&request.operation, self.partitions.get(&request.key)) else {
+            return self.decide(now, request);
+        };
+        let is_first_read = state.leader_epoch != LeaderEpoch::NONE && state.leader_epoch < *leader_epoch;
+        let is_affected = state.start > reused_from || state.changes(reused_from).next().is_some();
+        if !is_first_read || !is_affected || reused_from < Offset::ZERO {
+            return self.decide(now, request);
+        }
+        // Records whose state does not fit into the snapshot are delivered again.
+        let kept = state.runs.within(Span::until(Offset::ZERO, reused_from)).take(SNAPSHOT_RUNS_MAX);
+        let changes: Vec<Change> = kept.map(|(span, state)| Change { span, state: *state }).collect();
+        let fresh = State::new(state.state_epoch, state.created, state.start.min(reused_from));
+        let mut next = State { snapshot_epoch: state.snapshot_epoch, ..fresh };
+        next.merge(&next.value(*leader_epoch, changes));
+        assert!(next.start <= reused_from, "no reused offset is finished");
+        let changes: Vec<Change> = next.changes(Offset::ZERO).collect();
+        let record = Record { key: request.key, value: Some(next.snapshot(now, changes.clone(), false)) };
+        Decision { records: vec![record], replies: vec![(request.waiter, Ok(Stored { changes, ..next.stored() }))] }
+    }
+
     pub fn replay(&mut self, Record { key, value }: Record) {
         let Some(value) = value else { return drop(self.partitions.remove(&key)) };
         let Some(snapshot) = value.snapshot else {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::group_config::{OffsetReset, ShareConfig};
+use milena_engine::log::Log;
 use milena_engine::replica::view::Isolation;
 use milena_engine::share::{Operation, SharePartition, Stored, Write};
 use milena_engine::types::{LeaderEpoch, Offset, Timestamp};
@@ -13,6 +14,7 @@ use super::Queue;
 use super::queue::{RELOAD, Stage, Unavailable};
 use crate::cluster::NodeContext;
 use crate::coordinator::Coordinator;
+use crate::coordinator::share_state::StateCall;
 use crate::replica::Replicas;
 use crate::runtime::caught::caught;
 
@@ -51,6 +53,8 @@ impl Coordinator {
             Err(code) => return code,
         };
         loop {
+            // The stored epoch must cover every record that the state describes, and it can rise while this broker leads.
+            let leader_epoch = queue.partition.leader_epoch();
             let Ok(write) = queue.update(&replicas.node, |machine, _| machine.begin_write()) else { return RELOAD };
             let Some(Write { start, changes }) = write else {
                 queue.writer.raised().await;
@@ -71,7 +75,9 @@ impl Coordinator {
 
     /// Returns the state epoch.
     async fn load(&self, replicas: &Replicas, queue: &Queue, leader_epoch: LeaderEpoch) -> Result<i32, ErrorCode> {
-        let Stored { state_epoch, mut start, changes, .. } = self.persist(replicas, queue, Operation::Read { leader_epoch }).await?;
+        let reused_from = self.reused_from(&replicas.node, queue).await?;
+        let read = StateCall { operation: Operation::Read { leader_epoch }, reused_from };
+        let Stored { state_epoch, mut start, changes, .. } = self.persist(replicas, queue, read).await?;
         let (config, log_end) = (queue.config(&replicas.node), queue.partition.log_end());
         let state_end = changes.last().map_or(start, |change| change.span.end());
         if state_end > log_end {
@@ -88,11 +94,31 @@ impl Coordinator {
         Ok(state_epoch)
     }
 
-    /// Repeats `operation` until it succeeds or is fenced.
-    async fn persist(&self, replicas: &Replicas, queue: &Queue, operation: Operation) -> Result<Stored, ErrorCode> {
+    /// The first offset whose record the state's last writer cannot have seen. `None` unless an election since then was unclean.
+    async fn reused_from(&self, node: &NodeContext, queue: &Queue) -> Result<Option<Offset>, ErrorCode> {
+        let Some(unclean_epoch) = node.image().unclean_epoch(queue.key.topic, queue.key.partition) else { return Ok(None) };
+        let summary = loop {
+            match self.call_share_summary(node, &queue.key).await {
+                Ok(summary) => break summary,
+                Err(_) => node.os.clock.sleep(PAUSE).await,
+            }
+        };
+        let Some(summary) = summary.filter(|it| it.leader_epoch != LeaderEpoch::NONE && it.leader_epoch < unclean_epoch) else {
+            return Ok(None);
+        };
+        let shared_end = |log: &Log| log.epochs().end_offset_for(summary.leader_epoch, log.end()).map_or(log.end(), |(_, end)| end);
+        let offset = queue.partition.look(|log, _| shared_end(log)).map_err(|_| RELOAD)?;
+        let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
+        tracing::warn!(?group, topic, partition, start = summary.start.get(), offset = offset.get(), "share_state_rewinding");
+        Ok(Some(offset))
+    }
+
+    /// Repeats `call` until it succeeds or is fenced.
+    async fn persist(&self, replicas: &Replicas, queue: &Queue, call: impl Into<StateCall>) -> Result<Stored, ErrorCode> {
+        let call = call.into();
         let mut has_warned = false;
         loop {
-            match self.call_share_state(replicas, &queue.key, &operation).await {
+            match self.call_share_state(replicas, &queue.key, &call).await {
                 Ok(stored) => return Ok(stored),
                 Err(ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) => return Err(RELOAD),
                 // The group has not initialized the partition, or its state has been deleted.

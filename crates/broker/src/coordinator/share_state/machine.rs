@@ -5,7 +5,7 @@ use std::time::Duration;
 use milena_config::broker as options;
 use milena_engine::group::records::{Encoded, Written};
 use milena_engine::share::{Decision, Record, Reply, Request, StateShard};
-use milena_engine::types::{Monotonic, Now, ProducerId, Waiter};
+use milena_engine::types::{Monotonic, Now, Offset, ProducerId, Waiter};
 use milena_protocol::batch::Codec;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
 
@@ -28,7 +28,8 @@ pub(crate) struct StateMachine {
 
 #[derive(Debug)]
 pub(crate) enum StateRequest {
-    Operation(Request),
+    /// With the first offset that an unclean election has reused, if there is one.
+    Operation(Request, Option<Offset>),
     DropDeletedTopics,
 }
 
@@ -73,10 +74,13 @@ impl Machine for StateMachine {
 
     fn decide(&mut self, replicas: &Replicas, now: Now, request: StateRequest) -> Decision {
         match request {
-            StateRequest::Operation(request) => {
+            StateRequest::Operation(request, reused_from) => {
                 let hosted = replicas.partitions.hosted();
                 self.state.set_compacted(hosted.by_name(SHARE_STATE_TOPIC).is_some_and(|topic| topic.config().cleanup_policy.compact));
-                self.state.decide(now.wall, request)
+                match reused_from {
+                    Some(reused_from) => self.state.decide_rewinding(now.wall, request, reused_from),
+                    None => self.state.decide(now.wall, request),
+                }
             }
             StateRequest::DropDeletedTopics => self.on_deadline(&replicas.node, now),
         }

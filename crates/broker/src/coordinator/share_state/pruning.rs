@@ -47,7 +47,8 @@ async fn restate(replicas: &Replicas, shard: &Shard<StateMachine>) -> Option<i64
     for key in keys {
         let mut rest = Some(Offset::ZERO);
         while let Some(from) = rest {
-            let request = |waiter| StateRequest::Operation(Request { waiter, key: key.clone(), operation: Operation::Restate { from } });
+            let request =
+                |waiter| StateRequest::Operation(Request { waiter, key: key.clone(), operation: Operation::Restate { from } }, None);
             rest = shard.ask(replicas, request).await.ok()?.ok()?.rest;
             records += 1;
         }

@@ -12,12 +12,15 @@ use milena_protocol::messages::{
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize, read_share_group_state_request as read,
     read_share_group_state_summary_request as summary, write_share_group_state_request as write,
 };
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::{ErrorCode, RawTaggedField, Uuid};
 
-use super::write_timeout;
+use super::{StateCall, write_timeout};
 use crate::cluster::NodeContext;
 use crate::coordinator::Coordinator;
 use crate::coordinator::batcher::{Batcher, Call};
+
+/// Carries [`StateCall::reused_from`] in a partition of ReadShareGroupState. A coordinator of an earlier release ignores it.
+const REUSED_FROM_TAG: u32 = 10_000;
 
 #[derive(Debug, Default)]
 pub(in crate::coordinator) struct Requests {
@@ -39,15 +42,17 @@ struct Entry<P>(ShareKey, P);
 pub(in crate::coordinator) struct Whole<R>(pub(in crate::coordinator) R);
 
 impl Requests {
-    pub(super) async fn call(&self, node: &NodeContext, to: BrokerId, key: ShareKey, operation: Operation) -> Result<Stored, ErrorCode> {
+    pub(super) async fn call(&self, node: &NodeContext, to: BrokerId, key: ShareKey, call: StateCall) -> Result<Stored, ErrorCode> {
         let partition = key.partition.get();
-        let result = match operation {
+        let result = match call.operation {
             Operation::Initialize { state_epoch, start } => {
                 let data = initialize::PartitionData { partition, state_epoch, start_offset: start.get(), ..Default::default() };
                 self.initialize.call(node, to, Entry(key, data)).await
             }
             Operation::Read { leader_epoch } => {
-                let data = read::PartitionData { partition, leader_epoch: leader_epoch.get(), ..Default::default() };
+                let field = |from: Offset| RawTaggedField { tag: REUSED_FROM_TAG, data: from.get().to_be_bytes().to_vec().into() };
+                let unknown_tagged_fields = call.reused_from.map(field).into_iter().collect();
+                let data = read::PartitionData { partition, leader_epoch: leader_epoch.get(), unknown_tagged_fields };
                 self.read.call(node, to, Entry(key, data)).await
             }
             Operation::Write { state_epoch, leader_epoch, start, changes } => {
@@ -78,6 +83,11 @@ impl Coordinator {
     ) -> Option<<ListOffsetsRequest as Request>::Response> {
         self.share_state.requests.list_offsets.call(node, leader, Whole(request)).await
     }
+}
+
+pub(crate) fn reused_from(asked: &read::PartitionData) -> Option<Offset> {
+    let field = asked.unknown_tagged_fields.iter().find(|field| field.tag == REUSED_FROM_TAG)?;
+    Some(Offset(i64::from_be_bytes(field.data[..].try_into().ok()?)))
 }
 
 pub(crate) fn result_of(code: i16) -> Result<(), ErrorCode> {

@@ -1,8 +1,10 @@
 //! Damaged replicas and voters, lost majorities and full disks, in a simulated cluster.
 
+mod compacted;
 mod disks;
 mod metadata;
 mod partitions;
+mod queues;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

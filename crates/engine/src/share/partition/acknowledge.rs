@@ -4,6 +4,7 @@
 
 use super::{Lock, SharePartition, Ticket, WriteId};
 use crate::group::MemberId;
+use crate::planted::Planted;
 use crate::share::{Cause, DeliveryState, Span};
 use crate::types::{Monotonic, Now, Offset, Timestamp};
 
@@ -126,7 +127,7 @@ impl SharePartition {
     }
 
     fn give_up(&mut self, span: Span, ticket: Ticket, cause: Cause) {
-        let has_topic = self.config.dead_letter_topic.is_some();
+        let has_topic = self.config.dead_letter_topic.is_some() && !Planted::SkipDeadLetter.is_on();
         self.change(
             span,
             if has_topic { DeliveryState::Archiving { count: ticket.count, cause } } else { DeliveryState::Finished },

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use super::keys::Waiting;
 use super::{SharePartition, Ticket};
+use crate::planted::Planted;
 use crate::share::inspect::Inspected;
 use crate::share::{Contents, DeliveryState, Span};
 use crate::types::{Offset, Timestamp};
@@ -141,6 +142,7 @@ impl SharePartition {
     }
 
     fn enter(&mut self, now: Timestamp, span: Span, ticket: Ticket, due: Timestamp) {
+        let ticket = Ticket { key: ticket.key.filter(|_| !Planted::IgnoreKeyOrder.is_on()), ..ticket };
         match ticket.key {
             Some(key) if !self.keys.claim(key) => self.keys.wait(key, span.first, Waiting { count: ticket.count, due }),
             Some(_) | None => self.schedule(now, span, ticket, due),

@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_config::dynamic;
+use milena_config::group::DEAD_LETTER_TOPIC_NAME;
 use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigKind, ConfigResource};
 use milena_engine::types::BrokerId;
 use milena_protocol::ErrorCode;
@@ -46,6 +48,7 @@ pub(super) async fn perform_each<R>(
         true => Asked::Refused(invalid("the request names this resource more than once")),
         false => authorize(context, Operation::AlterConfigs, name.0, &name.1)
             .and_then(|()| from_wire(context, resource))
+            .and_then(|asked| authorize_dead_letter_topic(context, &asked).map(|()| asked))
             .unwrap_or_else(Asked::Refused),
     };
     let asked = names.iter().zip(resources).map(ask).collect();
@@ -61,6 +64,22 @@ pub(super) fn authorize(context: &Context<'_>, operation: Operation, kind: i8, n
         Some(ConfigKind::Broker | ConfigKind::ClientMetrics) | None => Resource::CLUSTER,
     };
     context.authorize(operation, resource)
+}
+
+/// The brokers write a group's dead letters with their own rights, so whoever names the topic must be allowed to write to it.
+fn authorize_dead_letter_topic(context: &Context<'_>, asked: &Asked) -> Result<(), Refusal> {
+    let Asked::Stored(ConfigResource { kind: ConfigKind::Group, .. }, change) = asked else { return Ok(()) };
+    let option = DEAD_LETTER_TOPIC_NAME.row.name;
+    let topic = match change {
+        ConfigChange::Replace(settings) => settings.iter().find(|(name, _)| name == option).map(|(_, topic)| topic),
+        ConfigChange::Each(operations) => operations.iter().find_map(|(name, operation)| match operation {
+            dynamic::Operation::Set(topic) | dynamic::Operation::Append(topic) => Some(topic).filter(|_| name == option),
+            dynamic::Operation::Delete | dynamic::Operation::Subtract(_) => None,
+        }),
+    };
+    let Some(topic) = topic.map(|topic| topic.trim()).filter(|topic| !topic.is_empty()) else { return Ok(()) };
+    let reason = || format!("setting {option} needs the Write permission on the topic that it names");
+    context.authorize(Operation::Write, Resource::topic(topic)).map_err(|denial| Refusal::because(denial.error, &reason()))
 }
 
 /// The stored resource that is meant. A broker takes settings for all brokers or for itself, a controller for any broker.

@@ -6,9 +6,10 @@ use milena_protocol::ErrorCode::{
     self, SecurityDisabled, TopicAuthorizationFailed, TransactionalIdAuthorizationFailed, UnknownTopicOrPartition,
 };
 use milena_protocol::batch::BatchOptions;
-use milena_protocol::enums::AclOperation::{Create, Delete, Describe, DescribeConfigs, Read, Write};
+use milena_protocol::enums::AclOperation::{AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
 use milena_protocol::enums::AclResourceType::{Cluster, Group, Topic, TransactionalId};
 use milena_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use milena_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::create_acls_request::CreateAclsRequest;
@@ -18,6 +19,7 @@ use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use milena_protocol::messages::fetch_request::FetchRequest;
+use milena_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
@@ -301,4 +303,30 @@ async fn the_acl_apis_need_an_authorizer() {
     );
     assert_eq!(refusals(&mut client, &DescribeAclsRequest::default()).await, [SecurityDisabled]);
     broker.stop().await;
+}
+
+#[test]
+fn naming_a_dead_letter_topic_needs_write_on_it() {
+    simulate(1, async {
+        const GROUP_RESOURCE: i8 = 32;
+        let mut secured = Secured::single_node().await;
+        secured.allow(AlterConfigs, Group, "a.~").await;
+        secured.allow(Write, Topic, "a.~").await;
+        let mut user = secured.user().await;
+        let denied = vec![TopicAuthorizationFailed];
+        for (topic, expected) in [("b.dead", denied.clone()), (" b.dead ", denied), ("a.dead", vec![]), ("", vec![])] {
+            let name = || "errors.deadletterqueue.topic.name".to_owned();
+            let value = || Some(topic.to_owned());
+            let each = IncrementalAlterConfigsRequest {
+                resources: one! { resource_type: GROUP_RESOURCE, resource_name: "a.g".to_owned(), configs: one! { name: name(), value: value() } },
+                ..Default::default()
+            };
+            let replace = AlterConfigsRequest {
+                resources: one! { resource_type: GROUP_RESOURCE, resource_name: "a.g".to_owned(), configs: one! { name: name(), value: value() } },
+                ..Default::default()
+            };
+            assert_eq!(refusals(&mut user, &each).await, expected, "{topic:?}");
+            assert_eq!(refusals(&mut user, &replace).await, expected, "{topic:?}");
+        }
+    });
 }

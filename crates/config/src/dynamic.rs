@@ -262,6 +262,11 @@ fn check_names(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigError> 
     if whose == Whose::AllBrokers && !names.is_empty() {
         return Err(DynamicConfigError::NeedsBroker { names });
     }
+    let mut for_balancer = new.iter().filter(|(name, _)| whose != Whose::AllBrokers && name.starts_with("milena.balancer."));
+    if let Some((row, value)) = for_balancer.find_map(|(name, value)| Some((broker::row(name)?, value))) {
+        let why = "the balancer's options apply to the whole cluster; set them with --entity-default";
+        return Err(DynamicConfigError::Relation(Box::new(Fault::Refused { option: row.name, value: value.clone(), why })));
+    }
     Ok(())
 }
 
@@ -549,5 +554,12 @@ mod tests {
         assert_eq!(apply(Operation::Delete), None);
         let number = crate::topic::RETENTION_MS.row;
         assert!(Operation::Append("1".to_owned()).apply(number.name, Some(number), None, &mut settings).is_err());
+    }
+
+    #[test]
+    fn a_balancer_option_is_refused_for_one_broker() {
+        let options = Overrides::from([("milena.balancer.enable".to_owned(), "true".to_owned())]);
+        assert_eq!(check_each(&options, Whose::AllBrokers), Ok(()));
+        assert!(check_each(&options, Whose::OneBroker).unwrap_err().to_string().contains("--entity-default"));
     }
 }

@@ -8,10 +8,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use milena_client::ClientConfig;
 use milena_client::admin::{Admin, TopicDescription};
+use milena_client::{ClientConfig, ErrorKind};
 use subtle::ConstantTimeEq;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::failure::{Failure, Result, only};
@@ -28,7 +29,8 @@ const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// With `FAILED_LOGIN_DELAY`, this limits the rate at which passwords can be guessed.
 const MAX_CONCURRENT_LOGINS: usize = 4;
 const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the console removes expired sessions, and checks the credentials of the others.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One user's clients and cached data.
@@ -151,6 +153,22 @@ impl Sessions {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             self.expire(Instant::now());
+            self.end_revoked().await;
+        }
+    }
+
+    /// Ends the sessions whose credentials the cluster now refuses. Their open connections would stay authenticated.
+    async fn end_revoked(&self) {
+        let mut checks = JoinSet::new();
+        for login in lock(&self.logins).iter() {
+            let (token, client) = (login.token.clone(), login.session.client.clone());
+            checks.spawn(async move { is_refused(client).await.then_some(token) });
+        }
+        while let Some(checked) = checks.join_next().await {
+            let Ok(Some(token)) = checked else { continue };
+            for login in lock(&self.logins).extract_if(.., |login| login.token == token) {
+                tracing::info!(user = ?login.session.user.as_deref().unwrap_or_default(), "console_session_revoked");
+            }
         }
     }
 
@@ -177,6 +195,12 @@ impl Sessions {
         let token = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(self.cookie.as_bytes())?.strip_prefix(b"="))?;
         logins.iter().position(|login| login.token.as_bytes().ct_eq(token).into())
     }
+}
+
+/// Logs in on a new connection. An unreachable cluster is no refusal, because the console must stay usable in an outage.
+async fn is_refused(client: ClientConfig) -> bool {
+    let Ok(admin) = Admin::new(client.api_timeout(PROBE_TIMEOUT)) else { return false };
+    admin.describe_cluster().await.is_err_and(|error| error.kind() == ErrorKind::Authentication && error.code().is_some())
 }
 
 #[cfg(test)]

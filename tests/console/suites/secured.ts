@@ -134,4 +134,23 @@ export function secured(): void {
     await see("AUTHORIZATION_FAILED", dialog());
     assert.doesNotMatch(server.stderr, /admin-secret|pass"word/);
   });
+
+  it("ends a session soon after its credential is deleted", async () => {
+    await page.goto(`${url}/topics`);
+    await click("Log out");
+    await logIn("admin", "admin-secret", "SCRAM-SHA-256");
+    await see("salaries");
+    const client = file(
+      "secured-admin.properties",
+      "security.protocol=SASL_SSL",
+      "ssl.truststore.location=cert.pem",
+      "sasl.mechanism=SCRAM-SHA-256",
+      "sasl.username=admin",
+      "sasl.password=admin-secret",
+    );
+    const address = await server.printed(/listening listener=SASL_SSL address=(\S+)\n/);
+    await run(["configs", "--bootstrap-server", address, "--command-config", client, "--alter", "--user", "admin", "--delete-config", "SCRAM-SHA-256"]);
+    await server.printed(/(console_session_revoked user="admin")/);
+    assert.equal((await page.request.get(`${url}/api/topics`)).status(), 401);
+  });
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use milena_admin::health::Finding;
@@ -20,6 +20,7 @@ use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener};
 
 use super::http_stream::HttpListener;
+use crate::runtime::security::MetricsGuard;
 
 const MODE: Mode = Mode::SingleRequest;
 
@@ -108,11 +109,34 @@ pub async fn bind(os: &Os, place: &HostPort) -> Result<Listener, MetricsListener
 
 /// Serves until its task is dropped.
 pub async fn serve(os: Os, listener: Listener, exposed: Arc<Exposed>) {
+    serve_guarded(os, listener, exposed, MetricsGuard::default()).await;
+}
+
+/// As [`serve`], with the TLS and the login that `guard` requires.
+pub(crate) async fn serve_guarded(os: Os, listener: Listener, exposed: Arc<Exposed>, guard: MetricsGuard) {
+    let server = match guard.tls() {
+        Some(current) => Server::new(MODE, log).reloading_tls(current),
+        None => Server::new(MODE, log),
+    };
     let service = service_fn(move |request: IncomingRequest| {
-        let exposed = Arc::clone(&exposed);
-        async move { Ok::<_, Infallible>(answer(request.into_parts().0, &exposed).await) }
+        let (exposed, request) = (Arc::clone(&exposed), request.into_parts().0);
+        let is_admitted = guard.admits(request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
+        async move { Ok::<_, Infallible>(if is_admitted { answer(request, &exposed).await } else { answer_stranger(request, &exposed).await }) }
     });
-    Server::new(MODE, log).serve(HttpListener { listener, clock: os.clock }, service).await;
+    server.serve(HttpListener { listener, clock: os.clock }, service).await;
+}
+
+/// Probes carry no credentials, so they get the status code of `/health` and `/ready`, without the reasons.
+async fn answer_stranger(request: Parts, exposed: &Exposed) -> Response<String> {
+    let is_probe = matches!(request.uri.path(), "/health" | "/ready") && !request.headers.contains_key(AUTHORIZATION);
+    let mut response = Response::new(String::new());
+    if is_probe {
+        *response.status_mut() = answer(request, exposed).await.status();
+    } else {
+        *response.status_mut() = StatusCode::UNAUTHORIZED;
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"metrics\", charset=\"UTF-8\""));
+    }
+    response
 }
 
 fn log(event: Event) {

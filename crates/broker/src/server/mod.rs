@@ -124,7 +124,7 @@ pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     let bound = bind_all(&os, &config).await?;
     let exposed = Arc::new(Exposed::default());
     // Whoever watches sees the start too: it may have much to recover.
-    let (metrics, metrics_address) = serve_metrics(&os, &config, &exposed).await?;
+    let (metrics, metrics_address) = serve_metrics(&os, &config, &exposed, &security).await?;
     let home = claimed.open(&os, &config)?;
     let config = Arc::new(config);
     let (cluster, running) = Cluster::start_secured(&os, &config, &home, security).await?;
@@ -471,7 +471,12 @@ fn expose(broker: &Arc<Broker>, census: &Arc<Census>, exposed: &Exposed) -> Resu
 }
 
 /// Serves until what is returned is dropped.
-async fn serve_metrics(os: &Os, config: &BrokerConfig, exposed: &Arc<Exposed>) -> Result<(JoinSet<()>, Option<SocketAddr>), StartError> {
+async fn serve_metrics(
+    os: &Os,
+    config: &BrokerConfig,
+    exposed: &Arc<Exposed>,
+    security: &Security,
+) -> Result<(JoinSet<()>, Option<SocketAddr>), StartError> {
     let mut serving = JoinSet::new();
     let Some(place) = &config.metrics_listener else { return Ok((serving, None)) };
     let listener = metrics_listener::bind(os, place).await?;
@@ -479,6 +484,6 @@ async fn serve_metrics(os: &Os, config: &BrokerConfig, exposed: &Arc<Exposed>) -
     if let Some(address) = address {
         tracing::info!(%address, "metrics_listening");
     }
-    serving.spawn(metrics_listener::serve(os.clone(), listener, Arc::clone(exposed)));
+    serving.spawn(metrics_listener::serve_guarded(os.clone(), listener, Arc::clone(exposed), security.metrics_guard()));
     Ok((serving, address))
 }

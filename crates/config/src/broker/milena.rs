@@ -48,6 +48,9 @@ options! { MILENA_ROWS:
     /// Where Prometheus metrics (`/metrics`), liveness (`/health`) and readiness (`/ready`) are served, as host:port. Port 0 takes any free port, which the log
     /// names, so that several brokers on one machine never collide; empty switches the listener off.
     METRICS_LISTENER: string "metrics.listener" = "127.0.0.1:0", NotNull, Low, ReadOnly, Works, own;
+    /// Secures `metrics.listener` like a listener named `metrics`. `SSL` serves HTTPS with the `ssl.*` options. `SASL_PLAINTEXT` and `SASL_SSL`
+    /// require HTTP Basic authentication as a user of `listener.name.metrics.plain.sasl.jaas.config`.
+    METRICS_SECURITY_PROTOCOL: string "milena.metrics.security.protocol" = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Works, own;
     /// Whether metrics name each partition: its size, its offsets, the lag of groups in it. Else they are told by topic, so that 10,000 partitions
     /// do not make a scrape of megabytes.
     METRICS_PER_PARTITION: boolean "milena.metrics.per.partition" = "false", Any, Low, ReadOnly, Works, own;

@@ -141,7 +141,7 @@ pub enum CloseReason {
 #[derive(Clone)]
 pub struct Server {
     mode: Mode,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Arc<dyn Fn() -> Tls + Send + Sync>>,
     report: fn(Event),
 }
 
@@ -154,7 +154,16 @@ impl Server {
     /// Serves HTTPS if `tls` is given.
     #[must_use]
     pub fn tls(self, tls: Option<Tls>) -> Self {
-        Self { tls: tls.map(TlsAcceptor::from), ..self }
+        match tls {
+            Some(tls) => self.reloading_tls(move || Arc::clone(&tls)),
+            None => Self { tls: None, ..self },
+        }
+    }
+
+    /// Serves HTTPS with the configuration that `current` returns for each new connection.
+    #[must_use]
+    pub fn reloading_tls(self, current: impl Fn() -> Tls + Send + Sync + 'static) -> Self {
+        Self { tls: Some(Arc::new(current)), ..self }
     }
 
     /// Serves until the future is dropped, which closes every connection.
@@ -197,7 +206,7 @@ impl Server {
             None => stream,
             Some(tls) => tokio::select! {
                 biased;
-                accepted = tls.accept(stream) => Box::new(accepted.map_err(CloseReason::HandshakeFailed)?),
+                accepted = TlsAcceptor::from(tls()).accept(stream) => Box::new(accepted.map_err(CloseReason::HandshakeFailed)?),
                 () = &mut timeout => return Err(if is_single { CloseReason::ExchangeTimedOut } else { CloseReason::HandshakeTimedOut }),
             },
         };

@@ -17,6 +17,8 @@ use milena_security::sasl::{Mechanism, plain, scram};
 use milena_security::tls::{ClientTls, ServerTls};
 use milena_security::{ClientSecurity, ConfigError, MAX_FILE_BYTES, Options, ReadFile, jaas};
 
+use super::metrics;
+
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const VALIDATOR_HANDLERS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
@@ -28,7 +30,7 @@ const PRINCIPAL_BUILDER: &str = "org.apache.kafka.common.security.authenticator.
 #[derive(Debug)]
 pub(super) struct Use {
     pub(super) name: String,
-    protocol: SecurityProtocol,
+    pub(super) protocol: SecurityProtocol,
     accepts: bool,
     /// If this node connects to that listener of other nodes, the option that names its SASL mechanism.
     mechanism_option: Option<&'static str>,
@@ -49,7 +51,9 @@ pub(super) fn uses(config: &BrokerConfig) -> Vec<Use> {
         let accepts = config.listeners.iter().any(|listener| listener.name == name);
         Use { name, protocol, accepts, mechanism_option, is_standalone: config.is_standalone() }
     };
-    protocols.into_iter().filter(|(_, protocol)| *protocol != SecurityProtocol::Plaintext).map(to_use).collect()
+    let for_metrics = |protocol| Use { accepts: true, ..to_use((metrics::NAME.to_owned(), protocol)) };
+    let all = protocols.into_iter().map(to_use).chain(metrics::protocol(config).map(for_metrics));
+    all.filter(|usage| usage.protocol != SecurityProtocol::Plaintext).collect()
 }
 
 /// One listener's configuration.
@@ -167,6 +171,13 @@ impl Loader<'_> {
     }
 
     fn mechanisms(&self, options: &Options) -> Result<Vec<ServerMechanism>, ConfigError> {
+        if self.usage.name == metrics::NAME {
+            // Metrics name every topic and group, so the users of the Kafka listeners are not admitted by default.
+            if !self.levels.prefixed_options("metrics.plain").contains_key("sasl.jaas.config") {
+                return Err(ConfigError::new("listener.name.metrics.plain.sasl.jaas.config", "it must list who may read the metrics"));
+            }
+            return Ok(vec![self.mechanism(Mechanism::Plain)?]);
+        }
         let names: Vec<&str> = if options.list(MECHANISMS).count() > 0 { options.list(MECHANISMS).collect() } else { vec!["GSSAPI"] };
         names.into_iter().map(|name| self.mechanism(name.parse().map_err(|error| ConfigError::new(MECHANISMS, error))?)).collect()
     }

@@ -11,6 +11,7 @@
 
 mod dialer;
 mod load;
+mod metrics;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,6 +35,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) use self::dialer::Dialer;
 pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
 use self::load::{Use, uses};
+pub(crate) use self::metrics::MetricsGuard;
 use super::image::Published;
 use super::interval::Interval;
 
@@ -92,6 +94,7 @@ impl Security {
     /// Reads key stores and JAAS files and fetches key sets. A node with only PLAINTEXT listeners does no I/O and starts no thread.
     pub(crate) async fn load(os: &Os, config: &BrokerConfig) -> Result<Self, SecurityError> {
         let (uses, levels) = (uses(config), Levels::of_file(Arc::clone(&config.settings)));
+        metrics::check_protocol(config, &levels)?;
         let thread = |error: &dyn ToString| SecurityError::Thread(error.to_string());
         let worker = if uses.is_empty() { Worker::Inline } else { os.worker("security", WORKER_DEPTH).map_err(|error| thread(&error))? };
         let mut listeners = BTreeMap::new();

@@ -4,6 +4,7 @@
 mod clients;
 mod cluster;
 mod kept;
+mod metrics;
 mod tokens;
 mod wire;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use milena_config::{providers, sources};
 use milena_engine::metadata::{ScramCredential, ScramMechanism, ScramUser};
 use milena_os::Os;
 use milena_security::sasl::Nonce;
@@ -14,12 +15,27 @@ const FORM: &str = "expected SCRAM-SHA-256=[name=USER,password=PASSWORD] or the 
 const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
 
 pub(crate) fn parse(os: &Os, argument: &str) -> anyhow::Result<(ScramUser, ScramCredential)> {
-    let (mechanism, hash, list) = match argument.trim().split_once('=') {
-        Some(("SCRAM-SHA-256", list)) => (ScramMechanism::Sha256, Hash::Sha256, list),
-        Some(("SCRAM-SHA-512", list)) => (ScramMechanism::Sha512, Hash::Sha512, list),
+    let (mechanism, list) = argument.trim().split_once('=').context(FORM)?;
+    credential(os, mechanism, &fields(list)?)
+}
+
+/// The credentials that the variables of Bitnami's image ask for.
+pub(crate) fn of_environment(os: &Os, users: &[sources::ScramUser]) -> anyhow::Result<Vec<(ScramUser, ScramCredential)>> {
+    let derive = |user: &sources::ScramUser| {
+        let fields = BTreeMap::from([("name", user.name.as_str()), ("password", user.password.reveal())]);
+        credential(os, &user.mechanism, &fields).with_context(|| format!("the SCRAM user {}", user.name))
+    };
+    users.iter().map(derive).collect()
+}
+
+fn credential(os: &Os, mechanism: &str, fields: &BTreeMap<&str, &str>) -> anyhow::Result<(ScramUser, ScramCredential)> {
+    let (mechanism, hash) = match mechanism {
+        "SCRAM-SHA-256" => (ScramMechanism::Sha256, Hash::Sha256),
+        "SCRAM-SHA-512" => (ScramMechanism::Sha512, Hash::Sha512),
         _ => bail!(FORM),
     };
-    let fields = fields(list)?;
+    let has_placeholder = fields.values().any(|value| providers::require_resolved(value).is_err());
+    ensure!(!has_placeholder, "a value has the form of a placeholder; config providers do not apply to SCRAM credentials");
     let name = fields.get("name").context(FORM)?;
     let iterations = fields.get("iterations").map_or(Some(scram::DEFAULT_ITERATIONS), |text| text.parse().ok());
     let iterations = iterations.filter(|count| ITERATIONS.contains(count));

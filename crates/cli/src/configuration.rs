@@ -1,37 +1,60 @@
-//! Reads the broker's configuration sources for `milena_config::sources` and formats its errors.
+//! Reads the configuration sources of the broker and of its own clients, and formats their errors.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, anyhow};
-use milena_config::Loaded;
+use anyhow::{Context, anyhow, bail};
 use milena_config::properties::Properties;
-use milena_config::sources::{Notice, SourceError, Sources};
+use milena_config::providers::{self, Secrets};
+use milena_config::sources::{LoadError, Merged, Notice, SourceError, Sources, is_security_variable};
 use milena_os::disk::Disk;
 use milena_os::process;
+use milena_security::{SystemHost, apply_jvm_flags};
 
 /// Loads the configuration. The caller must show the notices to the operator.
 pub(crate) fn load(
     file: Option<&Path>,
     overrides: &[String],
     environment: impl Iterator<Item = (String, String)>,
-) -> anyhow::Result<(Loaded, Vec<Notice>)> {
+) -> anyhow::Result<(Merged, Vec<Notice>)> {
     let bytes = file.map(|file| Disk::Real.read(file).with_context(|| format!("cannot read {}", file.display()))).transpose()?;
     let environment: Vec<_> = environment.collect();
+    if let Some(variable) = process::non_utf8_variables().find(|variable| is_security_variable(variable)) {
+        bail!("the value of {variable} is not valid UTF-8, and a security setting cannot be ignored; convert it to UTF-8");
+    }
     let mut notices: Vec<Notice> = process::non_utf8_variables()
         .filter(|variable| variable.starts_with("MILENA_") || variable.starts_with("KAFKA_"))
         .map(|variable| Notice::VariableIgnored { variable, reason: "its value is not valid UTF-8" })
         .collect();
     let sources = Sources { file: bytes.as_deref(), environment: &environment, overrides };
-    match (sources.load(read_meta, &mut notices), file) {
-        (Ok(loaded), _) => Ok((loaded, notices)),
-        (Err(SourceError::Invalid(faults)), _) => {
-            let faults = faults.0.iter().map(|fault| format!("\n  {fault}"));
-            let notes = notices.iter().map(|notice| format!("\n  note: {notice}"));
-            Err(anyhow!("cannot start with these options:{}", faults.chain(notes).collect::<String>()))
+    match (sources.load_with(&SystemHost, &mut notices), file) {
+        (Ok(merged), _) => Ok((merged, notices)),
+        (Err(error @ (LoadError::Refused(_) | LoadError::Source(SourceError::Invalid(_)))), _) => {
+            let faults = error.to_string().replace('\n', "\n  ");
+            let notes: String = notices.iter().map(|notice| format!("\n  note: {notice}")).collect();
+            Err(anyhow!("cannot start with these options:\n  {faults}{notes}"))
         }
-        (Err(error @ (SourceError::Encoding(_) | SourceError::File(_))), Some(file)) => Err(anyhow!("{}: {error}", file.display())),
+        (Err(error @ LoadError::Source(SourceError::Encoding(_) | SourceError::File(_))), Some(file)) => {
+            Err(anyhow!("{}: {error}", file.display()))
+        }
         (Err(error), _) => Err(error.into()),
     }
+}
+
+/// The client properties in `file`, with placeholders resolved and JVM flags applied, and the values that providers supplied.
+pub(crate) fn read_client_file(file: Option<&Path>) -> anyhow::Result<(BTreeMap<String, String>, Secrets)> {
+    let Some(file) = file else { return Ok(Default::default()) };
+    let context = || format!("cannot read {}", file.display());
+    let read = Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?;
+    let mut properties = read.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let secrets = providers::resolve_all(&mut properties, &SystemHost)?;
+    apply_jvm_flags(&mut properties, &SystemHost).iter().for_each(|flag| eprintln!("milena: {flag}"));
+    Ok((properties, secrets))
+}
+
+/// `error` and its causes, without `secrets`.
+pub(crate) fn redacted(error: &anyhow::Error, secrets: &Secrets) -> anyhow::Error {
+    anyhow!(secrets.redact(&format!("{error:#}")))
 }
 
 /// Logs a notice: as information if a variable was applied, otherwise as a warning.
@@ -41,8 +64,4 @@ pub(crate) fn log(notice: &Notice) {
     } else {
         tracing::warn!(reason = %notice, "configuration_warning");
     }
-}
-
-fn read_meta(directory: &Path) -> Option<Properties> {
-    Properties::parse(&Disk::Real.read(&directory.join("meta.properties")).ok()?).ok()
 }

@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use milena_broker::adoption;
 use milena_broker::server::{self, Server, Stopped};
 use milena_config::broker::NUM_IO_THREADS;
+use milena_config::sources::{Merged, Notice};
 use milena_config::{BrokerConfig, Loaded, Warning};
 use milena_engine::metadata::adoption::Carried;
 use milena_os::Os;
@@ -34,8 +35,8 @@ use crate::{configuration, console};
 pub(crate) struct Arguments {
     /// Options as `name=value` lines, in the format of Java properties.
     file: Option<PathBuf>,
-    /// Only say what is wrong with the options, which of them are unknown or without effect, and, of directories that a Kafka has left, what
-    /// would be taken over or why it cannot; start and change nothing.
+    /// Load the options, key stores, config providers and SASL mechanisms as a start would, without binding a port or writing a file. Also
+    /// list the options that have no effect, and what would be adopted from Kafka's directories.
     #[arg(long)]
     check: bool,
     /// Sets one option; it wins over the environment and the file. May be repeated.
@@ -60,19 +61,12 @@ const WORKERS: std::ops::RangeInclusive<usize> = 2..=8;
 
 /// Returns once the broker has stopped in order; every failure before or after is told as an error.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let (Loaded { config, warnings }, notices) =
+    let (Merged { loaded: Loaded { config, warnings }, scram_users, .. }, notices) =
         configuration::load(arguments.file.as_deref(), &arguments.overrides, process::environment())?;
     let log_filter = crate::logging::filter(&config)?;
+    let credentials = crate::add_scram::of_environment(&Os::real(), &scram_users)?;
     if arguments.check {
-        print!("{}", report(&warnings));
-        notices.iter().for_each(|notice| println!("  {notice}"));
-        return match adoption::preview(&Os::real(), &config) {
-            None => Ok(()),
-            Some(carried) => {
-                print!("{}", of_a_kafka(&carried?));
-                Ok(())
-            }
-        };
+        return check(arguments, &config, &warnings, &notices);
     }
     let console = arguments.console.bind(|| console::properties_for(&config))?;
     take_signals_apart().context("cannot start a thread")?;
@@ -92,10 +86,31 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot start threads")?;
+    if !credentials.is_empty() && crate::storage::is_new_standalone(&config) {
+        runtime.block_on(server::check(&config, &Os::real())).context("cannot start")?;
+        crate::storage::format_standalone(&config, &credentials)?;
+    }
     let deadline = config.shutdown_timeout;
     let done = runtime.block_on(serve(config, logging, console));
     runtime.shutdown_timeout(deadline);
     done
+}
+
+/// Runs the steps of startup that need neither a port nor a write, and reports success only if all of them pass.
+fn check(arguments: &Arguments, config: &BrokerConfig, warnings: &[Warning], notices: &[Notice]) -> anyhow::Result<()> {
+    let os = Os::real();
+    let checked = || {
+        arguments.console.check(|| console::properties_for(config))?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
+        runtime.block_on(server::check(config, &os)).context("cannot start")?;
+        anyhow::Ok(adoption::preview(&os, config).transpose()?)
+    };
+    let remarks = warnings.iter().map(ToString::to_string).chain(notices.iter().map(ToString::to_string));
+    let carried = checked().inspect_err(|_| remarks.for_each(|remark| eprintln!("milena: {remark}")))?;
+    print!("{}", report(warnings));
+    notices.iter().for_each(|notice| println!("  {notice}"));
+    print!("{}", carried.as_ref().map(of_a_kafka).unwrap_or_default());
+    Ok(())
 }
 
 /// What `--check` has to say about options that would start a broker.
@@ -118,10 +133,10 @@ pub(crate) fn load(
     file: Option<&Path>,
     overrides: &[String],
     environment: impl Iterator<Item = (String, String)>,
-) -> anyhow::Result<Loaded> {
-    let (loaded, notices) = configuration::load(file, overrides, environment)?;
+) -> anyhow::Result<Merged> {
+    let (merged, notices) = configuration::load(file, overrides, environment)?;
     notices.iter().for_each(|notice| eprintln!("milena: {notice}"));
-    Ok(loaded)
+    Ok(merged)
 }
 
 /// What is likely a slip is a warning; what a later release will obey, or never needs to, is news.
@@ -278,7 +293,7 @@ mod tests {
             let arguments = Line::try_parse_from(words).unwrap_or_else(|error| panic!("{command}: {error}")).arguments;
             // Whatever stands in the file; the options beside it are what is shown.
             let Loaded { warnings, .. } =
-                load(None, &arguments.overrides, std::iter::empty()).unwrap_or_else(|error| panic!("{command}: {error}"));
+                load(None, &arguments.overrides, std::iter::empty()).unwrap_or_else(|error| panic!("{command}: {error}")).loaded;
             assert_eq!(warnings, [], "{command}");
         }
     }

@@ -10,8 +10,9 @@ use clap::Subcommand;
 use milena_broker::storage::{Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, format_with_credentials, info};
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
 use milena_config::{BrokerConfig, HostPort};
-use milena_engine::metadata::{METADATA_VERSION, releases};
+use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramUser, releases};
 use milena_os::Os;
+use milena_os::disk::Disk;
 use milena_protocol::Uuid;
 
 /// Format the directories of a node, or look at them.
@@ -109,7 +110,21 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 pub(crate) fn load(file: &Path) -> anyhow::Result<BrokerConfig> {
-    crate::server::load(Some(file), &[], milena_os::process::environment()).map(|loaded| loaded.config)
+    crate::server::load(Some(file), &[], milena_os::process::environment()).map(|merged| merged.loaded.config)
+}
+
+/// Whether startup would format the node's directories itself.
+pub(crate) fn is_new_standalone(config: &BrokerConfig) -> bool {
+    let is_unformatted = |directory: &PathBuf| Disk::Real.exists(&directory.join("meta.properties")).is_ok_and(|exists| !exists);
+    config.is_standalone() && config.log_dirs.iter().chain([&config.metadata_log_dir]).all(is_unformatted)
+}
+
+/// Formats the directories as startup would, but with `credentials`.
+pub(crate) fn format_standalone(config: &BrokerConfig, credentials: &[(ScramUser, ScramCredential)]) -> anyhow::Result<()> {
+    let os = Os::real();
+    let ask = Format { cluster_id: random_uuid(&os), ignore_formatted: false, levels: Levels::new(METADATA_VERSION, &[])? };
+    format_with_credentials(&os, config, &ask, &InitialQuorum::FromOptions, credentials)?;
+    Ok(())
 }
 
 /// No id begins with a dash, or scripts would take it for an option.
@@ -125,7 +140,8 @@ pub(crate) fn random_uuid(os: &Os) -> String {
 fn format_directories(os: &Os, arguments: &FormatArguments) -> anyhow::Result<()> {
     let credentials = arguments.add_scram.iter().map(|argument| crate::add_scram::parse(os, argument));
     let credentials = credentials.collect::<anyhow::Result<Vec<_>>>().map_err(|error| anyhow::anyhow!("--add-scram: {error}"))?;
-    let config = load(&arguments.config)?;
+    let merged = crate::server::load(Some(&arguments.config), &[], milena_os::process::environment())?;
+    let (config, credentials) = (merged.loaded.config, [crate::add_scram::of_environment(os, &merged.scram_users)?, credentials].concat());
     let quorum = initial_quorum(&config, arguments)?;
     let version = arguments.release_version.as_deref().map(releases::level_of).transpose()?.unwrap_or(METADATA_VERSION);
     let chosen = arguments.feature.iter().map(|pair| parse_feature(pair)).collect::<anyhow::Result<Vec<_>>>()?;

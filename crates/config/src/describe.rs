@@ -116,7 +116,7 @@ pub fn cluster(levels: &Levels) -> Vec<Entry> {
 fn of_broker(name: &str, levels: &Levels, effective: &Settings) -> Entry {
     let row = base_row(name);
     // A key that nobody here knows may be a secret of who does.
-    let sensitive = row.map_or(kind_without_row(name).is_none(), OptionRow::sensitive);
+    let sensitive = row.map_or(kind_without_row(name).is_none(), OptionRow::sensitive) || has_resolved_text(name, levels);
     let synonyms = chain(name, sensitive, levels);
     let value = match broker::row(name) {
         Some(row) => effective.value(row).map(|value| value.to_string()),
@@ -132,6 +132,12 @@ fn of_broker(name: &str, levels: &Levels, effective: &Settings) -> Entry {
         documentation: row.map(OptionRow::doc),
         synonyms,
     }
+}
+
+/// Whether a config provider supplied text for `name`, or for the option that it falls back to. Numbers and booleans are not hidden.
+fn has_resolved_text(name: &str, levels: &Levels) -> bool {
+    let is_text = base_row(name).is_some_and(|row| matches!(row.kind, Kind::String | Kind::List | Kind::Class));
+    is_text && levels.file.secrets().options().any(|option| names_of(name).contains(&option))
 }
 
 fn of_resource(row: &'static OptionRow, overrides: &Overrides, levels: &Levels, effective: &Settings, own: Source) -> Entry {

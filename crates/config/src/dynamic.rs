@@ -18,10 +18,11 @@ use std::sync::Arc;
 use crate::broker;
 use crate::broker_config::{Fault, cordons_everything, relation_faults};
 use crate::option::{Kind, OptionRow, Update};
+use crate::providers;
 use crate::settings::{BadValue, Settings};
 use crate::throttle::Throttle;
 use crate::topic_config::Overrides;
-use crate::value::Value;
+use crate::value::{Value, ValueError};
 
 /// Keys that hold for one listener begin so; its name in lower case follows.
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
@@ -54,6 +55,7 @@ const THREADS: [&str; 6] = [
 pub const BY_FILE_ONLY: &[(&str, &str)] = &[
     ("listeners", "listeners are opened at the start; change the file and restart"),
     ("listener.security.protocol.map", "listeners are opened at the start; change the file and restart"),
+    (providers::OPTION, "a provider reads the node's files and variables, so only the static configuration can declare one"),
 ];
 /// What is accepted live and takes no effect before, or even after, a restart.
 pub const NOT_LIVE: &[(&str, &str)] = &[("num.io.threads", "the threads are started once, as many as the file says")];
@@ -219,6 +221,14 @@ pub fn check_each(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigErro
     check_names(new, whose)?;
     for (name, text) in new {
         if let Some(row) = base_row(name) {
+            if providers::require_resolved(text).is_err() {
+                // The listener resolves and checks it.
+                if crate::security::is_known(name) && row.kind != Kind::Class {
+                    continue;
+                }
+                let allowed = "free of placeholders, which a dynamic option can have only for TLS and SASL".to_owned();
+                return Err(BadValue::new(row, text, ValueError::NotAllowed { allowed }).named(name).into());
+            }
             row.parse(text).map_err(|error| BadValue::new(row, text, error).named(name))?;
             check_class(name, row, text)?;
         }
@@ -251,7 +261,8 @@ fn check_names(new: &Overrides, whose: Whose) -> Result<(), DynamicConfigError> 
     if !names.is_empty() {
         return Err(DynamicConfigError::ReadOnly { names });
     }
-    if let Some((name, why)) = BY_FILE_ONLY.iter().find(|(name, _)| new.contains_key(*name)) {
+    let is_set = |option: &str| new.keys().any(|name| name == option || option == providers::OPTION && providers::is_declaration(name));
+    if let Some((name, why)) = BY_FILE_ONLY.iter().find(|(name, _)| is_set(name)) {
         return Err(DynamicConfigError::ByFileOnly { name, why });
     }
     let names = named(&|name| BY_LISTENER_ONLY.contains(&name));
@@ -533,6 +544,16 @@ mod tests {
             let found = Levels::default().check(&overrides(&[(&name, "a.B")]), Whose::OneBroker).err().map(|error| error.to_string());
             assert!(found.as_ref().is_some_and(|found| found.contains("=a.B is a Java class")), "{name}: {found:?}");
         }
+    }
+
+    #[test]
+    fn providers_are_static_and_only_security_options_take_placeholders() {
+        let check = |name, value| check_each(&overrides(&[(name, value)]), Whose::OneBroker).map_err(|error| error.to_string());
+        for name in ["config.providers", "config.providers.file.class", "config.providers.file.param.allowed.paths"] {
+            assert!(check(name, "a").unwrap_err().contains("only the static configuration can declare one"), "{name}");
+        }
+        assert!(check("metric.reporters", "${env:A}").unwrap_err().contains("free of placeholders"));
+        assert_eq!(check("listener.name.a.ssl.client.auth", "${env:A}"), Ok(()));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! Not here: reading a file or the environment (the caller hands over bytes), storing what is changed at run time, wire codes.
 //!
 //! Reading order: [`property`] (readers that all components share) · [`option`] (a row) · [`value`] (a value and its text) · [`properties`] (the file) · `environment` (its variables) ·
-//! [`sources`] (their precedence) · [`broker`], [`topic`],
+//! [`sources`] (their precedence) · [`jvm`] (JVM flags) · [`providers`] (placeholders) · [`broker`], [`topic`],
 //! [`group`], [`client_metrics`] (the tables) · [`retired`] (old names) · [`settings`] (what was given) · [`dynamic`] (the levels over
 //! the file, and what may change live) · [`broker_config`], [`topic_config`] and [`group_config`] (the typed views that the other rooms
 //! receive) · [`describe`] (every option with its value and where it comes from) · [`print`] (the reference page).
@@ -26,11 +26,13 @@ mod encoding;
 mod environment;
 pub mod group;
 pub mod group_config;
+pub mod jvm;
 pub mod listener;
 pub mod option;
 pub mod print;
 pub mod properties;
 pub mod property;
+pub mod providers;
 mod reasons;
 pub mod releases;
 pub mod retired;

@@ -3,7 +3,6 @@
 // What a later release brings.
 pub(crate) const ASSERTIONS: &str = "fetching tokens with JWT assertions comes in a later release";
 pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
-pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
 pub(crate) const TWO_PHASE_COMMIT: &str = "two-phase commit comes in a later release";
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::broker;
 use crate::dynamic::{LISTENER_PREFIX, Level, Levels, base_row};
+use crate::listener::SecurityProtocol;
 use crate::option::Update;
 use crate::value::Value;
 
@@ -12,10 +13,20 @@ pub const JAAS_FILE: &str = "java.security.auth.login.config";
 /// The environment variable in which Kafka's scripts take JVM flags.
 pub const JVM_VARIABLE: &str = "KAFKA_OPTS";
 
+/// The Java system properties of the default trust store, each with the option that it stands in for. They are accepted as options too.
+pub const DEFAULT_TRUST_STORE: [(&str, &str); 3] = [
+    ("javax.net.ssl.trustStore", "ssl.truststore.location"),
+    ("javax.net.ssl.trustStorePassword", "ssl.truststore.password"),
+    ("javax.net.ssl.trustStoreType", "ssl.truststore.type"),
+];
+pub(crate) const CLIENT_AUTH: &str = "ssl.client.auth";
+pub(crate) const SUPER_USERS: &str = "super.users";
+pub(crate) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
 const PREFIXES: [&str; 3] = ["ssl.", "sasl.", "delegation.token."];
 const NAMES: [&str; 3] = ["connections.max.reauth.ms", "principal.builder.class", "security.providers"];
 /// Kafka reads it without defining it as a broker option.
-const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";
+pub(crate) const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";
 
 /// Whether `name` is a TLS, SASL or delegation token option, with or without a listener prefix.
 pub fn is_known(name: &str) -> bool {
@@ -26,6 +37,11 @@ pub fn is_known(name: &str) -> bool {
 pub(crate) fn is_read_only(name: &str) -> bool {
     let is_fixed = base_row(name).is_some_and(|row| is_security(row.name) && row.update == Update::ReadOnly);
     is_fixed || name.ends_with(JAAS_FILE) || name.ends_with(URL_ENCODE)
+}
+
+/// Whether `name` is a property of the default trust store.
+pub(crate) fn is_default_trust_store(name: &str) -> bool {
+    DEFAULT_TRUST_STORE.iter().any(|(property, _)| *property == name)
 }
 
 /// The JAAS file that the JVM flags `flags` name.
@@ -51,7 +67,30 @@ impl Levels {
         }
         options.extend(self.prefixed_options(listener));
         options.extend(mechanism.into_iter().flat_map(|mechanism| self.prefixed_options(&format!("{listener}.{mechanism}"))));
+        self.add_default_trust_store(&mut options);
         options
+    }
+
+    /// Whether `listener` admits the client certificates of every CA that the system trusts, because it has no trust store.
+    pub fn admits_system_cas(&self, listener: &str, protocol: SecurityProtocol) -> bool {
+        let options = self.security_options(listener, None);
+        let is_set = options.get(CLIENT_AUTH).is_some_and(|value| !["", "none"].contains(&value.trim().to_lowercase().as_str()));
+        let applies = protocol.has_tls() && (!protocol.has_sasl() || self.prefixed_options(listener).contains_key(CLIENT_AUTH));
+        is_set && applies && !has_trust_store(&options)
+    }
+
+    /// The properties themselves are added too, for the OAuth endpoints.
+    fn add_default_trust_store(&self, options: &mut BTreeMap<String, String>) {
+        let is_needed = !has_trust_store(options) && self.file.others().contains_key(DEFAULT_TRUST_STORE[0].0);
+        for (property, option) in DEFAULT_TRUST_STORE {
+            let value = self.file.others().get(property).cloned();
+            options.remove(property);
+            if is_needed {
+                options.remove(option);
+                options.extend(value.clone().map(|value| (option.to_owned(), value)));
+            }
+            options.extend(value.map(|value| (property.to_owned(), value)));
+        }
     }
 
     /// The options that are written as `listener.name.SCOPE.OPTION`, by `OPTION`.
@@ -67,6 +106,10 @@ impl Levels {
         }
         options
     }
+}
+
+fn has_trust_store(options: &BTreeMap<String, String>) -> bool {
+    ["ssl.truststore.location", "ssl.truststore.certificates"].iter().any(|name| options.get(*name).is_some_and(|it| !it.trim().is_empty()))
 }
 
 fn is_security(option: &str) -> bool {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use crate::broker;
 use crate::option::{Key, OptionRow, Valid};
 use crate::properties::Properties;
+use crate::providers::{self, Host, Providers, Secrets};
 use crate::value::{Typed, Value, ValueError};
 
 /// The values of one broker's file and command line, by option.
@@ -15,6 +16,7 @@ pub struct Settings {
     given: BTreeMap<&'static str, Value>,
     /// Keys that are no option: kept for who reads them by another way (plug-ins, listener prefixes), and told without their values.
     others: BTreeMap<String, String>,
+    pub(crate) secrets: Secrets,
 }
 
 /// A value that its option does not take. A secret value is not shown.
@@ -74,6 +76,18 @@ impl Settings {
     /// Keys of the file that are no option, by name.
     pub fn others(&self) -> &BTreeMap<String, String> {
         &self.others
+    }
+
+    /// The config providers that the static configuration declares.
+    pub fn providers(&self, host: &dyn Host) -> Providers {
+        let names = self.get(broker::CONFIG_PROVIDERS).join(",");
+        let others = self.others.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        Providers::new(others.chain([(providers::OPTION, names.as_str())]), host)
+    }
+
+    /// The values that config providers supplied for the static configuration.
+    pub fn secrets(&self) -> &Secrets {
+        &self.secrets
     }
 
     /// What stands in the file or on the command line.

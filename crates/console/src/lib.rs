@@ -74,6 +74,11 @@ impl Console {
         Ok(Self { socket, address, settings })
     }
 
+    /// Checks `properties` as [`Console::bind`] does, without binding the port.
+    pub fn check(listen: &str, properties: &Properties) -> Result<(), StartError> {
+        Settings::load(listen, properties).map(drop)
+    }
+
     /// The address to open in a browser on this machine.
     pub fn url(&self) -> String {
         let mut address = self.address;

@@ -8,6 +8,7 @@ use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use milena_config::property;
+use milena_config::providers::is_declaration;
 use milena_http::server::Tls;
 use milena_security::sasl::Mechanism;
 use milena_security::tls::ServerTls;
@@ -50,6 +51,7 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn load(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let options: Options = properties.iter().collect();
+        options.require_resolved().map_err(|error| invalid(error.option(), error.reason()))?;
         let mut client = ClientConfig::default().client_id("milena-console").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT);
         let (mut tls, mut warnings) = (Options::default(), Vec::new());
         for (name, value) in properties.iter() {
@@ -58,6 +60,8 @@ impl Settings {
                 Some(_) if OPTIONS.contains(&name) => {}
                 // A misspelled console.read.only must not leave the console writable.
                 Some(_) => return Err(invalid(name, format_args!("unknown option; use console.ssl.* or {}", OPTIONS.join(", ")))),
+                // The client would resolve a placeholder that a user types as a password.
+                None if is_declaration(name) => return Err(invalid(name, "placeholders must be resolved before the console starts")),
                 None if CREDENTIALS.contains(&name) => warnings.push(format!("ignoring {name}: users log in with their own credentials")),
                 None => client = client.set(name, value)?,
             }

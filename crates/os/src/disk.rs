@@ -89,6 +89,15 @@ impl Disk {
         }
     }
 
+    /// Removes the permissions of the group and of other users from `path`. A simulated disk has no permissions.
+    pub fn make_private(&self, path: &Path) -> io::Result<()> {
+        use std::os::unix::fs::PermissionsExt;
+        const SHARED: u32 = 0o077;
+        let Self::Real = self else { return Ok(()) };
+        let mode = std::fs::metadata(path)?.permissions().mode();
+        if mode & SHARED == 0 { Ok(()) } else { std::fs::set_permissions(path, PermissionsExt::from_mode(mode & !SHARED)) }
+    }
+
     /// The names in a directory, sorted, without `.` and `..`. A name that is not UTF-8 comes with replacement characters and cannot be opened.
     pub fn read_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         match self {

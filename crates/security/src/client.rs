@@ -19,6 +19,9 @@ pub struct ClientSecurity {
 impl ClientSecurity {
     /// The client properties that [`ClientSecurity::load`] reads, besides `security.protocol`.
     pub const PROPERTIES: &[&str] = &[
+        "javax.net.ssl.trustStore",
+        "javax.net.ssl.trustStorePassword",
+        "javax.net.ssl.trustStoreType",
         crate::jaas::FILE_OPTION,
         "sasl.client.callback.handler.class",
         "sasl.jaas.config",
@@ -73,6 +76,10 @@ impl ClientSecurity {
         let name = options.get("security.protocol").unwrap_or("PLAINTEXT");
         let unknown = || ConfigError::new("security.protocol", format_args!("`{name}` is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"));
         let protocol = SecurityProtocol::parse(&name.to_ascii_uppercase()).ok_or_else(unknown)?;
+        if protocol != SecurityProtocol::Plaintext {
+            options.require_resolved()?;
+        }
+        let options = &options.clone().or_default_trust_store(options);
         let tls = protocol.has_tls().then(|| ClientTls::load(options, read)).transpose()?;
         let sasl = protocol.has_sasl().then(|| Credentials::load(options, sections, read)).transpose()?;
         Ok(Self { tls, sasl: sasl.map(Arc::new) })

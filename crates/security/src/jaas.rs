@@ -37,7 +37,23 @@ pub struct SyntaxError {
 }
 
 /// The entry for `mechanism`: from `sasl.jaas.config`, else from the first of `sections` that the JAAS file has.
+///
+/// For OAUTHBEARER, the entry's trust store for HTTPS endpoints defaults to `javax.net.ssl.trustStore`.
 pub fn find(options: &Options, mechanism: Mechanism, sections: &[&str], read: ReadFile<'_>) -> Result<Option<Entry>, ConfigError> {
+    let entry = find_written(options, mechanism, sections, read)?;
+    if entry.as_ref().is_some_and(|entry| entry.options.require_resolved().is_err()) {
+        let option = if options.get(INLINE_OPTION).is_some() { INLINE_OPTION } else { FILE_OPTION };
+        return Err(ConfigError::new(option, "an entry has a placeholder; config providers apply to sasl.jaas.config, not to JAAS files"));
+    }
+    if mechanism != Mechanism::OAuthBearer {
+        return Ok(entry);
+    }
+    let is_written = entry.is_some();
+    let module = entry.map(|entry| entry.options).unwrap_or_default().or_default_trust_store(options);
+    Ok((is_written || module != Options::default()).then(|| Entry { module: mechanism.login_module().to_owned(), options: module }))
+}
+
+fn find_written(options: &Options, mechanism: Mechanism, sections: &[&str], read: ReadFile<'_>) -> Result<Option<Entry>, ConfigError> {
     let is_for_mechanism = |entry: &Entry| entry.module == mechanism.login_module();
     if let Some(text) = options.get(INLINE_OPTION) {
         let entries = parse_entries(text).map_err(|error| ConfigError::new(INLINE_OPTION, error))?;

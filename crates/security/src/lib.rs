@@ -15,9 +15,11 @@
 //!
 //! Reading order: [`Options`], [`ClientSecurity`], [`tls`], [`jaas`], [`sasl`], [`oauth`], [`delegation`].
 
+mod ambient;
 mod client;
 #[cfg(feature = "scram")]
 pub mod delegation;
+mod host;
 pub mod jaas;
 #[cfg_attr(not(feature = "oauth"), path = "oauth/disabled.rs")]
 pub mod oauth;
@@ -26,5 +28,7 @@ pub mod sasl;
 #[cfg_attr(not(feature = "tls"), path = "tls/disabled.rs")]
 pub mod tls;
 
+pub use ambient::apply_jvm_flags;
 pub use client::ClientSecurity;
+pub use host::SystemHost;
 pub use options::{ConfigError, MAX_FILE_BYTES, Options, ReadFile, Secret, read_file};

@@ -35,6 +35,16 @@ impl ConfigError {
         Self { option: option.to_owned(), reason: reason.to_string() }
     }
 
+    /// The option's name.
+    pub fn option(&self) -> &str {
+        &self.option
+    }
+
+    /// What is wrong with it.
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+
     /// `option` asks for `what`, which this build omits.
     #[cfg(not(all(feature = "oauth", feature = "scram")))]
     pub(crate) fn missing_feature(option: &str, what: impl fmt::Display, feature: &str) -> Self {

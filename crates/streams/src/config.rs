@@ -283,7 +283,7 @@ impl StreamsConfig {
         if RESERVED.contains(&key) && (key, value) != ("acks", "all") {
             return Err(Error::new(ErrorKind::Config, format!("{name} cannot be set: the streams runtime manages it")));
         }
-        let is_shared = ClientConfig::property_names().any(|known| known == key);
+        let is_shared = ClientConfig::property_names().any(|known| known == key) || milena_config::providers::is_declaration(key);
         let for_consumer = matches!(prefix, "" | "consumer") && ConsumerConfig::property_names().any(|known| known == key);
         let for_producer = matches!(prefix, "" | "producer") && ProducerConfig::property_names().any(|known| known == key);
         // The clients are created later, so a default configuration checks the value now.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use milena_client::ClientConfig;
 use milena_client::admin::Admin;
-use milena_config::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
+use milena_config::providers::{self, Secrets};
 use milena_protocol::messages::metadata_request::MetadataRequest;
-use milena_security::{ClientSecurity, read_file};
+use milena_security::{ClientSecurity, SystemHost, apply_jvm_flags, read_file};
 use tokio::task::JoinSet;
 
 use crate::arguments::join;
@@ -46,9 +46,9 @@ pub(crate) struct ControllerConnection {
     pub(crate) bootstrap_controller: Option<String>,
 }
 
-/// Client options by Kafka's names.
+/// Client options by Kafka's names, and the values in them that config providers supplied.
 #[derive(Clone, Default)]
-pub(crate) struct Settings(BTreeMap<String, String>);
+pub(crate) struct Settings(BTreeMap<String, String>, Secrets);
 
 impl Connection {
     pub(crate) async fn admin(&self, context: &mut Context) -> Result<Admin> {
@@ -62,10 +62,8 @@ impl Connection {
             settings.0 = files::properties(context, path).map_err(|failure| Failure::Setup(failure.to_string()))?;
         }
         settings.0.extend(properties.iter().cloned());
-        let uses_sasl = settings.get(PROTOCOL).is_some_and(|protocol| protocol.to_ascii_uppercase().starts_with("SASL"));
-        if let Some(path) = std::env::var(JVM_VARIABLE).ok().as_deref().and_then(jaas_file_in).filter(|_| uses_sasl) {
-            settings.set_default(JAAS_FILE, path);
-        }
+        settings.1 = providers::resolve_all(&mut settings.0, &SystemHost).map_err(|error| Failure::Setup(error.to_string()))?;
+        apply_jvm_flags(&mut settings.0, &SystemHost).iter().for_each(|flag| context.warn(flag.to_string()));
         if let Some(servers) = &self.bootstrap_server {
             settings.0.remove(CONTROLLERS);
             settings.set(SERVERS, Some(servers));
@@ -133,7 +131,7 @@ impl Settings {
 
     /// Reads the key stores and credentials, for connections that bypass the client.
     pub(crate) fn security(&self) -> Result<ClientSecurity> {
-        ClientSecurity::load(&self.0.iter().collect(), &read_file).map_err(|error| Failure::Setup(error.to_string()))
+        ClientSecurity::load(&self.0.iter().collect(), &read_file).map_err(|error| Failure::Setup(self.1.redact(&error.to_string())))
     }
 
     pub(crate) async fn admin(mut self, context: &mut Context) -> Result<Admin> {
@@ -191,7 +189,7 @@ impl Settings {
             settings.set_default(SERVERS, self.bootstrap(mode)?);
         }
         let config = settings.0.iter().try_fold(C::from(ClientConfig::default()), |config, (name, value)| config.with(name, value.trim()));
-        let config = config.map_err(setup)?;
+        let config = config.map_err(|error| Failure::Setup(self.1.redact(&error.to_string())))?;
         let warnings = config.warnings();
         Ok((config, warnings))
     }

@@ -34,7 +34,7 @@ use openraft::{EntryPayload, RaftLogReader};
 
 pub(super) use self::opening::Owner;
 pub(crate) use self::restoring::Survivor;
-pub(crate) use self::setup::{directories_in_use, format, format_empty, has_decisions, stored_image, write_new};
+pub(crate) use self::setup::{directories_in_use, format, format_empty, has_decisions, restrict_access, stored_image, write_new};
 use super::entry;
 use super::log_file::{LogFile, LogReader};
 pub(crate) use super::promise::FILE as LOG_END;

@@ -51,7 +51,8 @@ impl Options {
         let (levels, config) = (self.levels(), self.config());
         let names: BTreeSet<&String> = levels.cluster.keys().chain(levels.broker.keys()).collect();
         let differing = names.into_iter().filter_map(|name| {
-            let row = broker::row(name).filter(|row| !row.sensitive())?;
+            let is_resolved = self.file.settings.secrets().options().any(|option| option == *name);
+            let row = broker::row(name).filter(|row| !row.sensitive() && !is_resolved)?;
             let (in_file, in_effect) = (self.file.settings.given(row)?, config.settings.given(row)?);
             (in_file != in_effect).then(|| (name.clone(), in_file.to_string(), in_effect.to_string()))
         });

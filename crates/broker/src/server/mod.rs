@@ -7,6 +7,7 @@
 //! Stop: leaderships move to other brokers; no new connection and no new request, what was begun is answered, partitions are closed, the
 //! clean stop is noted last. A node without the broker role leaves the partitions in its log directories alone.
 
+mod check;
 mod cluster_events;
 mod controller_listeners;
 mod disk_watchdog;
@@ -65,6 +66,8 @@ use crate::server::controller_listeners::ControllerListeners;
 use crate::server::membership::Membership;
 use crate::server::scrape::Scraper;
 use crate::startup::lifecycle::{self, Claimed, Home, HomeError};
+
+pub use self::check::check;
 
 /// What a start waits for its resume points at most: a disk may hang.
 const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);

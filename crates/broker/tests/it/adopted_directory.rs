@@ -281,6 +281,29 @@ async fn assert_known(server: &Server, client: &mut Client) {
 }
 
 #[test]
+fn dynamic_security_options_are_honoured_or_prevent_adoption() {
+    let os = Os::in_memory();
+    unpack_onto(&os.disk, CLEAN);
+    let set = |offset, name: &str, value: &str| {
+        let (resource_name, name, value) = ("1".to_owned(), name.to_owned(), Some(value.to_owned()));
+        let record = wire::config_record::ConfigRecord { resource_type: 4, resource_name, name, value, ..Default::default() };
+        append(&os.disk, LOG, offset, &Wire::Config(record));
+    };
+    let provider = [("config.providers", "file"), ("config.providers.file.class", "FileConfigProvider")];
+    let entry = |password| format!("org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"{password}\";");
+    set(268, provider[0].0, provider[0].1);
+    set(269, provider[1].0, provider[1].1);
+    set(270, "listener.name.plaintext.plain.sasl.jaas.config", &entry("${file:/users:admin}"));
+    os.disk.write_atomically(Path::new("/users"), b"admin=secret").unwrap();
+    let secured = [("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"), ("sasl.enabled.mechanisms", "PLAIN")];
+    let adopt = |more: &[(&str, &str)]| preview(&os, &config(&[&OPTIONS, &secured, more].concat())).unwrap().map_err(|it| it.to_string());
+    assert!(adopt(&[]).unwrap_err().contains("a placeholder of the config provider `file` is unresolved"));
+    adopt(&provider).unwrap();
+    set(271, "listener.name.plaintext.principal.builder.class", "a.Builder");
+    assert!(adopt(&provider).unwrap_err().contains("principal.builder.class, which cannot be taken over"));
+}
+
+#[test]
 fn a_preview_changes_nothing() {
     let os = Os::in_memory();
     assert!(preview(&os, &home()).is_none(), "nothing is there");

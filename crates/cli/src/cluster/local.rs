@@ -90,7 +90,13 @@ impl LocalCluster {
 
     fn prepare_node(&self, os: &Os, id: usize) -> anyhow::Result<()> {
         let directory = self.node_directory(id);
-        os.disk.create_dir_all(&directory)?;
+        if !os.disk.exists(&directory)? {
+            os.disk.create_dir_all(&directory)?;
+            // Passwords may be added to the node's properties.
+            os.disk
+                .make_private(&directory)
+                .unwrap_or_else(|error| eprintln!("milena: cannot make {} private: {error}", directory.display()));
+        }
         if !os.disk.exists(&directory.join(PROPERTIES_FILE))? {
             os.disk.write_atomically(&directory.join(PROPERTIES_FILE), self.description.properties(id).as_bytes())?;
         }

@@ -31,10 +31,9 @@ use anyhow::Context;
 use clap::Subcommand;
 use milena_client::ClientConfig;
 use milena_client::admin::Admin;
-use milena_config::properties::Properties;
-use milena_config::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
 use milena_engine::balance as plan;
-use milena_os::disk::Disk;
+
+use crate::configuration::{read_client_file, redacted};
 
 /// Run a local cluster, or inspect, repair and rebalance a running one.
 #[derive(Debug, clap::Args)]
@@ -89,17 +88,12 @@ impl Connection {
     /// `timeout` limits each call, unless the command configuration sets another limit.
     fn admin(&self, timeout: Duration) -> anyhow::Result<Admin> {
         let mut config = ClientConfig::new("").client_id("milena-cluster").api_timeout(timeout).request_timeout(timeout / 2);
-        if let Some(file) = &self.command_config {
-            let context = || format!("cannot read {}", file.display());
-            for (name, value) in Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?.iter() {
-                config = config.set(name, value)?;
-            }
-        }
-        if let Some(path) = std::env::var(JVM_VARIABLE).ok().as_deref().and_then(jaas_file_in) {
-            config = config.set(JAAS_FILE, path)?;
+        let (properties, secrets) = read_client_file(self.command_config.as_deref())?;
+        for (name, value) in properties {
+            config = config.set(&name, value).map_err(|error| redacted(&error.into(), &secrets))?;
         }
         config.warnings().iter().for_each(|warning| eprintln!("milena: {warning}"));
-        Ok(Admin::new(config.bootstrap_servers(&self.bootstrap_server))?)
+        Admin::new(config.bootstrap_servers(&self.bootstrap_server)).map_err(|error| redacted(&error.into(), &secrets))
     }
 }
 

@@ -19,6 +19,10 @@ impl Embedded {
     pub(crate) fn bind(&self, _: impl FnOnce() -> anyhow::Result<Properties>) -> anyhow::Result<Option<Pending>> {
         if self.is_requested() { Err(missing_feature("console")) } else { Ok(None) }
     }
+
+    pub(crate) fn check(&self, defaults: impl FnOnce() -> anyhow::Result<Properties>) -> anyhow::Result<()> {
+        self.bind(defaults).map(drop)
+    }
 }
 
 impl Pending {

@@ -6,14 +6,15 @@ use std::path::Path;
 use anyhow::Context;
 use milena_config::dynamic::Levels;
 use milena_config::properties::Properties;
+use milena_config::providers::Secrets;
 use milena_config::{BrokerConfig, Listener};
 use milena_console::Console;
-use milena_os::disk::Disk;
 use milena_os::process::TerminationSignals;
 use milena_os::thread::spawn_named;
 use tokio::runtime::Runtime;
 
 use super::{Arguments, DEFAULT_LISTEN, Embedded};
+use crate::configuration::{read_client_file, redacted};
 
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
@@ -26,7 +27,7 @@ pub(crate) struct Pending {
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut properties = Properties::default();
-    read_into(&mut properties, arguments.command_config.as_deref())?;
+    let secrets = read_into(&mut properties, arguments.command_config.as_deref())?;
     if arguments.read_only {
         properties.set("console.read.only", "true");
     }
@@ -36,7 +37,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let hosts = arguments.allow_host.iter().map(String::as_str).chain(properties.get("console.allowed.hosts"));
     properties.set("console.allowed.hosts", hosts.collect::<Vec<_>>().join(","));
     let bootstrap = arguments.bootstrap_server.as_deref().or(properties.get("bootstrap.servers")).unwrap_or(DEFAULT_BOOTSTRAP);
-    let console = bind(&arguments.listen, "--listen", &properties)?;
+    let console = bind(&arguments.listen, "--listen", &properties).map_err(|error| redacted(&error, &secrets))?;
     drop(arguments.log.start()?);
     console.warnings().iter().for_each(|warning| tracing::warn!(target: "milena::console", warning, "console_warning"));
     let runtime = runtime()?;
@@ -62,9 +63,21 @@ impl Embedded {
             return Ok(None);
         }
         let mut properties = defaults()?;
-        read_into(&mut properties, self.console_config.as_deref())?;
-        let console = bind(self.console_listen.as_deref().unwrap_or(DEFAULT_LISTEN), "--console-listen", &properties)?;
+        let secrets = read_into(&mut properties, self.console_config.as_deref())?;
+        let console = bind(self.console_listen.as_deref().unwrap_or(DEFAULT_LISTEN), "--console-listen", &properties);
+        let console = console.map_err(|error| redacted(&error, &secrets))?;
         Ok(Some(Pending { console, bootstrap_servers: properties.get("bootstrap.servers").map(str::to_owned) }))
+    }
+
+    /// Fails where [`Embedded::bind`] would on the console's options.
+    pub(crate) fn check(&self, defaults: impl FnOnce() -> anyhow::Result<Properties>) -> anyhow::Result<()> {
+        if !self.is_requested() {
+            return Ok(());
+        }
+        let mut properties = defaults()?;
+        let secrets = read_into(&mut properties, self.console_config.as_deref())?;
+        let checked = Console::check(self.console_listen.as_deref().unwrap_or(DEFAULT_LISTEN), &properties);
+        checked.context("invalid console configuration").map_err(|error| redacted(&error, &secrets))
     }
 }
 
@@ -134,12 +147,10 @@ fn bind(listen: &str, flag: &str, properties: &Properties) -> anyhow::Result<Con
     })
 }
 
-fn read_into(properties: &mut Properties, file: Option<&Path>) -> anyhow::Result<()> {
-    let Some(file) = file else { return Ok(()) };
-    let context = || format!("cannot read {}", file.display());
-    let read = Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?;
-    read.iter().for_each(|(name, value)| properties.set(name, value));
-    Ok(())
+fn read_into(properties: &mut Properties, file: Option<&Path>) -> anyhow::Result<Secrets> {
+    let (read, secrets) = read_client_file(file)?;
+    read.into_iter().for_each(|(name, value)| properties.set(name, value));
+    Ok(secrets)
 }
 
 fn runtime() -> anyhow::Result<Runtime> {

@@ -1,6 +1,7 @@
 //! The binary as a person or a script meets it: words in, exit code and text out.
 
 mod cluster;
+mod configuration;
 mod life;
 mod refusals;
 mod security;

@@ -1,12 +1,15 @@
 //! Settings that the producer, consumer and admin client share.
 
+mod placeholders;
 pub(crate) mod property;
 
 use std::time::Duration;
 
 use milena_config::HostPort;
-use milena_security::{ClientSecurity, Options, read_file};
+use milena_config::providers;
+use milena_security::{ClientSecurity, Options};
 
+use self::placeholders::{Placeholders, Resolved};
 use self::property::{Expected, Property, choice, int32, integer, millis, size};
 use crate::backoff::Backoff;
 use crate::{Error, ErrorKind, Result};
@@ -46,6 +49,7 @@ pub struct ClientConfig {
     pub(crate) max_response_bytes: usize,
     /// `security.protocol` and the TLS and SASL properties.
     security: Options,
+    pub(crate) placeholders: Placeholders,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -100,6 +104,7 @@ impl Default for ClientConfig {
             receive_buffer_bytes: None,
             max_response_bytes: 128 << 20,
             security: Options::default(),
+            placeholders: Placeholders::default(),
             warnings: Vec::new(),
         }
     }
@@ -147,8 +152,11 @@ impl ClientConfig {
     }
 
     /// Sets a property by its Kafka name. An invalid value is an error; an unknown name adds to [`warnings`](Self::warnings).
+    ///
+    /// A value may contain placeholders of the providers in `config.providers`. Set those properties first.
     pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
-        self.set_or_warn::<()>(name, value.as_ref(), &[])?;
+        let value = self.placeholders.resolve(name, value.as_ref())?;
+        self.set_or_warn::<()>(name, &value, &[])?;
         Ok(self)
     }
 
@@ -163,10 +171,10 @@ impl ClientConfig {
     }
 
     /// `other` holds the caller's own properties, which are candidates for the nearest name.
-    pub(crate) fn set_or_warn<C>(&mut self, name: &str, value: &str, other: &[Property<C>]) -> Result<()> {
+    pub(crate) fn set_or_warn<C>(&mut self, name: &str, value: &Resolved, other: &[Property<C>]) -> Result<()> {
         if ClientSecurity::PROPERTIES.contains(&name) {
-            self.security.set(name, value);
-        } else if !property::apply(PROPERTIES, self, name, value)? {
+            self.security.set(name, &value.text);
+        } else if !providers::is_declaration(name) && !value.apply(PROPERTIES, self, name)? {
             self.warnings.push(property::ignored(name, property::names(PROPERTIES).chain(property::names(other))));
         }
         Ok(())
@@ -176,7 +184,7 @@ impl ClientConfig {
         if self.security.get("security.protocol").is_none() && self.security != Options::default() {
             tracing::warn!(warning = "TLS and SASL properties have no effect without security.protocol", "property_ignored");
         }
-        ClientSecurity::load(&self.security, &read_file).map_err(|error| Error::new(ErrorKind::Config, error.to_string()))
+        self.placeholders.load_security(self.security.clone())
     }
 
     pub(crate) fn backoff(&self) -> Backoff {

@@ -13,7 +13,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "key.deserializer",
     "value.deserializer",
     "interceptor.classes",
-    "config.providers",
     "metric.reporters",
     "metrics.num.samples",
     "metrics.recording.level",

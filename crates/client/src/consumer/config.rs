@@ -230,8 +230,9 @@ impl ConsumerConfig {
 
     /// Sets a property by its Kafka name. An invalid value is an error; an unknown name adds to [`warnings`](Self::warnings).
     pub fn set(mut self, name: &str, value: impl AsRef<str>) -> Result<Self> {
-        if !property::apply(PROPERTIES, &mut self, name, value.as_ref())? {
-            self.client.set_or_warn(name, value.as_ref(), PROPERTIES)?;
+        let value = self.client.placeholders.resolve(name, value.as_ref())?;
+        if !value.apply(PROPERTIES, &mut self, name)? {
+            self.client.set_or_warn(name, &value, PROPERTIES)?;
         }
         Ok(self)
     }

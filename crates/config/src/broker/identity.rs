@@ -1,7 +1,7 @@
 //! Options: who this process is, and how it stays a member of its cluster.
 
 use crate::option::options;
-use crate::reasons::{CONTROLLER_FIRST, INSTANT, PROVIDERS, STABLE};
+use crate::reasons::{CONTROLLER_FIRST, INSTANT, STABLE};
 
 options! { IDENTITY_ROWS:
     /// What this process is: `broker`, `controller` or both. Where it is absent, as in files from before 3.3, the process is both.
@@ -23,7 +23,7 @@ options! { IDENTITY_ROWS:
     /// Whether a stopping broker hands its leaderships to others first.
     CONTROLLED_SHUTDOWN_ENABLE: boolean "controlled.shutdown.enable" = "true", Any, Medium, ReadOnly, Works;
     /// Names of the sources that `${name:path:key}` in a value may refer to.
-    CONFIG_PROVIDERS: list "config.providers" = "", Unique, Low, ClusterWide, Later(PROVIDERS);
+    CONFIG_PROVIDERS: list "config.providers" = "", Unique, Low, ClusterWide, Works;
     /// Whether versions of the protocol that are still being designed are offered.
     UNSTABLE_API_VERSIONS_ENABLE: boolean "unstable.api.versions.enable" = "false", Any, High, ReadOnly, Never(STABLE), internal;
     /// Whether feature levels that are still being designed may be used.

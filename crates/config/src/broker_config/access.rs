@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::{BrokerConfig, Fault};
 use crate::broker;
 use crate::option::Key;
+use crate::providers;
+use crate::security::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::settings::Settings;
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// What the authorizer decides besides the ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,6 +78,10 @@ fn super_users(settings: &Settings, faults: &mut Vec<Fault>) -> BTreeSet<String>
         let why = "a principal has the form User:name, and principals are separated by `;`";
         faults.push(Fault::Refused { option: SUPER_USERS, value: value.clone(), why });
     }
+    for value in principals.iter().filter(|principal| providers::require_resolved(principal).is_err()) {
+        let why = "the placeholder is unresolved; declare its provider in config.providers, or write the principal itself";
+        faults.push(Fault::Refused { option: SUPER_USERS, value: value.clone(), why });
+    }
     principals
 }
 
@@ -112,6 +116,7 @@ mod tests {
     #[test]
     fn malformed_authorizer_options_stop_startup() {
         assert!(load("super.users=admin").unwrap_err().contains("super.users=admin: a principal has the form User:name"));
+        assert!(load("super.users=User:a;${vault:admins}").unwrap_err().contains("${vault:admins}: the placeholder is unresolved"));
         assert!(load("allow.everyone.if.no.acl.found=yes").unwrap_err().contains("must be true or false"));
     }
 }

@@ -4,7 +4,6 @@ use super::{Fault, Warning, access, cluster, log_dirs, network};
 use crate::broker::{self, *};
 use crate::option::{Effect, Key};
 use crate::properties::Properties;
-use crate::reasons::PROVIDERS;
 use crate::settings::Settings;
 
 pub(super) fn relations(settings: &Settings, faults: &mut Vec<Fault>) {
@@ -125,7 +124,8 @@ pub(super) fn from_elsewhere(properties: &Properties, providers: &[String]) -> V
     let given = properties.iter().filter_map(|(name, value)| Some((broker::row(name)?, value)));
     // Security options are checked by the listeners that use them, which do not print their values.
     let obeyed = given.filter(|(row, value)| row.effect == Effect::Works && !crate::security::is_known(row.name) && refers(value));
-    obeyed.map(|(row, value)| Fault::Refused { option: row.name, value: value.to_owned(), why: PROVIDERS }).collect()
+    let why = "the placeholder is unresolved; load the options with `Sources::load_with`, or write the value itself";
+    obeyed.map(|(row, value)| Fault::Refused { option: row.name, value: value.to_owned(), why }).collect()
 }
 
 /// Options that name a Java class: Kafka's own names of what we have built in are understood, any other cannot work.

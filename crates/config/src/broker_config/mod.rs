@@ -441,7 +441,7 @@ fn take_over(properties: &mut Properties) -> Vec<Warning> {
 fn about_unknown(name: String) -> Option<Warning> {
     // A line of an inline PEM key that lacks its backslash must not reach the log. The key itself is refused as incomplete.
     let is_base64 = name.len() >= 32 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    if is_base64 || security::is_known(&name) {
+    if is_base64 || security::is_known(&name) || security::is_default_trust_store(&name) {
         return None;
     }
     if crate::dynamic::is_for_one_listener(&name) {

@@ -187,11 +187,8 @@ fn one_rule_one_fault() {
         ("remote.log.storage.system.enable=true", "tiered storage does not exist yet"),
         ("metrics.listener=nowhere", "metrics.listener: `nowhere` is no host:port"),
         ("cordoned.log.dirs=/other", "is not one of log.dirs"),
-        (
-            "config.providers=file, env\nlog.dirs=/data/${env:NODE}",
-            "log.dirs=/data/${env:NODE}: values from elsewhere come in a later release",
-        ),
-        ("config.providers=env\nnum.partitions=${env:PARTITIONS}", "num.partitions=${env:PARTITIONS}: values from elsewhere"),
+        ("config.providers=file, env\nlog.dirs=/data/${env:NODE}", "log.dirs=/data/${env:NODE}: the placeholder is unresolved"),
+        ("config.providers=env\nnum.partitions=${env:PARTITIONS}", "num.partitions=${env:PARTITIONS}: the placeholder is unresolved"),
         ("milena.request.memory.bytes=1048576", "must not exceed milena.request.memory.bytes=1048576"),
     ];
     for (text, part) in cases {

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Notice, Sources};
+use crate::environment::Names;
 use crate::properties::Properties;
 use crate::{BrokerConfig, encoding};
 
@@ -58,7 +59,8 @@ fn legacy_properties(sources: &Sources<'_>) -> Option<Properties> {
         None => BrokerConfig::without_file(),
         Some(bytes) => Properties::parse_text(&encoding::as_one_encoding(bytes)).ok()?,
     };
-    sources.apply_overrides(&mut properties).ok()?;
+    let names = Names::new(&properties, sources.environment);
+    sources.apply_overrides(&mut properties, &names).ok()?;
     Some(properties)
 }
 

@@ -1,52 +1,68 @@
 //! Options from the variables of Kafka's container images: `KAFKA_*` (Apache, Confluent) and `KAFKA_CFG_*` (Bitnami).
 //!
-//! Launch scripts, clients and orchestrators use the same prefix, so only Kafka's own broker options are accepted.
+//! Launch scripts, clients and orchestrators use the same prefix, so only Kafka's own broker options and `milena.*` are accepted.
 
-use super::{Notice, synonyms};
-use crate::environment::option_name;
+use super::merge::Merge;
+use super::{bitnami, exposure, images, listeners};
+use crate::environment::{self, Names, is_option};
 use crate::properties::Properties;
-use crate::security::{JAAS_FILE, JVM_VARIABLE, jaas_file_in};
-use crate::{broker, dynamic, retired};
+use crate::{broker, jvm, retired};
 
 /// Highest precedence first.
-const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
+const PREFIXES: [&str; 2] = [bitnami::PREFIX, "KAFKA_"];
 
-/// Adds the options that `properties` does not set under any name, and reports what happened to each variable.
-pub(super) fn apply(environment: &[(String, String)], properties: &mut Properties, notices: &mut Vec<Notice>) {
-    let mut remaining: Vec<_> = environment.iter().collect();
-    remaining.sort();
-    let jaas_file = |(variable, value): &(String, String)| jaas_file_in(value).filter(|_| variable == JVM_VARIABLE).map(str::to_owned);
-    if properties.get(JAAS_FILE).is_none()
-        && let Some(path) = environment.iter().find_map(jaas_file)
-    {
-        properties.set(JAAS_FILE, path);
-        notices.push(Notice::VariableApplied { variable: JVM_VARIABLE.to_owned(), name: JAAS_FILE.to_owned() });
-        remaining.retain(|(variable, _)| variable != JVM_VARIABLE);
-    }
+/// Whether the environment variable `variable` may decide who can connect, or what they can do.
+pub fn is_security_variable(variable: &str) -> bool {
+    let names = Names::new(&Properties::default(), &[]);
+    let is_listener_option =
+        variable.contains("_LISTENER_NAME_") && ["KAFKA_", environment::PREFIX].iter().any(|it| variable.starts_with(it));
+    is_listener_option || is_security(variable, &names) || is_security(variable.trim_end_matches("_FILE"), &names)
+}
+
+/// Adds the options that no higher source sets under any name.
+pub(super) fn apply(merge: &mut Merge<'_>) {
+    let mut remaining = merge.environment();
     for prefix in PREFIXES {
-        let higher = properties.clone();
+        let higher = merge.properties.clone();
         for (variable, value) in remaining.extract_if(.., |(variable, _)| variable.starts_with(prefix)) {
-            let name = option_name(&variable[prefix.len()..]);
-            let variable = variable.clone();
-            notices.push(if !is_kafka_option(&name) {
-                Notice::VariableIgnored { variable, reason: "it is not a Kafka broker option" }
-            } else if value.trim().is_empty() {
-                // Compose substitutes an empty string for a variable that is unset.
-                Notice::VariableIgnored { variable, reason: "it is empty" }
-            } else if let Some(by) = synonyms::find_set(&higher, &name) {
-                Notice::VariableOverridden { variable, by: by.to_owned() }
+            let name = merge.names.option(&variable[prefix.len()..]);
+            if is_image_variable(&variable) || jvm::VARIABLES.contains(&variable.as_str()) {
+                continue;
+            } else if !is_kafka_option(&name) {
+                merge.ignore(&variable, "it is not a Kafka broker option");
+            } else if value.trim().is_empty() && !takes_empty(&name) {
+                merge.ignore(&variable, "it is empty");
             } else {
-                properties.set(&name, value);
-                Notice::VariableApplied { variable, name }
-            });
+                merge.offer_below(&higher, &variable, &name, &value);
+            }
         }
     }
 }
 
+/// Whether an image's start script turns `variable` into other options.
+pub(super) fn is_image_variable(variable: &str) -> bool {
+    images::is_store_variable(variable) || bitnami::is_variable(variable)
+}
+
+pub(super) fn is_security(variable: &str, names: &Names) -> bool {
+    let name =
+        PREFIXES.iter().chain([&environment::PREFIX]).find_map(|prefix| variable.strip_prefix(prefix)).map(|rest| names.option(rest));
+    let is_setting = |name: String| exposure::is_security_option(&name) || listeners::OPTIONS.contains(&name.as_str());
+    jvm::VARIABLES.contains(&variable) || is_image_variable(variable) || name.is_some_and(is_setting)
+}
+
 fn is_kafka_option(name: &str) -> bool {
     match broker::row(name) {
-        Some(row) => !row.own,
+        Some(row) => !row.own || name.starts_with("milena."),
         // Kubernetes sets KAFKA_PORT in every pod of a namespace that has a service named `kafka`.
-        None => name != "port" && (retired::find(name).is_some() || dynamic::is_for_one_listener(name)),
+        None => name != "port" && (retired::find(name).is_some() || is_option(name)),
     }
+}
+
+/// Compose substitutes an empty string for a variable that is unset, so one counts only where it differs from an absent value.
+fn takes_empty(name: &str) -> bool {
+    let is_required = listeners::OPTIONS.contains(&name) || ["log.dir", "log.dirs", "security.inter.broker.protocol"].contains(&name);
+    let replaces_default =
+        broker::row(name).is_some_and(|row| row.parse("").is_ok_and(|empty| row.default_value().is_some_and(|it| it != empty)));
+    exposure::is_security_option(name) || replaces_default && !is_required
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::broker;
 use crate::properties::Properties;
+use crate::providers::{Host, Providers};
 
 /// A remark about the configuration input that does not prevent startup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,11 +34,19 @@ pub enum Notice {
     ExistingDataKept { directory: PathBuf, node_id: i32, ignored: String },
     #[error("{} holds data that this configuration does not use; name it in log.dirs to serve it", directory.display())]
     ExistingDataUnused { directory: PathBuf },
+    #[error(
+        "listener {listener} authenticates clients by certificate but has no trust store, so it admits the certificates of every CA \
+         that this system trusts; set ssl.truststore.location to your own CA"
+    )]
+    SystemCasTrusted { listener: String },
+    #[error("{variable} is not set, and the well-known default of Bitnami's image is not used; nodes of a cluster need it to log in")]
+    NoDefaultPassword { variable: &'static str },
 }
 
 /// Reports values written in shell or INI syntax. As in Kafka, they are taken literally.
-pub(super) fn literal_values(properties: &Properties) -> impl Iterator<Item = Notice> {
-    properties.iter().filter_map(|(name, value)| {
+pub(super) fn literal_values<'a>(properties: &'a Properties, host: &dyn Host) -> impl Iterator<Item = Notice> + use<'a> {
+    let providers = Providers::new(properties.iter(), host);
+    properties.iter().filter(move |(_, value)| !providers.apply_to(value)).filter_map(|(name, value)| {
         let row = broker::row(name).filter(|row| !row.sensitive() && row.parse(value).is_ok())?;
         let is_path = matches!(name, "log.dirs" | "log.dir" | "metadata.log.dir");
         let value = value.trim();

@@ -19,8 +19,6 @@ use crate::{Error, Result};
 pub type Properties = BTreeMap<String, String>;
 
 const MAX_REGEX_BYTES: usize = 4 << 20;
-/// Shorter secrets are not removed from messages, where they would match unrelated text.
-const MIN_REDACTED_BYTES: usize = 4;
 
 /// The options of one plugin, with placeholders resolved and the defaults of its [`Key`]s filled in.
 ///
@@ -141,8 +139,7 @@ impl Config {
     /// Removes passwords and resolved placeholders from `message`.
     #[doc(hidden)]
     pub fn redact(&self, message: &str) -> String {
-        let secrets = self.secrets.iter().map(|secret| secret.trim()).filter(|secret| secret.len() >= MIN_REDACTED_BYTES);
-        secrets.fold(message.to_owned(), |message, secret| message.replace(secret, HIDDEN))
+        milena_config::providers::redact(message, self.secrets.iter().map(String::as_str))
     }
 
     /// The value as a regular expression that must match a whole string.

@@ -61,16 +61,27 @@ impl ClientProperties {
         self.0.get(name).map(|value| value.trim())
     }
 
+    /// Without provider declarations, with which a connector's overrides could read files that the worker's providers do not allow.
+    fn for_client(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter().filter(|(name, _)| {
+            let is_declaration = milena_config::providers::is_declaration(name);
+            if is_declaration {
+                tracing::warn!(warning = format!("ignoring {name}: only the worker declares config providers"), "property_ignored");
+            }
+            !is_declaration
+        })
+    }
+
     pub(crate) fn client_config(&self) -> Result<ClientConfig> {
-        Ok(self.0.iter().try_fold(ClientConfig::default(), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client().try_fold(ClientConfig::default(), |config, (name, value)| config.set(name, value))?)
     }
 
     pub(crate) fn producer_config(&self) -> Result<ProducerConfig> {
-        Ok(self.0.iter().try_fold(ProducerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client().try_fold(ProducerConfig::new(""), |config, (name, value)| config.set(name, value))?)
     }
 
     pub(crate) fn consumer_config(&self) -> Result<ConsumerConfig> {
-        Ok(self.0.iter().try_fold(ConsumerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client().try_fold(ConsumerConfig::new(""), |config, (name, value)| config.set(name, value))?)
     }
 
     pub(crate) fn admin(&self) -> Result<Admin> {

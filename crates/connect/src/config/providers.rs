@@ -1,109 +1,40 @@
 //! Resolves `${provider:path:key}` placeholders (KIP-297), which keep secrets out of the config topic and the REST API.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use milena_config::providers::{self, Secrets};
+use milena_security::SystemHost;
 
-use regex::Regex;
-
-use super::{Properties, read_file, read_properties};
+use super::Properties;
 use crate::{Config, Error, Result};
 
-/// The providers that `config.providers` names.
+/// The providers that the worker's `config.providers` names.
 #[derive(Debug, Default)]
-pub(crate) struct Providers(BTreeMap<String, Provider>);
-
-#[derive(Debug)]
-enum Provider {
-    /// `${name:path:key}` is a key of a properties file. An empty list allows every path.
-    File(Vec<PathBuf>),
-    /// `${name:directory:file}` is the content of a file.
-    Directory(Vec<PathBuf>),
-    /// `${name:VARIABLE}`.
-    Environment(Option<Regex>),
-}
+pub(crate) struct Providers(providers::Providers);
 
 impl Providers {
     pub(crate) fn new(worker: &Properties) -> Result<Self> {
-        let config = Config::new(worker.clone(), &[]);
-        let mut providers = BTreeMap::new();
-        for name in config.list("config.providers") {
-            let class = format!("config.providers.{name}.class");
-            let parameters = config.section(&format!("config.providers.{name}.param."));
-            let canonical = |path: &str| Path::new(path).canonicalize().map_err(|error| Error::file(path.as_ref(), error));
-            let allowed = || parameters.list("allowed.paths").into_iter().map(canonical).collect::<Result<_>>();
-            let provider = match config.string(&class)?.trim_start_matches("org.apache.kafka.common.config.provider.") {
-                "FileConfigProvider" => Provider::File(allowed()?),
-                "DirectoryConfigProvider" => Provider::Directory(allowed()?),
-                "EnvVarConfigProvider" => {
-                    Provider::Environment(parameters.get("allowlist.pattern").map(|_| parameters.pattern("allowlist.pattern")).transpose()?)
-                }
-                _ => return Err(config.invalid(&class, "FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider")),
-            };
-            providers.insert(name.to_owned(), provider);
-        }
+        let providers = providers::Providers::new(worker.iter().map(|(name, value)| (name.as_str(), value.as_str())), &SystemHost);
+        providers.check().map_err(Error::config)?;
         Ok(Self(providers))
     }
 
-    /// Replaces the placeholders of known providers. Others, such as `${topic}`, stay as they are.
+    /// Replaces the placeholders of known providers. Others, such as `${topic}`, stay as they are, but are refused in a password.
     pub(crate) fn resolve(&self, raw: &Properties) -> Result<Config> {
-        let (mut values, mut secrets) = (Properties::new(), Vec::new());
+        let (mut values, mut secrets) = (Properties::new(), Secrets::default());
         for (name, value) in raw {
-            let (mut resolved, mut rest) = (String::new(), value.as_str());
-            while let Some((before, (placeholder, after))) =
-                rest.split_once("${").and_then(|(before, tail)| Some((before, tail.split_once('}')?)))
-            {
-                resolved.push_str(before);
-                match placeholder.split_once(':').and_then(|(provider, reference)| Some((self.0.get(provider)?, reference))) {
-                    Some((provider, reference)) => {
-                        let secret =
-                            provider.read(reference).map_err(|error| Error::config(format_args!("cannot resolve {name}: {error}")))?;
-                        resolved.push_str(&secret);
-                        secrets.push(secret);
-                    }
-                    None => resolved.extend(["${", placeholder, "}"]),
-                }
-                rest = after;
+            let value = self.0.resolve(name, value, &SystemHost, &mut secrets).map_err(Error::config)?;
+            if name.contains("password") || name.contains("secret") {
+                providers::require_resolved(&value).map_err(|error| Error::config(format_args!("{name}: {error}")))?;
             }
-            values.insert(name.clone(), resolved + rest);
+            values.insert(name.clone(), value);
         }
-        Ok(Config::with_secrets(values, secrets))
+        Ok(Config::with_secrets(values, secrets.values().map(str::to_owned).collect()))
     }
-}
-
-impl Provider {
-    fn read(&self, reference: &str) -> Result<String> {
-        let (path, key) = reference.split_once(':').unwrap_or(("", reference));
-        match self {
-            Self::File(allowed) => {
-                let path = confine(path.as_ref(), allowed)?;
-                read_properties(&path)?.remove(key).ok_or_else(|| Error::file(&path, format_args!("the key {key} is missing")))
-            }
-            Self::Directory(_) if key.contains('/') => Err(Error::config(format_args!("{key} is not a file name"))),
-            Self::Directory(allowed) => {
-                let path = confine(&Path::new(path).join(key), allowed)?;
-                milena_config::decode_text(&read_file(&path)?).map_err(|error| Error::file(&path, error))
-            }
-            Self::Environment(Some(allowed)) if !allowed.is_match(key) => {
-                Err(Error::config(format_args!("the variable {key} does not match allowlist.pattern")))
-            }
-            Self::Environment(_) => std::env::var(key).map_err(|_| Error::config(format_args!("the variable {key} is not set"))),
-        }
-    }
-}
-
-/// Resolves links and `..`, and fails unless the result is a regular file under one of the `allowed` paths.
-fn confine(path: &Path, allowed: &[PathBuf]) -> Result<PathBuf> {
-    let canonical = path.canonicalize();
-    if !allowed.is_empty() && !canonical.as_ref().is_ok_and(|path| allowed.iter().any(|root| path.starts_with(root))) {
-        return Err(Error::file(path, "not a file under allowed.paths"));
-    }
-    let canonical = canonical.map_err(|error| Error::file(path, error))?;
-    if canonical.is_file() { Ok(canonical) } else { Err(Error::file(path, "not a regular file")) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::clients::ClientProperties;
     use crate::config::properties;
 
     #[test]
@@ -126,5 +57,18 @@ mod tests {
         assert_eq!(config.redact("login with hunter2 failed"), "login with [hidden] failed");
         assert!(resolve(format!("${{file:{root}/allowed/../other:pass}}")).unwrap_err().to_string().contains("allowed.paths"));
         assert!(resolve(format!("${{file:{root}/allowed/db:user}}")).unwrap_err().to_string().contains("user is missing"));
+        std::os::unix::fs::symlink(format!("{root}/other"), format!("{root}/allowed/link")).unwrap();
+        assert!(resolve(format!("${{file:{root}/allowed/link:pass}}")).unwrap_err().to_string().contains("allowed.paths"));
+        assert!(providers.resolve(&properties(&[("database.password", "${vault:a}")])).unwrap_err().to_string().contains("`vault`"));
+    }
+
+    #[test]
+    fn a_connector_cannot_declare_a_provider_for_its_clients() {
+        let overrides =
+            [("config.providers", "env"), ("config.providers.env.class", "EnvVarConfigProvider"), ("metadata.max.age.ms", "${env:A}")];
+        let client = overrides.into_iter().fold(ClientProperties::default(), |client, (name, value)| client.set(name, value));
+        for error in [client.client_config().err(), client.producer_config().err(), client.consumer_config().err()] {
+            assert!(error.unwrap().to_string().contains("${env:A}"));
+        }
     }
 }

@@ -38,6 +38,9 @@ impl Users {
         if users.is_empty() || users.values().any(|password| password.trim().is_empty()) {
             return Err(Error::file(path, "expected at least one user, and a password for each"));
         }
+        if users.values().any(|password| milena_config::providers::require_resolved(password).is_err()) {
+            return Err(Error::file(path, "a password has a placeholder, and config providers do not apply to this file"));
+        }
         Ok(Self(Some(Arc::new(users.iter().map(|(user, password)| format!("{user}:{}", password.trim())).collect()))))
     }
 

@@ -66,6 +66,16 @@ async fn basic_authentication_guards_every_route() {
 }
 
 #[tokio::test]
+async fn a_validation_reply_hides_a_secret_that_needs_escaping() {
+    let scene = Scene::new();
+    scene.append("secrets", r#"key=hun"ter\\two"#);
+    let worker = scene.standalone("config.providers=file config.providers.file.class=FileConfigProvider").await;
+    let sink = json!(scene.properties("name={id} connector.class=FileStreamSink topics.regex=${file:{dir}/secrets:key}("));
+    let reply = call(&worker, "PUT /connector-plugins/FileStreamSink/config/validate", sink).await.1.to_string();
+    assert!(reply.contains("[hidden](") && !reply.contains("hun"), "{reply}");
+}
+
+#[tokio::test]
 async fn resolved_placeholders_reach_the_task_but_no_response() {
     let scene = Scene::new();
     scene.append("secrets", "name=hunter2");

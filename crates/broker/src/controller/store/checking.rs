@@ -83,6 +83,7 @@ impl Shared {
         };
         if !disk.exists(folder)? {
             disk.create_dir_all(folder)?;
+            super::restrict_access(disk, folder);
             folder.parent().map(|parent| disk.sync_dir(parent)).transpose()?;
             self.file().write_mark()?;
         }

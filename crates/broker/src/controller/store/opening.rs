@@ -52,6 +52,7 @@ impl Store {
         let (disk, folder) = (&os.disk, directory.join(METADATA_FOLDER));
         let failed = |source| StoreError::Io { path: folder.clone(), source };
         let mut damage = Vec::new();
+        super::restrict_access(disk, &folder);
         if disk.exists(&folder.join(SUPERSEDED)).map_err(failed)? {
             start_over(os, &folder, owner).map_err(failed)?;
             tracing::warn!(kept = %folder.join(PREVIOUS).display(), "superseded_metadata_log_discarded");
@@ -197,6 +198,7 @@ fn any_entry() -> LogId {
 fn start_over(os: &Os, folder: &Path, owner: Owner) -> io::Result<()> {
     let disk = &os.disk;
     disk.create_dir_all(folder)?;
+    super::restrict_access(disk, folder);
     folder.parent().map(|parent| disk.sync_dir(parent)).transpose()?;
     // A marker with contents says that the copy was made.
     if disk.read(&folder.join(SUPERSEDED)).is_ok_and(|marker| marker.is_empty()) {

@@ -7,6 +7,7 @@ use std::path::Path;
 use milena_engine::metadata::{DirectoryId, Image, Record};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
+use milena_os::disk::Disk;
 use milena_protocol::batch::RawBatch;
 use openraft::EntryPayload;
 
@@ -73,7 +74,18 @@ fn recreate(os: &Os, folder: &Path) -> io::Result<LogFile> {
         os.disk.remove_dir_all(folder)?;
     }
     os.disk.create_dir_all(folder)?;
+    restrict_access(&os.disk, folder);
     Ok(LogFile::empty(&os.disk, folder, u64::MAX))
+}
+
+/// Makes `path` private to the service user, because metadata includes SCRAM credentials and dynamic passwords. Some file systems and
+/// volume owners do not allow it, which must not prevent startup.
+pub(crate) fn restrict_access(disk: &Disk, path: &Path) {
+    if let Err(error) = disk.make_private(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, hint = "make it private to the service user", "metadata_not_private");
+    }
 }
 
 /// Whether the directory holds a metadata log with more than a format writes, so that it must not be formatted.

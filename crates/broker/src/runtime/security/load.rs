@@ -8,14 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_config::broker::CONFIG_PROVIDERS;
 use milena_config::listener::SecurityProtocol;
-use milena_config::{BrokerConfig, Levels};
+use milena_config::sources::Notice;
+use milena_config::{BrokerConfig, Levels, providers};
 use milena_os::Os;
 use milena_security::oauth::Validator;
 use milena_security::sasl::{Mechanism, plain, scram};
 use milena_security::tls::{ClientTls, ServerTls};
 use milena_security::{ClientSecurity, ConfigError, MAX_FILE_BYTES, Options, ReadFile, jaas};
+
+use super::placeholders::with_resolved;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const VALIDATOR_HANDLERS: [&str; 2] = [
@@ -87,6 +89,17 @@ pub(crate) enum Verifier {
 impl Loaded {
     /// Blocks. `previous` is the configuration that it would replace.
     pub(super) fn load(os: &Os, usage: &Use, levels: &Levels, previous: Option<&Self>) -> Result<Self, ConfigError> {
+        with_resolved(os, &usage.name, levels, |levels| {
+            // Startup reports it for the static configuration.
+            if usage.accepts && !levels.broker.is_empty() && levels.admits_system_cas(&usage.name, usage.protocol) {
+                let reason = Notice::SystemCasTrusted { listener: usage.name.clone() };
+                tracing::warn!(%reason, "configuration_warning");
+            }
+            Self::load_resolved(os, usage, levels, previous)
+        })
+    }
+
+    fn load_resolved(os: &Os, usage: &Use, levels: &Levels, previous: Option<&Self>) -> Result<Self, ConfigError> {
         let files = RefCell::new(BTreeMap::new());
         let read_and_note =
             |path: &Path| read(os, path).inspect(|bytes| _ = files.borrow_mut().insert(path.to_owned(), fingerprint(bytes)));
@@ -122,7 +135,8 @@ impl Loaded {
 
     /// Whether the options and files are those that it was built from. Blocks.
     pub(super) fn is_current(&self, os: &Os, listener: &str, levels: &Levels) -> bool {
-        self.options == levels.security_options(listener, None).into_iter().collect()
+        with_resolved(os, listener, levels, |levels| Ok(self.options == levels.security_options(listener, None).into_iter().collect()))
+            == Ok(true)
             && self.files.iter().all(|(path, known)| read(os, path).is_ok_and(|bytes| fingerprint(&bytes) == *known))
     }
 }
@@ -138,7 +152,7 @@ struct Loader<'a> {
 impl Loader<'_> {
     fn options(&self, mechanism: Option<Mechanism>) -> Result<Options, ConfigError> {
         let options = self.levels.security_options(&self.usage.name, mechanism.map(Mechanism::name));
-        options.iter().try_for_each(|(name, value)| refuse_providers(self.levels, name, value))?;
+        options.iter().try_for_each(|(name, value)| refuse_placeholders(name, value))?;
         Ok(options.into_iter().collect())
     }
 
@@ -231,13 +245,8 @@ impl Loader<'_> {
 }
 
 /// A reference to a config provider would otherwise become the password.
-pub(super) fn refuse_providers(levels: &Levels, option: &str, value: &str) -> Result<(), ConfigError> {
-    match levels.file.get(CONFIG_PROVIDERS).iter().find(|provider| value.contains(&format!("${{{provider}:"))) {
-        Some(provider) => {
-            Err(ConfigError::new(option, format_args!("config provider `{provider}` is not supported; write the value itself")))
-        }
-        None => Ok(()),
-    }
+pub(super) fn refuse_placeholders(option: &str, value: &str) -> Result<(), ConfigError> {
+    providers::require_resolved(value).map_err(|error| ConfigError::new(option, error))
 }
 
 pub(super) fn read(os: &Os, path: &Path) -> io::Result<Vec<u8>> {

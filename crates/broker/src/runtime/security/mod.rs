@@ -11,6 +11,8 @@
 
 mod dialer;
 mod load;
+mod placeholders;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,6 +36,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) use self::dialer::Dialer;
 pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
 use self::load::{Use, uses};
+pub(crate) use self::stored::check_stored;
 use super::image::Published;
 use super::interval::Interval;
 
@@ -106,7 +109,7 @@ impl Security {
         }
         let secret = config.settings.optional(DELEGATION_TOKEN_SECRET_KEY).map(|secret| secret.reveal().trim().to_owned());
         let name = DELEGATION_TOKEN_SECRET_KEY.row.name;
-        load::refuse_providers(&levels, name, secret.as_deref().unwrap_or_default()).map_err(SecurityError::Tokens)?;
+        load::refuse_placeholders(name, secret.as_deref().unwrap_or_default()).map_err(SecurityError::Tokens)?;
         Ok(Self(Arc::new(Shared {
             os: os.clone(),
             inter_broker: listeners.get(&config.inter_broker_listener).cloned(),

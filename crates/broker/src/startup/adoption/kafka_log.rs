@@ -26,7 +26,7 @@ use milena_protocol::batch::{ControlType, RawBatch};
 use super::{AdoptError, failed};
 use crate::log::stored_batches;
 
-const BOOTSTRAP: &str = "bootstrap.checkpoint";
+pub(super) const BOOTSTRAP: &str = "bootstrap.checkpoint";
 const SNAPSHOT: &str = ".checkpoint";
 const QUORUM_STATE: &str = "quorum-state";
 /// Most bytes that one batch may inflate to. Kafka compresses none of them.

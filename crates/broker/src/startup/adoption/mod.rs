@@ -21,6 +21,7 @@
 
 mod kafka_log;
 mod layout;
+mod security;
 
 use std::fmt::Write as _;
 use std::io;
@@ -87,7 +88,7 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> AdoptError {
 /// there afterwards.
 pub(crate) fn take_over(os: &Os, config: &BrokerConfig, places: &mut [Place]) -> Result<(), AdoptError> {
     let metadata = &config.metadata_log_dir;
-    match whose(&os.disk, metadata)? {
+    let taken = match whose(&os.disk, metadata)? {
         Whose::Ours => keep(&os.disk, metadata),
         Whose::Kafkas => adopt(os, config, places),
         Whose::Between => {
@@ -96,7 +97,8 @@ pub(crate) fn take_over(os: &Os, config: &BrokerConfig, places: &mut [Place]) ->
             os.disk.sync_dir(metadata).map_err(failed)
         }
         Whose::Nobodys => Ok(()),
-    }
+    };
+    taken.inspect(|()| security::restrict_leftovers(&os.disk, metadata))
 }
 
 /// What would be carried if the node started; `None`: its metadata log is no Kafka's. Changes and locks nothing.
@@ -219,7 +221,7 @@ fn examine(os: &Os, config: &BrokerConfig, places: &[(PathBuf, DirectoryId)]) ->
     let open = layout::transactions(disk, &found)?.obstacles();
     let adopted = adoption.finish(&found.layout(places), Timestamp(os.clock.now().0));
     match adopted {
-        Ok(adopted) if open.is_empty() => Ok(adopted),
+        Ok(adopted) if open.is_empty() => security::check(os, config, &adopted).map(|()| adopted),
         adopted => {
             let obstacles = adopted.err().into_iter().flatten().chain(open).collect();
             Err(AdoptError::Obstacles { path: metadata.to_owned(), obstacles })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::property::{self, Property, boolean, choice, millis, size};
+use crate::config::property::{Property, boolean, choice, millis, size};
 use crate::config::text;
 use crate::{ClientConfig, ConsumerConfig, Error, ErrorKind, Result};
 
@@ -133,8 +133,9 @@ impl ShareConsumerConfig {
         if let Some((_, remedy)) = REFUSED.iter().find(|(refused, _)| *refused == name) {
             return Err(Error::new(ErrorKind::Config, format!("{name} does not apply to a share consumer: {remedy}")));
         }
-        if !property::apply(PROPERTIES, &mut self, name, value.as_ref())? {
-            self.consumer.client.set_or_warn(name, value.as_ref(), PROPERTIES)?;
+        let value = self.consumer.client.placeholders.resolve(name, value.as_ref())?;
+        if !value.apply(PROPERTIES, &mut self, name)? {
+            self.consumer.client.set_or_warn(name, &value, PROPERTIES)?;
         }
         Ok(self)
     }

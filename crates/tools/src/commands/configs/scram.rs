@@ -20,6 +20,11 @@ pub(super) async fn alter(admin: &Admin, entities: &[Entity], changes: &Changes)
     let Some(value) = value else { return Ok(admin.delete_scram_credential(user, mechanism).await?) };
     let malformed = || Failure::Rejected(format!("expected {mechanism}=[password=PASSWORD] or [iterations=N,password=PASSWORD]"));
     let (iterations, password) = parse(value).ok_or_else(malformed)?;
+    if milena_config::providers::require_resolved(password).is_err() {
+        return Err(Failure::Rejected(
+            "the password has the form of a placeholder; config providers do not apply to credentials".to_owned(),
+        ));
+    }
     Ok(admin.set_scram_password(user, mechanism, password, iterations).await?)
 }
 

@@ -16,6 +16,7 @@
 //! | `sasl` | two messages of a SASL exchange | read or refused; neither side accepts a peer without the password |
 //! | `jaas` | a JAAS file or entry | read or refused; entries read the same inside a section |
 //! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
+//! | `kerberos_rules` | a principal and `sasl.kerberos.principal.to.local.rules` | read or refused; a user name has no realm or instance |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
 //! Not here: network timing, and what needs a disk that fails (`crates/sim`).
@@ -51,5 +52,6 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("sasl", security::sasl),
     ("jaas", security::jaas),
     ("mapping_rules", security::mapping_rules),
+    ("kerberos_rules", security::kerberos_rules),
     ("group_machine", group_machine::group_machine),
 ];

@@ -1,5 +1,6 @@
 //! The parsers of SASL messages, JAAS configurations and principal mapping rules.
 
+use milena_security::kerberos::NameRules;
 use milena_security::sasl::scram::{Challenge, ClientFirst, Hash};
 use milena_security::sasl::{oauthbearer, plain};
 use milena_security::tls::MappingRules;
@@ -45,5 +46,14 @@ pub fn mapping_rules(input: &[u8]) {
     let (subject, rules) = text.split_once('\n').unwrap_or(("", &text));
     if let (Ok(parsed), Ok(with_default)) = (rules.parse::<MappingRules>(), format!("{rules},DEFAULT").parse::<MappingRules>()) {
         assert_eq!(with_default.apply(subject), parsed.apply(subject).or(Some(subject.to_owned())));
+    }
+}
+
+/// A principal and Kerberos name rules, separated by a line feed. A user name is never empty, and has no realm or instance.
+pub fn kerberos_rules(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let (principal, rules) = text.split_once('\n').unwrap_or(("", &text));
+    if let Ok(Ok(user)) = NameRules::parse(rules, Some("HOME".to_owned())).map(|rules| rules.apply(principal)) {
+        assert!(!user.is_empty() && !user.contains(['/', '@']));
     }
 }

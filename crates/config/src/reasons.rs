@@ -2,7 +2,6 @@
 
 // What a later release brings.
 pub(crate) const ASSERTIONS: &str = "fetching tokens with JWT assertions comes in a later release";
-pub(crate) const KERBEROS: &str = "Kerberos comes in a later release";
 pub(crate) const PROVIDERS: &str = "values from elsewhere come in a later release; write the value itself";
 pub(crate) const TIERING: &str = "tiered storage comes in a later release";
 pub(crate) const TWO_PHASE_COMMIT: &str = "two-phase commit comes in a later release";
@@ -16,6 +15,7 @@ pub(crate) const CONNECT_TIMEOUT: &str = "the timeout of a request to another no
 pub(crate) const CONTROLLER_FIRST: &str = "controller listeners always open first, and the others once the broker has joined";
 pub(crate) const INSTANT: &str = "a start takes milliseconds";
 pub(crate) const JAVA: &str = "it is about Java";
+pub(crate) const KINIT: &str = "the Kerberos library renews tickets, without running a command";
 pub(crate) const METRICS: &str = "the metrics tell how long things take";
 pub(crate) const NO_LINGER: &str = "records are written as they come, and together when they come together";
 pub(crate) const NO_NOOP: &str = "an idle node writes nothing";

@@ -9,6 +9,8 @@ use crate::value::Value;
 
 /// The Java system property that names a JAAS file. It is accepted as an option too.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
+/// The Java system property that names the Kerberos configuration. It is accepted as an option too.
+pub const KRB5_FILE: &str = "java.security.krb5.conf";
 /// The environment variable in which Kafka's scripts take JVM flags.
 pub const JVM_VARIABLE: &str = "KAFKA_OPTS";
 
@@ -19,13 +21,13 @@ const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";
 
 /// Whether `name` is a TLS, SASL or delegation token option, with or without a listener prefix.
 pub fn is_known(name: &str) -> bool {
-    name == JAAS_FILE || name.ends_with(URL_ENCODE) || base_row(name).is_some_and(|row| is_security(row.name))
+    name == JAAS_FILE || name == KRB5_FILE || name.ends_with(URL_ENCODE) || base_row(name).is_some_and(|row| is_security(row.name))
 }
 
 /// Whether `name`, with or without a listener prefix, is a security option that only the file may set.
 pub(crate) fn is_read_only(name: &str) -> bool {
     let is_fixed = base_row(name).is_some_and(|row| is_security(row.name) && row.update == Update::ReadOnly);
-    is_fixed || name.ends_with(JAAS_FILE) || name.ends_with(URL_ENCODE)
+    is_fixed || name.ends_with(JAAS_FILE) || name.ends_with(KRB5_FILE) || name.ends_with(URL_ENCODE)
 }
 
 /// The JAAS file that the JVM flags `flags` name.
@@ -41,7 +43,7 @@ impl Levels {
     /// listener, which overrides an unprefixed one.
     pub fn security_options(&self, listener: &str, mechanism: Option<&str>) -> BTreeMap<String, String> {
         let mut options = BTreeMap::new();
-        for name in broker::rows().map(|row| row.name).filter(|name| is_security(name)).chain([JAAS_FILE, URL_ENCODE]) {
+        for name in broker::rows().map(|row| row.name).filter(|name| is_security(name)).chain([JAAS_FILE, KRB5_FILE, URL_ENCODE]) {
             let in_file = || match broker::row(name).and_then(|row| self.file.given(row)) {
                 Some(Value::Password(secret)) => Some(secret.reveal().to_owned()),
                 _ => self.at(Level::File, name),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_config::listener::SecurityProtocol;
 
+use crate::kerberos::{self, Initiator};
 use crate::sasl::Credentials;
 use crate::tls::ClientTls;
 use crate::{ConfigError, Options, ReadFile};
@@ -13,15 +14,43 @@ use crate::{ConfigError, Options, ReadFile};
 #[non_exhaustive]
 pub struct ClientSecurity {
     pub tls: Option<ClientTls>,
+    /// `None` with GSSAPI. [`ClientSecurity::identity`] covers every mechanism.
     pub sasl: Option<Arc<Credentials>>,
+    kerberos: Option<Initiator>,
+}
+
+/// What a client logs in with. Cheap to clone.
+#[derive(Debug, Clone)]
+pub enum Identity {
+    /// For any [`Mechanism`](crate::sasl::Mechanism).
+    Sasl(Arc<Credentials>),
+    /// For GSSAPI, whose logins depend on the server's host name.
+    Kerberos(Initiator),
+}
+
+impl Identity {
+    /// The name of the SASL mechanism.
+    pub fn mechanism(&self) -> &'static str {
+        match self {
+            Self::Sasl(credentials) => credentials.mechanism().name(),
+            Self::Kerberos(_) => kerberos::MECHANISM,
+        }
+    }
 }
 
 impl ClientSecurity {
     /// The client properties that [`ClientSecurity::load`] reads, besides `security.protocol`.
     pub const PROPERTIES: &[&str] = &[
         crate::jaas::FILE_OPTION,
+        milena_config::security::KRB5_FILE,
         "sasl.client.callback.handler.class",
         "sasl.jaas.config",
+        "sasl.kerberos.keytab",
+        "sasl.kerberos.min.time.before.relogin",
+        "sasl.kerberos.principal",
+        "sasl.kerberos.service.name",
+        "sasl.kerberos.ticket.renew.jitter",
+        "sasl.kerberos.ticket.renew.window.factor",
         "sasl.login.callback.handler.class",
         "sasl.login.class",
         "sasl.login.connect.timeout.ms",
@@ -74,7 +103,15 @@ impl ClientSecurity {
         let unknown = || ConfigError::new("security.protocol", format_args!("`{name}` is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"));
         let protocol = SecurityProtocol::parse(&name.to_ascii_uppercase()).ok_or_else(unknown)?;
         let tls = protocol.has_tls().then(|| ClientTls::load(options, read)).transpose()?;
+        if protocol.has_sasl() && options.get("sasl.mechanism").is_none_or(|name| name.eq_ignore_ascii_case(kerberos::MECHANISM)) {
+            return Initiator::load(options, sections, read).map(|initiator| Self { tls, sasl: None, kerberos: Some(initiator) });
+        }
         let sasl = protocol.has_sasl().then(|| Credentials::load(options, sections, read)).transpose()?;
-        Ok(Self { tls, sasl: sasl.map(Arc::new) })
+        Ok(Self { tls, sasl: sasl.map(Arc::new), kerberos: None })
+    }
+
+    /// `None` for a protocol without SASL.
+    pub fn identity(&self) -> Option<Identity> {
+        self.sasl.clone().map(Identity::Sasl).or_else(|| self.kerberos.clone().map(Identity::Kerberos))
     }
 }

@@ -38,12 +38,23 @@ pub struct SyntaxError {
 
 /// The entry for `mechanism`: from `sasl.jaas.config`, else from the first of `sections` that the JAAS file has.
 pub fn find(options: &Options, mechanism: Mechanism, sections: &[&str], read: ReadFile<'_>) -> Result<Option<Entry>, ConfigError> {
-    let is_for_mechanism = |entry: &Entry| entry.module == mechanism.login_module();
+    find_module(options, mechanism.name(), mechanism.login_module(), sections, read)
+}
+
+/// As [`find`], for the mechanism whose login module is the class `module`.
+pub(crate) fn find_module(
+    options: &Options,
+    mechanism: &str,
+    module: &str,
+    sections: &[&str],
+    read: ReadFile<'_>,
+) -> Result<Option<Entry>, ConfigError> {
+    let is_for_mechanism = |entry: &Entry| entry.module == module;
     if let Some(text) = options.get(INLINE_OPTION) {
         let entries = parse_entries(text).map_err(|error| ConfigError::new(INLINE_OPTION, error))?;
         return match <[Entry; 1]>::try_from(entries) {
             Ok([entry]) if is_for_mechanism(&entry) => Ok(Some(entry)),
-            _ => Err(ConfigError::new(INLINE_OPTION, format_args!("{mechanism} needs exactly one entry, of {}", mechanism.login_module()))),
+            _ => Err(ConfigError::new(INLINE_OPTION, format_args!("{mechanism} needs exactly one entry, of {module}"))),
         };
     }
     let Some(bytes) = options.file(FILE_OPTION, read)? else { return Ok(None) };

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +11,10 @@ pub(crate) use milena_config::listener::join_address as address;
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
 use milena_protocol::{ApiKey, Encoder};
-use milena_security::sasl::{Credentials, Nonce};
+use milena_security::kerberos::KerberosError;
+use milena_security::sasl::Nonce;
 use milena_security::tls::{ClientStream, ClientTls, is_refusal};
-use milena_security::{ClientSecurity, read_file};
+use milena_security::{ClientSecurity, Identity, read_file};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -46,6 +46,8 @@ pub(crate) enum Problem {
     #[error("cannot obtain credentials: {0}")]
     Credentials(String),
     #[error(transparent)]
+    Kerberos(KerberosError),
+    #[error(transparent)]
     Login(#[from] LoginError),
     #[error("the response is not in the Kafka protocol: {0}")]
     Malformed(String),
@@ -56,7 +58,9 @@ pub(crate) enum Problem {
 impl Problem {
     /// Whether a broker that is starting or overloaded can cause it.
     pub(crate) fn may_pass(&self) -> bool {
-        matches!(self, Self::Connect(_) | Self::Silent(_) | Self::Closed) || matches!(self, Self::Handshake(error) if !is_refusal(error))
+        matches!(self, Self::Connect(_) | Self::Silent(_) | Self::Closed)
+            || matches!(self, Self::Handshake(error) if !is_refusal(error))
+            || matches!(self, Self::Kerberos(error) if error.is_transient())
     }
 
     /// With TLS 1.3, a server refuses a client's certificate after the client has completed its handshake.
@@ -99,8 +103,8 @@ pub(crate) async fn encrypt(socket: TcpStream, address: &str, tls: Option<&Clien
 pub(crate) struct Link {
     stream: ClientStream,
     limit: Duration,
-    /// When to log in again, and with what.
-    renewal: Option<(Instant, Arc<Credentials>)>,
+    /// When to log in again, with what, and to which address.
+    renewal: Option<(Instant, Identity, String)>,
     correlation_id: i32,
     pub(crate) versions: ApiVersionsResponse,
 }
@@ -110,8 +114,8 @@ impl Link {
     pub(crate) async fn open(address: &str, security: &ClientSecurity, limit: Duration) -> Result<Self, Problem> {
         let socket = connect(&resolve(address, limit).await?, limit).await?;
         let mut link = Self::handshake(encrypt(socket, address, security.tls.as_ref(), limit).await?, limit).await?;
-        if let Some(credentials) = &security.sasl {
-            link.log_in(Arc::clone(credentials)).await?;
+        if let Some(identity) = security.identity() {
+            link.log_in(identity, address).await?;
         }
         Ok(link)
     }
@@ -123,20 +127,31 @@ impl Link {
         Ok(link)
     }
 
-    pub(crate) async fn log_in(&mut self, credentials: Arc<Credentials>) -> Result<(), Problem> {
+    pub(crate) async fn log_in(&mut self, identity: Identity, address: &str) -> Result<(), Problem> {
         let api = self.versions.api_keys.iter().find(|api| api.api_key == ApiKey::SaslAuthenticate.code());
         let version = api.ok_or(Problem::Unsupported(ApiKey::SaslAuthenticate))?.max_version;
-        let (mut nonce, source) = (Nonce::default(), Arc::clone(&credentials));
+        let (mut nonce, limit) = (Nonce::default(), self.limit);
         getrandom::fill(&mut nonce).map_err(|error| Problem::Credentials(error.to_string()))?;
-        let start = tokio::task::spawn_blocking(move || source.start(crate::time::now_ms(), &nonce, &read_file));
-        let exchange = start.await.expect("obtaining a token does not panic").map_err(|error| Problem::Credentials(error.to_string()))?;
-        let ((mut login, mut request), started, limit) = (Login::new(exchange, CLIENT_ID, version), Instant::now(), self.limit);
+        let (mut login, mut request) = match identity.clone() {
+            Identity::Sasl(source) => {
+                let start = tokio::task::spawn_blocking(move || source.start(crate::time::now_ms(), &nonce, &read_file));
+                let exchange =
+                    start.await.expect("obtaining a token does not panic").map_err(|error| Problem::Credentials(error.to_string()))?;
+                Login::new(exchange, CLIENT_ID, version)
+            }
+            Identity::Kerberos(initiator) => {
+                let host = HostPort::parse_lenient(address).map_err(|_| Problem::Address)?.host;
+                // The library gives up on a silent KDC after about half a minute, with a better message than a timeout here would have.
+                Login::with_kerberos(initiator.start(&host, &nonce).await.map_err(Problem::Kerberos)?, CLIENT_ID, version)
+            }
+        };
+        let started = Instant::now();
         loop {
             let frame = timeout(limit, self.transfer(&request, HANDSHAKE_LIMIT)).await.map_err(|_| Problem::Silent(limit))??;
             match login.on_response(&frame)? {
                 LoginStep::Send(next) => request = next,
                 LoginStep::Done { renew_after } => {
-                    self.renewal = renew_after.and_then(|after| started.checked_add(after)).map(|due| (due, credentials));
+                    self.renewal = renew_after.and_then(|after| started.checked_add(after)).map(|due| (due, identity, address.to_owned()));
                     return Ok(());
                 }
             }
@@ -145,8 +160,8 @@ impl Link {
 
     /// Sends `request` in the highest version that both sides support, up to `highest`.
     pub(crate) async fn call<R: Request>(&mut self, request: &R, highest: i16) -> Result<R::Response, Problem> {
-        if let Some((_, credentials)) = self.renewal.take_if(|(due, _)| Instant::now() >= *due) {
-            self.log_in(credentials).await?;
+        if let Some((_, identity, address)) = self.renewal.take_if(|(due, ..)| Instant::now() >= *due) {
+            self.log_in(identity, &address).await?;
         }
         let api = self.versions.api_keys.iter().find(|api| api.api_key == R::KEY.code() && api.min_version <= highest);
         let version = api.ok_or(Problem::Unsupported(R::KEY))?.max_version.min(highest);

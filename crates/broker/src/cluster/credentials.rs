@@ -9,11 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use milena_config::BrokerConfig;
 use milena_engine::metadata::Image;
 use milena_os::Os;
-use milena_security::sasl::Mechanism;
 
 use crate::controller::store::{StoreError, stored_image};
 use crate::runtime::image::Published;
-use crate::runtime::security::Security;
+use crate::runtime::security::{Security, Verifier};
 
 #[derive(Debug)]
 pub(crate) struct Credentials {
@@ -32,7 +31,7 @@ impl Credentials {
     ) -> Result<Self, StoreError> {
         let is_controller = |name: &str| config.listeners.iter().any(|listener| listener.controller && listener.name == name);
         let mut offered = security.listeners().filter(|(name, _)| is_controller(name));
-        let has_scram = offered.any(|(_, loaded)| loaded.mechanisms.iter().any(|offer| matches!(offer.mechanism, Mechanism::Scram(_))));
+        let has_scram = offered.any(|(_, loaded)| loaded.mechanisms.iter().any(|offer| matches!(offer.verifier, Verifier::Scram(_))));
         // Opening the log reports or repairs its damage.
         let is_damage = |source: &std::io::Error| matches!(source.kind(), std::io::ErrorKind::InvalidData | std::io::ErrorKind::NotFound);
         let at_startup = match has_scram.then(|| stored_image(os, directory).map(Arc::new)).transpose() {

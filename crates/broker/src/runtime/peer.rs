@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use milena_client::wire::{self, Header, Login, LoginStep, Request, ResponseError};
+use milena_client::wire::{self, Header, LoginStep, Request, ResponseError};
 use milena_os::net::Stream;
 use milena_protocol::{EncodeError, Encoder};
 
@@ -147,9 +147,9 @@ impl Peer {
             Some(stream) => stream,
             None => self.dialer.encrypt(self.connect().await?, &self.address.host).await?,
         };
-        let Some(exchange) = self.dialer.start_exchange().await? else { return Ok(stream) };
+        let started = self.dialer.start_login(&self.address.host, self.client_id.clone()).await?;
+        let Some((mut login, mut request)) = started else { return Ok(stream) };
         let started = self.dialer.os().clock.monotonic();
-        let (mut login, mut request) = Login::new(exchange, self.client_id.clone(), Login::HIGHEST_VERSION);
         loop {
             stream.write_all(&request).await?;
             let mut response = BytesMut::new();

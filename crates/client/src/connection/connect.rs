@@ -39,8 +39,8 @@ impl Connection {
             awaited = "ApiVersions response";
             let versions = negotiate(&mut stream, &client_id).await?;
             awaited = "SASL login";
-            let renewal = match security.sasl.clone() {
-                Some(credentials) => log_in(&mut stream, Authenticator::new(credentials, client_id.clone(), &versions)?).await?,
+            let renewal = match security.identity() {
+                Some(identity) => log_in(&mut stream, Authenticator::new(identity, address, client_id.clone(), &versions)?).await?,
                 None => Renewal::default(),
             };
             Ok((stream, versions, renewal))

@@ -1,12 +1,11 @@
 //! Authenticates a connection with SASL, when it opens and before its session ends (KIP-368).
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use milena_config::HostPort;
 use milena_protocol::ApiKey;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
-use milena_security::read_file;
 use milena_security::sasl::{Credentials, Exchange, Nonce};
+use milena_security::{Identity, read_file};
 use tokio::time::Instant;
 
 use crate::wire::{Login, LoginError, LoginStep};
@@ -14,7 +13,9 @@ use crate::{Error, ErrorKind, Result, wall_clock_ms};
 
 #[derive(Debug, Clone)]
 pub(super) struct Authenticator {
-    credentials: Arc<Credentials>,
+    identity: Identity,
+    /// The server's, as this client names it.
+    host: String,
     client_id: Bytes,
     /// Of SaslAuthenticate.
     version: i16,
@@ -34,18 +35,31 @@ pub(super) enum Next {
 }
 
 impl Authenticator {
-    pub(super) fn new(credentials: Arc<Credentials>, client_id: Bytes, versions: &ApiVersionsResponse) -> Result<Self> {
+    pub(super) fn new(identity: Identity, address: &str, client_id: Bytes, versions: &ApiVersionsResponse) -> Result<Self> {
         let api = versions.api_keys.iter().find(|api| api.api_key == ApiKey::SaslAuthenticate.code());
         let unsupported = || Error::new(ErrorKind::UnsupportedVersion, "the server does not support SASL, or is older than Kafka 1.0");
-        Ok(Self { credentials, client_id, version: api.ok_or_else(unsupported)?.max_version })
+        let host = HostPort::parse_lenient(address).map_or_else(|_| address.to_owned(), |address| address.host);
+        Ok(Self { identity, host, client_id, version: api.ok_or_else(unsupported)?.max_version })
     }
 
     /// Returns the attempt and its first frame.
     pub(super) async fn begin(self) -> Result<(Attempt, Vec<u8>)> {
-        let (credentials, may_block) = (Arc::clone(&self.credentials), self.credentials.may_block());
-        let start = move || start(&credentials);
-        let exchange = if may_block { tokio::task::spawn_blocking(start).await.map_err(|_| Error::closed())? } else { start() }?;
-        let (login, frame) = Login::new(exchange, self.client_id, self.version);
+        let mut nonce = Nonce::default();
+        getrandom::fill(&mut nonce).map_err(|error| Error::new(ErrorKind::Authentication, format!("no random numbers: {error}")))?;
+        let (login, frame) = match self.identity {
+            Identity::Sasl(credentials) => {
+                let may_block = credentials.may_block();
+                let start = move || start(&credentials, &nonce);
+                let exchange = if may_block { tokio::task::spawn_blocking(start).await.map_err(|_| Error::closed())? } else { start() }?;
+                Login::new(exchange, self.client_id, self.version)
+            }
+            Identity::Kerberos(initiator) => {
+                let exchange = initiator.start(&self.host, &nonce).await.map_err(|error| {
+                    Error::new(if error.is_transient() { ErrorKind::Connection } else { ErrorKind::Authentication }, error.to_string())
+                })?;
+                Login::with_kerberos(exchange, self.client_id, self.version)
+            }
+        };
         Ok((Attempt { login, started: Instant::now() }, frame))
     }
 }
@@ -62,10 +76,8 @@ impl Attempt {
     }
 }
 
-fn start(credentials: &Credentials) -> Result<Exchange> {
-    let mut nonce = Nonce::default();
-    getrandom::fill(&mut nonce).map_err(|error| Error::new(ErrorKind::Authentication, format!("no random numbers: {error}")))?;
-    credentials.start(wall_clock_ms(), &nonce, &read_file).map_err(|error| {
+fn start(credentials: &Credentials, nonce: &Nonce) -> Result<Exchange> {
+    credentials.start(wall_clock_ms(), nonce, &read_file).map_err(|error| {
         let kind = if error.is_transient() { ErrorKind::Connection } else { ErrorKind::Authentication };
         Error::new(kind, format!("cannot obtain an OAuth token: {error}"))
     })

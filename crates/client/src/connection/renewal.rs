@@ -36,7 +36,8 @@ impl Renewal {
             let Some((_, authenticator)) = self.due.as_ref().filter(|(due, _)| Instant::now() >= *due) else { return Some(outgoing) };
             let begin = tokio::time::timeout_at(outgoing.request.deadline, authenticator.clone().begin());
             self.step = Some(Box::pin(async move {
-                let (attempt, frame) = begin.await.map_err(|_| Error::new(ErrorKind::Timeout, "obtaining an OAuth token timed out"))??;
+                let (attempt, frame) =
+                    begin.await.map_err(|_| Error::new(ErrorKind::Timeout, "obtaining a token or ticket timed out"))??;
                 Ok((attempt, Next::Send(frame)))
             }));
         }

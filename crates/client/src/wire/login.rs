@@ -7,6 +7,7 @@ use bytes::Bytes;
 use milena_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use milena_protocol::{Encoder, ErrorCode};
+use milena_security::kerberos::{self, ClientExchange, KerberosError};
 use milena_security::sasl::{Exchange, Mechanism, SaslError};
 
 use super::{Header, Request, ResponseError, decode_response, encode_request};
@@ -17,9 +18,15 @@ const HANDSHAKE_VERSION: i16 = 1;
 /// One login. Its requests are sent one at a time, all with the correlation id [`Login::CORRELATION_ID`].
 #[derive(Debug)]
 pub struct Login {
-    exchange: Exchange,
+    exchange: AnyExchange,
     header: Header,
     has_mechanism: bool,
+}
+
+#[derive(Debug)]
+enum AnyExchange {
+    Sasl(Exchange),
+    Kerberos(ClientExchange),
 }
 
 /// What to do after a response.
@@ -44,6 +51,12 @@ pub enum LoginError {
     Sasl(#[from] SaslError),
     #[error(transparent)]
     Response(#[from] ResponseError),
+    /// As [`LoginError::Mechanism`], for GSSAPI.
+    #[error("the listener does not offer the SASL mechanism GSSAPI, but {}", .offered.join(", "))]
+    NoKerberos { offered: Vec<String> },
+    /// The server's Kerberos messages are not acceptable.
+    #[error(transparent)]
+    Kerberos(#[from] KerberosError),
 }
 
 impl Login {
@@ -53,9 +66,18 @@ impl Login {
 
     /// Also returns the first frame to send. `version` is that of SaslAuthenticate.
     pub fn new(exchange: Exchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
+        Self::begin(exchange.mechanism().name(), AnyExchange::Sasl(exchange), client_id, version)
+    }
+
+    /// As [`Login::new`], for GSSAPI.
+    pub fn with_kerberos(exchange: ClientExchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
+        Self::begin(kerberos::MECHANISM, AnyExchange::Kerberos(exchange), client_id, version)
+    }
+
+    fn begin(mechanism: &str, exchange: AnyExchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
         let header = Header { version: version.clamp(0, Self::HIGHEST_VERSION), correlation_id: Self::CORRELATION_ID, client_id };
         let login = Self { exchange, header, has_mechanism: false };
-        let request = SaslHandshakeRequest { mechanism: login.exchange.mechanism().name().to_owned() };
+        let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let frame = encode(&login.handshake_header(), &request);
         (login, frame)
     }
@@ -66,18 +88,30 @@ impl Login {
             let response = decode_response::<SaslHandshakeRequest>(frame, &self.handshake_header())?;
             match ErrorCode::from_i16(response.error_code) {
                 Some(ErrorCode::UnsupportedSaslMechanism) => {
-                    return Err(LoginError::Mechanism { mechanism: self.exchange.mechanism(), offered: response.mechanisms });
+                    return Err(match &self.exchange {
+                        AnyExchange::Sasl(exchange) => {
+                            LoginError::Mechanism { mechanism: exchange.mechanism(), offered: response.mechanisms }
+                        }
+                        AnyExchange::Kerberos(_) => LoginError::NoKerberos { offered: response.mechanisms },
+                    });
                 }
                 Some(ErrorCode::IllegalSaslState) => return Err(LoginError::NoSasl),
                 _ => check(response.error_code, None)?,
             }
             self.has_mechanism = true;
-            return Ok(self.send(self.exchange.first_message().to_vec()));
+            return Ok(self.send(match &self.exchange {
+                AnyExchange::Sasl(exchange) => exchange.first_message().to_vec(),
+                AnyExchange::Kerberos(exchange) => exchange.first_message().to_vec(),
+            }));
         }
         let response = decode_response::<SaslAuthenticateRequest>(frame, &self.header)?;
         check(response.error_code, response.error_message)?;
         let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
-        Ok(match self.exchange.step(&response.auth_bytes)? {
+        let next = match &mut self.exchange {
+            AnyExchange::Sasl(exchange) => exchange.step(&response.auth_bytes)?,
+            AnyExchange::Kerberos(exchange) => exchange.step(&response.auth_bytes)?,
+        };
+        Ok(match next {
             Some(message) => self.send(message),
             // After OAUTHBEARER's default of 80 %, so that the next login has a new token.
             None => LoginStep::Done { renew_after: lifetime.map(|lifetime| lifetime / 100 * 85) },

@@ -1,7 +1,7 @@
 //! Options: TLS and SASL.
 
 use crate::option::options;
-use crate::reasons::{ASSERTIONS, JAVA, KERBEROS, ON_DEMAND, SCOPE};
+use crate::reasons::{ASSERTIONS, JAVA, KINIT, ON_DEMAND, SCOPE};
 
 options! { SECURITY_ROWS:
     /// Java classes that provide cryptography.
@@ -58,12 +58,12 @@ options! { SECURITY_ROWS:
     SASL_SERVER_MAX_RECEIVE_SIZE: int "sasl.server.max.receive.size" = "524288", Any, Medium, ReadOnly, Works;
     /// SASL mechanism by which brokers log in to each other.
     SASL_MECHANISM_INTER_BROKER_PROTOCOL: string "sasl.mechanism.inter.broker.protocol" = "GSSAPI", Any, Medium, PerBroker, Works;
-    /// The mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. GSSAPI is refused.
+    /// The mechanisms of SASL listeners: GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER.
     SASL_ENABLED_MECHANISMS: list "sasl.enabled.mechanisms" = "GSSAPI", Unique, Medium, PerBroker, Works;
     /// Only Kafka's `OAuthBearerValidatorCallbackHandler`, which is built in, is accepted.
     SASL_SERVER_CALLBACK_HANDLER_CLASS: class "sasl.server.callback.handler.class" = null, Any, Medium, ReadOnly, Works;
     /// Rules that turn a Kerberos principal into a short name.
-    SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES: list "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Unique, Medium, PerBroker, Later(KERBEROS);
+    SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES: list "sasl.kerberos.principal.to.local.rules" = "DEFAULT", Unique, Medium, PerBroker, Works;
     /// Credentials for one mechanism of one listener, in Java's JAAS form.
     SASL_JAAS_CONFIG: password "sasl.jaas.config" = null, Any, Medium, PerBroker, Works;
     /// Java class that supplies credentials to logins of this broker.
@@ -73,15 +73,15 @@ options! { SECURITY_ROWS:
     /// Only Kafka's `OAuthBearerLoginCallbackHandler`, which is built in, is accepted.
     SASL_LOGIN_CALLBACK_HANDLER_CLASS: class "sasl.login.callback.handler.class" = null, Any, Medium, ReadOnly, Works;
     /// Kerberos name under which brokers are known.
-    SASL_KERBEROS_SERVICE_NAME: string "sasl.kerberos.service.name" = null, Any, Medium, PerBroker, Later(KERBEROS);
+    SASL_KERBEROS_SERVICE_NAME: string "sasl.kerberos.service.name" = null, Any, Medium, PerBroker, Works;
     /// Path of the `kinit` command.
-    SASL_KERBEROS_KINIT_CMD: string "sasl.kerberos.kinit.cmd" = "/usr/bin/kinit", Any, Medium, PerBroker, Never(JAVA);
+    SASL_KERBEROS_KINIT_CMD: string "sasl.kerberos.kinit.cmd" = "/usr/bin/kinit", Any, Medium, PerBroker, Never(KINIT);
     /// Share of a ticket's life after which it is renewed.
-    SASL_KERBEROS_TICKET_RENEW_WINDOW_FACTOR: double "sasl.kerberos.ticket.renew.window.factor" = "0.8", Any, Medium, PerBroker, Later(KERBEROS);
+    SASL_KERBEROS_TICKET_RENEW_WINDOW_FACTOR: double "sasl.kerberos.ticket.renew.window.factor" = "0.8", Any, Medium, PerBroker, Works;
     /// Share by which that time varies by chance.
-    SASL_KERBEROS_TICKET_RENEW_JITTER: double "sasl.kerberos.ticket.renew.jitter" = "0.05", Any, Medium, PerBroker, Later(KERBEROS);
+    SASL_KERBEROS_TICKET_RENEW_JITTER: double "sasl.kerberos.ticket.renew.jitter" = "0.05", Any, Medium, PerBroker, Works;
     /// Least time between two Kerberos logins.
-    SASL_KERBEROS_MIN_TIME_BEFORE_RELOGIN: long "sasl.kerberos.min.time.before.relogin" = "60000", Any, Medium, PerBroker, Later(KERBEROS);
+    SASL_KERBEROS_MIN_TIME_BEFORE_RELOGIN: long "sasl.kerberos.min.time.before.relogin" = "60000", Any, Medium, PerBroker, Works;
     /// Share of a token's life after which a new one is fetched.
     SASL_LOGIN_REFRESH_WINDOW_FACTOR: double "sasl.login.refresh.window.factor" = "0.8", Any, Medium, PerBroker, Works;
     /// Share by which that time varies by chance.

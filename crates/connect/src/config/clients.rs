@@ -14,6 +14,7 @@ const CONNECTION_PREFIXES: &[&str] = &[
     "ssl.",
     "sasl.",
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "request.timeout.ms",
     "default.api.timeout.ms",
     "socket.connection.setup.timeout.ms",

@@ -195,7 +195,8 @@ impl Setup {
         let problems = self.config.iter().filter_map(|(name, value)| {
             // With these, whoever can create a connector could have a local file or an internal URL sent to a broker of their choice.
             let is_location = name.contains("sasl.oauthbearer.") && (name.ends_with(".url") || name.ends_with(".file"))
-                || name.ends_with("java.security.auth.login.config");
+                || name.ends_with("java.security.auth.login.config")
+                || name.ends_with("java.security.krb5.conf");
             if is_location && !shared.settings.config.list(ALLOWED_LOCATIONS).contains(&value.trim()) {
                 return Some(Problem::new(
                     name,

@@ -19,6 +19,7 @@ pub use self::credentials::{Credentials, Exchange};
 /// Unpredictable bytes that are used for one exchange.
 pub type Nonce = [u8; 24];
 
+/// The mechanisms other than GSSAPI, which is in [`crate::kerberos`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
     Plain,
@@ -34,9 +35,9 @@ pub enum Hash {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", match .0.as_str() {
-    "GSSAPI" => "GSSAPI (Kerberos), which is also the default, is not supported".to_owned(),
-    other => format!("`{other}` is not a supported mechanism"),
+#[error("{}", match .0.as_str() {
+    "GSSAPI" => "GSSAPI (Kerberos) cannot be used here".to_owned(),
+    other => format!("`{other}` is not a supported mechanism; use GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
 })]
 pub struct UnsupportedMechanism(String);
 

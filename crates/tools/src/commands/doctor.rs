@@ -168,14 +168,14 @@ impl Examination<'_> {
         }
         let link = async { Link::handshake(stream?, self.limit).await.and_then(check_versions) }.await;
         let mut link = self.step(subject, "versions", link, None, |it| format!("{} APIs", it.versions.api_keys.len()))?;
-        if let Some(credentials) = self.security.sasl.clone() {
-            let mechanism = credentials.mechanism();
-            self.step(subject, "sasl", link.log_in(credentials).await, None, |()| format!("logged in with {mechanism}"))?;
+        if let Some(identity) = self.security.identity() {
+            let mechanism = identity.mechanism();
+            self.step(subject, "sasl", link.log_in(identity, address).await, None, |()| format!("logged in with {mechanism}"))?;
         }
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let metadata = link.call(&request, MetadataRequest::HIGHEST).await;
         let knows_sasl = link.versions.api_keys.iter().any(|api| api.api_key == ApiKey::SaslHandshake.code());
-        if matches!(metadata, Err(Problem::Closed)) && knows_sasl && self.security.sasl.is_none() {
+        if matches!(metadata, Err(Problem::Closed)) && knows_sasl && self.security.identity().is_none() {
             let fix = "The listener probably requires SASL. Pass --command-config with security.protocol, sasl.mechanism and credentials.";
             self.record(subject, "metadata", Problem::Closed.to_string(), Some(fix));
             return None;
@@ -268,7 +268,12 @@ fn advice(problem: &Problem) -> &'static str {
         }
         Problem::Handshake(_) => "The listener probably does not use TLS. Compare security.protocol with listener.security.protocol.map.",
         Problem::Credentials(_) => "Check the token endpoint, and the client id and secret.",
-        Problem::Login(LoginError::Mechanism { .. }) => "Set sasl.mechanism to one that the listener offers.",
+        Problem::Kerberos(_) => {
+            "Check krb5.conf, the keytab or ticket cache, and that the KDC has the principal SERVICE/HOST of this broker."
+        }
+        Problem::Login(LoginError::Mechanism { .. } | LoginError::NoKerberos { .. }) => {
+            "Set sasl.mechanism to one that the listener offers."
+        }
         Problem::Login(LoginError::NoSasl) => "Set security.protocol to PLAINTEXT or SSL, or use a SASL listener.",
         Problem::Login(_) => "Check the credentials. A SCRAM user needs one for this very mechanism. The broker logs the reason.",
         Problem::Http | Problem::Malformed(_) => "The port belongs to another service. Use a port from the broker's `listeners` option.",

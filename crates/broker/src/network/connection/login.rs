@@ -19,7 +19,8 @@ use milena_protocol::messages::sasl_authenticate_response::SaslAuthenticateRespo
 use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use milena_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use milena_protocol::{Cursor, ErrorCode};
-use milena_security::sasl::{Mechanism, SaslError};
+use milena_security::kerberos::{self, KerberosError};
+use milena_security::sasl::SaslError;
 use milena_security::tls::{ServerTls, UnmappedSubject};
 
 use super::head::Head;
@@ -59,6 +60,9 @@ pub enum AuthenticationError {
     Sasl(#[from] SaslError),
     #[error(transparent)]
     Token(#[from] milena_security::oauth::TokenError),
+    /// The client's Kerberos ticket or principal is not acceptable.
+    #[error(transparent)]
+    Kerberos(#[from] KerberosError),
 }
 
 /// The SASL state of a connection.
@@ -69,7 +73,7 @@ pub(super) struct Sasl {
     /// After SaslHandshake version 0, messages come without request headers.
     is_unframed: bool,
     /// The mechanism of the completed login.
-    mechanism: Option<Mechanism>,
+    mechanism: Option<&'static str>,
 }
 
 impl Connection {
@@ -150,7 +154,10 @@ impl Connection {
         let sasl = self.sasl_mut();
         if sasl.is_unframed {
             let (message, _) = self.advance(frame).await?;
-            self.output.push_unframed(&message);
+            // GSSAPI has no final message, where the other mechanisms have an empty one.
+            if self.sasl_mut().mechanism != Some(kerberos::MECHANISM) {
+                self.output.push_unframed(&message);
+            }
             return Ok(());
         }
         match (sasl.exchange.is_some(), sasl.mechanism.is_some()) {
@@ -175,7 +182,7 @@ impl Connection {
             }
             Some(exchange) => (ErrorCode::None, Ok(exchange)),
         };
-        let mechanisms = listener.mechanisms.iter().map(|offer| offer.mechanism.name().to_owned()).collect();
+        let mechanisms = listener.mechanisms.iter().map(|offer| offer.mechanism.to_owned()).collect();
         let response = SaslHandshakeResponse { error_code: error.code(), mechanisms };
         let encoder = self.output.begin_frame(correlation_id, wire::response_header_version(key, version));
         response.encode(encoder, version).map_err(|error| End::Encode { key, version, error })?;
@@ -204,6 +211,9 @@ impl Connection {
                 error_message: Some(match error {
                     // The reason is logged. It would tell a stranger how the listener is configured.
                     AuthenticationError::Token(_) => "Authentication failed: invalid token".to_owned(),
+                    AuthenticationError::Kerberos(_) => {
+                        "Authentication failed: the Kerberos ticket was refused; the broker logs the reason".to_owned()
+                    }
                     other => format!("Authentication failed: {other}"),
                 }),
                 ..Default::default()

@@ -1,9 +1,10 @@
-//! The server side of one SASL exchange: checks a client's messages against the listener's users, the metadata or the key set.
+//! The server side of one SASL exchange: checks a client's messages against the listener's users, the metadata, the key set or the keytab.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_engine::metadata::{ScramMechanism, ScramUser};
+use milena_security::kerberos::{ServerExchange, ServerStep};
 use milena_security::oauth::{TokenError, Validator};
 use milena_security::sasl::scram::{self, Challenge, DEFAULT_ITERATIONS, Hash, Keys};
 use milena_security::sasl::{Mechanism, Nonce, SaslError, oauthbearer};
@@ -27,6 +28,7 @@ enum State {
     ScramFinal(Hash, Challenge),
     /// The client has been told, and must acknowledge that before the exchange fails.
     TokenRefused(TokenError),
+    Kerberos(ServerExchange),
 }
 
 pub(super) enum Progress {
@@ -44,16 +46,16 @@ struct Account {
 impl Exchange {
     /// `None` if the listener does not offer the mechanism.
     pub(super) fn new(listener: &Arc<Loaded>, mechanism: &str) -> Option<Self> {
-        let index = listener.mechanisms.iter().position(|offer| offer.mechanism.name() == mechanism)?;
+        let index = listener.mechanisms.iter().position(|offer| offer.mechanism == mechanism)?;
         Some(Self { listener: Arc::clone(listener), index, state: State::First })
     }
 
-    pub(super) fn mechanism(&self) -> Mechanism {
+    pub(super) fn mechanism(&self) -> &'static str {
         self.offer().mechanism
     }
 
     pub(super) async fn step(&mut self, node: &NodeContext, message: &[u8]) -> Result<Progress, AuthenticationError> {
-        match (&self.state, &self.offer().verifier) {
+        match (std::mem::replace(&mut self.state, State::First), &self.offer().verifier) {
             (State::First, Verifier::Plain(users)) => Ok(self.done(node, Vec::new(), Principal::user(users.authenticate(message)?), None)),
             (State::First, Verifier::Scram(hash)) => {
                 let challenge = challenge(node, *hash, scram::ClientFirst::parse(message)?);
@@ -62,13 +64,29 @@ impl Exchange {
                 Ok(Progress::Challenge(message))
             }
             (State::ScramFinal(hash, challenge), _) => {
-                let account = account(node, *hash, challenge.client_first());
+                let account = account(node, hash, challenge.client_first());
                 let message = challenge.verify(message, account.as_ref().map(|account| &account.keys))?;
                 let Account { principal, expires_at_ms, .. } = account.ok_or(SaslError::InvalidCredentials)?;
                 Ok(self.done(node, message, principal, expires_at_ms))
             }
             (State::First, Verifier::OAuthBearer(validator)) => self.check_token(node, &Arc::clone(validator), message).await,
-            (State::TokenRefused(error), _) => Err((*error).into()),
+            (State::TokenRefused(error), _) => Err(error.into()),
+            (State::First, Verifier::Kerberos(acceptor)) => {
+                let step = acceptor.accept(message).await?;
+                Ok(self.on_kerberos_step(node, step))
+            }
+            (State::Kerberos(exchange), _) => Ok(self.on_kerberos_step(node, exchange.step(message)?)),
+        }
+    }
+
+    /// As in Kafka, the session outlasts the ticket.
+    fn on_kerberos_step(&mut self, node: &NodeContext, step: ServerStep) -> Progress {
+        match step {
+            ServerStep::Challenge(message, exchange) => {
+                self.state = State::Kerberos(exchange);
+                Progress::Challenge(message)
+            }
+            ServerStep::Done(user) => self.done(node, Vec::new(), Principal::user(user), None),
         }
     }
 

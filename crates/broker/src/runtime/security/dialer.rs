@@ -4,8 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use milena_client::wire::Login;
 use milena_os::Os;
 use milena_os::net::Stream;
+use milena_security::Identity;
 use milena_security::sasl::{Credentials, Exchange, Nonce};
 
 use super::{Listener, Security, load};
@@ -44,14 +47,21 @@ impl Dialer {
         Ok(transport)
     }
 
-    /// Begins a SASL exchange; `None` if the listener has no SASL.
-    pub(crate) async fn start_exchange(&self) -> io::Result<Option<Exchange>> {
+    /// Begins a SASL login to `host`, and returns it with its first frame; `None` if the listener has no SASL.
+    pub(crate) async fn start_login(&self, host: &str, client_id: Bytes) -> io::Result<Option<(Login, Vec<u8>)>> {
         let Some(listener) = &self.listener else { return Ok(None) };
-        let Some(credentials) = self.security.current(listener).await.client.clone().map_err(refused)?.sasl else { return Ok(None) };
+        let credentials = match self.security.current(listener).await.client.clone().map_err(refused)?.identity() {
+            None => return Ok(None),
+            Some(Identity::Sasl(credentials)) => credentials,
+            Some(Identity::Kerberos(initiator)) => {
+                let exchange = initiator.start(host, &nonce(self.os())).await.map_err(refused)?;
+                return Ok(Some(Login::with_kerberos(exchange, client_id, Login::HIGHEST_VERSION)));
+            }
+        };
         let (os, may_block) = (self.os().clone(), credentials.may_block());
         let start = move || start(&os, &credentials);
         let started = if may_block { self.security.0.worker.run(start).await.map_err(io::Error::other)? } else { start() };
-        started.map(Some)
+        Ok(Some(Login::new(started?, client_id, Login::HIGHEST_VERSION)))
     }
 
     /// Logs a refusal by either side, which only an operator can resolve. Callers retry often and log their failures at DEBUG.
@@ -66,9 +76,13 @@ impl Dialer {
 }
 
 fn start(os: &Os, credentials: &Credentials) -> io::Result<Exchange> {
+    credentials.start(os.clock.now().0, &nonce(os), &|path| load::read(os, path)).map_err(refused)
+}
+
+fn nonce(os: &Os) -> Nonce {
     let mut nonce = Nonce::default();
     os.entropy.fill(&mut nonce);
-    credentials.start(os.clock.now().0, &nonce, &|path| load::read(os, path)).map_err(refused)
+    nonce
 }
 
 fn refused(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {

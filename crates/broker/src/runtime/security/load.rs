@@ -12,6 +12,7 @@ use milena_config::broker::CONFIG_PROVIDERS;
 use milena_config::listener::SecurityProtocol;
 use milena_config::{BrokerConfig, Levels};
 use milena_os::Os;
+use milena_security::kerberos::{self, Acceptor};
 use milena_security::oauth::Validator;
 use milena_security::sasl::{Mechanism, plain, scram};
 use milena_security::tls::{ClientTls, ServerTls};
@@ -52,6 +53,15 @@ pub(super) fn uses(config: &BrokerConfig) -> Vec<Use> {
     protocols.into_iter().filter(|(_, protocol)| *protocol != SecurityProtocol::Plaintext).map(to_use).collect()
 }
 
+/// `None` stands for GSSAPI.
+fn parse_mechanism(option: &str, name: &str) -> Result<Option<Mechanism>, ConfigError> {
+    (name != kerberos::MECHANISM).then(|| name.parse().map_err(|error| ConfigError::new(option, error))).transpose()
+}
+
+fn name_of(mechanism: Option<Mechanism>) -> &'static str {
+    mechanism.map_or(kerberos::MECHANISM, Mechanism::name)
+}
+
 /// One listener's configuration.
 #[derive(Debug)]
 pub(crate) struct Loaded {
@@ -70,7 +80,8 @@ pub(crate) struct Loaded {
 
 #[derive(Debug)]
 pub(crate) struct ServerMechanism {
-    pub(crate) mechanism: Mechanism,
+    /// Its SASL name.
+    pub(crate) mechanism: &'static str,
     pub(crate) verifier: Verifier,
     /// `connections.max.reauth.ms`.
     pub(crate) max_session: Option<Duration>,
@@ -82,6 +93,7 @@ pub(crate) enum Verifier {
     /// The credentials are in the metadata.
     Scram(scram::Hash),
     OAuthBearer(Arc<Validator>),
+    Kerberos(Acceptor),
 }
 
 impl Loaded {
@@ -136,8 +148,8 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn options(&self, mechanism: Option<Mechanism>) -> Result<Options, ConfigError> {
-        let options = self.levels.security_options(&self.usage.name, mechanism.map(Mechanism::name));
+    fn options(&self, mechanism: Option<&str>) -> Result<Options, ConfigError> {
+        let options = self.levels.security_options(&self.usage.name, mechanism);
         options.iter().try_for_each(|(name, value)| refuse_providers(self.levels, name, value))?;
         Ok(options.into_iter().collect())
     }
@@ -168,29 +180,30 @@ impl Loader<'_> {
 
     fn mechanisms(&self, options: &Options) -> Result<Vec<ServerMechanism>, ConfigError> {
         let names: Vec<&str> = if options.list(MECHANISMS).count() > 0 { options.list(MECHANISMS).collect() } else { vec!["GSSAPI"] };
-        names.into_iter().map(|name| self.mechanism(name.parse().map_err(|error| ConfigError::new(MECHANISMS, error))?)).collect()
+        names.into_iter().map(|name| self.mechanism(parse_mechanism(MECHANISMS, name)?)).collect()
     }
 
-    fn mechanism(&self, mechanism: Mechanism) -> Result<ServerMechanism, ConfigError> {
-        let (options, section) = (self.options(Some(mechanism))?, self.jaas_section());
-        let handlers: &[&str] = if mechanism == Mechanism::OAuthBearer { &VALIDATOR_HANDLERS } else { &[] };
+    fn mechanism(&self, mechanism: Option<Mechanism>) -> Result<ServerMechanism, ConfigError> {
+        let (options, section) = (self.options(Some(name_of(mechanism)))?, self.jaas_section());
+        let handlers: &[&str] = if mechanism == Some(Mechanism::OAuthBearer) { &VALIDATOR_HANDLERS } else { &[] };
         options.require_built_in("sasl.server.callback.handler.class", handlers)?;
         options.require_built_in("sasl.login.class", &[])?;
-        let entry = || jaas::find(&options, mechanism, &[&section, "KafkaServer"], self.read);
+        let entry = |mechanism| jaas::find(&options, mechanism, &[&section, "KafkaServer"], self.read);
         let verifier = match mechanism {
-            Mechanism::Plain => {
+            None => Verifier::Kerberos(Acceptor::load(&options, &[&section, "KafkaServer"], self.read)?),
+            Some(Mechanism::Plain) => {
                 let option = format!("listener.name.{}.plain.sasl.jaas.config", self.usage.name.to_lowercase());
                 let missing = || ConfigError::new(&option, "PLAIN needs its users here, or in the KafkaServer section of a JAAS file");
-                Verifier::Plain(plain::Users::new(&entry()?.ok_or_else(missing)?))
+                Verifier::Plain(plain::Users::new(&entry(Mechanism::Plain)?.ok_or_else(missing)?))
             }
-            Mechanism::Scram(hash) => Verifier::Scram(hash),
-            Mechanism::OAuthBearer => Verifier::OAuthBearer(self.validator(&options, entry()?)?),
+            Some(Mechanism::Scram(hash)) => Verifier::Scram(hash),
+            Some(Mechanism::OAuthBearer) => Verifier::OAuthBearer(self.validator(&options, entry(Mechanism::OAuthBearer)?)?),
         };
         let max_session = match options.get("connections.max.reauth.ms") {
             Some(text) if text.parse::<i64>().is_ok_and(|ms| ms < 0) => Duration::ZERO,
             _ => options.millis("connections.max.reauth.ms", 0)?,
         };
-        Ok(ServerMechanism { mechanism, verifier, max_session: Some(max_session).filter(|limit| !limit.is_zero()) })
+        Ok(ServerMechanism { mechanism: name_of(mechanism), verifier, max_session: Some(max_session).filter(|limit| !limit.is_zero()) })
     }
 
     /// Keeps the previous validator if it can, so that a certificate can be replaced while the identity provider is down.
@@ -198,7 +211,7 @@ impl Loader<'_> {
         let module = entry.map(|entry| entry.options).unwrap_or_default();
         let previous = self.previous.iter().flat_map(|previous| &previous.mechanisms).find_map(|known| match &known.verifier {
             Verifier::OAuthBearer(validator) => Some(validator).filter(|validator| validator.is_for(options, &module)),
-            Verifier::Plain(_) | Verifier::Scram(_) => None,
+            Verifier::Plain(_) | Verifier::Scram(_) | Verifier::Kerberos(_) => None,
         });
         let load = || Validator::load(self.os.clock.now().0, options, &module, &|path| read(self.os, path)).map(Arc::new);
         previous.map_or_else(load, |validator| Ok(Arc::clone(validator)))
@@ -211,14 +224,14 @@ impl Loader<'_> {
         if self.usage.protocol.has_sasl() {
             let mechanism = self.client_mechanism(option, options, accepted)?;
             client = self.options(Some(mechanism))?;
-            client.set("sasl.mechanism", mechanism.name());
+            client.set("sasl.mechanism", mechanism);
         }
         client.set("security.protocol", self.usage.protocol.name());
         ClientSecurity::load_with_sections(&client, &[&self.jaas_section(), "KafkaServer"], self.read)
     }
 
-    fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<Mechanism, ConfigError> {
-        let mechanism = options.get(option).unwrap_or("GSSAPI").parse().map_err(|error| ConfigError::new(option, error))?;
+    fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<&'static str, ConfigError> {
+        let mechanism = name_of(parse_mechanism(option, options.get(option).unwrap_or(kerberos::MECHANISM))?);
         if self.usage.accepts && !accepted.iter().any(|accepted| accepted.mechanism == mechanism) {
             return Err(ConfigError::new(option, format_args!("{mechanism} is not in the listener's {MECHANISMS}")));
         }

@@ -338,7 +338,7 @@ async fn an_option_that_cannot_be_honoured_stops_startup() {
     let jaas = "listener.name.client.plain.sasl.jaas.config";
     let cases: [(&[(&str, &str)], &str); 9] = [
         (&[("sasl.enabled.mechanisms", "PLAIN,GSSAPI")], "sasl.enabled.mechanisms: GSSAPI (Kerberos)"),
-        (&[("sasl.mechanism.inter.broker.protocol", "GSSAPI")], "sasl.mechanism.inter.broker.protocol: GSSAPI (Kerberos)"),
+        (&[("sasl.mechanism.inter.broker.protocol", "GSSAPI")], "sasl.mechanism.inter.broker.protocol: GSSAPI is not in"),
         (&[("sasl.enabled.mechanisms", "OAUTHBEARER")], "jwks.endpoint.url: OAUTHBEARER needs it"),
         (&[(jaas, "")], "PLAIN needs its users"),
         (&[(jaas, "a.PlainLoginModule required password=hunter2")], "JAAS syntax error"),

@@ -303,7 +303,7 @@ fn check_threads(before: &Settings, after: &Settings) -> Result<(), DynamicConfi
 }
 
 /// Why nothing comes of an option for one listener.
-pub const ONE_LISTENER: &str = "only TLS and SASL options can be set for one listener; the broker-wide value applies";
+pub const ONE_LISTENER: &str = "only TLS, SASL and connection limit options can be set for one listener; the broker-wide value applies";
 
 /// Whether `name` is an option of the broker, written for one listener.
 pub fn is_for_one_listener(name: &str) -> bool {

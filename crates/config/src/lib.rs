@@ -27,6 +27,7 @@ mod environment;
 pub mod group;
 pub mod group_config;
 pub mod listener;
+pub mod listener_limits;
 pub mod option;
 pub mod print;
 pub mod properties;

@@ -14,7 +14,7 @@ use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::store::Bootstrap;
 use super::types::{Ballot, Facts, broker_id, end_of, epoch_of, offset_of, term_of};
 use super::voters::{self, Change, VoterError};
-use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, Observations, election, entry, observations};
+use super::{Answer, Ask, ControllerError, MAX_ENTRY_BYTES, Observations, decoy_key, election, entry, observations};
 use crate::runtime::caught::caught;
 
 /// Proposals and replies that may wait for the quorum; beyond it the loop takes no new request.
@@ -177,6 +177,9 @@ impl<'a> Term<'a> {
             let levels = features.into_iter().map(|(name, level)| Record::FeatureLevel { name, level });
             self.propose(levels.chain(credentials).collect(), None).await?;
         }
+        if let Some(key) = decoy_key::record(&quorum.origin.os, self.metadata.image(), &[]) {
+            self.propose(vec![key], None).await?;
+        }
         if let Some(moved) = voters::moved(quorum) {
             self.change_voters(Change::Move(quorum.node(), moved), oneshot::channel().0).await?;
         }
@@ -246,7 +249,11 @@ impl<'a> Term<'a> {
         if let Request::Heartbeat(heartbeat) = &request {
             observations::apply(self.quorum, &mut self.metadata, now.monotonic, heartbeat, observed);
         }
-        let Decision { records, replies } = self.metadata.decide(now, Waiter(0), request);
+        let is_for_scram = matches!(request, Request::AlterScram(_));
+        let Decision { mut records, replies } = self.metadata.decide(now, Waiter(0), request);
+        if is_for_scram {
+            records.extend(decoy_key::record(&self.quorum.origin.os, self.metadata.image(), &records));
+        }
         let reply = replies.into_iter().map(|(_, reply)| reply).next().expect("every request has one reply");
         self.propose(records, Some((answer, reply))).await
     }

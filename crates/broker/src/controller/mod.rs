@@ -20,6 +20,7 @@
 
 mod active;
 mod clones;
+pub(crate) mod decoy_key;
 mod describe;
 mod discovery;
 mod election;

@@ -10,7 +10,8 @@ use milena_os::net::Listener;
 use tokio::task::JoinSet;
 
 use super::connection::{Connection, Scope};
-use super::listener::{report_end, report_panic};
+use super::listener::{report_end, report_panic, report_refusal};
+use super::listener_limits::ListenerLimits;
 use crate::api::context::{Broker, Facts};
 
 /// Each node of the cluster keeps a few connections to a controller.
@@ -20,6 +21,7 @@ const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Serves until it is dropped, which closes its connections.
 pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener) {
     let (scope, mut connections) = (Scope::controller(&broker.node), JoinSet::new());
+    let mut limits = ListenerLimits::new(&name);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -30,17 +32,17 @@ pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listen
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((_, peer)) if connections.len() >= MAX_CONNECTIONS => {
-                broker.node.metrics.connections_refused.increment();
-                tracing::info!(%peer, refused = "the controller listener is at its connection limit", "connection_refused");
-            }
             Ok((stream, peer)) => {
+                limits.turn(&broker.node).await;
+                let slot = limits.enter(&broker.node, MAX_CONNECTIONS).await;
+                let Ok(slot) = slot.inspect_err(|refused| report_refusal(&broker.node, peer, refused)) else { continue };
                 let Ok(local) = stream.local_addr() else { continue };
                 let facts = Facts { peer, local, listener: Arc::clone(&name), software: Arc::default() };
                 let (broker, scope) = (Arc::clone(&broker), scope.clone());
                 connections.spawn(async move {
                     let end = Connection::in_scope(Arc::clone(&broker), scope, stream, facts).run().await;
                     report_end(&broker.node, peer, &end);
+                    drop(slot);
                 });
             }
             Err(error) => {

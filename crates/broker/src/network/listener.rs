@@ -16,6 +16,7 @@ use milena_os::net::{Listener, Stream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use super::listener_limits::{ListenerLimits, Slot, with_eviction};
 use crate::api::context::{Broker, Facts};
 use crate::api::quotas;
 use crate::cluster::NodeContext;
@@ -38,14 +39,14 @@ pub struct Census {
 
 /// How fast connections come in.
 #[derive(Debug, Default)]
-struct Pace {
+pub(super) struct Pace {
     /// When the next one may.
     next: Monotonic,
 }
 
 impl Pace {
     /// When a connection may come in that asks now. After a quiet second a second's worth may come at once.
-    fn turn(&mut self, now: Monotonic, rate: u32) -> Monotonic {
+    pub(super) fn turn(&mut self, now: Monotonic, rate: u32) -> Monotonic {
         const SAVED_UP: Duration = Duration::from_secs(1);
         let earliest = Monotonic(now.0.saturating_sub(SAVED_UP));
         self.next = self.next.max(earliest) + SAVED_UP / rate.max(1);
@@ -219,7 +220,7 @@ impl Drop for Entered {
 
 /// Takes connections until the broker stops, then waits until every one has ended.
 pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, census: Arc<Census>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut own_limits) = (JoinSet::new(), ListenerLimits::new(&name));
     loop {
         let accepted = tokio::select! {
             biased;
@@ -230,9 +231,17 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
             }
             accepted = listener.accept() => accepted,
         };
+        tokio::select! {
+            biased;
+            _ = broker.node.stopping.begun() => break,
+            () = own_limits.turn(&broker.node) => {}
+        }
         match accepted {
             Ok(_) if !census.turn(&broker.node).await => break,
-            Ok((stream, peer)) => admit(&broker, &name, stream, peer, &census, &mut connections).await,
+            Ok((stream, peer)) => match own_limits.enter(&broker.node, usize::MAX).await {
+                Ok(slot) => admit(&broker, &name, (stream, slot), peer, &census, &mut connections).await,
+                Err(refused) => report_refusal(&broker.node, peer, &refused),
+            },
             Err(error) => {
                 // Out of descriptors, most likely: a pause lets some connections end, and the log is not filled meanwhile.
                 tracing::warn!(listener = %name, %error, "accept_failed");
@@ -251,7 +260,7 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
 async fn admit(
     broker: &Arc<Broker>,
     name: &Arc<str>,
-    stream: Stream,
+    (stream, slot): (Stream, Slot),
     peer: SocketAddr,
     census: &Arc<Census>,
     connections: &mut JoinSet<()>,
@@ -264,24 +273,33 @@ async fn admit(
     let exceptions = census.exceptions(&broker.node, &limits.max_connections_per_ip_overrides, connections).await;
     let address = facts.peer.ip().to_canonical();
     let limit_per_address = exceptions.limits.get(&address).copied().unwrap_or(limits.max_connections_per_ip);
-    let entered = match broker.replicas.log_directories.open_files().lend_to_connection() {
+    let attempt = || match broker.replicas.log_directories.open_files().lend_to_connection() {
         Some(descriptor) => census.enter(address, limits.max_connections, limit_per_address).map(|entered| (entered, descriptor)),
         None => Err(Refused::FewDescriptors { limit: census.connected() }),
     };
-    match entered {
+    let own = broker.node.config.listeners.iter().filter(|listener| !listener.controller).map(|listener| listener.name.as_str());
+    let listeners: Vec<&str> = std::iter::once(&**name).chain(own).collect();
+    let could_help = |refused: &Refused| match refused {
+        Refused::Full { limit } => census.connected() == *limit,
+        Refused::FewDescriptors { .. } => true,
+        Refused::FullForAddress { .. } => false,
+    };
+    match with_eviction(&broker.node, &listeners, attempt, could_help).await {
         Ok(entered) => {
             broker.node.metrics.connections_accepted.increment();
             let broker = Arc::clone(broker);
             connections.spawn(async move {
                 serve(broker, stream, facts).await;
-                drop(entered);
+                drop((entered, slot));
             });
         }
-        Err(refused) => {
-            broker.node.metrics.connections_refused.increment();
-            tracing::info!(peer = %facts.peer, %refused, "connection_refused");
-        }
+        Err(refused) => report_refusal(&broker.node, peer, &refused),
     }
+}
+
+pub(super) fn report_refusal(node: &NodeContext, peer: SocketAddr, refused: &dyn std::error::Error) {
+    node.metrics.connections_refused.increment();
+    tracing::info!(%peer, %refused, "connection_refused");
 }
 
 async fn serve(broker: Arc<Broker>, stream: Stream, facts: Facts) {

@@ -95,6 +95,7 @@ fn tell_what_has_no_effect(before: &Levels, after: &Levels) {
             Some(Effect::Later(why) | Effect::Never(why)) => Some(why),
             None if kind_without_row(name).is_some() => None,
             None if is_for_one_listener(name) && milena_config::security::is_known(name) => None,
+            None if milena_config::listener_limits::is_known(name) => None,
             None if is_for_one_listener(name) => Some(ONE_LISTENER),
             None => Some("it is no option of a broker"),
         };

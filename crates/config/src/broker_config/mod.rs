@@ -356,6 +356,7 @@ impl BrokerConfig {
         warnings.extend(without_effect(&settings));
         warnings.dedup();
         check::relations(&settings, &mut faults);
+        faults.extend(crate::listener_limits::bad_values(&settings).map(Fault::Value));
         check::java_classes(&settings, &mut faults, &mut warnings);
         let mut listeners = network::listeners(&settings, &mut faults);
         let standalone = cluster::is_standalone(&settings, &listeners);
@@ -441,7 +442,7 @@ fn take_over(properties: &mut Properties) -> Vec<Warning> {
 fn about_unknown(name: String) -> Option<Warning> {
     // A line of an inline PEM key that lacks its backslash must not reach the log. The key itself is refused as incomplete.
     let is_base64 = name.len() >= 32 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    if is_base64 || security::is_known(&name) {
+    if is_base64 || security::is_known(&name) || crate::listener_limits::is_known(&name) {
         return None;
     }
     if crate::dynamic::is_for_one_listener(&name) {

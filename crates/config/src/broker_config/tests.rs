@@ -209,7 +209,7 @@ fn a_value_that_no_provider_is_asked_for_is_taken_as_written() {
 #[test]
 fn what_has_no_effect_is_told_once() {
     let warnings =
-        load("nmu.partitions=3\nqueued.max.requests=500\nmetric.reporters=a.B\nsuper.users=User:a\nlistener.name.x.y=z\nlistener.name.x.max.connections=5")
+        load("nmu.partitions=3\nqueued.max.requests=500\nmetric.reporters=a.B\nsuper.users=User:a\nlistener.name.x.y=z\nlistener.name.x.num.network.threads=5")
             .unwrap()
             .warnings;
     let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
@@ -218,7 +218,7 @@ fn what_has_no_effect_is_told_once() {
         "{texts:?}"
     );
     assert!(texts.iter().any(|text| text.contains("a.B")), "{texts:?}");
-    assert!(texts.iter().any(|text| text.starts_with("`listener.name.x.max.connections` has no effect yet")), "{texts:?}");
+    assert!(texts.iter().any(|text| text.starts_with("`listener.name.x.num.network.threads` has no effect yet")), "{texts:?}");
     assert!(!texts.iter().any(|text| text.contains("listener.name.x.y")), "of a plug-in, perhaps: {texts:?}");
     assert!(!texts.iter().any(|text| text.contains("super.users") || text.contains("queued.max.requests")), "{texts:?}");
 }

@@ -4,6 +4,7 @@
 //! - L1: before the login completes only ApiVersions reaches a handler, and after the session has ended no request does.
 //! - L2: a login takes at most `milena.request.stall.timeout.ms`, and none of the request memory that authenticated clients depend on.
 //! - L3: a failure is reported `connection.failed.authentication.delay.ms` after its request, whatever the check cost.
+//! - L4: a stalled login gives up its memory and its connection slot when a newer one needs them.
 //!
 //! Source: KIP-43, KIP-152, KIP-306, KIP-368; semantics rules 7, 71, 137, 138.
 
@@ -27,7 +28,7 @@ use super::head::Head;
 use super::sasl::{Exchange, Progress};
 use super::{Connection, End, silence};
 use crate::api::context::{Caller, Principal};
-use crate::runtime::security::Loaded;
+use crate::runtime::security::{Loaded, PendingLogins};
 use crate::runtime::tls::TlsSession;
 
 /// `Connection::session_ends` while requests are refused, and for a session without an end.
@@ -48,6 +49,9 @@ pub enum AuthenticationError {
     TooLarge { size: i64, limit: usize },
     #[error("too many large login requests are in progress")]
     NoMemory,
+    /// A connection limit was reached.
+    #[error("the login stalled, and a newer connection needed its slot")]
+    Evicted,
     #[error("unexpected request before the SASL login completed")]
     NotAuthenticated,
     #[error("the SASL session ended without re-authentication")]
@@ -83,8 +87,10 @@ impl Connection {
         let limit = node.config.connections.request_stall_timeout;
         // Controllers keep a silent connection to this listener, to notice when the broker dies.
         let is_watched = *self.facts.listener == node.config.inter_broker_listener;
+        let mut place = self.pending_logins().enter(node.monotonic().0);
         tokio::select! {
             biased;
+            () = place.evicted() => return Err(AuthenticationError::Evicted.into()),
             ready = self.stream.stream.has_input() => ready?,
             _ = scope.stopping(&node).begun() => return Err(End::Stopping),
             () = silence(&node, if is_watched { node.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
@@ -93,6 +99,7 @@ impl Connection {
             biased;
             _ = scope.stopping(&node).begun() => Err(End::Stopping),
             () = silence(&node, Some(limit)) => Err(AuthenticationError::TimedOut(limit).into()),
+            () = place.evicted() => Err(AuthenticationError::Evicted.into()),
             outcome = self.authenticate() => outcome.map_err(|end| match end {
                 End::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => End::ClosedByClient,
                 other => other,
@@ -131,11 +138,17 @@ impl Connection {
             let mut prefix = [0; 4];
             self.stream.read_exact(&mut prefix).await?;
             let size = check_size(i32::from_be_bytes(prefix).into(), &listener)?;
-            let memory = self.node.cluster.security.reserve_login_memory(&self.facts.listener, size);
-            let _memory = memory.ok_or(AuthenticationError::NoMemory)?;
-            let mut frame = vec![0; size];
-            self.stream.read_exact(&mut frame).await?;
-            self.on_login_frame(&frame).await?;
+            let mut memory = self.pending_logins().reserve(self.node.monotonic().0, size).ok_or(AuthenticationError::NoMemory)?;
+            let receive = async {
+                let mut frame = vec![0; size];
+                self.stream.read_exact(&mut frame).await?;
+                self.on_login_frame(&frame).await
+            };
+            tokio::select! {
+                biased;
+                () = memory.evicted() => return Err(AuthenticationError::NoMemory.into()),
+                received = receive => received?,
+            }
             self.send().await?;
         }
         Ok(())
@@ -257,6 +270,10 @@ impl Connection {
     fn listener_security(&self) -> impl Future<Output = Arc<Loaded>> + use<> {
         let (security, name) = (self.node.cluster.security.clone(), Arc::clone(&self.facts.listener));
         async move { security.of_listener(&name).await.expect("only connections of secured listeners log in") }
+    }
+
+    fn pending_logins(&self) -> &PendingLogins {
+        self.node.cluster.security.pending_logins(&self.facts.listener).expect("only connections of secured listeners log in")
     }
 
     fn sasl_mut(&mut self) -> &mut Sasl {

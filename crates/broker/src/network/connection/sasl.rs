@@ -12,6 +12,7 @@ use milena_security::sasl::{Mechanism, Nonce, SaslError, oauthbearer};
 use super::login::AuthenticationError;
 use crate::api::context::Principal;
 use crate::cluster::NodeContext;
+use crate::controller::decoy_key;
 use crate::runtime::security::{Loaded, ServerMechanism, Verifier};
 
 #[derive(Debug)]
@@ -132,8 +133,8 @@ fn challenge(node: &NodeContext, hash: Hash, first: scram::ClientFirst) -> Chall
     let (image, user) = (node.cluster.credentials.image(), scram_user(hash, &first));
     let model = image.scram_credentials().find(|(other, _)| other.mechanism == user.mechanism).map(|(_, credential)| credential);
     // The key must not derive from a password: a stranger could test guesses against the result.
-    let (key, name) = (node.cluster.id.as_bytes(), format!("{} {}", Mechanism::Scram(hash), user.name));
-    let decoy = scram::derived_salt(key, &name, model.map(|model| &*model.salt));
+    let (key, name) = (decoy_key::of(&image).unwrap_or(&node.cluster.id), format!("{} {}", Mechanism::Scram(hash), user.name));
+    let decoy = scram::derived_salt(key.as_bytes(), &name, model.map(|model| &*model.salt));
     let stored = image.scram_credential(&user);
     let iterations = stored.or(model).map_or(DEFAULT_ITERATIONS, |credential| credential.iterations.unsigned_abs());
     Challenge::new(hash, first, stored.map_or(&decoy[..], |stored| &stored.salt), iterations, &nonce)

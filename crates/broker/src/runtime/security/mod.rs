@@ -7,10 +7,11 @@
 //! - A1: startup fails if a listener's options cannot be honoured. A failed reload keeps the previous configuration.
 //! - A2: after startup, files and identity providers are read only on the `security` thread.
 //!
-//! Reading order: this file, `load`, `dialer`.
+//! Reading order: this file, `load`, `dialer`, `pending`.
 
 mod dialer;
 mod load;
+mod pending;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,11 +30,11 @@ use milena_security::oauth::Validator;
 use milena_security::sasl::Mechanism;
 use milena_security::sasl::scram::{Hash, Keys};
 use milena_security::{ConfigError, Secret};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub(crate) use self::dialer::Dialer;
 pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
 use self::load::{Use, uses};
+pub(crate) use self::pending::PendingLogins;
 use super::image::Published;
 use super::interval::Interval;
 
@@ -42,9 +43,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection waits for that check before it uses the previous configuration.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const WORKER_DEPTH: usize = 16;
-/// What the frames of one listener's logins may take together, beyond [`FREE_LOGIN_BYTES`] each.
-const LOGIN_MEMORY_BYTES: usize = 32 << 20;
-const FREE_LOGIN_BYTES: usize = 16 << 10;
 /// Above what the live tokens can need, so only expired ones make the cache start over.
 const MAX_CACHED_TOKEN_KEYS: usize = 50_000;
 
@@ -81,7 +79,7 @@ struct Listener {
     usage: Use,
     loaded: ArcSwap<Loaded>,
     checks: Interval,
-    login_memory: Arc<Semaphore>,
+    logins: PendingLogins,
     /// Limits the log of failed outbound logins.
     refusals: Interval,
     /// Why the last reload failed, so that it is logged once.
@@ -101,8 +99,8 @@ impl Security {
                 worker.run(move || (Loaded::load(&os, &usage, &levels, None), usage)).await.map_err(|lost| thread(&lost))?;
             let loaded = ArcSwap::from_pointee(loaded.map_err(|source| SecurityError::Listener { listener: listener.clone(), source })?);
             let (checks, refusals, failure) = Default::default();
-            let login_memory = Arc::new(Semaphore::new(LOGIN_MEMORY_BYTES));
-            listeners.insert(listener, Arc::new(Listener { usage, loaded, checks, login_memory, refusals, failure }));
+            let logins = PendingLogins::default();
+            listeners.insert(listener, Arc::new(Listener { usage, loaded, checks, logins, refusals, failure }));
         }
         let secret = config.settings.optional(DELEGATION_TOKEN_SECRET_KEY).map(|secret| secret.reveal().trim().to_owned());
         let name = DELEGATION_TOKEN_SECRET_KEY.row.name;
@@ -151,10 +149,9 @@ impl Security {
             .collect()
     }
 
-    /// Reserves memory for a frame of an unauthenticated client until the result is dropped; `None` if there is none.
-    pub(crate) fn reserve_login_memory(&self, listener: &str, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let memory = Arc::clone(&self.0.listeners.get(listener)?.login_memory);
-        memory.try_acquire_many_owned(u32::try_from(bytes.saturating_sub(FREE_LOGIN_BYTES)).ok()?).ok()
+    /// `None` for PLAINTEXT.
+    pub(crate) fn pending_logins(&self, listener: &str) -> Option<&PendingLogins> {
+        Some(&self.0.listeners.get(listener)?.logins)
     }
 
     /// `None` if delegation tokens are disabled.

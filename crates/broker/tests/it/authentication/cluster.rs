@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use milena_broker::storage::{Format, InitialQuorum, Levels, format_with_credentials};
 use milena_client::wire::{Login, LoginStep};
-use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramMechanism, ScramUser};
+use milena_engine::metadata::{ConfigKind, ConfigResource, METADATA_VERSION, ScramCredential, ScramMechanism, ScramUser};
 use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -46,6 +46,13 @@ async fn logged_in(cluster: &TestCluster, id: i32) -> Client {
             LoginStep::Done { .. } => return client,
         }
     }
+}
+
+async fn unknown_salt(cluster: &TestCluster, id: i32) -> String {
+    let mut client = cluster.client(id).await;
+    super::wire::handshake(&mut client, "SCRAM-SHA-256", 1).await;
+    let response = super::wire::authenticate(&mut client, b"n,,n=nobody,r=nonce").await;
+    String::from_utf8_lossy(&response.auth_bytes).split(',').nth(1).unwrap().to_owned()
 }
 
 /// The ISR of partition 0 of `t` and its leader, according to node `id`.
@@ -100,9 +107,16 @@ fn scram_between_nodes_works_from_the_format_and_after_all_restart() {
         let failures = |id| cluster.inspect(id, |server| server.broker().metrics.authentications_failed.get());
         assert_eq!([1, 2, 3, 4].map(failures), [Some(0); 4], "nodes renew their sessions in time");
 
+        let salt = unknown_salt(&cluster, 1).await;
+
         cluster.power_off(&cluster.ids()).await;
         cluster.restart_all(&cluster.ids()).await;
         assert_eq!(produce(&cluster).await, 2);
+        for id in 1..=4 {
+            assert_eq!(unknown_salt(&cluster, id).await, salt, "every node has the cluster's key");
+        }
+        let resource = ConfigResource { kind: ConfigKind::Broker, name: "scram".to_owned() };
+        assert_eq!(cluster.inspect(4, |server| server.broker().image().configs(&resource).is_some()), Some(true));
     });
 }
 

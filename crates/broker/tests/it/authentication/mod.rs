@@ -3,6 +3,7 @@
 
 mod clients;
 mod cluster;
+mod guards;
 mod kept;
 mod tokens;
 mod wire;

@@ -20,27 +20,27 @@ use tokio::time::Instant;
 
 use super::{Authority, listener, sasl, set_key_store, write};
 
-const ANN: &[u8] = b"\0ann\0ann-secret";
+pub(super) const ANN: &[u8] = b"\0ann\0ann-secret";
 
-async fn start(options: &[(&str, &str)]) -> TestBroker {
+pub(super) async fn start(options: &[(&str, &str)]) -> TestBroker {
     TestBroker::start_with(Os::simulated(1), &[&listener("SASL_PLAINTEXT"), options].concat()).await
 }
 
-async fn handshake(client: &mut Client, mechanism: &str, version: i16) -> i16 {
+pub(super) async fn handshake(client: &mut Client, mechanism: &str, version: i16) -> i16 {
     client.call(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }, version).await.unwrap().error_code
 }
 
-async fn authenticate(client: &mut Client, message: &[u8]) -> SaslAuthenticateResponse {
+pub(super) async fn authenticate(client: &mut Client, message: &[u8]) -> SaslAuthenticateResponse {
     client.call_newest(&SaslAuthenticateRequest { auth_bytes: message.to_vec().into(), ..Default::default() }).await.unwrap()
 }
 
-async fn after_handshake(broker: &TestBroker, mechanism: &str) -> Client {
+pub(super) async fn after_handshake(broker: &TestBroker, mechanism: &str) -> Client {
     let mut client = broker.client().await;
     assert_eq!(handshake(&mut client, mechanism, 1).await, 0);
     client
 }
 
-async fn logged_in(broker: &TestBroker) -> Client {
+pub(super) async fn logged_in(broker: &TestBroker) -> Client {
     let mut client = after_handshake(broker, "PLAIN").await;
     assert_eq!(authenticate(&mut client, ANN).await.error_code, 0);
     client
@@ -50,13 +50,13 @@ fn framed(bytes: &[u8]) -> Vec<u8> {
     [&i32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
 }
 
-fn upsertion(user: &str, iterations: i32) -> ScramCredentialUpsertion {
+pub(super) fn upsertion(user: &str, iterations: i32) -> ScramCredentialUpsertion {
     let salt = new_salt(&[1; 24]);
     let salted_password = Hash::Sha256.salted_password(b"secret", &salt, iterations.unsigned_abs()).into();
     ScramCredentialUpsertion { name: user.to_owned(), mechanism: 1, iterations, salt: salt.into(), salted_password, ..Default::default() }
 }
 
-async fn upsert(broker: &TestBroker, upsertions: Vec<ScramCredentialUpsertion>) -> Vec<ErrorCode> {
+pub(super) async fn upsert(broker: &TestBroker, upsertions: Vec<ScramCredentialUpsertion>) -> Vec<ErrorCode> {
     let response = logged_in(broker).await.call_newest(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
     response.unwrap().results.iter().map(|result| ErrorCode::from_i16(result.error_code).unwrap()).collect()
 }
@@ -242,7 +242,8 @@ async fn oversized_and_stalled_logins_are_closed_while_others_are_served() {
         stalled.push(sending(&(512_i32 << 10).to_be_bytes()).await);
         crate::pause(Duration::from_millis(1)).await;
     }
-    sending(&(512_i32 << 10).to_be_bytes()).await.closed().await.unwrap();
+    stalled.push(sending(&(512_i32 << 10).to_be_bytes()).await);
+    stalled.remove(2).closed().await.unwrap();
     logged_in(&broker).await.call_newest(&MetadataRequest::default()).await.unwrap();
     assert!(started.elapsed() < Duration::from_secs(1));
     for client in stalled {

@@ -51,6 +51,7 @@ const PARTS: &[Part] = &[
     ("own-tools", |root| with_release(root, outside::tools, &["--own-tools"])),
     ("kafka-storage", |root| with_release(root, outside::storage, &[])),
     ("java-logins", |root| run(root, &root.join("tests/compat/security.py"), &[text(&release::last(root)?)?])),
+    ("kerberos", |root| run(root, &root.join("tests/kerberos/run"), &["--milena", text(&release::last(root)?)?])),
     ("librdkafka", |root| with_release(root, outside::librdkafka, &[])),
     ("client", |root| client(root, &["mixed", "outside"])),
     ("client-on-kafka", |root| client(root, &["--kafka", "suite", "mixed"])),

@@ -245,7 +245,7 @@ impl Library {
         unsafe { (self.gss_display_status)(&mut 0, status, kind, null(), &mut 0, &mut text) };
         // The text may quote names from an unauthenticated client's ticket.
         let message = String::from_utf8_lossy(&self.take(text)).chars().filter(|c| !c.is_control()).take(512).collect::<String>();
-        let is_vague = message.is_empty() || message == "Success";
+        let is_vague = ["", "Success", "Unknown error"].contains(&message.as_str());
         Err(Status {
             code: minor.cast_signed(),
             message: if is_vague { format!("invalid token (GSS status {major:#x})") } else { message },

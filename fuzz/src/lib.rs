@@ -38,7 +38,7 @@ pub mod stored_records;
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),

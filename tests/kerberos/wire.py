@@ -80,3 +80,17 @@ class Connection:
     def logs_in(self, context: Context, choice: bytes = b"\1\0\0\0") -> bool:
         offer = self.authenticate(context.token)
         return offer is not None and self.authenticate(context.answer(offer, choice)) == b""
+
+
+def serve_without_a_key(listener: socket.socket, proof: bytes) -> None:
+    """Serves one connection as a broker that claims to accept any ticket."""
+    bodies = {
+        API_VERSIONS: struct.pack(">hihhh", 0, 1, SASL_AUTHENTICATE, 0, 0),
+        SASL_HANDSHAKE: struct.pack(">hi", 0, 0),
+        SASL_AUTHENTICATE: struct.pack(">hhi", 0, -1, len(proof)) + proof,
+    }
+    with listener.accept()[0] as connection, connection.makefile("rb") as requests:
+        while size := requests.read(4):
+            request = requests.read(int.from_bytes(size))
+            response = request[4:8] + bodies[int.from_bytes(request[:2])]
+            connection.sendall(struct.pack(">i", len(response)) + response)

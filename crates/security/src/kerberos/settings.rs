@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_honoured_is_refused_by_name() {
-        let cases: [(&str, &[(&str, &str)], &str); 8] = [
+        type Pairs<'a> = &'a [(&'a str, &'a str)];
+        let cases: [(&str, Pairs<'_>, &str); 8] = [
             ("useKeytab=true", &[], "unknown option `useKeytab`"),
             ("useKeyTab=yes", &[], "useKeyTab must be true or false"),
             ("useKeyTab=true", &[], "needs a principal"),

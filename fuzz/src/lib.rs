@@ -17,6 +17,7 @@
 //! | `jaas` | a JAAS file or entry | read or refused; entries read the same inside a section |
 //! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
 //! | `token` | a key set and a JSON Web Token | read or refused; an accepted token has a subject and has not expired |
+//! | `kerberos_rules` | a principal and `sasl.kerberos.principal.to.local.rules` | read or refused; a user name has no realm or instance |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
 //! Not here: network timing, and what needs a disk that fails (`crates/sim`).
@@ -38,7 +39,7 @@ pub mod stored_records;
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 15] = [
+pub const TARGETS: [(&str, Target); 16] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),
@@ -53,5 +54,6 @@ pub const TARGETS: [(&str, Target); 15] = [
     ("jaas", security::jaas),
     ("mapping_rules", security::mapping_rules),
     ("token", security::token),
+    ("kerberos_rules", security::kerberos_rules),
     ("group_machine", group_machine::group_machine),
 ];

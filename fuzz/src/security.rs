@@ -1,5 +1,6 @@
 //! The parsers of SASL messages, JAAS configurations, principal mapping rules and JSON Web Tokens.
 
+use milena_security::kerberos::NameRules;
 use milena_security::oauth::Validator;
 use milena_security::sasl::scram::{Challenge, ClientFirst, Hash};
 use milena_security::sasl::{oauthbearer, plain};
@@ -58,5 +59,14 @@ pub fn token(input: &[u8]) {
     let Ok(validator) = Validator::load(NOW_MS, &options, &Options::default(), &|_| Ok(keys.into())) else { return };
     if let Ok(subject) = validator.validate(NOW_MS, &Secret::new(token)) {
         assert!(!subject.name.is_empty() && subject.expires_at_ms > NOW_MS);
+    }
+}
+
+/// A principal and Kerberos name rules, separated by a line feed. A user name is never empty, and has no realm or instance.
+pub fn kerberos_rules(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let (principal, rules) = text.split_once('\n').unwrap_or(("", &text));
+    if let Ok(Ok(user)) = NameRules::parse(rules, Some("HOME".to_owned())).map(|rules| rules.apply(principal)) {
+        assert!(!user.is_empty() && !user.contains(['/', '@']));
     }
 }

@@ -28,6 +28,7 @@ pub mod group;
 pub mod group_config;
 pub mod jvm;
 pub mod listener;
+pub mod listener_limits;
 pub mod option;
 pub mod print;
 pub mod properties;

@@ -40,11 +40,7 @@ pub struct SyntaxError {
 ///
 /// For OAUTHBEARER, the entry's trust store for HTTPS endpoints defaults to `javax.net.ssl.trustStore`.
 pub fn find(options: &Options, mechanism: Mechanism, sections: &[&str], read: ReadFile<'_>) -> Result<Option<Entry>, ConfigError> {
-    let entry = find_written(options, mechanism, sections, read)?;
-    if entry.as_ref().is_some_and(|entry| entry.options.require_resolved().is_err()) {
-        let option = if options.get(INLINE_OPTION).is_some() { INLINE_OPTION } else { FILE_OPTION };
-        return Err(ConfigError::new(option, "an entry has a placeholder; config providers apply to sasl.jaas.config, not to JAAS files"));
-    }
+    let entry = find_module(options, mechanism.name(), mechanism.login_module(), sections, read)?;
     if mechanism != Mechanism::OAuthBearer {
         return Ok(entry);
     }
@@ -53,13 +49,35 @@ pub fn find(options: &Options, mechanism: Mechanism, sections: &[&str], read: Re
     Ok((is_written || module != Options::default()).then(|| Entry { module: mechanism.login_module().to_owned(), options: module }))
 }
 
-fn find_written(options: &Options, mechanism: Mechanism, sections: &[&str], read: ReadFile<'_>) -> Result<Option<Entry>, ConfigError> {
-    let is_for_mechanism = |entry: &Entry| entry.module == mechanism.login_module();
+/// As [`find`], for the mechanism whose login module is the class `module`.
+pub(crate) fn find_module(
+    options: &Options,
+    mechanism: &str,
+    module: &str,
+    sections: &[&str],
+    read: ReadFile<'_>,
+) -> Result<Option<Entry>, ConfigError> {
+    let entry = find_written(options, mechanism, module, sections, read)?;
+    if entry.as_ref().is_some_and(|entry| entry.options.require_resolved().is_err()) {
+        let option = if options.get(INLINE_OPTION).is_some() { INLINE_OPTION } else { FILE_OPTION };
+        return Err(ConfigError::new(option, "an entry has a placeholder; config providers apply to sasl.jaas.config, not to JAAS files"));
+    }
+    Ok(entry)
+}
+
+fn find_written(
+    options: &Options,
+    mechanism: &str,
+    module: &str,
+    sections: &[&str],
+    read: ReadFile<'_>,
+) -> Result<Option<Entry>, ConfigError> {
+    let is_for_mechanism = |entry: &Entry| entry.module == module;
     if let Some(text) = options.get(INLINE_OPTION) {
         let entries = parse_entries(text).map_err(|error| ConfigError::new(INLINE_OPTION, error))?;
         return match <[Entry; 1]>::try_from(entries) {
             Ok([entry]) if is_for_mechanism(&entry) => Ok(Some(entry)),
-            _ => Err(ConfigError::new(INLINE_OPTION, format_args!("{mechanism} needs exactly one entry, of {}", mechanism.login_module()))),
+            _ => Err(ConfigError::new(INLINE_OPTION, format_args!("{mechanism} needs exactly one entry, of {module}"))),
         };
     }
     let Some(bytes) = options.file(FILE_OPTION, read)? else { return Ok(None) };

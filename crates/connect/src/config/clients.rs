@@ -16,6 +16,7 @@ const CONNECTION_PREFIXES: &[&str] = &[
     "milena.ssl.",
     "milena.oauth.",
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "request.timeout.ms",
     "default.api.timeout.ms",
     "socket.connection.setup.timeout.ms",

@@ -4,6 +4,7 @@
 //! - L1: before the login completes only ApiVersions reaches a handler, and after the session has ended no request does.
 //! - L2: a login takes at most `milena.request.stall.timeout.ms`, and none of the request memory that authenticated clients depend on.
 //! - L3: a failure is reported `connection.failed.authentication.delay.ms` after its request, whatever the check cost.
+//! - L4: a stalled login gives up its memory and its connection slot when a newer one needs them.
 //!
 //! Source: KIP-43, KIP-152, KIP-306, KIP-368; semantics rules 7, 71, 137, 138.
 
@@ -19,14 +20,15 @@ use milena_protocol::messages::sasl_authenticate_response::SaslAuthenticateRespo
 use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use milena_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use milena_protocol::{Cursor, ErrorCode};
-use milena_security::sasl::{Mechanism, SaslError};
+use milena_security::kerberos::{self, KerberosError};
+use milena_security::sasl::SaslError;
 use milena_security::tls::{ServerTls, UnmappedSubject};
 
 use super::head::Head;
 use super::sasl::{Exchange, Progress};
 use super::{Connection, End, silence};
 use crate::api::context::{Caller, Principal};
-use crate::runtime::security::Loaded;
+use crate::runtime::security::{Loaded, PendingLogins};
 use crate::runtime::tls::TlsSession;
 
 /// `Connection::session_ends` while requests are refused, and for a session without an end.
@@ -47,6 +49,9 @@ pub enum AuthenticationError {
     TooLarge { size: i64, limit: usize },
     #[error("too many large login requests are in progress")]
     NoMemory,
+    /// A connection limit was reached.
+    #[error("the login stalled, and a newer connection needed its slot")]
+    Evicted,
     #[error("unexpected request before the SASL login completed")]
     NotAuthenticated,
     #[error("the SASL session ended without re-authentication")]
@@ -59,6 +64,9 @@ pub enum AuthenticationError {
     Sasl(#[from] SaslError),
     #[error(transparent)]
     Token(#[from] milena_security::oauth::TokenError),
+    /// The client's Kerberos ticket or principal is not acceptable.
+    #[error(transparent)]
+    Kerberos(#[from] KerberosError),
 }
 
 /// The SASL state of a connection.
@@ -69,7 +77,7 @@ pub(super) struct Sasl {
     /// After SaslHandshake version 0, messages come without request headers.
     is_unframed: bool,
     /// The mechanism of the completed login.
-    mechanism: Option<Mechanism>,
+    mechanism: Option<&'static str>,
 }
 
 impl Connection {
@@ -79,8 +87,10 @@ impl Connection {
         let limit = node.config.connections.request_stall_timeout;
         // Controllers keep a silent connection to this listener, to notice when the broker dies.
         let is_watched = *self.facts.listener == node.config.inter_broker_listener;
+        let mut place = self.pending_logins().enter(node.monotonic().0);
         tokio::select! {
             biased;
+            () = place.evicted() => return Err(AuthenticationError::Evicted.into()),
             ready = self.stream.stream.has_input() => ready?,
             _ = scope.stopping(&node).begun() => return Err(End::Stopping),
             () = silence(&node, if is_watched { node.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
@@ -89,6 +99,7 @@ impl Connection {
             biased;
             _ = scope.stopping(&node).begun() => Err(End::Stopping),
             () = silence(&node, Some(limit)) => Err(AuthenticationError::TimedOut(limit).into()),
+            () = place.evicted() => Err(AuthenticationError::Evicted.into()),
             outcome = self.authenticate() => outcome.map_err(|end| match end {
                 End::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => End::ClosedByClient,
                 other => other,
@@ -127,11 +138,17 @@ impl Connection {
             let mut prefix = [0; 4];
             self.stream.read_exact(&mut prefix).await?;
             let size = check_size(i32::from_be_bytes(prefix).into(), &listener)?;
-            let memory = self.node.cluster.security.reserve_login_memory(&self.facts.listener, size);
-            let _memory = memory.ok_or(AuthenticationError::NoMemory)?;
-            let mut frame = vec![0; size];
-            self.stream.read_exact(&mut frame).await?;
-            self.on_login_frame(&frame).await?;
+            let mut memory = self.pending_logins().reserve(self.node.monotonic().0, size).ok_or(AuthenticationError::NoMemory)?;
+            let receive = async {
+                let mut frame = vec![0; size];
+                self.stream.read_exact(&mut frame).await?;
+                self.on_login_frame(&frame).await
+            };
+            tokio::select! {
+                biased;
+                () = memory.evicted() => return Err(AuthenticationError::NoMemory.into()),
+                received = receive => received?,
+            }
             self.send().await?;
         }
         Ok(())
@@ -150,7 +167,10 @@ impl Connection {
         let sasl = self.sasl_mut();
         if sasl.is_unframed {
             let (message, _) = self.advance(frame).await?;
-            self.output.push_unframed(&message);
+            // GSSAPI has no final message, where the other mechanisms have an empty one.
+            if self.sasl_mut().mechanism != Some(kerberos::MECHANISM) {
+                self.output.push_unframed(&message);
+            }
             return Ok(());
         }
         match (sasl.exchange.is_some(), sasl.mechanism.is_some()) {
@@ -175,7 +195,7 @@ impl Connection {
             }
             Some(exchange) => (ErrorCode::None, Ok(exchange)),
         };
-        let mechanisms = listener.mechanisms.iter().map(|offer| offer.mechanism.name().to_owned()).collect();
+        let mechanisms = listener.mechanisms.iter().map(|offer| offer.mechanism.to_owned()).collect();
         let response = SaslHandshakeResponse { error_code: error.code(), mechanisms };
         let encoder = self.output.begin_frame(correlation_id, wire::response_header_version(key, version));
         response.encode(encoder, version).map_err(|error| End::Encode { key, version, error })?;
@@ -204,6 +224,9 @@ impl Connection {
                 error_message: Some(match error {
                     // The reason is logged. It would tell a stranger how the listener is configured.
                     AuthenticationError::Token(_) => "Authentication failed: invalid token".to_owned(),
+                    AuthenticationError::Kerberos(_) => {
+                        "Authentication failed: the Kerberos ticket was refused; the broker logs the reason".to_owned()
+                    }
                     other => format!("Authentication failed: {other}"),
                 }),
                 ..Default::default()
@@ -247,6 +270,10 @@ impl Connection {
     fn listener_security(&self) -> impl Future<Output = Arc<Loaded>> + use<> {
         let (security, name) = (self.node.cluster.security.clone(), Arc::clone(&self.facts.listener));
         async move { security.of_listener(&name).await.expect("only connections of secured listeners log in") }
+    }
+
+    fn pending_logins(&self) -> &PendingLogins {
+        self.node.cluster.security.pending_logins(&self.facts.listener).expect("only connections of secured listeners log in")
     }
 
     fn sasl_mut(&mut self) -> &mut Sasl {

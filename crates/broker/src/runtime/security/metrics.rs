@@ -28,7 +28,7 @@ pub(super) fn check_protocol(config: &BrokerConfig, levels: &Levels) -> Result<(
     let is_kafka_listener = config.listeners.iter().any(|listener| listener.name.eq_ignore_ascii_case(NAME));
     let Some(protocol) = protocol(config).filter(|_| !is_kafka_listener) else { return Ok(()) };
     let is_ignored =
-        |option: &String| (option.starts_with("ssl.") && !protocol.has_tls()) || (option.contains("sasl.") && !protocol.has_sasl());
+        |option: &String| (option.contains("ssl.") && !protocol.has_tls()) || (option.contains("sasl.") && !protocol.has_sasl());
     let Some(option) = levels.prefixed_options(NAME).into_keys().find(is_ignored) else { return Ok(()) };
     let reason = format_args!("it has no effect while {} is {}", METRICS_SECURITY_PROTOCOL.row.name, protocol.name());
     Err(SecurityError::Listener { listener: NAME.to_owned(), source: ConfigError::new(&option, reason) })

@@ -21,7 +21,6 @@ pub const VARIABLES: [&str; 10] = [
     "EXTRA_ARGS",
     "_JAVA_OPTIONS",
 ];
-pub(crate) const KERBEROS_FILE: &str = "java.security.krb5.conf";
 pub(crate) const PROXY: &str = "milena.oauth.proxy.url";
 const REVOCATION_LISTS: &str = "milena.ssl.crl.location";
 const REVOCATION: [&str; 3] = ["com.sun.net.ssl.checkRevocation", "com.sun.security.enableCRLDP", "ocsp.enable"];
@@ -162,7 +161,7 @@ fn mapped<'a>(name: &str, value: &'a str) -> Option<(&'static str, &'a str)> {
         let path = value.trim_start_matches('=');
         return Some((JAAS_FILE, path.strip_prefix("file:").unwrap_or(path)));
     }
-    let mut options = DEFAULT_TRUST_STORE.into_iter().map(|(option, _)| option).chain([KERBEROS_FILE]);
+    let mut options = DEFAULT_TRUST_STORE.into_iter().map(|(option, _)| option).chain([crate::security::KRB5_FILE]);
     options.find(|option| *option == name).map(|option| (option, value))
 }
 

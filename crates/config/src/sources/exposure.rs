@@ -7,7 +7,7 @@ use super::merge::Merge;
 use crate::dynamic::base_row;
 use crate::properties::Properties;
 use crate::security::{self, ALLOW_EVERYONE, CLIENT_AUTH, SUPER_USERS};
-use crate::{jvm, providers};
+use crate::providers;
 
 const ADVERTISED: &str = "advertised.listeners";
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -19,7 +19,7 @@ pub(super) fn is_security_option(name: &str) -> bool {
         || providers::is_declaration(name)
         || name.ends_with(security::JAAS_FILE)
         || name.starts_with("milena.ssl.")
-        || [AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, jvm::KERBEROS_FILE].contains(&name)
+        || [AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, crate::security::KRB5_FILE].contains(&name)
 }
 
 pub(super) fn refuse_weakened(merge: &mut Merge<'_>) {

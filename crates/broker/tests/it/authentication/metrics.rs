@@ -1,5 +1,7 @@
 //! TLS and logins on the metrics listener.
 
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the scraper is an outside client on a real socket")]
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 

@@ -23,6 +23,7 @@ impl PartitionFiles {
         let (Names::Ours, Ok(contents)) = (*names, contents()) else { return Ok(()) };
         let (disk, path) = (self.disk(), self.folder().join(MANIFEST));
         let crc = contents.as_deref().map(crc32c);
+        let compacted_to = contents.as_deref().map_or(Offset::ZERO, manifest::cleaned_to);
         // The CRC is known only while the file is known to have it.
         let stored = self.swap_manifest_crc(None);
         match contents {
@@ -32,7 +33,17 @@ impl PartitionFiles {
             Some(bytes) => disk.write_atomically(&path, &bytes)?,
         }
         self.swap_manifest_crc(Some(crc.unwrap_or(0)));
+        self.note_compacted_to(compacted_to);
         Ok(())
+    }
+
+    /// The end of compaction that the manifest on the disk is known to have.
+    pub(crate) fn compacted_to(&self) -> Offset {
+        self.open().compacted_to
+    }
+
+    pub(crate) fn note_compacted_to(&self, offset: Offset) {
+        self.open().compacted_to = offset;
     }
 
     /// Durably takes over the manifest of `original`, whose segments were copied here.
@@ -50,9 +61,12 @@ pub(super) fn retract(disk: &Disk, folder: &Path, bases: std::ops::RangeInclusiv
     }
 }
 
-/// The offset up to which the segments in `folder` are known to be compacted.
-pub(crate) fn cleaned_to(disk: &Disk, folder: &Path) -> Offset {
-    disk.read(&folder.join(MANIFEST)).map_or(Offset::ZERO, |bytes| manifest::cleaned_to(&bytes))
+/// The offset up to which the segments in `folder` are known to be compacted. `None` if the manifest is corrupt or unreadable.
+pub(crate) fn cleaned_to(disk: &Disk, folder: &Path) -> Option<Offset> {
+    match disk.read(&folder.join(MANIFEST)) {
+        Ok(bytes) => manifest::is_intact(&bytes).then(|| manifest::cleaned_to(&bytes)),
+        Err(error) => (error.kind() == io::ErrorKind::NotFound).then_some(Offset::ZERO),
+    }
 }
 
 /// Durably removes the manifest in `folder`, if there is one.

@@ -92,6 +92,7 @@ pub(super) struct Open {
     gone: bool,
     /// The CRC of the manifest, once it has been read or written.
     manifest_crc: Option<u32>,
+    pub(super) compacted_to: Offset,
     /// Counts uses, to know the coldest.
     used: u64,
     active: Offset,

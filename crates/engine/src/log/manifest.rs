@@ -77,6 +77,11 @@ pub fn cleaned_to(bytes: &[u8]) -> Offset {
     verify(bytes).map_or(Offset::ZERO, |(known, _)| known)
 }
 
+/// Whether the file's checksum holds.
+pub fn is_intact(bytes: &[u8]) -> bool {
+    verify(bytes).is_some()
+}
+
 /// The end of the last compaction, and the entries.
 fn verify(bytes: &[u8]) -> Option<(Offset, &[u8])> {
     let (crc, body) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;

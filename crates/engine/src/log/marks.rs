@@ -5,7 +5,8 @@
 //! ```text
 //! milena-log-marks (`own_file`), per partition:  log start 8, synced end 8, committed end 8, last scrub 8, last abort 8 (or -1),
 //!                                                an offset 8 (or -1) and its leader epoch 4,
-//!                                                flags 1 (doubtful, outdated), damaged segments 4, each: base 8, flags 1 (short, needs replay)
+//!                                                flags 1 (doubtful, outdated, compacted), if compacted: the manifest's end of compaction 8,
+//!                                                damaged segments 4, each: base 8, flags 1 (short, needs replay)
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
 //! ```
 
@@ -46,6 +47,8 @@ pub struct LogMarks {
     /// The log may hold records whose tombstones or transaction markers the other replicas have removed.
     pub is_outdated: bool,
     pub suspects: Vec<Suspect>,
+    /// The end of compaction that the manifest has durably recorded. It exposes an older copy of a compacted directory.
+    pub compacted_to: Offset,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -75,7 +78,9 @@ impl LogMarks {
         }
         let (offset, epoch) = self.epoch_at.unwrap_or((Offset::NONE, LeaderEpoch::NONE));
         bytes.extend(offset.get().to_be_bytes().into_iter().chain(epoch.get().to_be_bytes()));
-        bytes.push(flags(self.is_doubtful, self.is_outdated));
+        let is_compacted = self.compacted_to > Offset::ZERO;
+        bytes.push(flags(self.is_doubtful, self.is_outdated) | u8::from(is_compacted) << 2);
+        bytes.extend(self.compacted_to.get().to_be_bytes().into_iter().filter(|_| is_compacted));
         bytes.extend(u32::try_from(self.suspects.len()).unwrap_or(u32::MAX).to_be_bytes());
         for suspect in &self.suspects {
             bytes.extend(suspect.segment.get().to_be_bytes());
@@ -88,7 +93,9 @@ impl LogMarks {
         let (start, synced, committed) = (Offset(fields.i64()), Offset(fields.i64()), Offset(fields.i64()));
         let (scrubbed_at, last_abort) = (Timestamp(fields.i64()), Some(Offset(fields.i64())).filter(|offset| *offset != Offset::NONE));
         let epoch_at = Some((Offset(fields.i64()), LeaderEpoch(fields.i32()))).filter(|(offset, _)| *offset != Offset::NONE);
-        let (is_doubtful, is_outdated) = flags(fields.i8());
+        let bits = fields.i8();
+        let (is_doubtful, is_outdated) = flags(bits);
+        let compacted_to = if bits & 4 != 0 { Offset(fields.i64()) } else { Offset::ZERO };
         let mut suspects = Vec::new();
         for _ in 0..fields.u32() {
             let (segment, (is_short, needs_replay)) = (Offset(fields.i64()), flags(fields.i8()));
@@ -105,6 +112,7 @@ impl LogMarks {
             is_doubtful,
             is_outdated,
             suspects,
+            compacted_to,
         })
     }
 }
@@ -158,6 +166,7 @@ mod tests {
                 last_abort: Some(Offset(0)),
                 epoch_at: Some((Offset(39), LeaderEpoch(2))),
                 is_outdated: true,
+                compacted_to: Offset(12),
                 suspects,
                 ..LogMarks::default()
             },

@@ -95,6 +95,7 @@ impl Integrity {
             is_doubtful: self.is_doubtful,
             is_outdated: self.is_outdated,
             suspects: self.holes.iter().map(Hole::suspect).collect(),
+            compacted_to: Offset::ZERO,
         }
     }
 

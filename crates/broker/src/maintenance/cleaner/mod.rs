@@ -521,6 +521,10 @@ fn steps(
                 // Recovery distrusts a manifest that is older than the checkpoint.
                 partition.extend_manifest()?;
                 maintenance.replicas.write_cleaned_in(files.directory())?;
+                if partition.is_replicated() {
+                    // The marks expose a copy of the directory from before this pass.
+                    maintenance.replicas.write_checkpoints_in(files.directory())?;
+                }
                 tracing::debug!(
                     topic = %partition.topic, partition = partition.index.get(), end = end.get(), records_read = counts.records_read,
                     records_kept = counts.records_kept, bytes_read = counts.bytes_read, bytes_written = counts.bytes_written, "log_compacted"

@@ -468,7 +468,7 @@ impl LogDirectories {
         let (expected, closed) = (expected.unwrap_or_default(), directory.closed().remove(&(id, index)).filter(|_| belongs));
         let promised = expected.marks.clone().unwrap_or_default();
         // An older copy of the directory is less compacted than the checkpoint says. The cleaner would drop tombstones and keep their values.
-        let compacted_to = cleaned_to.filter(|_| expected.marks.is_some()).map(|_| manifest::cleaned_to(&self.disk, &folder));
+        let listed = cleaned_to.filter(|_| expected.marks.is_some()).map(|_| manifest::cleaned_to(&self.disk, &folder));
         let closed = closed.filter(|closed| promised.suspects.is_empty() && self.has_closed_segments(&folder, closed));
         let (recovered, mut findings) = match closed.and_then(|closed| closed.open(options, marks.log_start.max(Some(promised.start)))) {
             Some(untouched) => (untouched, Findings::default()),
@@ -493,9 +493,11 @@ impl LogDirectories {
         }
         // The others may have removed tombstones between this log's end and where it had been compacted to.
         findings.is_outdated |= cleaned_to.is_some_and(|cleaned| log.start() < log.end() && log.end() < cleaned.min(promised.synced));
-        // The manifest records a compaction before the checkpoint does. In an older directory, lost records look like compaction gaps.
-        findings.is_outdated |= log.start() < log.end() && compacted_to.is_some_and(|own| Some(own.max(log.start())) < cleaned_to);
-        let compacted_to = if findings.is_outdated { Some(log.start()) } else { compacted_to };
+        // In an older copy of the directory, lost records look like compaction gaps.
+        let is_behind = |listed: Offset| Some(listed.max(log.start())) < cleaned_to.min(Some(promised.compacted_to));
+        findings.is_outdated |= log.start() < log.end() && listed.flatten().is_some_and(is_behind);
+        files.note_compacted_to(listed.flatten().unwrap_or_default());
+        let compacted_to = if findings.is_outdated { Some(log.start()) } else { listed.map(Option::unwrap_or_default) };
         let has_holes = !findings.holes.is_empty();
         let judged = replication.map(|replication| replication.judge((&mut log, &files), promised, findings, now));
         let (integrity, was_extended) = judged.transpose()?.unwrap_or_default();

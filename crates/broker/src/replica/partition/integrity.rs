@@ -93,8 +93,10 @@ impl Partition {
     /// The marks for the directory's checkpoint. `None` once the partition is deleted.
     pub(crate) fn marks(&self) -> Option<LogMarks> {
         let start = self.standings().first()?.log_start;
+        let compacted_to = self.site().files.compacted_to().min(self.cleaned_to().unwrap_or_default());
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let marks = state.integrity.marks(&state.log, start, state.replica.high_watermark());
+        let mut marks = state.integrity.marks(&state.log, start, state.replica.high_watermark());
+        marks.compacted_to = compacted_to;
         Some(if self.is_truncated() { state.rewritten_marks(marks) } else { marks })
     }
 

@@ -48,7 +48,8 @@ async fn assert_recovers(cluster: &mut TestCluster) {
     cluster.restart(3).await;
     sleep(cluster, 10).await;
     cluster.wait_for_isr(TOPIC, 0, &ALL).await;
-    assert_eq!(keys(cluster, 3).await, keys(cluster, 1).await);
+    fill(cluster, 15).await;
+    assert_eq!(keys(cluster, 3).await.unwrap(), ["kept"]);
 }
 
 #[test]
@@ -93,4 +94,27 @@ fn an_outdated_replica_does_not_win_the_election_after_all_nodes_were_killed() {
             assert_eq!(keys(&cluster, node).await.unwrap(), ["kept"], "node {node}");
         }
     });
+}
+
+/// An earlier release advances the cleaner's checkpoint, and maintains neither the manifest nor the marks.
+#[test]
+fn only_a_manifest_that_is_behind_the_marks_makes_a_replica_outdated() {
+    for (fault, expected) in [("corrupt manifest", false), ("later checkpoint", false), ("lost manifest", true)] {
+        simulate(4, async move {
+            let mut cluster = TestCluster::builder().combined(3).options(&OPTIONS).options(&CLEANER).start().await;
+            create(&cluster, &[1, 3], &COMPACTED).await;
+            fill(&cluster, 12).await;
+            cluster.stop(3).await;
+            // Without a leader, an outdated replica stays so.
+            cluster.stop(1).await;
+            let manifest = folder("t-0").join("milena-segments");
+            match fault {
+                "corrupt manifest" => cluster.flip_bit(3, &manifest, 13, 0),
+                "later checkpoint" => cluster.write_file(3, &folder("cleaner-offset-checkpoint"), b"0\n1\nt 0 11\n"),
+                _ => cluster.remove(3, &manifest),
+            }
+            cluster.restart(3).await;
+            assert_eq!(report(&cluster, 3).await.replicas.iter().any(|replica| replica.is_outdated), expected, "{fault}");
+        });
+    }
 }

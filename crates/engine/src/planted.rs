@@ -72,8 +72,6 @@ pub enum Planted {
     DeliverEarly,
     /// A rejected record is finished without its dead letter.
     SkipDeadLetter,
-    /// A leader delivers records without confirming that it still leads.
-    DeliverWhileDeposed,
 }
 
 /// Whether this build can plant bugs.

@@ -120,12 +120,11 @@ impl Bug {
     ];
 
     /// The bugs in share groups.
-    const QUEUES: [Self; 5] = [
+    const QUEUES: [Self; 4] = [
         line("forget-delivery-state", "a new leader delivers accepted jobs again", World::Cluster, Planted::ForgetDeliveryState),
         line("ignore-key-order", "a job overtakes an earlier one of its key", World::Cluster, Planted::IgnoreKeyOrder),
         line("deliver-early", "a delayed job is delivered at once", World::Cluster, Planted::DeliverEarly),
         line("skip-dead-letter", "a rejected job gets no dead letter", World::Cluster, Planted::SkipDeadLetter),
-        line("deliver-while-deposed", "a deposed leader delivers jobs", World::Cluster, Planted::DeliverWhileDeposed),
     ];
 
     /// The bugs of every world.

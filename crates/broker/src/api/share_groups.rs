@@ -71,7 +71,7 @@ pub(super) async fn perform(
     let failures: Failures = join_all(results).await.into_iter().flatten().collect();
     for (topic, index) in failures.keys() {
         work.delete.remove(topic);
-        if starts.is_empty() && is_new_to_group(&work, *topic) {
+        if is_new_to_group(&work, *topic) {
             // Otherwise the next heartbeat would take the failed partitions for added ones.
             work.initialize.remove(topic);
         }

@@ -321,6 +321,23 @@ fn an_added_partition_starts_at_its_first_record_even_with_the_default_reset() {
     });
 }
 
+#[test]
+fn resetting_one_partition_of_a_new_topic_leaves_the_others_at_their_end() {
+    simulate(10, async {
+        let world = World::start(&[], &[]).await;
+        world.succeed(&share::configure(GROUP, &[("share.auto.offset.reset", "latest")])).await;
+        world.cluster.create_topic("new", 2, 1, &[]).await;
+        let mut request = requests::produce("new", share::batch(BatchOptions::default(), world.cluster.os().clock.now().0, &jobs(3)));
+        request.topic_data[0].partition_data[0].index = 1;
+        assert_eq!(errors(&world.cluster.client(1).await.call(&request, 9).await.unwrap()), []);
+        let topics: Vec<AlterShareGroupOffsetsRequestTopic> = one! { topic_name: "new".to_owned(), partitions: one! { start_offset: 0 } };
+        let reset = world.succeed(&AlterShareGroupOffsetsRequest { group_id: GROUP.to_owned(), topics, ..Default::default() }).await;
+        world.succeed(&share::heartbeat(GROUP, "a", 0, "new")).await;
+        let other = ShareFetchRequest { max_wait_ms: 500, ..share::fetch(GROUP, "a", 0, (reset.responses[0].topic_id, 1), &[]) };
+        assert_eq!(acquired(&world.call(&other).await), []);
+    });
+}
+
 fn read_state(topic_id: Uuid) -> ReadShareGroupStateRequest {
     let topics: Vec<ReadStateData> = one! { topic_id: topic_id, partitions: one! { leader_epoch: 1000 } };
     ReadShareGroupStateRequest { group_id: GROUP.to_owned(), topics, ..Default::default() }

@@ -6,8 +6,8 @@ use super::listeners::{self, Endpoint};
 use super::merge::Merge;
 use crate::dynamic::base_row;
 use crate::properties::Properties;
-use crate::security::{self, ALLOW_EVERYONE, CLIENT_AUTH, SUPER_USERS};
 use crate::providers;
+use crate::security::{self, ALLOW_EVERYONE, CLIENT_AUTH, SUPER_USERS};
 
 const ADVERTISED: &str = "advertised.listeners";
 const AUTHORIZER: &str = "authorizer.class.name";

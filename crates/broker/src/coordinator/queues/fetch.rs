@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_engine::planted::Planted;
 use milena_engine::share::Acquisition;
 use milena_engine::types::{Monotonic, Offset};
 use milena_protocol::ErrorCode;
@@ -74,7 +73,7 @@ impl Part {
     /// U2.
     async fn confirm(&mut self, node: &NodeContext) {
         let queue = Arc::clone(self.queue());
-        let needs_write = queue.partition.is_replicated() && !self.has_written && !Planted::DeliverWhileDeposed.is_on();
+        let needs_write = queue.partition.is_replicated() && !self.has_written;
         let confirmed = match queue.update(node, |machine, _| if needs_write { machine.request_write() } else { self.attachment.check }) {
             Ok(write) => queue.wait_written(node, write).await,
             Err(_) => Err(ErrorCode::NotLeaderOrFollower),

@@ -56,8 +56,12 @@ impl Draft<'_, '_> {
         work
     }
 
-    pub(super) fn begin_reset(&mut self, initialize: Topics) -> Result<ShareReply, ShareGroupError> {
+    pub(super) fn begin_reset(&mut self, mut initialize: Topics) -> Result<ShareReply, ShareGroupError> {
         self.require_empty()?;
+        // A topic gets state for all of its partitions at once. Those that lack state later have been added, and start at offset 0.
+        for (id, partitions) in initialize.iter_mut().filter(|(id, _)| !self.group.topics.initialized.contains_key(*id)) {
+            partitions.extend(self.image.topic_by_id(*id).into_iter().flat_map(|topic| topic.partitions.keys().copied()));
+        }
         self.require_no_deletion(|id| initialize.contains_key(id))?;
         // The new epoch fences the leaders that have loaded the old state.
         self.bump_epoch();

@@ -65,15 +65,30 @@ pub(super) fn check_path_length(issuer: &X509Certificate<'_>, below: u32) -> Res
     if limit.is_some_and(|limit| below > limit) { Err(Reason::PathLength) } else { Ok(()) }
 }
 
-/// What every certificate that signs a handshake needs (RFC 8446, 4.4.2; RFC 5280, 4.2.1.6).
-pub(super) fn check_leaf(certificate: &X509Certificate<'_>) -> Result<(), Reason> {
+/// RFC 8446, 4.4.2.
+pub(super) fn check_key_usage(certificate: &X509Certificate<'_>) -> Result<(), Reason> {
+    let usage = certificate.key_usage().map_err(|_| Reason::Malformed)?;
+    if usage.is_none_or(|usage| usage.value.digital_signature()) { Ok(()) } else { Err(Reason::NoDigitalSignature) }
+}
+
+/// RFC 5280, 4.2.1.9, forbids this.
+pub(super) fn has_path_length_without_ca(certificate: &X509Certificate<'_>) -> bool {
+    matches!(certificate.basic_constraints(), Ok(Some(it)) if !it.value.ca && it.value.path_len_constraint.is_some())
+}
+
+/// The serial number of the issuer's certificate, if the authority key identifier has it.
+pub(super) fn issuer_serial<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
+    certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(identifier) => identifier.authority_cert_serial,
+        _ => None,
+    })
+}
+
+/// RFC 5280, 4.2.1.6.
+pub(super) fn check_name(certificate: &X509Certificate<'_>) -> Result<(), Reason> {
     let names = certificate.subject_alternative_name().map_err(|_| Reason::Malformed)?;
     let has_critical_names = names.is_some_and(|names| names.critical && !names.value.general_names.is_empty());
-    match certificate.key_usage().map_err(|_| Reason::Malformed)? {
-        Some(usage) if !usage.value.digital_signature() => Err(Reason::NoDigitalSignature),
-        _ if certificate.subject().iter().next().is_none() && !has_critical_names => Err(Reason::Nameless),
-        _ => Ok(()),
-    }
+    if certificate.subject().iter().next().is_none() && !has_critical_names { Err(Reason::Nameless) } else { Ok(()) }
 }
 
 pub(super) fn check_purpose(certificate: &X509Certificate<'_>, role: Role) -> Result<(), Reason> {
@@ -126,11 +141,11 @@ pub(super) fn check_host(certificate: &X509Certificate<'_>, host: &ServerName<'_
     Err(Reason::Host { host: host.to_str().into_owned(), names: abbreviated(&hosts.collect::<Vec<_>>().join(", ")) })
 }
 
-/// A wildcard stands for exactly the first label.
+/// A wildcard stands for exactly the first label, and not directly below a top-level domain.
 fn matches_host(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
+        (Some(domain), Some((_, parent))) => domain.contains('.') && domain.eq_ignore_ascii_case(parent),
         _ => pattern.eq_ignore_ascii_case(host),
     }
 }

@@ -11,6 +11,7 @@ use rustls::{AlertDescription, CertificateError};
 use x509_parser::time::ASN1Time;
 
 use super::name::{describe, describe_name, parse};
+use super::policy::has_path_length_without_ca;
 use super::revocation::OPTION as CRL_OPTION;
 use super::trust::{MAX_CHAIN_BYTES, MAX_CHAIN_LENGTH};
 use super::x509::PathError;
@@ -28,6 +29,10 @@ pub(super) enum Reason {
     ChainTooLarge,
     #[error("was issued by {0}, which is neither in the trust store nor certified by a CA in it")]
     UnknownIssuer(String),
+    #[error("names a serial number in its authority key identifier that its issuer {0} does not have, as after a renewal of that CA")]
+    IssuerSerial(String),
+    #[error("has a path length in its basic constraints, although it is not a CA")]
+    PathLengthWithoutCa,
     #[error("is not a CA, so it may not issue certificates")]
     NotAuthority,
     #[error("may not issue certificates, because its key usage lacks keyCertSign")]
@@ -92,6 +97,8 @@ impl Refusal {
             Reason::UnknownIssuer(_) | Reason::NotAuthority | Reason::NoCertificateSigning | Reason::PathLength | Reason::Signature(_) => {
                 CertificateError::UnknownIssuer
             }
+            Reason::IssuerSerial(_) => CertificateError::UnknownIssuer,
+            Reason::PathLengthWithoutCa => CertificateError::BadEncoding,
             Reason::Expired(_) => CertificateError::Expired,
             Reason::NotYetValid(_) => CertificateError::NotValidYet,
             Reason::WeakSignature | Reason::WeakKey | Reason::NoDigitalSignature | Reason::Purpose(_) => CertificateError::InvalidPurpose,
@@ -116,6 +123,7 @@ impl From<PathError<'_>> for Refusal {
             | ffi::X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY
             | ffi::X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT
             | ffi::X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN => Reason::UnknownIssuer(issuer),
+            ffi::X509_V_ERR_INVALID_EXTENSION if has_path_length_without_ca(&certificate) => Reason::PathLengthWithoutCa,
             ffi::X509_V_ERR_INVALID_CA => Reason::NotAuthority,
             ffi::X509_V_ERR_CERT_SIGNATURE_FAILURE => Reason::Signature(issuer),
             ffi::X509_V_ERR_CERT_HAS_EXPIRED => Reason::Expired(certificate.validity().not_after),

@@ -2,7 +2,7 @@
 //!
 //! AWS-LC validates the path and its revocation status (`x509`), and `policy` adds the rules of TLS. Two kinds of certificate that Java
 //! accepts have no path in that library:
-//! - One that is itself in the trust store. It needs no issuer, no purpose and no revocation list, but a list can revoke it.
+//! - One that is itself in the trust store. It needs no issuer, no usage and no revocation list, but a list can revoke it or its issuers.
 //! - One with the same name as its issuer and no key identifier, which looks self-signed. Its issuer must be in the trust store and have
 //!   no name constraints, and revocation lists must not be in use.
 
@@ -18,7 +18,7 @@ use x509_parser::prelude::X509Certificate;
 use super::name::{describe_name, parse};
 use super::policy::{self, Role};
 use super::refusal::{Reason, Refusal};
-use super::revocation::Revocations;
+use super::revocation::{List, Revocations};
 use super::x509::{Candidates, Certificate};
 
 /// Java's limit. It includes the peer's own certificate.
@@ -71,19 +71,43 @@ impl Trust {
         } else {
             let path = self.find_path(now, &leaf, &intermediates)?;
             require(&leaf, |leaf| policy::check_purpose(leaf, peer.role))?;
+            require(&leaf, policy::check_key_usage)?;
             path
         };
-        // Path validation does not check the anchor, which may be an intermediate CA or the leaf itself.
-        let anchor = path.last().copied().unwrap_or(&leaf);
-        if self.revocations.iter().flat_map(|revocations| &revocations.lists).any(|list| list.contains(anchor)) {
-            return Err(Refusal::new(&anchor.der, Reason::Revoked));
-        }
+        self.check_from_anchor(path.last().copied().unwrap_or(&leaf), &intermediates)?;
         if let Some(weak) = path.iter().find(|certificate| !policy::has_strong_key(certificate)) {
             return Err(Refusal::new(&weak.der, Reason::WeakKey));
         }
-        require(&leaf, policy::check_leaf)?;
+        require(&leaf, policy::check_name)?;
         let Some(host) = peer.host else { return Ok(()) };
         require(&leaf, |leaf| policy::check_host(leaf, host, path.iter().skip(1).any(|issuer| is_constrained(issuer))))
+    }
+
+    /// Path validation ends at the anchor, which may be an intermediate CA or the leaf itself. This looks for a revocation of the anchor
+    /// and of every known certificate above it. None of them needs a list.
+    fn check_from_anchor(&self, anchor: &Certificate, intermediates: &[Certificate]) -> Result<(), Refusal> {
+        let Some(revocations) = &self.revocations else { return Ok(()) };
+        let (mut found, mut next) = (vec![anchor], 0);
+        while let Some(&certificate) = found.get(next) {
+            next += 1;
+            let has_issued = |issuer: &&Certificate| certificate.names_as_issuer(issuer) && certificate.is_signed_by(issuer);
+            let trusted: Vec<_> = self.anchors.iter().filter(has_issued).collect();
+            // An issuer from the peer cannot discredit a list: anyone can compute a second key that verifies an ECDSA signature.
+            let is_genuine = |list: &List| trusted.is_empty() || trusted.iter().any(|issuer| list.is_signed_by(issuer));
+            if revocations.lists.iter().any(|list| list.parsed.contains(certificate) && is_genuine(list)) {
+                return Err(Refusal::new(&certificate.der, Reason::Revoked));
+            }
+            // A root does not depend on the cross-certificates for its key.
+            if trusted.iter().any(|issuer| issuer.der == certificate.der) {
+                continue;
+            }
+            for issuer in trusted.into_iter().chain(intermediates.iter().filter(has_issued)) {
+                if found.iter().all(|known| known.der != issuer.der) {
+                    found.push(issuer);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Tries each anchor that the chain names. The library would try only the first, but a new CA often keeps the name of the old one.
@@ -126,7 +150,8 @@ impl Trust {
         }
         let Some(revocations) = &self.revocations else { return Ok(path) };
         // In a second pass, so that only a chain with valid signatures makes this side hash the lists. A forged list counts as absent.
-        let lists: Vec<_> = revocations.lists.iter().filter(|list| path.iter().skip(1).any(|issuer| list.is_signed_by(issuer))).collect();
+        let genuine = revocations.lists.iter().filter(|list| path.iter().skip(1).any(|issuer| list.is_signed_by(issuer)));
+        let lists: Vec<_> = genuine.map(|list| &list.parsed).collect();
         Ok(candidates.validate(now, Some(&lists))?)
     }
 
@@ -134,8 +159,12 @@ impl Trust {
     fn missing_link(&self, leaf: &Certificate, intermediates: &[Certificate]) -> Refusal {
         let mut last = leaf;
         for _ in 0..MAX_CHAIN_LENGTH {
-            let mut known = self.anchors.iter().chain(intermediates);
-            let Some(issuer) = known.find(|issuer| issuer.der != last.der && last.names_as_issuer(issuer)) else { break };
+            let known = self.anchors.iter().chain(intermediates);
+            let named: Vec<_> = known.filter(|issuer| issuer.der != last.der && last.names_as_issuer(issuer)).collect();
+            let Some(&issuer) = named.first() else { break };
+            if let Err(refusal) = require(last, |parsed| check_issuer_serial(last, parsed, &named)) {
+                return refusal;
+            }
             if let Err(refusal) = require(issuer, policy::check_issuer) {
                 return refusal;
             }
@@ -166,6 +195,14 @@ impl Trust {
 fn require(certificate: &Certificate, rule: impl FnOnce(&X509Certificate<'_>) -> Result<(), Reason>) -> Result<(), Refusal> {
     let outcome = parse(&certificate.der).ok_or(Reason::Malformed).and_then(|parsed| rule(&parsed));
     outcome.map_err(|reason| Refusal::new(&certificate.der, reason))
+}
+
+/// Fails if one of `issuers` has signed `certificate`, but none has the serial number in its authority key identifier.
+fn check_issuer_serial(certificate: &Certificate, parsed: &X509Certificate<'_>, issuers: &[&Certificate]) -> Result<(), Reason> {
+    let Some(serial) = policy::issuer_serial(parsed) else { return Ok(()) };
+    let is_named = issuers.iter().filter_map(|issuer| parse(&issuer.der)).any(|issuer| issuer.raw_serial() == serial);
+    let is_renewed = !is_named && issuers.iter().any(|issuer| certificate.is_signed_by(issuer));
+    if is_renewed { Err(Reason::IssuerSerial(describe_name(parsed.issuer()))) } else { Ok(()) }
 }
 
 fn is_constrained(issuer: &Certificate) -> bool {

@@ -96,13 +96,16 @@ impl RevocationList {
         Owned::decode(der, ffi::d2i_X509_CRL, ffi::X509_CRL_free).map(Self)
     }
 
-    /// Checks the issuer's name and the signature.
+    /// Whether the issuer name of this list is the subject of `issuer`.
+    pub(super) fn names_as_issuer(&self, issuer: &Certificate) -> bool {
+        // SAFETY: the list and the certificate are live, and own the names.
+        unsafe { ffi::X509_NAME_cmp(ffi::X509_CRL_get_issuer(self.0.get()), ffi::X509_get_subject_name(issuer.handle.get())) == 0 }
+    }
+
+    /// Checks the signature and nothing else. It hashes the whole list.
     pub(super) fn is_signed_by(&self, issuer: &Certificate) -> bool {
-        // SAFETY: the list and the certificate are live, and own the names and the key.
-        unsafe {
-            ffi::X509_NAME_cmp(ffi::X509_CRL_get_issuer(self.0.get()), ffi::X509_get_subject_name(issuer.handle.get())) == 0
-                && issuer.key().is_some_and(|key| cleared(ffi::X509_CRL_verify(self.0.get(), key.as_ptr())) == 1)
-        }
+        // SAFETY: the list is live, and `issuer` owns the key.
+        issuer.key().is_some_and(|key| cleared(unsafe { ffi::X509_CRL_verify(self.0.get(), key.as_ptr()) }) == 1)
     }
 
     /// Whether it has the issuer name and serial number of `certificate`. The signature is not checked.

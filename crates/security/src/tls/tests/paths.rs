@@ -184,3 +184,33 @@ fn no_altered_certificate_is_trusted() {
         assert!(!is_trusted(&altered), "byte {position} of certificate {link}");
     }
 }
+
+#[test]
+fn a_wildcard_does_not_cover_a_top_level_domain() {
+    let server = party("", None, |params| *params = CertificateParams::new(["*.com".to_owned()]).unwrap());
+    assert!(handshake(&[&server.key], &[&server.trust], "example.com").unwrap_err().contains("is not valid for name"));
+}
+
+#[test]
+fn a_certificate_in_the_trust_store_needs_no_key_usage() {
+    let own = party("own", None, |params| params.key_usages = vec![rcgen::KeyUsagePurpose::KeyEncipherment]);
+    let side = [&own.key, &own.trust, &required()];
+    assert_eq!(handshake(&side, &side, "host"), Ok(Some("CN=own".to_owned())));
+}
+
+#[test]
+fn an_outdated_issuer_serial_and_a_stray_path_length_have_their_own_reasons() {
+    let ca = party("ca", None, |params| {
+        as_authority(params);
+        params.serial_number = Some(2.into());
+    });
+    let verdict = |extension: u64, content: &[u8]| {
+        let extension = rcgen::CustomExtension::from_oid_content(&[2, 5, 29, extension], content.to_vec());
+        handshake(&[&party("app", Some(&ca), |params| params.custom_extensions.push(extension)).key], &[&ca.trust], "host")
+    };
+    // An authority key identifier with only a serial number, and basic constraints with only a path length.
+    assert_eq!(verdict(35, &[0x30, 3, 0x82, 1, 2]), Ok(None));
+    let (renewed, limited) = (verdict(35, &[0x30, 3, 0x82, 1, 1]).unwrap_err(), verdict(19, &[0x30, 3, 2, 1, 0]).unwrap_err());
+    assert!(renewed.contains(r#"that its issuer "CN=ca" does not have"#), "{renewed}");
+    assert!(limited.contains("has a path length in its basic constraints"), "{limited}");
+}

@@ -85,6 +85,75 @@ fn an_entry_of_the_trust_store_needs_no_list_but_can_be_revoked() {
     assert!(verdict(&root.trust, &[list(&root, 2100, &[3])], &[&numbered("root", &root, 3)]).is_err());
 }
 
+fn trusting(parties: &[&Party]) -> Pairs {
+    vec![("ssl.truststore.certificates", parties.iter().map(|party| party.trust[0].1.as_str()).collect())]
+}
+
+#[test]
+fn a_revoked_ca_above_an_entry_of_the_trust_store_is_found() {
+    let root = party("root", None, as_authority);
+    let middle = numbered("middle", &root, 1);
+    let issuing = numbered("issuing", &middle, 2);
+    let ann = numbered("ann", &issuing, 3);
+    let cases: [(&[&Party], &[&Party]); 4] = [
+        (&[&root, &issuing], &[&ann, &issuing, &middle]),
+        (&[&root, &middle, &issuing], &[&ann]),
+        (&[&issuing], &[&ann, &middle]),
+        (&[&root, &ann], &[&ann, &issuing, &middle]),
+    ];
+    for (trusted, chain) in cases {
+        let check = |serials| verdict(&trusting(trusted), &[list(&root, 2100, serials), list(&issuing, 2100, &[])], chain);
+        assert_eq!(check(&[]), Ok(()));
+        assert_refused(check(&[1]), r#""CN=middle", which is revoked"#);
+    }
+}
+
+#[test]
+fn the_list_of_a_namesake_does_not_revoke_an_entry_of_the_trust_store() {
+    let first = |params: &mut CertificateParams| {
+        as_authority(params);
+        params.serial_number = Some(1.into());
+    };
+    let (old, new) = (party("root", None, first), party("root", None, first));
+    let middle = numbered("middle", &old, 2);
+    let (trust, ann) = (trusting(&[&old, &new, &middle]), numbered("ann", &middle, 3));
+    let check = |issuer| verdict(&trust, &[list(issuer, 2100, &[1, 2]), list(&middle, 2100, &[])], &[&ann]);
+    assert_eq!(check(&new), Ok(()));
+    assert_refused(check(&old), "which is revoked");
+}
+
+#[test]
+fn a_critical_distribution_point_is_admitted_and_checked() {
+    let root = party("root", None, as_authority);
+    let ann = party("ann", Some(&root), |params| {
+        let points = b"\x30\x10\x30\x0e\xa0\x0c\xa0\x0a\x86\x08file:crl".to_vec();
+        let mut extension = rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 31], points);
+        extension.set_criticality(true);
+        (params.serial_number, params.custom_extensions) = (Some(1.into()), vec![extension]);
+    });
+    assert_eq!(handshake(&[&ann.key], &[&root.trust], "host"), Ok(None));
+    assert_eq!(verdict(&root.trust, &[list(&root, 2100, &[])], &[&ann]), Ok(()));
+    assert_refused(verdict(&root.trust, &[list(&root, 2100, &[1])], &[&ann]), "is revoked");
+}
+
+#[test]
+fn the_signature_of_a_list_is_cached_for_each_issuer() {
+    let parties = ["root", "root", "other"].map(|name| party(name, None, as_authority));
+    let (option, _file) = file(list(&parties[0], 2100, &[]).der());
+    let list = Revocations::load(&options(&[&option]), &read).unwrap().unwrap().lists.remove(0);
+    let issuers = parties.map(|party| x509::Certificate::parse(&pem_certificates(party.trust[0].1.as_bytes()).unwrap()[0]).unwrap());
+    for _ in 0..2 {
+        assert_eq!(issuers.each_ref().map(|issuer| list.is_signed_by(issuer)), [true, false, false]);
+        assert_eq!(list.verdicts.lock().unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn a_list_that_is_too_large_for_a_handshake_is_an_error() {
+    let (option, _file) = file(list(&party("root", None, as_authority), 2100, &Vec::from_iter(u64::MAX - 40_000..u64::MAX)).der());
+    assert!(Revocations::load(&options(&[&option]), &read).unwrap_err().to_string().contains("the limit is 1048576"));
+}
+
 #[test]
 fn a_file_without_complete_lists_is_an_error() {
     let root = party("root", None, as_authority);

@@ -128,6 +128,15 @@ impl ClientSecurity {
         Ok(Self { tls, sasl: sasl.map(Arc::new), kerberos: None })
     }
 
+    /// Takes over the Kerberos tickets of `previous` if its Kerberos settings are the same, so that a reload does not need the KDC.
+    #[must_use]
+    pub fn with_tickets_of(mut self, previous: &Self) -> Self {
+        if self.kerberos.as_ref().zip(previous.kerberos.as_ref()).is_some_and(|(new, old)| new.has_settings_of(old)) {
+            self.kerberos.clone_from(&previous.kerberos);
+        }
+        self
+    }
+
     /// `None` for a protocol without SASL.
     pub fn identity(&self) -> Option<Identity> {
         self.sasl.clone().map(Identity::Sasl).or_else(|| self.kerberos.clone().map(Identity::Kerberos))

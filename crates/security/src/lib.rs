@@ -21,7 +21,7 @@ mod client;
 pub mod delegation;
 mod host;
 pub mod jaas;
-#[cfg_attr(not(feature = "kerberos"), path = "kerberos/disabled.rs")]
+#[cfg_attr(not(all(feature = "kerberos", unix)), path = "kerberos/disabled.rs")]
 pub mod kerberos;
 #[cfg_attr(not(feature = "oauth"), path = "oauth/disabled.rs")]
 pub mod oauth;
@@ -34,3 +34,14 @@ pub use ambient::apply_jvm_flags;
 pub use client::{ClientSecurity, Identity};
 pub use host::SystemHost;
 pub use options::{ConfigError, MAX_FILE_BYTES, Options, ReadFile, Secret, read_file};
+
+// Auto traits are part of the public API. The trait objects in rustls's configurations are not unwind safe.
+const _: () = {
+    const fn is_shareable<T: Send + Sync + Unpin>() {}
+    is_shareable::<ClientSecurity>();
+    is_shareable::<tls::ClientTls>();
+    #[cfg(feature = "tls")]
+    is_shareable::<tls::ServerTls>();
+    #[cfg(feature = "oauth")]
+    is_shareable::<oauth::Validator>();
+};

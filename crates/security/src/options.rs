@@ -46,7 +46,7 @@ impl ConfigError {
     }
 
     /// `option` asks for `what`, which this build omits.
-    #[cfg(not(all(feature = "kerberos", feature = "oauth", feature = "scram")))]
+    #[cfg(not(all(unix, feature = "kerberos", feature = "oauth", feature = "scram")))]
     pub(crate) fn missing_feature(option: &str, what: impl fmt::Display, feature: &str) -> Self {
         Self::new(option, format_args!("{what} needs the Cargo feature `{feature}`, which this build lacks"))
     }

@@ -23,6 +23,14 @@ pub struct Login {
     has_mechanism: bool,
 }
 
+// Auto traits are part of the public API.
+const _: () = {
+    const fn has_auto_traits<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    has_auto_traits::<Login>();
+    has_auto_traits::<LoginStep>();
+    has_auto_traits::<crate::ClientConfig>();
+};
+
 #[derive(Debug)]
 enum AnyExchange {
     Sasl(Exchange),
@@ -105,6 +113,11 @@ impl Login {
             }));
         }
         let response = decode_response::<SaslAuthenticateRequest>(frame, &self.header)?;
+        if let AnyExchange::Kerberos(exchange) = &self.exchange
+            && response.error_code == ErrorCode::SaslAuthenticationFailed.code()
+        {
+            exchange.on_refusal();
+        }
         check(response.error_code, response.error_message)?;
         let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
         let next = match &mut self.exchange {

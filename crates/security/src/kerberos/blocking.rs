@@ -1,5 +1,6 @@
 //! Runs blocking library calls on a bounded number of threads.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, oneshot};
@@ -8,11 +9,12 @@ use super::KerberosError;
 
 /// A thread lives for one call, so an idle client has none, and shutdown never waits for an unresponsive KDC.
 #[derive(Debug)]
-pub(super) struct Threads(Arc<Semaphore>);
+pub(super) struct Threads(AssertUnwindSafe<Arc<Semaphore>>);
 
 impl Threads {
     pub(super) fn new(limit: usize) -> Self {
-        Self(Arc::new(Semaphore::new(limit)))
+        // A panic returns its permit, so it leaves the semaphore consistent.
+        Self(AssertUnwindSafe(Arc::new(Semaphore::new(limit))))
     }
 
     /// Callers wait in order. A call that has begun counts against the limit until it returns, even if its caller stops waiting.
@@ -21,7 +23,7 @@ impl Threads {
         call: impl FnOnce() -> Result<T, KerberosError> + Send + 'static,
     ) -> Result<T, KerberosError> {
         let failed = |error: &dyn std::fmt::Display| KerberosError { reason: format!("the Kerberos thread: {error}"), is_transient: true };
-        let permit = Arc::clone(&self.0).acquire_owned().await.map_err(|error| failed(&error))?;
+        let permit = Arc::clone(&*self.0).acquire_owned().await.map_err(|error| failed(&error))?;
         let (sender, result) = oneshot::channel();
         let body = move || drop((sender.send(call()), permit));
         std::thread::Builder::new().name("kerberos".to_owned()).spawn(body).map_err(|error| failed(&error))?;

@@ -1,4 +1,4 @@
-//! Replaces the `kerberos` module in a build without that feature. A configuration that needs it is refused.
+//! Replaces the `kerberos` module in a build without that feature, or for a system other than Unix. A configuration that needs it is refused.
 
 #[path = "error.rs"]
 mod error;
@@ -20,7 +20,15 @@ pub enum ClientExchange {}
 
 impl Initiator {
     pub(crate) fn load(_: &Options, _: &[&str], _: ReadFile<'_>) -> Result<Self, ConfigError> {
-        Err(ConfigError::missing_feature("sasl.mechanism", "GSSAPI (Kerberos), which is also the default,", "kerberos"))
+        const WHAT: &str = "GSSAPI (Kerberos), which is also the default,";
+        Err(match cfg!(unix) {
+            true => ConfigError::missing_feature("sasl.mechanism", WHAT, "kerberos"),
+            false => ConfigError::new("sasl.mechanism", format_args!("{WHAT} is supported only on Unix")),
+        })
+    }
+
+    pub(crate) fn has_settings_of(&self, _: &Self) -> bool {
+        match *self {}
     }
 
     /// Cannot be called.
@@ -32,6 +40,11 @@ impl Initiator {
 impl ClientExchange {
     /// Cannot be called.
     pub fn first_message(&self) -> &[u8] {
+        match *self {}
+    }
+
+    /// Cannot be called.
+    pub fn on_refusal(&self) {
         match *self {}
     }
 

@@ -15,7 +15,7 @@ impl KerberosError {
     }
 }
 
-#[cfg(feature = "kerberos")]
+#[cfg(all(feature = "kerberos", unix))]
 impl KerberosError {
     pub(super) fn new(reason: impl std::fmt::Display) -> Self {
         Self { reason: reason.to_string(), is_transient: false }

@@ -2,9 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use super::blocking::Threads;
 use super::library::{Context, Credential, Library, Name, NameKind, Status};
+use super::outages::Outages;
 use super::settings::{self, JAAS, Settings};
 use super::tickets::{Schedule, Tickets};
 use super::{KerberosError, LAYER_MESSAGE, NO_SECURITY_LAYER};
@@ -19,18 +21,21 @@ pub struct Initiator(Arc<Shared>);
 struct Shared {
     library: &'static Library,
     service: String,
+    /// What it was built from.
+    source: (Settings, Schedule),
+    outages: Outages,
     /// Locked only by the one thread of `threads`.
     tickets: Mutex<Tickets>,
     threads: Threads,
-    /// Set when a server has not accepted a ticket, whose key may have been replaced.
+    /// Set when a server has refused a ticket, whose key may have been replaced.
     was_refused: AtomicBool,
 }
 
 /// The client side of one login.
 pub struct ClientExchange {
     initiator: Arc<Shared>,
-    context: Context,
-    server: Name,
+    /// The context and the server's name. The mutex is never locked; it makes the exchange `Sync`, which the handles are not.
+    handles: Mutex<(Context, Name)>,
     first: Vec<u8>,
     awaits: Awaits,
 }
@@ -62,27 +67,41 @@ impl Initiator {
             let option = if options.get("sasl.kerberos.keytab").is_some() { "sasl.kerberos.keytab" } else { JAAS };
             settings.keys(library).map_err(|reason| ConfigError::new(option, reason))?;
         }
-        let service = settings.service.clone().unwrap_or_else(|| "kafka".to_owned());
+        let (service, source) = (settings.service_name().to_owned(), (settings.clone(), schedule));
         let tickets = Mutex::new(Tickets::new(library, settings, schedule));
-        Ok(Self(Arc::new(Shared { library, service, tickets, threads: Threads::new(1), was_refused: AtomicBool::new(false) })))
+        let (outages, was_refused) = Default::default();
+        Ok(Self(Arc::new(Shared { library, service, source, outages, tickets, threads: Threads::new(1), was_refused })))
+    }
+
+    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+        self.0.source == other.0.source
     }
 
     /// Begins a login to the broker `host`, after obtaining from the KDC the tickets that it lacks. `nonce` varies the renewal time.
     pub async fn start(&self, host: &str, nonce: &Nonce) -> Result<ClientExchange, KerberosError> {
         let (shared, host) = (Arc::clone(&self.0), host.trim_end_matches('.').to_ascii_lowercase());
         let chance = f64::from(nonce[0]) / 256.0;
+        shared.outages.check(&host, Instant::now())?;
         let start = move || {
+            // A login to the same host may have failed while this one waited for the thread.
+            shared.outages.check(&host, Instant::now())?;
             let mut tickets = shared.tickets.lock().unwrap_or_else(PoisonError::into_inner);
             if shared.was_refused.swap(false, Ordering::Relaxed) {
                 tickets.renew_early();
             }
-            let started = shared.initiate(tickets.current(chance)?, &host);
-            let failed = |status| {
-                tickets.renew_early();
-                KerberosError::of(format_args!("cannot obtain a Kerberos ticket for {}/{host}", shared.service), &status)
+            let (credential, began) = (tickets.current(chance)?, Instant::now());
+            let started = shared.initiate(credential, &host);
+            let failed = |status: Status| {
+                // The KDC may have refused the TGT. An outage says nothing about it.
+                if !status.is_outage() {
+                    tickets.renew_early();
+                }
+                let error = KerberosError::of(format_args!("cannot obtain a Kerberos ticket for {}/{host}", shared.service), &status);
+                shared.outages.record(&host, began, Instant::now(), &error);
+                error
             };
             let (server, (context, first)) = started.map_err(failed)?;
-            Ok(ClientExchange { initiator: Arc::clone(&shared), context, server, first, awaits: Awaits::Proof })
+            Ok(ClientExchange { initiator: Arc::clone(&shared), handles: Mutex::new((context, server)), first, awaits: Awaits::Proof })
         };
         self.0.threads.run(start).await
     }
@@ -110,33 +129,32 @@ impl ClientExchange {
         &self.first
     }
 
+    /// Reports that the server has answered with an error. If that refuses the ticket, a later login obtains a new one from the keytab.
+    pub fn on_refusal(&self) {
+        if self.awaits == Awaits::Proof {
+            self.initiator.was_refused.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Takes the server's message and returns the client's next one; `None` when the login has succeeded. It does not block.
     pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, KerberosError> {
         let failed = |status| KerberosError::of("the server could not prove its Kerberos identity", &status);
+        let (context, server) = self.handles.get_mut().unwrap_or_else(PoisonError::into_inner);
         match self.awaits {
             Awaits::Proof => {
-                self.context.complete(&self.server, message).map_err(failed)?;
+                context.complete(server, message).map_err(failed)?;
                 self.awaits = Awaits::Layers;
                 Ok(Some(Vec::new()))
             }
             Awaits::Layers => {
-                if !matches!(self.context.verify(message).map_err(failed)?.as_slice(), [layers, _, _, _] if layers & NO_SECURITY_LAYER != 0)
-                {
+                if !matches!(context.verify(message).map_err(failed)?.as_slice(), [layers, _, _, _] if layers & NO_SECURITY_LAYER != 0) {
                     return Err(KerberosError::new("the server requires a SASL security layer, which is not supported"));
                 }
                 self.awaits = Awaits::Success;
-                self.context.wrap(&LAYER_MESSAGE).map(Some).map_err(failed)
+                context.wrap(&LAYER_MESSAGE).map(Some).map_err(failed)
             }
             Awaits::Success if message.is_empty() => Ok(None),
             Awaits::Success => Err(KerberosError::new("unexpected message after the Kerberos login")),
-        }
-    }
-}
-
-impl Drop for ClientExchange {
-    fn drop(&mut self) {
-        if self.awaits == Awaits::Proof {
-            self.initiator.was_refused.store(true, Ordering::Relaxed);
         }
     }
 }

@@ -6,7 +6,7 @@
 #![expect(unsafe_code, reason = "calls a C library")]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
-use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, OsString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
@@ -439,17 +439,19 @@ impl Drop for MemoryCache {
     }
 }
 
-/// Sets `KRB5_CONFIG`, which is the only way to give GSS-API a configuration file.
+/// Sets or removes `KRB5_CONFIG`, which is the only way to give GSS-API a configuration file.
 ///
 /// `setenv` may free the array that another thread's `getenv` is reading. This publishes a new array instead, and frees nothing.
-pub(super) fn set_config_file(path: &str) -> Result<(), Status> {
+pub(super) fn set_config_file(path: Option<OsString>) -> Result<(), Status> {
     use std::os::unix::ffi::OsStringExt;
     unsafe extern "C" {
         static mut environ: *mut *mut c_char;
     }
     let others = std::env::vars_os().filter(|(name, _)| name != "KRB5_CONFIG");
     let others = others.filter_map(|(name, value)| CString::new([name.into_vec(), value.into_vec()].join(&b'=')).ok());
-    let entries = others.chain([c_string(&format!("KRB5_CONFIG={path}"))?]).map(CString::into_raw).chain([null_mut()]);
+    let own = path.map(|path| CString::new([b"KRB5_CONFIG=".to_vec(), path.into_vec()].concat())).transpose();
+    let entries =
+        others.chain(own.map_err(|_| Status::other("the path contains a NUL character"))?).map(CString::into_raw).chain([null_mut()]);
     // SAFETY: `environ` is an aligned pointer, so a reader sees the old array or the new one. Both are terminated and live for ever.
     unsafe { AtomicPtr::from_ptr(&raw mut environ) }.store(entries.collect::<Vec<_>>().leak().as_mut_ptr(), Ordering::Release);
     Ok(())

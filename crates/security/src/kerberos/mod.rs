@@ -8,7 +8,7 @@
 //! - K2: during a login, calls that can block run on `blocking` threads, of which each [`Acceptor`] and [`Initiator`] has a fixed number.
 //! - K3: keytabs and tickets belong to one acceptor or initiator. Only `krb5.conf` and the replay cache are shared in a process.
 //!
-//! Reading order: `settings`, `acceptor`, `rules`, `initiator`, `tickets`, `library`.
+//! Reading order: `settings`, `acceptor`, `rules`, `initiator`, `tickets`, `outages`, `library`.
 #![deny(clippy::indexing_slicing, clippy::unwrap_used, clippy::panic)]
 
 mod acceptor;
@@ -17,6 +17,7 @@ mod error;
 mod initiator;
 mod java_regex;
 mod library;
+mod outages;
 mod rules;
 mod settings;
 mod tickets;

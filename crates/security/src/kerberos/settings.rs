@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use milena_config::security::KRB5_FILE;
 
-use super::library::{self, Library, NameKind, Usage};
+use super::library::{self, Library, NameKind, Status, Usage};
 use crate::{ConfigError, Options, ReadFile, jaas};
 
 pub(super) const LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
@@ -23,7 +23,7 @@ const PASSWORD_FLAGS: [&str; 2] = ["tryFirstPass", "useFirstPass"];
 /// Where keys and tickets come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
-    /// For an acceptor, `*` stands for every principal of the keytab.
+    /// For an acceptor, `*` stands for every principal of the keytab that has the service name.
     pub(super) principal: Option<String>,
     pub(super) service: Option<String>,
     pub(super) keytab: Option<Location>,
@@ -88,18 +88,21 @@ impl Settings {
         Ok(is_wanted.then_some(Self { principal, service, keytab, ticket_cache, is_initiator: true }))
     }
 
+    pub(super) fn service_name(&self) -> &str {
+        self.service.as_deref().unwrap_or("kafka")
+    }
+
     /// The keys of the principal. It fails if the keytab has none. Blocks.
     pub(super) fn keys(&self, library: &'static Library) -> Result<library::Credential, String> {
         let (principal, keytab) = (self.principal.as_deref().unwrap_or("*"), self.keytab.as_ref().and_then(Option::as_deref));
-        let name = match (principal, &self.service) {
-            ("*", None) => None,
+        let name = match principal {
             // A shared keytab may also have the keys of other services.
-            ("*", Some(service)) => Some(library.name(service, NameKind::Service)),
-            _ => Some(library.name(principal, NameKind::Principal)),
+            "*" => library.name(self.service_name(), NameKind::Service),
+            _ => library.name(principal, NameKind::Principal),
         };
         // Naming the replay cache overrides a setting of the host that turns it off.
         let store: Vec<_> = keytab.map(|keytab| (c"keytab", keytab)).into_iter().chain([(c"rcache", "dfl:")]).collect();
-        let keys = name.transpose().and_then(|name| library.acquire(name.as_ref(), Usage::Accept, &store));
+        let keys = name.and_then(|name| library.acquire(Some(&name), Usage::Accept, &store));
         let keytab = keytab.map_or("the default keytab", |keytab| keytab.trim_start_matches("FILE:"));
         keys.map(|(keys, _)| keys).map_err(|status| format!("cannot read a key of {principal} from {keytab}: {status}"))
     }
@@ -124,18 +127,31 @@ pub(super) fn library(options: &Options, read: ReadFile<'_>) -> Result<&'static 
     // The library skips a missing file, and would continue with its defaults.
     options.file(KRB5_FILE, read)?;
     let mut selected = SELECTED.lock().unwrap_or_else(PoisonError::into_inner);
-    match (options.get(KRB5_FILE), selected.as_deref()) {
+    let new = match (options.get(KRB5_FILE), selected.as_deref()) {
         (Some(path), Some(current)) if path != current => {
             return Err(invalid(&format_args!("this process already uses {current}, and can use only one such file")));
         }
         (Some(path), None) if path.contains(':') => return Err(invalid(&"the path cannot contain a colon")),
-        (Some(path), None) => library::set_config_file(path).map_err(|status| invalid(&status))?,
-        (_, Some(_)) | (None, None) => {}
+        (Some(path), None) => Some(path),
+        (_, Some(_)) | (None, None) => None,
+    };
+    *selected = Some(select_file(new, || library.profile().map(drop)).map_err(|reason| invalid(&reason))?);
+    Ok(library)
+}
+
+/// Makes `new`, if given, the process's `krb5.conf`, and returns the file in use. If `load` fails, the previous file is restored.
+fn select_file(new: Option<&str>, load: impl FnOnce() -> Result<(), Status>) -> Result<String, String> {
+    let previous = std::env::var_os("KRB5_CONFIG");
+    let set = |path| library::set_config_file(path).map_err(|status| status.to_string());
+    if let Some(path) = new {
+        set(Some(path.into()))?;
     }
     let current = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| "/etc/krb5.conf".to_owned());
-    library.profile().map_err(|status| invalid(&format_args!("cannot load {current}: {status}")))?;
-    *selected = Some(current);
-    Ok(library)
+    let Err(status) = load() else { return Ok(current) };
+    if new.is_some() {
+        set(previous)?;
+    }
+    Err(format!("cannot load {current}: {status}"))
 }
 
 #[cfg(test)]
@@ -156,6 +172,13 @@ mod tests {
         assert_eq!(both.unwrap(), Settings { principal, service, keytab, ticket_cache: Some(None), is_initiator: true });
         let cache = of(r#"useTicketCache=true ticketCache="c:1" keyTab=unused renewTicket=true useFirstPass=false"#, &[]).unwrap();
         assert_eq!((cache.keytab, cache.ticket_cache), (None, Some(Some("FILE:c:1".to_owned()))));
+    }
+
+    #[test]
+    fn an_invalid_file_does_not_stay_selected() {
+        let before = std::env::var_os("KRB5_CONFIG");
+        let error = select_file(Some("invalid.conf"), || Err(Status::other("bad syntax"))).unwrap_err();
+        assert_eq!((error.as_str(), std::env::var_os("KRB5_CONFIG")), ("cannot load invalid.conf: bad syntax", before));
     }
 
     #[test]

@@ -17,7 +17,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const EMPTY_CACHE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The renewal options.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Schedule {
     factor: f64,
     jitter: f64,

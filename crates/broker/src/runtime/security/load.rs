@@ -262,7 +262,11 @@ impl Loader<'_> {
             client.set("sasl.mechanism", mechanism);
         }
         client.set("security.protocol", self.usage.protocol.name());
-        ClientSecurity::load_with_sections(&client, &[&self.jaas_section(), "KafkaServer"], self.read)
+        let security = ClientSecurity::load_with_sections(&client, &[&self.jaas_section(), "KafkaServer"], self.read)?;
+        Ok(match self.previous.and_then(|previous| previous.client.as_ref().ok()) {
+            Some(previous) => security.with_tickets_of(previous),
+            None => security,
+        })
     }
 
     fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<&'static str, ConfigError> {

@@ -16,7 +16,7 @@ use milena_os::net::{Listener, Stream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::listener_limits::{ListenerLimits, Slot, with_eviction};
+use super::listener_limits::{ListenerLimits, with_eviction};
 use crate::api::context::{Broker, Facts};
 use crate::api::quotas;
 use crate::cluster::NodeContext;
@@ -195,6 +195,10 @@ impl Census {
         }
     }
 
+    fn connected_from(&self, address: IpAddr) -> usize {
+        self.by_address.lock().unwrap_or_else(PoisonError::into_inner).get(&address).copied().unwrap_or(0)
+    }
+
     pub fn connected(&self) -> usize {
         self.by_address.lock().unwrap_or_else(PoisonError::into_inner).values().sum()
     }
@@ -238,10 +242,7 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
         }
         match accepted {
             Ok(_) if !census.turn(&broker.node).await => break,
-            Ok((stream, peer)) => match own_limits.enter(&broker.node, usize::MAX).await {
-                Ok(slot) => admit(&broker, &name, (stream, slot), peer, &census, &mut connections).await,
-                Err(refused) => report_refusal(&broker.node, peer, &refused),
-            },
+            Ok((stream, peer)) => admit(&broker, &name, (stream, peer), &own_limits, &census, &mut connections).await,
             Err(error) => {
                 // Out of descriptors, most likely: a pause lets some connections end, and the log is not filled meanwhile.
                 tracing::warn!(listener = %name, %error, "accept_failed");
@@ -260,8 +261,8 @@ pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, cen
 async fn admit(
     broker: &Arc<Broker>,
     name: &Arc<str>,
-    (stream, slot): (Stream, Slot),
-    peer: SocketAddr,
+    (stream, peer): (Stream, SocketAddr),
+    own_limits: &ListenerLimits,
     census: &Arc<Census>,
     connections: &mut JoinSet<()>,
 ) {
@@ -273,14 +274,24 @@ async fn admit(
     let exceptions = census.exceptions(&broker.node, &limits.max_connections_per_ip_overrides, connections).await;
     let address = facts.peer.ip().to_canonical();
     let limit_per_address = exceptions.limits.get(&address).copied().unwrap_or(limits.max_connections_per_ip);
+    // A connection that would be refused anyway must not evict another.
+    if census.connected_from(address) >= limit_per_address {
+        return report_refusal(&broker.node, peer, &Refused::FullForAddress { limit: limit_per_address });
+    }
+    let slot = match own_limits.enter(&broker.node, usize::MAX).await {
+        Ok(slot) => slot,
+        Err(refused) => return report_refusal(&broker.node, peer, &refused),
+    };
     let attempt = || match broker.replicas.log_directories.open_files().lend_to_connection() {
         Some(descriptor) => census.enter(address, limits.max_connections, limit_per_address).map(|entered| (entered, descriptor)),
         None => Err(Refused::FewDescriptors { limit: census.connected() }),
     };
     let own = broker.node.config.listeners.iter().filter(|listener| !listener.controller).map(|listener| listener.name.as_str());
-    let listeners: Vec<&str> = std::iter::once(&**name).chain(own).collect();
+    // Clients of other listeners must not displace the connections of other nodes.
+    let others = own.filter(|other| *other != broker.node.config.inter_broker_listener);
+    let listeners: Vec<&str> = std::iter::once(&**name).chain(others).collect();
     let could_help = |refused: &Refused| match refused {
-        Refused::Full { limit } => census.connected() == *limit,
+        Refused::Full { limit } => census.connected() <= *limit,
         Refused::FewDescriptors { .. } => true,
         Refused::FullForAddress { .. } => false,
     };

@@ -70,11 +70,11 @@ pub(super) async fn with_eviction<T, E>(
 ) -> Result<T, E> {
     let evict = |name: &&str| node.cluster.security.pending_logins(name).is_some_and(|logins| logins.evict_stalled(node.monotonic().0));
     let mut outcome = attempt();
-    if outcome.as_ref().is_err_and(could_help) && listeners.iter().any(evict) {
+    if outcome.as_ref().is_err_and(&could_help) && listeners.iter().any(evict) {
         for _ in 0..EVICTION_PAUSES {
             node.os.clock.sleep(EVICTION_PAUSE).await;
             outcome = attempt();
-            if outcome.is_ok() {
+            if !outcome.as_ref().is_err_and(&could_help) {
                 break;
             }
         }

@@ -28,7 +28,7 @@ use super::head::Head;
 use super::sasl::{Exchange, Progress};
 use super::{Connection, End, silence};
 use crate::api::context::{Caller, Principal};
-use crate::runtime::security::{Loaded, PendingLogins};
+use crate::runtime::security::{Loaded, LoginProgress, PendingLogins};
 use crate::runtime::tls::TlsSession;
 
 /// `Connection::session_ends` while requests are refused, and for a session without an end.
@@ -87,10 +87,10 @@ impl Connection {
         let limit = node.config.connections.request_stall_timeout;
         // Controllers keep a silent connection to this listener, to notice when the broker dies.
         let is_watched = *self.facts.listener == node.config.inter_broker_listener;
-        let mut place = self.pending_logins().enter(node.monotonic().0);
+        let (mut progress, mut evicted) = self.pending_logins().enter(node.monotonic().0, is_watched);
         tokio::select! {
             biased;
-            () = place.evicted() => return Err(AuthenticationError::Evicted.into()),
+            _ = &mut evicted => return Err(AuthenticationError::Evicted.into()),
             ready = self.stream.stream.has_input() => ready?,
             _ = scope.stopping(&node).begun() => return Err(End::Stopping),
             () = silence(&node, if is_watched { node.config.connections.max_idle } else { Some(limit) }) => return Err(End::Idle),
@@ -99,8 +99,8 @@ impl Connection {
             biased;
             _ = scope.stopping(&node).begun() => Err(End::Stopping),
             () = silence(&node, Some(limit)) => Err(AuthenticationError::TimedOut(limit).into()),
-            () = place.evicted() => Err(AuthenticationError::Evicted.into()),
-            outcome = self.authenticate() => outcome.map_err(|end| match end {
+            _ = evicted => Err(AuthenticationError::Evicted.into()),
+            outcome = self.authenticate(&mut progress) => outcome.map_err(|end| match end {
                 End::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => End::ClosedByClient,
                 other => other,
             }),
@@ -123,8 +123,10 @@ impl Connection {
         outcome
     }
 
-    async fn authenticate(&mut self) -> Result<(), End> {
+    async fn authenticate(&mut self, progress: &mut LoginProgress) -> Result<(), End> {
+        progress.wait_for_server();
         let listener = self.listener_security().await;
+        progress.wait_for_client(self.node.monotonic().0);
         let subject = match &listener.tls {
             Some(tls) => self.accept_tls(tls).await?,
             None => Ok(None),
@@ -134,14 +136,16 @@ impl Connection {
             return Ok(());
         }
         (self.sasl, self.session_ends) = (Some(Box::default()), ENDED);
+        progress.wait_for_client(self.node.monotonic().0);
         while self.sasl.as_ref().is_some_and(|sasl| sasl.mechanism.is_none()) {
             let mut prefix = [0; 4];
             self.stream.read_exact(&mut prefix).await?;
             let size = check_size(i32::from_be_bytes(prefix).into(), &listener)?;
-            let mut memory = self.pending_logins().reserve(self.node.monotonic().0, size).ok_or(AuthenticationError::NoMemory)?;
+            let mut memory = self.pending_logins().reserve(size).ok_or(AuthenticationError::NoMemory)?;
             let receive = async {
                 let mut frame = vec![0; size];
                 self.stream.read_exact(&mut frame).await?;
+                progress.wait_for_server();
                 self.on_login_frame(&frame).await
             };
             tokio::select! {
@@ -149,6 +153,7 @@ impl Connection {
                 () = memory.evicted() => return Err(AuthenticationError::NoMemory.into()),
                 received = receive => received?,
             }
+            progress.wait_for_client(self.node.monotonic().0);
             self.send().await?;
         }
         Ok(())

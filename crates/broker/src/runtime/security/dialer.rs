@@ -60,7 +60,7 @@ impl Dialer {
         };
         let (os, may_block) = (self.os().clone(), credentials.may_block());
         let start = move || start(&os, &credentials);
-        let started = if may_block { self.security.0.worker.run(start).await.map_err(io::Error::other)? } else { start() };
+        let started = if may_block { self.security.0.token_worker.run(start).await.map_err(io::Error::other)? } else { start() };
         Ok(Some(Login::new(started?, client_id, Login::HIGHEST_VERSION)))
     }
 

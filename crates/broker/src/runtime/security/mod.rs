@@ -5,7 +5,8 @@
 //!
 //! Invariants
 //! - A1: startup fails if a listener's options cannot be honoured. A failed reload keeps the previous configuration.
-//! - A2: after startup, files and identity providers are read only on the `security` thread.
+//! - A2: after startup, files and identity providers are read only on worker threads. Key set refreshes and token requests each have
+//!   their own, so that a stalled provider does not delay reloads on the `security` thread.
 //!
 //! Reading order: this file, `load`, `watch`, `dialer`, `pending`.
 
@@ -15,10 +16,12 @@ mod metrics;
 mod pending;
 mod placeholders;
 mod stored;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -39,7 +42,7 @@ pub(crate) use self::dialer::Dialer;
 pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
 use self::load::{Use, uses};
 pub(crate) use self::metrics::MetricsGuard;
-pub(crate) use self::pending::PendingLogins;
+pub(crate) use self::pending::{LoginProgress, PendingLogins};
 pub(crate) use self::stored::check_stored;
 use super::image::Published;
 use super::interval::Interval;
@@ -78,7 +81,14 @@ struct Shared {
     token_keys: Mutex<BTreeMap<(String, &'static str), Keys>>,
     levels: Mutex<Levels>,
     worker: Worker,
+    key_set_worker: Worker,
+    token_worker: Worker,
+    refreshes: Mutex<Vec<Weak<Refresh>>>,
 }
+
+/// A key set refresh that is queued or running.
+#[derive(Debug)]
+struct Refresh(Arc<Validator>);
 
 #[derive(Debug)]
 struct Listener {
@@ -98,7 +108,10 @@ impl Security {
         let (uses, levels) = (uses(config), Levels::of_file(Arc::clone(&config.settings)));
         metrics::check_protocol(config, &levels)?;
         let thread = |error: &dyn ToString| SecurityError::Thread(error.to_string());
-        let worker = if uses.is_empty() { Worker::Inline } else { os.worker("security", WORKER_DEPTH).map_err(|error| thread(&error))? };
+        let start =
+            |name, is_needed| if is_needed { os.worker(name, WORKER_DEPTH).map_err(|error| thread(&error)) } else { Ok(Worker::Inline) };
+        let (worker, has_sasl) = (start("security", !uses.is_empty())?, uses.iter().any(|usage| usage.protocol.has_sasl()));
+        let (key_set_worker, token_worker) = (start("oauth-keys", has_sasl)?, start("oauth-tokens", has_sasl)?);
         let mut listeners = BTreeMap::new();
         for usage in uses {
             let (os, levels, listener) = (os.clone(), levels.clone(), usage.name.clone());
@@ -121,6 +134,9 @@ impl Security {
             token_keys: Mutex::default(),
             levels: Mutex::new(levels),
             worker,
+            key_set_worker,
+            token_worker,
+            refreshes: Mutex::default(),
         })))
     }
 
@@ -215,30 +231,41 @@ impl Security {
 
     /// Fetches the key set of `validator` again if it is old or lacks the key of `token`.
     pub(crate) async fn refresh_keys(&self, validator: &Arc<Validator>, token: &Secret) {
-        let (os, validator) = (self.0.os.clone(), Arc::clone(validator));
-        if validator.claim_refresh(os.clock.now().0, token) {
+        if let Some(claim) = self.claim_refresh(validator, token) {
+            let os = self.0.os.clone();
             let refresh = move || {
-                if let Err(error) = validator.refresh(os.clock.now().0, &|path| load::read(&os, path)) {
+                if let Err(error) = claim.0.refresh(os.clock.now().0, &|path| load::read(&os, path)) {
                     tracing::warn!(%error, "key_set_refresh_failed");
                 }
             };
-            self.run_briefly(refresh, 3 * CHECK_TIMEOUT).await;
+            self.run_briefly(&self.0.key_set_worker, refresh, 3 * CHECK_TIMEOUT).await;
         }
+    }
+
+    /// No other refresh of `validator` can be claimed until the result is dropped.
+    fn claim_refresh(&self, validator: &Arc<Validator>, token: &Secret) -> Option<Arc<Refresh>> {
+        if !validator.claim_refresh(self.0.os.clock.now().0, token) {
+            return None;
+        }
+        let mut refreshes = lock(&self.0.refreshes);
+        refreshes.retain(|refresh| refresh.strong_count() > 0);
+        let is_in_flight = refreshes.iter().filter_map(Weak::upgrade).any(|other| Arc::ptr_eq(&other.0, validator));
+        (!is_in_flight).then(|| Arc::new(Refresh(Arc::clone(validator)))).inspect(|claim| refreshes.push(Arc::downgrade(claim)))
     }
 
     async fn current(&self, listener: &Arc<Listener>) -> Arc<Loaded> {
         if listener.checks.claim(self.0.os.clock.monotonic(), CHECK_INTERVAL) {
             let (os, levels, listener) = (self.0.os.clone(), lock(&self.0.levels).clone(), Arc::clone(listener));
-            self.run_briefly(move || listener.reload(&os, &levels), CHECK_TIMEOUT).await;
+            self.run_briefly(&self.0.worker, move || listener.reload(&os, &levels), CHECK_TIMEOUT).await;
         }
         listener.loaded.load_full()
     }
 
     /// Waits for `job` for at most `limit`, after which it continues in the background.
-    async fn run_briefly(&self, job: impl FnOnce() + Send + 'static, limit: Duration) {
+    async fn run_briefly(&self, worker: &Worker, job: impl FnOnce() + Send + 'static, limit: Duration) {
         tokio::select! {
             biased;
-            _ = self.0.worker.run(job) => {}
+            _ = worker.run(job) => {}
             () = self.0.os.clock.sleep(limit) => {}
         }
     }

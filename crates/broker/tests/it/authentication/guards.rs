@@ -67,6 +67,43 @@ async fn a_stalled_login_loses_its_slot_to_a_new_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_login_that_makes_progress_keeps_its_slot() {
+    let broker = start(&[(LIMIT, "1")]).await;
+    let mut slow = broker.client().await;
+    for _ in 0..3 {
+        assert!(is_served(&mut slow).await);
+        pause(Duration::from_millis(700)).await;
+        assert!(!is_served(&mut broker.client().await).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_above_the_limit_of_its_address_evicts_nothing() {
+    for limit in [LIMIT, "max.connections"] {
+        let broker = start(&[(limit, "1"), ("max.connections.per.ip", "1")]).await;
+        let mut stalled = after_handshake(&broker, "PLAIN").await;
+        pause(Duration::from_secs(2)).await;
+        assert!(!is_served(&mut broker.client().await).await, "{limit}");
+        assert_eq!(authenticate(&mut stalled, ANN).await.error_code, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_of_another_listener_does_not_evict_from_the_inter_broker_listener() {
+    let broker = start(&[
+        ("listeners", "OTHER://127.0.0.1:9092,CLIENT://127.0.0.1:9093"),
+        ("listener.security.protocol.map", "OTHER:PLAINTEXT,CLIENT:SASL_PLAINTEXT"),
+        ("max.connections", "1"),
+    ])
+    .await;
+    let connect = async |port| Client::connect(&broker.os().net, ([127, 0, 0, 1], port).into()).await.unwrap();
+    let mut silent = connect(9093).await;
+    pause(Duration::from_secs(2)).await;
+    assert!(!is_served(&mut connect(9092).await).await);
+    assert!(is_served(&mut silent).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_frames_lose_their_memory_to_a_large_login() {
     let password = "p".repeat(400_000);
     let users = format!("org.apache.kafka.common.security.plain.PlainLoginModule required user_ann=ann-secret user_big={password};");

@@ -1,4 +1,4 @@
-//! Replaces the `kerberos` module in a build without that feature, or for a system other than Unix. A configuration that needs it is refused.
+//! Replaces the `kerberos` module in a build without that feature or outside Unix. A configuration that needs it is refused.
 
 #[path = "error.rs"]
 mod error;

@@ -73,11 +73,13 @@ pub(super) fn is_used(merge: &Merge<'_>) -> bool {
 
 /// Applies the variables, and with `with_defaults` what the image assumes without them.
 pub(super) fn apply(merge: &mut Merge<'_>, with_defaults: bool) -> Vec<ScramUser> {
-    let endpoints = listeners::endpoints(&merge.properties);
-    if endpoints.iter().any(|endpoint| endpoint.protocol.has_tls()) {
-        client_auth(merge, &endpoints, with_defaults);
+    let with_metrics = listeners::with_metrics(&merge.properties);
+    if with_metrics.iter().any(|endpoint| endpoint.protocol.has_tls()) {
+        client_auth(merge, &with_metrics, with_defaults);
         stores(merge, with_defaults);
     }
+    // The users of the Kafka listeners must not become those of the metrics listener.
+    let endpoints = listeners::endpoints(&merge.properties);
     let has_passwords =
         CLIENT_PASSWORDS.iter().chain([&INTER_BROKER.password, &CONTROLLER.password]).any(|it| merge.variable(it).is_some());
     let secured: Vec<&Endpoint> = endpoints.iter().filter(|endpoint| endpoint.protocol.has_sasl()).collect();

@@ -4,26 +4,31 @@ use std::collections::BTreeSet;
 
 use super::listeners::{self, Endpoint};
 use super::merge::Merge;
+use crate::broker::METRICS_SECURITY_PROTOCOL;
 use crate::dynamic::base_row;
+use crate::listener::SecurityProtocol;
 use crate::properties::Properties;
-use crate::security::{self, ALLOW_EVERYONE, CLIENT_AUTH, SUPER_USERS};
 use crate::providers;
+use crate::security::{self, ALLOW_EVERYONE, CLIENT_AUTH, SUPER_USERS};
 
 const ADVERTISED: &str = "advertised.listeners";
 const AUTHORIZER: &str = "authorizer.class.name";
 
-/// Whether `name` decides who can log in or what they can do. The options that assign protocols to ports are not included.
+/// Whether `name` decides who can log in or what they can do. The options that assign protocols to Kafka ports are not included.
 pub(super) fn is_security_option(name: &str) -> bool {
     security::is_known(name)
         || security::is_default_trust_store(name)
         || providers::is_declaration(name)
         || name.ends_with(security::JAAS_FILE)
         || name.starts_with("milena.ssl.")
+        || name == METRICS_SECURITY_PROTOCOL.row.name
         || [AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, crate::security::KRB5_FILE].contains(&name)
 }
 
 pub(super) fn refuse_weakened(merge: &mut Merge<'_>) {
-    let overridden = std::mem::take(&mut merge.overridden);
+    let mut overridden = std::mem::take(&mut merge.overridden);
+    // Compose substitutes an empty string for a variable that is unset, so an empty value requests nothing.
+    overridden.retain(|lost| !lost.value.trim().is_empty());
     let mut requested = merge.properties.clone();
     overridden.iter().rev().for_each(|lost| requested.set(&lost.name, &lost.value));
     // Apache's and Confluent's images derive `listeners` from the advertised ones.
@@ -36,6 +41,10 @@ pub(super) fn refuse_weakened(merge: &mut Merge<'_>) {
         let (wanted, actual) = (lost.value.trim(), merge.properties.get(&lost.name).unwrap_or_default().trim());
         let is_weaker = match listeners::OPTIONS.contains(&lost.name.as_str()) || is_derived && lost.name == ADVERTISED {
             true => ports_are_weaker,
+            false if listeners::INTER_BROKER.contains(&lost.name.as_str()) => {
+                let used = listeners::protocol_of(&merge.properties, &listeners::inter_broker(&merge.properties));
+                is_weaker_protocol(used, listeners::protocol_of(&requested, wanted))
+            }
             false => is_security_option(&lost.name) && may_be_weaker(&lost.name, wanted, actual),
         };
         if is_weaker && wanted != actual {
@@ -48,20 +57,23 @@ pub(super) fn refuse_weakened(merge: &mut Merge<'_>) {
     }
 }
 
-/// Whether a listener that `requested` secures lacks TLS or SASL in `actual`. One that `actual` does not have is compared with all.
+/// Whether a listener in `actual` lacks the TLS or SASL of its counterpart in `requested`. A listener of either side that has no
+/// counterpart is compared with all those of the other side.
 fn has_weaker_port(actual: &Properties, requested: &Properties) -> bool {
-    let actual = listeners::endpoints(actual);
-    listeners::endpoints(requested).iter().any(|wanted| {
-        let is_weaker = |found: &Endpoint| {
-            wanted.protocol.has_tls() && !found.protocol.has_tls() || wanted.protocol.has_sasl() && !found.protocol.has_sasl()
-        };
-        let is_same =
-            |found: &&Endpoint| found.name == wanted.name || found.port.is_some_and(|port| port != 0 && Some(port) == wanted.port);
-        match actual.iter().any(|found| is_same(&found)) {
-            true => actual.iter().filter(is_same).any(is_weaker),
-            false => actual.iter().filter(|found| found.is_controller == wanted.is_controller).any(is_weaker),
-        }
-    })
+    let (actual, requested) = (listeners::endpoints(actual), listeners::endpoints(requested));
+    let is_same = |a: &Endpoint, b: &Endpoint| a.name == b.name || a.port.is_some_and(|port| port != 0 && Some(port) == b.port);
+    let is_unmatched = |endpoint: &Endpoint, others: &[Endpoint]| !others.iter().any(|other| is_same(endpoint, other));
+    let is_compared = |found: &Endpoint, wanted: &Endpoint| {
+        is_same(found, wanted)
+            || found.is_controller == wanted.is_controller && (is_unmatched(wanted, &actual) || is_unmatched(found, &requested))
+    };
+    requested
+        .iter()
+        .any(|wanted| actual.iter().any(|found| is_weaker_protocol(found.protocol, wanted.protocol) && is_compared(found, wanted)))
+}
+
+fn is_weaker_protocol(actual: SecurityProtocol, wanted: SecurityProtocol) -> bool {
+    wanted.has_tls() && !actual.has_tls() || wanted.has_sasl() && !actual.has_sasl()
 }
 
 /// Where two values cannot be ranked, as two trust stores cannot, any difference counts.
@@ -76,7 +88,10 @@ fn may_be_weaker(name: &str, wanted: &str, actual: &str) -> bool {
         ALLOW_EVERYONE => actual.eq_ignore_ascii_case("true") && !wanted.eq_ignore_ascii_case("true"),
         SUPER_USERS => adds(';'),
         CLIENT_AUTH => strictness(actual) < strictness(wanted),
-        "sasl.enabled.mechanisms" | "ssl.enabled.protocols" | "ssl.cipher.suites" => !wanted.is_empty() && (actual.is_empty() || adds(',')),
+        "sasl.enabled.mechanisms" | "ssl.enabled.protocols" | "ssl.cipher.suites" => actual.is_empty() || adds(','),
+        name if name == METRICS_SECURITY_PROTOCOL.row.name => {
+            is_weaker_protocol(listeners::parse_protocol(actual), listeners::parse_protocol(wanted))
+        }
         // The node's own key, and how a store is opened, admit nobody.
         name => !(name.starts_with("ssl.keystore.") || [".password", ".type", "Password", "Type"].iter().any(|end| name.ends_with(end))),
     }

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use super::listeners;
 use super::merge::Merge;
+use super::{Notice, listeners};
 use crate::jvm::Flags;
+use crate::listener::SecurityProtocol;
 
 const SECRETS_DIRECTORY: &str = "/etc/kafka/secrets";
 /// Each names a file in [`SECRETS_DIRECTORY`]: a store, or a file that holds a password.
@@ -24,11 +25,15 @@ pub(super) fn apply_jvm_flags(merge: &mut Merge<'_>) {
     let options = merge.properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let flags = Flags::read(&merge.environment(), &options);
     flags.options.iter().for_each(|option| merge.offer(option.variable, option.name, &option.value));
-    flags.unsupported.iter().for_each(|flag| merge.refuse(flag));
+    if listeners::with_metrics(&merge.properties).iter().any(|endpoint| endpoint.protocol != SecurityProtocol::Plaintext) {
+        flags.unsupported.iter().for_each(|flag| merge.refuse(flag));
+    } else {
+        merge.notices.extend(flags.unsupported.into_iter().map(|flag| Notice::FlagIgnored { flag }));
+    }
 }
 
 pub(super) fn apply_store_variables(merge: &mut Merge<'_>) {
-    if !listeners::endpoints(&merge.properties).iter().any(|endpoint| endpoint.protocol.has_tls()) {
+    if !listeners::with_metrics(&merge.properties).iter().any(|endpoint| endpoint.protocol.has_tls()) {
         return;
     }
     for (variable, option) in STORE_VARIABLES {

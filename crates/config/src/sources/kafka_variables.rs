@@ -4,8 +4,10 @@
 
 use super::merge::Merge;
 use super::{bitnami, exposure, images, listeners};
+use crate::dynamic::base_row;
 use crate::environment::{self, Names, is_option};
 use crate::properties::Properties;
+use crate::security::{ALLOW_EVERYONE, URL_ENCODE};
 use crate::{broker, jvm, retired};
 
 /// Highest precedence first.
@@ -60,9 +62,11 @@ fn is_kafka_option(name: &str) -> bool {
 }
 
 /// Compose substitutes an empty string for a variable that is unset, so one counts only where it differs from an absent value.
-fn takes_empty(name: &str) -> bool {
+pub(super) fn takes_empty(name: &str) -> bool {
     let is_required = listeners::OPTIONS.contains(&name) || ["log.dir", "log.dirs", "security.inter.broker.protocol"].contains(&name);
     let replaces_default =
         broker::row(name).is_some_and(|row| row.parse("").is_ok_and(|empty| row.default_value().is_some_and(|it| it != empty)));
-    exposure::is_security_option(name) || replaces_default && !is_required
+    // Numbers, booleans and choices have no empty value.
+    let is_invalid = name == ALLOW_EVERYONE || name.ends_with(URL_ENCODE) || base_row(name).is_some_and(|row| row.parse("").is_err());
+    exposure::is_security_option(name) && !is_invalid || replaces_default && !is_required
 }

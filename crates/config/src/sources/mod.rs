@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::merge::Merge;
+use crate::broker::METRICS_SECURITY_PROTOCOL;
 use crate::broker_config::{Fault, Faults};
 use crate::environment::{Names, is_option};
 use crate::properties::{Properties, PropertiesError};
@@ -195,8 +196,11 @@ fn redacted(faults: Faults, secrets: &Secrets) -> LoadError {
 /// Kafka starts without a trust store, but Bitnami's image does not.
 fn check_client_trust(config: &BrokerConfig, is_bitnami: bool, notices: &mut Vec<Notice>) -> Result<(), LoadError> {
     let levels = Levels::of_file(Arc::clone(&config.settings));
-    for listener in config.listeners.iter().filter(|listener| levels.admits_system_cas(&listener.name, listener.protocol)) {
-        let notice = Notice::SystemCasTrusted { listener: listener.name.clone() };
+    let metrics_protocol = listeners::parse_protocol(&config.settings.get(METRICS_SECURITY_PROTOCOL));
+    let metrics = config.metrics_listener.as_ref().map(|_| (listeners::METRICS, metrics_protocol));
+    let all = config.listeners.iter().map(|listener| (listener.name.as_str(), listener.protocol)).chain(metrics);
+    for (name, _) in all.filter(|(name, protocol)| levels.admits_system_cas(name, *protocol)) {
+        let notice = Notice::SystemCasTrusted { listener: name.to_owned() };
         if is_bitnami {
             return Err(LoadError::Refused(vec![Refusal(format!(
                 "{notice}, or set KAFKA_TLS_CLIENT_AUTH=none (its default is required)"

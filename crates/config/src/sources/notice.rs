@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::broker;
+use crate::jvm::Unsupported;
 use crate::properties::Properties;
 use crate::providers::{Host, Providers};
 
@@ -41,6 +42,8 @@ pub enum Notice {
     SystemCasTrusted { listener: String },
     #[error("{variable} is not set, and the well-known default of Bitnami's image is not used; nodes of a cluster need it to log in")]
     NoDefaultPassword { variable: &'static str },
+    #[error("ignoring a JVM flag, because no listener uses TLS or SASL: {flag}")]
+    FlagIgnored { flag: Unsupported },
 }
 
 /// Reports values written in shell or INI syntax. As in Kafka, they are taken literally.

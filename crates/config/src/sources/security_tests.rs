@@ -58,7 +58,7 @@ fn every_option_can_be_set_by_a_variable() {
     for name in plain.iter().map(|name| (*name).to_owned()).chain(prefixed) {
         let escaped = name.replace('_', "__").replace('-', "___").replace('.', "_").to_uppercase();
         let is_own = broker::row(&name).is_some_and(|row| row.own) && !name.starts_with("milena.");
-        let values = if exposure::is_security_option(&name) { &["x", ""][..] } else { &["x"][..] };
+        let values = if kafka_variables::takes_empty(&name) { &["x", ""][..] } else { &["x"][..] };
         for prefix in ["MILENA_", "KAFKA_", "KAFKA_CFG_"].into_iter().take(if is_own { 1 } else { 3 }) {
             for (spelling, value) in [escaped.clone(), escaped.replace("___", "_").replace("__", "_")].iter().zip(values.iter().cycle()) {
                 let mut variables = vec![(format!("{prefix}{spelling}"), (*value).to_owned())];
@@ -96,7 +96,7 @@ fn the_defaults_of_the_image_yield_to_variables() {
 
 #[test]
 fn a_file_may_tighten_a_variable_but_not_weaken_it() {
-    let map = "listener.security.protocol.map";
+    let (map, both) = ("listener.security.protocol.map", "listeners=PLAINTEXT://:1,SSL://:2");
     let cases = [
         ("listeners=PLAINTEXT://:1", "KAFKA_LISTENERS=SASL_SSL://:2", true),
         ("listeners=PLAINTEXT://:1,SSL://:2", "KAFKA_LISTENERS=SSL://:1", true),
@@ -108,6 +108,15 @@ fn a_file_may_tighten_a_variable_but_not_weaken_it() {
         ("listeners=PLAINTEXT://:1,SSL://:2", "KAFKA_LISTENERS=PLAINTEXT://:2", false),
         (&format!("{map}=PLAINTEXT:SSL"), "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL", true),
         ("listeners=PLAINTEXT://:1 advertised.listeners=PLAINTEXT://a:1", "KAFKA_ADVERTISED_LISTENERS=SSL://a:1", true),
+        ("listeners=PLAINTEXT://:1,SASL_SSL://:2", "KAFKA_LISTENERS=SASL_SSL://:2", true),
+        ("listeners=PLAINTEXT://:1,SASL_SSL://:2", "KAFKA_LISTENERS=PLAINTEXT://:1", false),
+        (&format!("{both} inter.broker.listener.name=PLAINTEXT"), "KAFKA_INTER_BROKER_LISTENER_NAME=SSL", true),
+        (&format!("{both} inter.broker.listener.name=PLAINTEXT"), "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL", true),
+        (&format!("{both} security.inter.broker.protocol=PLAINTEXT"), "KAFKA_INTER_BROKER_LISTENER_NAME=SSL", true),
+        (&format!("{both} inter.broker.listener.name=SSL"), "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=PLAINTEXT", false),
+        ("milena.metrics.security.protocol=SSL", "KAFKA_MILENA_METRICS_SECURITY_PROTOCOL=SASL_SSL", true),
+        ("milena.metrics.security.protocol=SASL_SSL", "KAFKA_MILENA_METRICS_SECURITY_PROTOCOL=SSL", false),
+        ("ssl.truststore.location=/a super.users=User:a", "KAFKA_SSL_TRUSTSTORE_LOCATION= KAFKA_SUPER_USERS=", false),
         ("authorizer.class.name=", &format!("KAFKA_AUTHORIZER_CLASS_NAME={AUTHORIZER}"), true),
         ("allow.everyone.if.no.acl.found=true", "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=false", true),
         ("allow.everyone.if.no.acl.found=false", "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", false),
@@ -198,4 +207,38 @@ fn resolved_values_are_used_but_not_shown() {
     }
     let error = load(&format!("{providers} ssl.key.password=${{f:/run/secrets/list:b}}"), variables).unwrap_err();
     assert_eq!(error, "cannot resolve ssl.key.password: /run/secrets/list: the key b is missing");
+}
+
+#[test]
+fn an_empty_variable_counts_only_if_the_option_has_an_empty_value() {
+    let variables = "KAFKA_CONNECTIONS_MAX_REAUTH_MS= KAFKA_LISTENER_NAME_A_CONNECTIONS_MAX_REAUTH_MS= KAFKA_SSL_ALLOW_DN_CHANGES= \
+        KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND= KAFKA_SSL_CLIENT_AUTH= KAFKA_MILENA_METRICS_SECURITY_PROTOCOL= \
+        KAFKA_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM= KAFKA_SUPER_USERS=";
+    let found = applied(&environment(variables));
+    assert_eq!(found.iter().collect::<Vec<_>>(), [("ssl.endpoint.identification.algorithm", ""), (SUPER_USERS, "")]);
+}
+
+#[test]
+fn only_a_node_with_tls_or_sasl_refuses_unsupported_flags() {
+    let flag = "KAFKA_OPTS=-Djdk.tls.client.protocols=TLSv1.3";
+    assert!(load(IMAGE, flag).unwrap().1.contains("no listener uses TLS or SASL: -Djdk.tls.client.protocols in KAFKA_OPTS"));
+    for secured in ["KAFKA_LISTENERS=SASL_PLAINTEXT://:1", "KAFKA_MILENA_METRICS_SECURITY_PROTOCOL=SSL"] {
+        assert!(load(IMAGE, &format!("{flag} {secured}")).unwrap_err().contains("cannot be honoured"), "{secured}");
+        for debug in ["sun.security.krb5.debug", "sun.security.jgss.debug=true", "java.security.debug=all", "javax.net.debug=ssl"] {
+            config(IMAGE, &format!("KAFKA_OPTS=-D{debug} {secured}"));
+        }
+    }
+}
+
+#[test]
+fn a_secured_metrics_listener_gets_stores_and_checks_but_no_kafka_users() {
+    let protocol = "KAFKA_MILENA_METRICS_SECURITY_PROTOCOL";
+    let apache = config(IMAGE, &format!("{protocol}=SSL KAFKA_SSL_KEYSTORE_FILENAME=k.jks"));
+    assert_eq!(option(&apache, "metrics", "ssl.keystore.location"), "/etc/kafka/secrets/k.jks");
+    let bitnami = config(IMAGE, &format!("{protocol}=SASL_SSL KAFKA_CLIENT_PASSWORDS=a"));
+    let found = ["ssl.keystore.location", "plain.sasl.jaas.config"].map(|name| option(&bitnami, "metrics", name));
+    assert_eq!(found, ["/bitnami/kafka/config/certs/kafka.keystore.jks", "unset"]);
+    let (_, notices) = load(IMAGE, &format!("{protocol}=SSL KAFKA_SSL_CLIENT_AUTH=required")).unwrap();
+    assert!(notices.contains("listener metrics authenticates clients by certificate"), "{notices}");
+    assert!(load(IMAGE, &format!("{protocol}_FILE=missing")).unwrap_err().contains("cannot read missing"));
 }

@@ -2,9 +2,11 @@
 
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
+use milena_config::providers::Host;
+use milena_security::{SystemHost, apply_jvm_flags};
 
 use super::Properties;
-use crate::{Config, Result};
+use crate::{Config, Error, Result};
 
 /// Prefixes of the properties that every kind of client takes.
 const CONNECTION_PREFIXES: &[&str] = &[
@@ -17,6 +19,7 @@ const CONNECTION_PREFIXES: &[&str] = &[
     "milena.oauth.",
     "java.security.auth.login.config",
     "java.security.krb5.conf",
+    "javax.net.ssl.",
     "request.timeout.ms",
     "default.api.timeout.ms",
     "socket.connection.setup.timeout.ms",
@@ -64,27 +67,33 @@ impl ClientProperties {
         self.0.get(name).map(|value| value.trim())
     }
 
+    /// With what the JVM flags in the environment set. Fails if the client is secured and cannot honour a security flag.
+    pub(crate) fn with_jvm_flags(mut self, host: &dyn Host) -> Result<Self> {
+        let unsupported: Vec<String> = apply_jvm_flags(&mut self.0, host).iter().map(ToString::to_string).collect();
+        if unsupported.is_empty() { Ok(self) } else { Err(Error::config(unsupported.join("; "))) }
+    }
+
     /// Without provider declarations, with which a connector's overrides could read files that the worker's providers do not allow.
-    fn for_client(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.0.iter().filter(|(name, _)| {
+    fn for_client(&self) -> Result<impl Iterator<Item = (String, String)>> {
+        Ok(self.clone().with_jvm_flags(&SystemHost)?.0.into_iter().filter(|(name, _)| {
             let is_declaration = milena_config::providers::is_declaration(name);
             if is_declaration {
                 tracing::warn!(warning = format!("ignoring {name}: only the worker declares config providers"), "property_ignored");
             }
             !is_declaration
-        })
+        }))
     }
 
     pub(crate) fn client_config(&self) -> Result<ClientConfig> {
-        Ok(self.for_client().try_fold(ClientConfig::default(), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client()?.try_fold(ClientConfig::default(), |config, (name, value)| config.set(&name, value))?)
     }
 
     pub(crate) fn producer_config(&self) -> Result<ProducerConfig> {
-        Ok(self.for_client().try_fold(ProducerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client()?.try_fold(ProducerConfig::new(""), |config, (name, value)| config.set(&name, value))?)
     }
 
     pub(crate) fn consumer_config(&self) -> Result<ConsumerConfig> {
-        Ok(self.for_client().try_fold(ConsumerConfig::new(""), |config, (name, value)| config.set(name, value))?)
+        Ok(self.for_client()?.try_fold(ConsumerConfig::new(""), |config, (name, value)| config.set(&name, value))?)
     }
 
     pub(crate) fn admin(&self) -> Result<Admin> {
@@ -126,6 +135,40 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+
+    struct KafkaOpts(&'static str);
+
+    impl Host for KafkaOpts {
+        fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+
+        fn canonicalize(&self, _: &Path) -> io::Result<PathBuf> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+
+        fn variable(&self, name: &str) -> Option<String> {
+            (name == "KAFKA_OPTS").then(|| self.0.to_owned())
+        }
+    }
+
+    #[test]
+    fn a_secured_client_honours_or_refuses_jvm_flags() {
+        let flags = KafkaOpts("-Djavax.net.ssl.trustStore=/ca -Djava.security.auth.login.config=/jaas -Docsp.enable=true");
+        let secured = ClientProperties::default().set("security.protocol", "SASL_SSL");
+        assert!(secured.clone().with_jvm_flags(&flags).err().unwrap().to_string().contains("-Docsp.enable in KAFKA_OPTS"));
+        let client = secured.set("milena.ssl.crl.location", "/crl").with_jvm_flags(&flags).unwrap();
+        assert_eq!(
+            ["javax.net.ssl.trustStore", "java.security.auth.login.config"].map(|name| client.get(name)),
+            [Some("/ca"), Some("/jaas")]
+        );
+        assert!(ClientProperties::default().with_jvm_flags(&flags).unwrap().0.is_empty());
+    }
+
     #[test]
     fn every_security_property_reaches_the_clients() {
         let is_lost = |name: &&&str| !super::is_connection_property(name) && **name != "security.providers";

@@ -12,6 +12,7 @@ pub(crate) mod control;
 mod dead_letters;
 mod ignored;
 mod job;
+mod locations;
 pub(crate) mod log_levels;
 pub(crate) mod member;
 pub(crate) mod metrics;

@@ -26,7 +26,7 @@ const OPTIONS: &[Key] = &[
     Key::with_default("topic.tracking.allow.reset", Kind::Boolean, "true", "Whether that record may be reset."),
     Key::with_default(OVERRIDE_POLICY, POLICIES, "All", "Which client properties a connector may override."),
     Key::optional(OVERRIDE_ALLOWLIST, Kind::List, "The client properties that the policy Allowlist allows."),
-    Key::optional(ALLOWED_LOCATIONS, Kind::List, "The token endpoints and JAAS files that a connector's options may name."),
+    Key::optional(ALLOWED_LOCATIONS, Kind::List, "The URLs and security files that a connector's options may name."),
     Key::with_default(
         "exactly.once.source.support",
         Kind::Choice(&["disabled", "preparing", "enabled"]),

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::Shared;
 use super::pipeline::Pipeline;
 use super::settings::{ALLOWED_LOCATIONS, Mode};
 use super::topic_creation::TopicCreation;
+use super::{Shared, locations};
 use crate::config::clients::Clients;
 use crate::plugins::{ConnectorPlugin, Role};
 use crate::storage::Log;
@@ -187,26 +187,19 @@ impl Setup {
             }
             let properties = crate::config::clients::ClientProperties::default().set(property, value);
             match client {
+                // Whether a secured client can honour the JVM flags depends on its other properties.
+                _ if property == "security.protocol" => Ok(milena_client::ClientConfig::default().set(property, value).map(drop)?),
                 "producer" => properties.producer_config().map(drop),
                 "consumer" => properties.consumer_config().map(drop),
                 _ => properties.client_config().map(drop),
             }
         };
         let problems = self.config.iter().filter_map(|(name, value)| {
-            // With these, whoever can create a connector could have a local file or an internal URL sent to a broker of their choice.
-            let is_location = name.contains("sasl.oauthbearer.") && (name.ends_with(".url") || name.ends_with(".file"))
-                || name.ends_with("java.security.auth.login.config")
-                || name.ends_with("java.security.krb5.conf");
-            if is_location && !shared.settings.config.list(ALLOWED_LOCATIONS).contains(&value.trim()) {
-                return Some(Problem::new(
-                    name,
-                    self.config.invalid(name, format_args!("a value listed in the worker's {ALLOWED_LOCATIONS}")),
-                ));
-            }
             let (client, property) =
                 name.split_once(".override.").filter(|(client, _)| ["producer", "consumer", "admin"].contains(client))?;
             Some(Problem::new(name, check(client, property, value).err()?.context(name)))
         });
-        problems.collect()
+        let (allowed, workers) = (shared.settings.config.list(ALLOWED_LOCATIONS), shared.settings.connector_clients(|defaults| defaults));
+        locations::problems(&self.config, &workers, &allowed).into_iter().chain(problems).collect()
     }
 }

@@ -24,6 +24,7 @@ async fn invalid_connectors_are_refused_with_the_reason() {
         (format!("{sink} consumer.override.group.id=g"), "override.policy"),
         (format!("{sink} source.cluster.sasl.oauthbearer.token.endpoint.url=file://{{dir}}/token"), "connector.client.allowed.locations"),
         (format!("{sink} source.cluster.java.security.krb5.conf={{dir}}/krb5.conf"), "connector.client.allowed.locations"),
+        (format!("{sink} target.cluster.security.protocol=SASL_SSL target.cluster.sasl.mechanism=GSSAPI"), "add default-ticket-cache"),
     ];
     for (options, reason) in cases {
         let (status, body) = call(&worker, "POST /connectors", json!({ "name": "c", "config": scene.properties(&options) })).await;

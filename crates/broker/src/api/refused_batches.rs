@@ -26,14 +26,14 @@ impl RefusedBatches {
 }
 
 #[derive(Debug, Default)]
-struct Throttle {
+pub(crate) struct Throttle {
     next: Monotonic,
     suppressed: u64,
 }
 
 impl Throttle {
     /// If a line may be logged now, returns how many were suppressed since the previous one.
-    fn admit(&mut self, now: Monotonic) -> Option<u64> {
+    pub(crate) fn admit(&mut self, now: Monotonic) -> Option<u64> {
         if now < self.next {
             self.suppressed += 1;
             return None;

@@ -6,23 +6,31 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use milena_admin::health::Finding;
 use milena_config::HostPort;
+use milena_engine::types::Monotonic;
 use milena_http::prometheus;
 use milena_http::server::{CloseReason, Event, IncomingRequest, Mode, Server, service_fn};
 use milena_os::Os;
+use milena_os::clock::Clock;
 use milena_os::net::{BindError, ListenOptions, Listener};
+use milena_security::tls;
 
 use super::http_stream::HttpListener;
+use crate::api::refused_batches::Throttle;
 use crate::runtime::security::MetricsGuard;
 
 const MODE: Mode = Mode::SingleRequest;
+/// Slows down password guessing.
+const UNAUTHORIZED_DELAY: Duration = Duration::from_millis(100);
 
 /// How the broker fares, for who watches it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -114,37 +122,64 @@ pub async fn serve(os: Os, listener: Listener, exposed: Arc<Exposed>) {
 
 /// As [`serve`], with the TLS and the login that `guard` requires.
 pub(crate) async fn serve_guarded(os: Os, listener: Listener, exposed: Arc<Exposed>, guard: MetricsGuard) {
-    let server = match guard.tls() {
-        Some(current) => Server::new(MODE, log).reloading_tls(current),
-        None => Server::new(MODE, log),
-    };
+    let refusals = Arc::new(Refusals { clock: os.clock.clone(), throttle: Mutex::default() });
+    let reported = Arc::clone(&refusals);
+    let mut server = Server::reporting(MODE, move |event| log(event, &reported));
+    if let Some(current) = guard.tls() {
+        server = server.reloading_tls(current);
+    }
     let service = service_fn(move |request: IncomingRequest| {
-        let (exposed, request) = (Arc::clone(&exposed), request.into_parts().0);
+        let (exposed, refusals, request) = (Arc::clone(&exposed), Arc::clone(&refusals), request.into_parts().0);
         let is_admitted = guard.admits(request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes));
-        async move { Ok::<_, Infallible>(if is_admitted { answer(request, &exposed).await } else { answer_stranger(request, &exposed).await }) }
+        async move {
+            let response = if is_admitted { answer(request, &exposed).await } else { answer_stranger(request, &exposed, &refusals).await };
+            Ok::<_, Infallible>(response)
+        }
     });
     server.serve(HttpListener { listener, clock: os.clock }, service).await;
 }
 
+/// Logs refused logins and TLS handshakes, at most one a second.
+struct Refusals {
+    clock: Clock,
+    throttle: Mutex<Throttle>,
+}
+
+impl Refusals {
+    fn log(&self, peer: SocketAddr, reason: &str) {
+        let now = Monotonic(self.clock.monotonic());
+        let Some(suppressed) = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).admit(now) else { return };
+        tracing::info!(%peer, listener = "metrics", reason, suppressed, "authentication_failed");
+    }
+}
+
 /// Probes carry no credentials, so they get the status code of `/health` and `/ready`, without the reasons.
-async fn answer_stranger(request: Parts, exposed: &Exposed) -> Response<String> {
+async fn answer_stranger(request: Parts, exposed: &Exposed, refusals: &Refusals) -> Response<String> {
     let is_probe = matches!(request.uri.path(), "/health" | "/ready") && !request.headers.contains_key(AUTHORIZATION);
     let mut response = Response::new(String::new());
     if is_probe {
         *response.status_mut() = answer(request, exposed).await.status();
     } else {
+        if let Some(peer) = request.extensions.get().filter(|_| request.headers.contains_key(AUTHORIZATION)) {
+            refusals.log(*peer, "invalid user name or password");
+        }
+        refusals.clock.sleep(UNAUTHORIZED_DELAY).await;
         *response.status_mut() = StatusCode::UNAUTHORIZED;
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"metrics\", charset=\"UTF-8\""));
     }
     response
 }
 
-fn log(event: Event) {
+fn log(event: Event, refusals: &Refusals) {
     match event {
         Event::AcceptFailed(error) => tracing::warn!(%error, "metrics_accept_failed"),
         Event::Closed { peer, reason } => match reason {
             CloseReason::TooManyConnections => tracing::debug!(%peer, limit = MODE.max_connections(), "metrics_connection_refused"),
             CloseReason::ExchangeTimedOut => tracing::debug!(%peer, "metrics_request_timed_out"),
+            // Other kinds mean that the peer closed the connection, as a TCP probe does.
+            CloseReason::HandshakeFailed(error) if error.kind() == io::ErrorKind::InvalidData => {
+                refusals.log(peer, &format!("TLS handshake failed: {}", tls::explanation(&error).unwrap_or_else(|| error.to_string())));
+            }
             error => tracing::debug!(%peer, %error, "metrics_request_failed"),
         },
     }
@@ -196,9 +231,7 @@ async fn ready(exposed: &Exposed) -> (StatusCode, &'static str, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::SocketAddr;
 
-    use milena_os::clock::Clock;
     use milena_os::net::Stream;
     use tokio::task::JoinSet;
 

@@ -142,13 +142,18 @@ pub enum CloseReason {
 pub struct Server {
     mode: Mode,
     tls: Option<Arc<dyn Fn() -> Tls + Send + Sync>>,
-    report: fn(Event),
+    report: Arc<dyn Fn(Event) + Send + Sync>,
 }
 
 impl Server {
     /// A plaintext server that passes its events to `report`.
     pub fn new(mode: Mode, report: fn(Event)) -> Self {
-        Self { mode, tls: None, report }
+        Self::reporting(mode, report)
+    }
+
+    /// As [`Server::new`], for a `report` that has state.
+    pub fn reporting(mode: Mode, report: impl Fn(Event) + Send + Sync + 'static) -> Self {
+        Self { mode, tls: None, report: Arc::new(report) }
     }
 
     /// Serves HTTPS if `tls` is given.
@@ -166,7 +171,7 @@ impl Server {
         Self { tls: Some(Arc::new(current)), ..self }
     }
 
-    /// Serves until the future is dropped, which closes every connection.
+    /// Serves until the future is dropped, which closes every connection. Each request has the peer's `SocketAddr` as an extension.
     pub async fn serve<S, B>(self, listener: impl Listener, service: S)
     where
         S: Service<IncomingRequest, Response = Response<B>, Error = Infallible, Future: Send> + Clone + Send + 'static,
@@ -183,8 +188,12 @@ impl Server {
             match accepted {
                 Ok((_, peer)) if is_full => (self.report)(Event::Closed { peer, reason: CloseReason::TooManyConnections }),
                 Ok((stream, peer)) => {
-                    let (report, served) =
-                        (self.report, self.clone().connection(stream, service.clone(), listener.timer(self.mode.timeout())));
+                    let (report, service) = (Arc::clone(&self.report), service.clone());
+                    let with_peer = service_fn(move |mut request: IncomingRequest| {
+                        request.extensions_mut().insert(peer);
+                        service.call(request)
+                    });
+                    let served = self.clone().connection(stream, with_peer, listener.timer(self.mode.timeout()));
                     connections.spawn(async move { served.await.unwrap_or_else(|reason| report(Event::Closed { peer, reason })) });
                 }
                 Err(error) => {

@@ -209,7 +209,7 @@ impl Loader<'_> {
     fn mechanisms(&self, options: &Options) -> Result<Vec<ServerMechanism>, ConfigError> {
         if self.usage.name == metrics::NAME {
             // Metrics name every topic and group, so the users of the Kafka listeners are not admitted by default.
-            if !self.levels.prefixed_options("metrics.plain").contains_key("sasl.jaas.config") {
+            if self.levels.prefixed_options("metrics.plain").get("sasl.jaas.config").is_none_or(|entry| entry.trim().is_empty()) {
                 return Err(ConfigError::new("listener.name.metrics.plain.sasl.jaas.config", "it must list who may read the metrics"));
             }
             return Ok(vec![self.mechanism(Some(Mechanism::Plain))?]);

@@ -13,6 +13,8 @@ use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_security::{ConfigError, SystemHost};
 
+const JAAS: &str = "sasl.jaas.config";
+
 /// Calls `load` with `levels` resolved for `listener`, and removes resolved values from its error. Blocks.
 pub(super) fn with_resolved<T>(
     os: &Os,
@@ -29,6 +31,14 @@ pub(super) fn with_resolved<T>(
     }
     load(&Levels { broker: Arc::new(dynamic), ..levels.clone() }).map_err(|error| {
         let option = error.option();
+        // Kerberos errors quote parts of a JAAS entry, under several option names. Those of other options stay readable if the entry is
+        // static, because a client cannot then choose how the value is split.
+        let has_entry = |secrets: &Secrets| secrets.options().any(|name| is_own(name) && name.ends_with(JAAS));
+        let is_of_login = option.ends_with(JAAS) || option.starts_with("sasl.kerberos.") || option == "sasl.mechanism";
+        if has_entry(&secrets) || is_of_login && has_entry(levels.file.secrets()) {
+            let reason = format_args!("it is invalid; the reason is withheld because a config provider supplies a value in {JAAS}");
+            return ConfigError::new(if security::is_known(option) { option } else { JAAS }, reason);
+        }
         // The errors of passwords quote nothing and those of paths the whole value, but others may quote any part.
         let quotes_parts = !option.ends_with(".location") && broker::row(option).is_none_or(|row| !row.sensitive());
         if quotes_parts && secrets.options().any(|name| name.ends_with(option)) {

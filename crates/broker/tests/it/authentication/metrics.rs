@@ -46,7 +46,9 @@ async fn metrics_need_tls_and_a_login_but_probes_get_their_status() {
         let get = |path, credentials| get(address, &authority.certificate, path, credentials);
         assert!(get("/metrics", Some("prometheus:a:b")).contains("\nmilena_partitions "));
         for credentials in [None, Some("prometheus:a"), Some("nobody:a:b"), Some("prometheus"), Some(":")] {
+            let started = std::time::Instant::now();
             let response = get("/metrics", credentials);
+            assert!(started.elapsed().as_millis() >= 100);
             assert!(response.starts_with("HTTP/1.1 401 ") && !response.contains("milena_"), "{credentials:?}: {response}");
         }
         for path in ["/health", "/ready"] {

@@ -89,3 +89,16 @@ fn a_placeholder_is_not_a_scram_password() {
     let error = site.tool("configs --alter --user a --add-config SCRAM-SHA-256=[password=${env:A}]", "{1}", "").unwrap_err();
     assert!(error.contains("placeholder"), "{error}");
 }
+
+#[test]
+fn a_kerberos_error_does_not_quote_part_of_a_resolved_value() {
+    let site = site(FILE_PROVIDER);
+    site.write("secrets/entry", "option=hunter2=x\nprincipal=hunter2\" debug=\"true");
+    let node = site.start("own", "");
+    let change = "listener.name.external.sasl.enabled.mechanisms=GSSAPI\n\
+                  listener.name.external.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required";
+    for options in ["${file:secrets/entry:option}", "useKeyTab=true keyTab=missing principal=\"${file:secrets/entry:principal}\""] {
+        let shown = alter(&site, &format!("{change} {options};")).unwrap_err() + &node.log();
+        assert!(shown.contains("the reason is withheld") && !shown.contains("hunter2"), "{shown}");
+    }
+}

@@ -92,6 +92,8 @@ def helm(work: Path) -> None:
     template = [program, "template", "events", chart, "--namespace", "data", "--values", work / "values.json"]
     for mistake in ("image.repository=", "replicas=2", "controllers=2", "replica=3"):
         check(subprocess.run([*template, "--set", mistake], capture_output=True).returncode != 0, f"the chart accepts {mistake}")
+    secured = run(*template, "--set", r"config.milena\.metrics\.security\.protocol=SASL_SSL")
+    check("scheme: HTTPS" in secured and "scheme: HTTPS" not in run(*template), "the probe's scheme ignores the metrics protocol")
     objects = {}
     for manifest in yaml.safe_load_all(run(*template)):
         kubernetes_validate.validate(manifest, "1.33", strict=True)

@@ -64,7 +64,8 @@ spec:
             - { name: internal, containerPort: 9094 }
             - { name: metrics, containerPort: 9404 }
           readinessProbe:
-            httpGet: { path: /health, port: metrics }
+            {{- $metrics := get .Values.config "milena.metrics.security.protocol" | toString }}
+            httpGet: { path: /health, port: metrics, scheme: {{ if contains "SSL" $metrics }}HTTPS{{ else }}HTTP{{ end }} }
             periodSeconds: 5
             # Not minReadySeconds, which disruption budgets and the Parallel policy ignore.
             successThreshold: {{ add1 (div (int .Values.readyAfterSeconds) 5) }}

@@ -66,7 +66,8 @@ fn three_nodes_without_alternative_names_form_a_cluster_from_variables() {
 fn settings_that_cannot_be_honoured_are_refused_by_name() {
     let site = Site::new();
     let flags = "KAFKA_OPTS=-Djava.security.auth.login.config=jaas.conf -Dcom.sun.net.ssl.checkRevocation=true";
-    let error = site.refusal("image", flags);
+    assert!(site.run("server --check image", flags).unwrap().contains("no listener uses TLS or SASL"));
+    let error = site.refusal("image", &format!("{flags}\n{}", external_listener()));
     assert!(error.contains("-Dcom.sun.net.ssl.checkRevocation in KAFKA_OPTS") && error.contains("set milena.ssl.crl.location"), "{error}");
     let mut command = site.command(BINARY, "");
     let output =
@@ -112,4 +113,44 @@ fn the_metadata_log_of_an_earlier_release_becomes_private() {
     site.shell("chmod 755 data/__cluster_metadata-0");
     let _node = site.start("image", "");
     assert_eq!(mode(), 0o700);
+}
+
+#[test]
+fn an_alias_of_the_cluster_id_does_not_stop_a_node_that_has_another_id() {
+    let site = Site::new();
+    drop(site.start("image", ""));
+    for alias in ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"] {
+        let node = site.start("image", &format!("{alias}=c2VjdXJlZC1pbnN0YWxsMQ"));
+        assert!(node.log().contains("already formatted with another cluster ID"), "{}", node.log());
+    }
+}
+
+#[test]
+fn the_entrypoint_prefers_a_users_own_file_to_those_of_other_images() {
+    let site = Site::new();
+    site.write("entrypoint", &std::fs::read_to_string(ENTRYPOINT).unwrap().replace("/etc/milena", "{dir}/etc"));
+    site.shell("mkdir etc bitnami; echo leftover.option=1 >bitnami/server.properties");
+    for (own, expected) in [("#milena:defaults\nown.option=1", "leftover.option"), ("own.option=1", "own.option")] {
+        site.write("etc/server.properties", own);
+        let output = site.command("sh", "KAFKA_MOUNTED_CONF_DIR=bitnami").args(["entrypoint", "server", "--check"]).output().unwrap();
+        let shown = text(&output.stdout) + &text(&output.stderr);
+        assert!(shown.contains(expected), "{shown}");
+    }
+}
+
+#[test]
+fn the_metrics_listener_needs_its_own_users_and_logs_refusals() {
+    let users = "KAFKA_LISTENER_NAME_METRICS_PLAIN_SASL_JAAS_CONFIG";
+    let variables = format!(
+        "MILENA_METRICS_LISTENER=127.0.0.1:{{2}}\nKAFKA_OPTS=-Djava.security.auth.login.config=jaas.conf\n{KEY_STORE}
+         KAFKA_MILENA_METRICS_SECURITY_PROTOCOL"
+    );
+    for (protocol, reason) in [("SASL_PLAINTEXT", "invalid user name or password"), ("SASL_SSL", "TLS handshake failed")] {
+        let site = Site::new();
+        assert!(site.refusal("image", &format!("{variables}={protocol}\n{users}=")).contains("it must list who may read the metrics"));
+        let node = site.start("image", &format!("{variables}={protocol}\n{users}={PLAIN} user_a=b;"));
+        let mut socket = std::net::TcpStream::connect(site.expand("127.0.0.1:{2}")).unwrap();
+        std::io::Write::write_all(&mut socket, b"GET /metrics HTTP/1.1\r\nAuthorization: Basic YTpj\r\n\r\n").unwrap();
+        assert!(node.until(reason).log().contains("authentication_failed"));
+    }
 }

@@ -235,7 +235,7 @@ def report_failures(site: Site, database: Database) -> None:
     database.sql("CREATE TABLE copy (id int PRIMARY KEY, n int CHECK (n > 0))", "target")
     pipeline = Pipeline(site, database)
     pipeline.source(database.source_options(certificates(site.directory, "other")))
-    pipeline.wait_for_failure("in", "neither in the trust store" if isinstance(database, Postgres) else "UnknownIssuer")
+    pipeline.wait_for_failure("in", "neither in the trust store")
     pipeline.source({"database.hostname": "localhost"})
     pipeline.wait_for_failure("in", "not valid for name")
     pipeline.source({"column.exclude.list": ".*secret", "heartbeat.interval.ms": 200, "skipped.operations": "none"})
@@ -257,6 +257,37 @@ def report_failures(site: Site, database: Database) -> None:
     (lose_slot if isinstance(database, Postgres) else lose_binlog)(pipeline)
     assert PASSWORD not in (site.directory / "workers.log").read_text()
     stop(pipeline.worker)
+
+
+def check_tls_modes(site: Site, database: Database) -> None:
+    database.restart_self_signed()
+    database.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)")
+    pipeline, is_postgres = Pipeline(site, database), isinstance(database, Postgres)
+    mode, roots = ("database.sslmode", "database.sslrootcert") if is_postgres else ("database.ssl.mode", "database.ssl.truststore")
+    pipeline.source({mode: "verify-ca", roots: str(certificates(site.directory, "other"))})
+    pipeline.wait_for_failure("in", 'the certificate "CN=database" was issued by "CN=database", which is neither in the trust store')
+    pipeline.source({"database.hostname": "localhost"})
+    pipeline.wait_for_failure("in", 'the certificate "CN=database" is not valid for name "localhost"')
+
+    cases: list[dict[str, object]] = [{mode: "verify-full"}, {mode: "verify-ca", "database.hostname": "localhost"}]
+    cases += [{mode: name, roots: None} for name in (("require", "prefer") if is_postgres else ("required", "preferred"))]
+    for number, options in enumerate([*cases, {mode: "disable", roots: None}], start=1):
+        # Each prefix starts with a snapshot, so the previous task cannot write its topic.
+        config = database.source_options() | options | {"topic.prefix": f"db{number}"}
+        pipeline.put("in", {name: value for name, value in config.items() if value is not None})
+        topic = f"db{number}.{database.namespace}.t"
+        until(f"the snapshot with {options}", lambda topic=topic: site.end_offset(pipeline.bootstrap, topic))  # type: ignore[misc]
+        database.sql(f"INSERT INTO t VALUES ({number})")
+        expected = [*(("r", row) for row in range(number)), ("c", number)]
+
+        def is_captured(topic: str = topic, expected: list[tuple[str, int]] = expected) -> bool:
+            return [(record["payload"]["op"], record["payload"]["after"]["id"]) for record in pipeline.records(topic)] == expected
+
+        until(f"the insert with {options}", is_captured)
+    pipeline.sink("out", {"topics": topic, "collection.name.format": "t"})
+    pipeline.wait_for_copy("SELECT id FROM t ORDER BY 1")
+    stop(pipeline.worker)
+    assert "database_connection_lost" not in (site.directory / "workers.log").read_text()
 
 
 def while_stopped(pipeline: Pipeline, action: Callable[[], object]) -> None:
@@ -330,5 +361,5 @@ def measure_memory(site: Site, database: Database) -> None:
 CHECKS: dict[str, Callable[[Site], None]] = {
     f"{kind.__name__.lower()}{suffix}": lambda site, check=check, kind=kind: check(site, kind(site))  # type: ignore[misc]
     for kind in (Postgres, MariaDb)
-    for suffix, check in (("", copy_under_kills), ("_failures", report_failures), ("_memory", measure_memory))
+    for suffix, check in (("", copy_under_kills), ("_failures", report_failures), ("_tls", check_tls_modes), ("_memory", measure_memory))
 }

@@ -70,6 +70,16 @@ class Database(ABC):
         self.launch()
         until("the database", is_ready)
 
+    def restart_self_signed(self) -> None:
+        """Restarts with the certificate of PostgreSQL's documented recipe, which is its own trust anchor and is marked as a CA."""
+        self.kill()
+        command = "openssl req -new -x509 -days 365 -nodes -text -out server.pem -keyout server.key -subj /CN=database"
+        command += " -addext subjectAltName=IP:127.0.0.1"
+        subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
+        self.ca = self.directory / "server.pem"
+        assert "CA:TRUE" in self.ca.read_text()
+        self.start()
+
     def launch(self) -> None:
         with open(self.site.directory / "database.log", "ab") as log:
             self.process = subprocess.Popen(self.server(), stdout=log, stderr=log, cwd=self.directory, user=self.account)

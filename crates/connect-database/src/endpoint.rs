@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_connect_api::{Config, Error, Result};
+use milena_security::tls::{ClientTls, pem_certificates};
 
 /// Covers the TLS handshake and the login.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,6 +59,14 @@ impl Endpoint {
             (false, Some(_)) => Err(Error::config(format_args!("{roots_option} needs a TLS mode that verifies the server"))),
             _ => Ok(self),
         }
+    }
+
+    /// The TLS client of the modes that verify the server, and `None` for the others.
+    pub(super) fn trust(&self) -> Result<Option<ClientTls>> {
+        let Some(path) = self.roots.as_ref().map(std::path::Path::new) else { return Ok(None) };
+        let roots = pem_certificates(&milena_connect_api::support::read_file(path)?);
+        let roots = roots.ok_or_else(|| Error::file(path, "expected certificates in PEM format"))?;
+        Ok(Some(ClientTls::trusting(&roots, self.tls == TlsMode::VerifyFull)))
     }
 
     /// Bounds `connecting` by `CONNECT_TIMEOUT`, and names the server in its error.

@@ -4,6 +4,7 @@ use milena_connect_api::{Error, Result};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, IoError, OptsBuilder, SslOpts};
 
+use super::relay;
 use crate::endpoint::{Endpoint, KEEPALIVE, TlsMode};
 pub(super) use crate::quoting::mysql as quote;
 
@@ -17,15 +18,12 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Conn> {
     let options = OptsBuilder::default().ip_or_hostname(&endpoint.host).tcp_port(endpoint.port).prefer_socket(false);
     let options = options.user(Some(&endpoint.user)).pass(Some(&endpoint.password)).db_name(endpoint.database.as_ref());
     let options = options.tcp_keepalive(Some(KEEPALIVE)).max_allowed_packet(Some(MAX_PACKET_BYTES)).client_found_rows(true);
-    let (options, tls) = (options.stmt_cache_size(128), tls_options(endpoint)?);
+    let (options, trust) = (options.stmt_cache_size(128), endpoint.trust()?);
     let connecting = async {
-        let connected = match Conn::new(options.clone().ssl_opts(tls)).await {
-            Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if endpoint.tls == TlsMode::Prefer => {
-                Conn::new(options).await
-            }
-            connected => connected,
+        let mut connection = match trust {
+            Some(tls) => relay::connect(options, endpoint, tls).await?,
+            None => connect_unverified(options, endpoint.tls).await.map_err(error)?,
         };
-        let mut connection = connected.map_err(error)?;
         connection.query_drop(SESSION).await.map_err(error)?;
         Ok(connection)
     };
@@ -49,14 +47,14 @@ pub(crate) fn error(error: mysql_async::Error) -> Error {
     }
 }
 
-fn tls_options(endpoint: &Endpoint) -> Result<Option<SslOpts>> {
-    let Some(path) = &endpoint.roots else {
-        return Ok((endpoint.tls != TlsMode::Disable).then(|| SslOpts::default().with_danger_accept_invalid_certs(true)));
+async fn connect_unverified(options: OptsBuilder, mode: TlsMode) -> mysql_async::Result<Conn> {
+    let tls = match mode {
+        TlsMode::Disable => None,
+        TlsMode::Prefer | TlsMode::Require => Some(SslOpts::default().with_danger_accept_invalid_certs(true)),
+        TlsMode::VerifyCa | TlsMode::VerifyFull => unreachable!("`Endpoint::checked` requires trusted certificates for these modes"),
     };
-    let pem = milena_connect_api::support::read_file(path.as_ref())?;
-    if !milena_connect_api::support::lossy_text(&pem).contains("-----BEGIN CERTIFICATE-----") {
-        return Err(Error::file(path.as_ref(), "expected certificates in PEM format"));
+    match Conn::new(options.clone().ssl_opts(tls)).await {
+        Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if mode == TlsMode::Prefer => Conn::new(options).await,
+        connected => connected,
     }
-    let options = SslOpts::default().with_root_certs(vec![pem.into()]).with_disable_built_in_roots(true);
-    Ok(Some(options.with_danger_skip_domain_validation(endpoint.tls == TlsMode::VerifyCa)))
 }

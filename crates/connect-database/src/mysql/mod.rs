@@ -3,10 +3,12 @@
 //! With `binlog_row_metadata=FULL`, the log has the names, types and key of a table before its rows, so DDL needs no parsing.
 //! A position is a file and an offset on one server; GTIDs are reported but not used to resume.
 //!
-//! Reading order: this file, `snapshot`, `stream`, `statement` (SQL in the log), `rows` (row events), `values`, `charset`, `client`.
+//! Reading order: this file, `snapshot`, `stream`, `statement` (SQL in the log), `rows` (row events), `values`, `charset`, `client`,
+//! `relay` (TLS that verifies the server).
 
 mod charset;
 pub(super) mod client;
+mod relay;
 mod rows;
 mod snapshot;
 mod statement;

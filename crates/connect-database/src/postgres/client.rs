@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use milena_connect_api::support::OwnedTask;
 use milena_connect_api::{Error, Result};
-use milena_security::tls::{ClientTls, explanation, pem_certificates};
+use milena_security::tls::explanation;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::types::{Format, IsNull, ToSql, to_sql_checked};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -105,10 +105,8 @@ pub(crate) fn error(error: tokio_postgres::Error) -> Error {
 }
 
 fn tls_config(endpoint: &Endpoint) -> Result<rustls::ClientConfig> {
-    if let Some(path) = endpoint.roots.as_ref().map(std::path::Path::new) {
-        let roots = pem_certificates(&milena_connect_api::support::read_file(path)?);
-        let roots = roots.ok_or_else(|| Error::file(path, "expected certificates in PEM format"))?;
-        return Ok(Arc::unwrap_or_clone(ClientTls::trusting(&roots, endpoint.tls == TlsMode::VerifyFull).config()));
+    if let Some(tls) = endpoint.trust()? {
+        return Ok(Arc::unwrap_or_clone(tls.config()));
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = AnyCertificate(provider.signature_verification_algorithms);

@@ -3,7 +3,7 @@
 //! Snapshot and stream both read values as text, with the same session settings, so one parser serves both.
 //!
 //! Reading order: this file, `catalog` (publication, slot, tables and types), `snapshot`, `stream`, `text` (values);
-//! `client` and `replication` are the two kinds of connection.
+//! `client` and `replication` are the two kinds of connection, and `wire` carries the second when the server is verified.
 
 mod catalog;
 pub(super) mod client;
@@ -11,6 +11,7 @@ mod replication;
 mod snapshot;
 mod stream;
 mod text;
+mod wire;
 
 use std::sync::Arc;
 

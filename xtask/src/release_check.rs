@@ -65,7 +65,16 @@ const PARTS: &[Part] = &[
     ("upgrade", upgrade),
     ("connect", |root| run(root, &root.join("tests/connect/run"), &["failover", "exactly_once", "outage", "tls", "rest", "mirror"])),
     ("change-capture", |root| {
-        let checks = ["postgres", "postgres_failures", "postgres_memory", "mariadb", "mariadb_failures", "mariadb_memory"];
+        let checks = [
+            "postgres",
+            "postgres_failures",
+            "postgres_memory",
+            "mariadb",
+            "mariadb_failures",
+            "mariadb_memory",
+            "postgres_tls",
+            "mariadb_tls",
+        ];
         run(root, &root.join("tests/connect/run"), &checks)
     }),
     ("object-sink", |root| run(root, &root.join("tests/connect/run"), &["objects_directory", "objects_s3"])),

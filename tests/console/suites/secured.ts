@@ -149,7 +149,18 @@ export function secured(): void {
       "sasl.password=admin-secret",
     );
     const address = await server.printed(/listening listener=SASL_SSL address=(\S+)\n/);
-    await run(["configs", "--bootstrap-server", address, "--command-config", client, "--alter", "--user", "admin", "--delete-config", "SCRAM-SHA-256"]);
+    await run([
+      "configs",
+      "--bootstrap-server",
+      address,
+      "--command-config",
+      client,
+      "--alter",
+      "--user",
+      "admin",
+      "--delete-config",
+      "SCRAM-SHA-256",
+    ]);
     await server.printed(/(console_session_revoked user="admin")/);
     assert.equal((await page.request.get(`${url}/api/topics`)).status(), 401);
   });

@@ -118,3 +118,30 @@ fn only_a_manifest_that_is_behind_the_marks_makes_a_replica_outdated() {
         });
     }
 }
+
+#[test]
+fn the_hole_of_a_lost_active_segment_survives_a_second_restart() {
+    simulate(5, async {
+        let options = [&OPTIONS[..], &CLEANER, &[("log.flush.offset.checkpoint.interval.ms", "500")]].concat();
+        let mut cluster = TestCluster::builder().combined(3).options(&options).start().await;
+        create(&cluster, &[1, 3], &[("cleanup.policy", "compact"), ("segment.ms", "5000")]).await;
+        put(&cluster, "first", Some("1")).await;
+        sleep(&cluster, 6).await;
+        put(&cluster, "lost", Some("1")).await;
+        sleep(&cluster, 1).await;
+        // The restart takes that record out of the journal, which then holds only the next one.
+        cluster.stop(3).await;
+        cluster.restart(3).await;
+        cluster.wait_for_isr(TOPIC, 0, &[1, 3]).await;
+        put(&cluster, "journaled", Some("1")).await;
+        cluster.kill_all(&[1, 3]).await;
+        cluster.remove(3, &folder("t-0").join("00000000000000000001.log"));
+        for _ in 0..2 {
+            cluster.restart(3).await;
+            sleep(&cluster, 3).await;
+            let holes = report(&cluster, 3).await.replicas.into_iter().flat_map(|replica| replica.holes).count();
+            assert_eq!(holes, 1);
+            cluster.stop(3).await;
+        }
+    });
+}

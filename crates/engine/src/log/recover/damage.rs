@@ -75,6 +75,9 @@ impl Recovery {
             } else if !is_short && (self.cleaned_to..last).contains(&listed.end) && !Planted::IgnoreManifest.is_on() {
                 // The successor may be too new to be listed.
                 self.add_empty_segment(listed.end);
+                // A hole that was recorded at the end of this segment now lies in the successor.
+                let moved = self.suspects_of(listed.base).find(|suspect| suspect.is_short).copied();
+                self.suspects.extend(moved.map(|suspect| Suspect { segment: listed.end, ..suspect }));
             }
         }
         if self.segments.first().is_some_and(|first| first.segment.base > start) {

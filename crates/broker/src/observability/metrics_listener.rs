@@ -25,7 +25,7 @@ use milena_os::net::{BindError, ListenOptions, Listener};
 use milena_security::tls;
 
 use super::http_stream::HttpListener;
-use crate::api::refused_batches::Throttle;
+use crate::runtime::log_throttle::Throttle;
 use crate::runtime::security::MetricsGuard;
 
 const MODE: Mode = Mode::SingleRequest;

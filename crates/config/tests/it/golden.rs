@@ -174,7 +174,7 @@ fn every_default_is_valid_by_its_own_row() {
 }
 
 #[test]
-fn ten_broker_options_are_secret() {
-    assert_eq!(broker::rows().filter(|row| row.sensitive()).count(), 10);
+fn eleven_broker_options_are_secret() {
+    assert_eq!(broker::rows().filter(|row| row.sensitive()).count(), 11);
     assert_eq!(broker::rows().filter(|row| row.internal).count(), 20);
 }

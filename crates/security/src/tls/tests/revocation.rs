@@ -98,7 +98,7 @@ fn a_revoked_ca_above_an_entry_of_the_trust_store_is_found() {
     let cases: [(&[&Party], &[&Party]); 4] = [
         (&[&root, &issuing], &[&ann, &issuing, &middle]),
         (&[&root, &middle, &issuing], &[&ann]),
-        (&[&issuing], &[&ann, &middle]),
+        (&[&issuing], &[&ann, &issuing, &middle]),
         (&[&root, &ann], &[&ann, &issuing, &middle]),
     ];
     for (trusted, chain) in cases {
@@ -123,7 +123,7 @@ fn the_list_of_a_namesake_does_not_revoke_an_entry_of_the_trust_store() {
 }
 
 #[test]
-fn a_critical_distribution_point_is_admitted_and_checked() {
+fn a_critical_distribution_point_is_refused_with_its_reason() {
     let root = party("root", None, as_authority);
     let ann = party("ann", Some(&root), |params| {
         let points = b"\x30\x10\x30\x0e\xa0\x0c\xa0\x0a\x86\x08file:crl".to_vec();
@@ -131,9 +131,7 @@ fn a_critical_distribution_point_is_admitted_and_checked() {
         extension.set_criticality(true);
         (params.serial_number, params.custom_extensions) = (Some(1.into()), vec![extension]);
     });
-    assert_eq!(handshake(&[&ann.key], &[&root.trust], "host"), Ok(None));
-    assert_eq!(verdict(&root.trust, &[list(&root, 2100, &[])], &[&ann]), Ok(()));
-    assert_refused(verdict(&root.trust, &[list(&root, 2100, &[1])], &[&ann]), "is revoked");
+    assert_refused(handshake(&[&ann.key], &[&root.trust], "host").map(drop), "has a critical extension that is not supported");
 }
 
 #[test]

@@ -66,7 +66,7 @@ pub(super) fn authorize(context: &Context<'_>, operation: Operation, kind: i8, n
     context.authorize(operation, resource)
 }
 
-/// The brokers write a group's dead letters with their own rights, so whoever names the topic must be allowed to write to it.
+/// Requires Write on the dead-letter topic from the caller, because the broker produces dead letters under its own principal.
 fn authorize_dead_letter_topic(context: &Context<'_>, asked: &Asked) -> Result<(), Refusal> {
     let Asked::Stored(ConfigResource { kind: ConfigKind::Group, .. }, change) = asked else { return Ok(()) };
     let option = DEAD_LETTER_TOPIC_NAME.row.name;

@@ -729,6 +729,7 @@ fn fill(pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) 
         let mut data = told(item, found, committed, output);
         if let (Some(_), Ok(partition)) = (pending.follower, &item.place) {
             replicas::report_log_start(partition, item.want, &mut data);
+            replicas::report_purge(partition, item.want, &mut data);
         }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
         let (name, id) = match (&item.hosted, in_session.or(item.named.as_ref())) {

@@ -7,6 +7,7 @@ pub mod mover;
 pub mod retention;
 pub(crate) mod scrub;
 mod second_clock;
+mod second_opinion;
 pub(crate) mod strays;
 
 use std::sync::Arc;

@@ -30,6 +30,7 @@ use milena_os::disk::Disk;
 use crate::log::PartitionFiles;
 use crate::maintenance::Maintenance;
 use crate::maintenance::second_clock::ClockReading;
+use crate::maintenance::second_opinion::{self, Agreed};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::background::Background;
@@ -156,15 +157,20 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
             // The next write stirs again.
             maintenance.housekeeping.written.clear();
         }
+        let mut agreed = Agreed::new();
         if round.retention {
+            let ask_peers = async {
+                maintenance.housekeeping.second_clock.refresh(&maintenance.node).await;
+                second_opinion::collect(&maintenance, now).await
+            };
             tokio::select! {
                 biased;
                 _ = maintenance.node.stopping.begun() => return,
-                () = Box::pin(maintenance.housekeeping.second_clock.refresh(&maintenance.node)) => {}
+                collected = Box::pin(ask_peers) => agreed = collected,
             }
         }
         let working = Arc::clone(&maintenance);
-        if maintenance.replicas.background.run(move || round.perform(&working, now)).await.is_none() {
+        if maintenance.replicas.background.run(move || round.perform(&working, now, &agreed)).await.is_none() {
             tracing::error!("housekeeping_round_lost");
         }
     }
@@ -219,12 +225,12 @@ struct Round {
 /// Applies retention, and removes the retired files of full directories without waiting for `file.delete.delay.ms`.
 pub(super) fn free_space_now(maintenance: &Maintenance) {
     let now = maintenance.node.now();
-    Round { retention: true, ..Round::default() }.perform(maintenance, now);
+    Round { retention: true, ..Round::default() }.perform(maintenance, now, &Agreed::new());
     remove_retired(maintenance, now);
 }
 
 impl Round {
-    fn perform(self, maintenance: &Maintenance, now: Now) {
+    fn perform(self, maintenance: &Maintenance, now: Now, agreed: &Agreed) {
         let hosted = maintenance.replicas.partitions.hosted();
         let partitions = || hosted.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
         let mut done = Ok(());
@@ -232,7 +238,8 @@ impl Round {
         if self.retention {
             let (replicas, second) = (&maintenance.replicas, maintenance.housekeeping.second_clock.at(now));
             let over = |(topic, partition): (_, &Arc<Partition>)| {
-                Some((topic, Arc::clone(partition), partition.note_retention(replicas, now, second)?))
+                let agreed_to = agreed.get(&partition.key()).copied().unwrap_or_default();
+                Some((topic, Arc::clone(partition), partition.note_retention(replicas, now, second, agreed_to)?))
             };
             let over: Vec<_> = partitions().filter_map(over).collect();
             // First of all: see `Standing::log_start`.

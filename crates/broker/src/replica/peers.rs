@@ -57,6 +57,10 @@ pub(crate) enum Action {
     Scrub,
     /// Returns the wall clock. It concerns no partition.
     Clock,
+    /// Returns the offset below which all records are older than `cutoff_ms`.
+    Expired {
+        cutoff_ms: i64,
+    },
 }
 
 /// Why a request has no response.
@@ -85,6 +89,9 @@ pub(crate) struct PeerResponse {
     /// The offsets and digest of a run.
     pub(crate) run: Option<(Range<i64>, u64)>,
     pub(crate) now_ms: i64,
+    pub(crate) expired_to: i64,
+    /// The record at `expired_to` has a timestamp that is too recent.
+    pub(crate) has_young_record: bool,
     #[serde(skip)]
     pub(crate) batches: Bytes,
 }
@@ -133,6 +140,11 @@ impl Peers {
         Self { request, links: others.into_iter().map(link).collect() }
     }
 
+    /// Addresses later requests to another partition on the same brokers.
+    pub(crate) fn switch_to(&mut self, key: Key) {
+        (self.request.topic_id, self.request.partition) = (key.topic.0, key.partition.get());
+    }
+
     pub(crate) fn ids(&self) -> Vec<BrokerId> {
         self.links.iter().map(|(id, _)| *id).collect()
     }
@@ -142,7 +154,7 @@ impl Peers {
         self.try_call(replica, action).await.ok()
     }
 
-    /// As [`Peers::call`]. After a failure, the replica is unreachable.
+    /// As [`Peers::call`]. A replica that was unreachable once stays so.
     pub(crate) async fn try_call(&mut self, replica: BrokerId, action: Action) -> Result<PeerResponse, Unanswered> {
         let (_, link) = self.links.iter_mut().find(|(id, _)| *id == replica).ok_or(Unanswered::Unreachable)?;
         let mut peer = link.take().ok_or(Unanswered::Unreachable)?;
@@ -152,9 +164,9 @@ impl Peers {
         let response = peer.call(&request, VERSION, timeout).await;
         let response = response.inspect_err(|error| tracing::debug!(replica = replica.get(), %error, "peer_request_failed"));
         let fields = response.map_err(|_| Unanswered::Unreachable)?.unknown_tagged_fields;
+        *link = Some(peer);
         let response: PeerResponse =
             extension_of(&fields).and_then(|body| serde_json::from_slice(body).ok()).ok_or(Unanswered::Declined)?;
-        *link = Some(peer);
         let batches = fields.into_iter().find(|field| field.tag == SECOND_EXTENSION_TAG).ok_or(Unanswered::Declined)?.data;
         Ok(PeerResponse { batches, ..response })
     }

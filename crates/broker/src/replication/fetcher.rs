@@ -26,6 +26,7 @@ use tokio::task::JoinSet;
 use super::patience::Patience;
 use super::session::Session;
 use super::silence::Silence;
+use crate::cluster::link::extension_of;
 use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
@@ -289,6 +290,9 @@ impl Fetcher {
             let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
             return truncated(slot.partition.truncate(replicas, reported, |log| follower::after_divergence(log, epoch, end)));
         }
+        if offset_in_extension(data).is_some_and(|purged_to| slot.partition.on_leader_purged(replicas, purged_to)) {
+            return Ok(());
+        }
         let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
         let verified = Fetched::verify(bytes, sent.leader_epoch);
         if verified.is_err() {
@@ -312,6 +316,11 @@ impl Fetcher {
         }
         Ok(())
     }
+}
+
+/// The offset that a Milena leader adds to a partition's response.
+fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
+    Some(Offset(i64::from_be_bytes(extension_of(&data.unknown_tagged_fields)?.try_into().ok()?)))
 }
 
 impl Slot {

@@ -1,9 +1,11 @@
-//! The evidence that retention needs before it deletes a segment for its age: the time, and the segment's newest timestamp.
+//! The evidence that retention needs before it deletes a segment for its age: the time, the segment's newest timestamp, and another
+//! replica's agreement.
 
 use std::time::Duration;
 
 use milena_protocol::batch::RawBatch;
 
+use super::Log;
 use super::segment::TimeOffset;
 use super::time_index::timestamp_of;
 use crate::types::{Offset, Timestamp};
@@ -29,6 +31,20 @@ impl SecondClock {
             Self::Unreachable if can_wait => None,
             Self::None | Self::Unreachable | Self::Shows(_) => Some(own),
         }
+    }
+}
+
+impl Log {
+    /// Records with an earlier timestamp are beyond `retention.ms` at `now`. `None` if records never expire.
+    pub fn expiry_cutoff(&self, now: Timestamp) -> Option<Timestamp> {
+        let retention_ms = self.options.retention_ms.filter(|_| self.options.delete)?;
+        Some(Timestamp(now.get().saturating_sub(retention_ms)))
+    }
+
+    /// The base of the first segment that has no timestamps and a file time at or after `cutoff`, or else the log end.
+    pub fn first_undated_since(&self, cutoff: Timestamp) -> Offset {
+        let is_young = |segment: &&super::Segment| segment.size > 0 && segment.largest.is_none() && segment.created >= cutoff;
+        self.segments.iter().find(is_young).map_or(self.end, |segment| segment.base)
     }
 }
 

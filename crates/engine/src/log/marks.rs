@@ -5,8 +5,9 @@
 //! ```text
 //! milena-log-marks (`own_file`), per partition:  log start 8, synced end 8, committed end 8, last scrub 8, last abort 8 (or -1),
 //!                                                an offset 8 (or -1) and its leader epoch 4,
-//!                                                flags 1 (doubtful, outdated, compacted, unconfirmed start, epochs),
+//!                                                flags 1 (doubtful, outdated, compacted, unconfirmed start, epochs, purged),
 //!                                                if compacted: the manifest's end of compaction 8, if epochs: their CRC-32C 4,
+//!                                                if purged: the end of the purged range 8,
 //!                                                damaged segments 4, each: base 8, flags 1 (short, needs replay)
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
 //! ```
@@ -54,6 +55,8 @@ pub struct LogMarks {
     pub is_start_unconfirmed: bool,
     /// Covers the leader epochs from `start` to the offset of `epoch_at`. It exposes a corrupt `leader-epoch-checkpoint`.
     pub epochs_crc: Option<u32>,
+    /// Compaction may have removed tombstones and markers below this offset, which every replica had reached.
+    pub purged_to: Offset,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -87,10 +90,11 @@ impl LogMarks {
         bytes.push(
             flags(self.is_doubtful, self.is_outdated)
                 | flags(is_compacted, self.is_start_unconfirmed) << 2
-                | u8::from(self.epochs_crc.is_some()) << 4,
+                | flags(self.epochs_crc.is_some(), self.purged_to > Offset::ZERO) << 4,
         );
         bytes.extend(self.compacted_to.get().to_be_bytes().into_iter().filter(|_| is_compacted));
         bytes.extend(self.epochs_crc.into_iter().flat_map(u32::to_be_bytes));
+        bytes.extend(self.purged_to.get().to_be_bytes().into_iter().filter(|_| self.purged_to > Offset::ZERO));
         bytes.extend(u32::try_from(self.suspects.len()).unwrap_or(u32::MAX).to_be_bytes());
         for suspect in &self.suspects {
             bytes.extend(suspect.segment.get().to_be_bytes());
@@ -107,6 +111,7 @@ impl LogMarks {
         let (is_doubtful, is_outdated) = flags(bits);
         let compacted_to = if bits & 4 != 0 { Offset(fields.i64()) } else { Offset::ZERO };
         let epochs_crc = (bits & 16 != 0).then(|| fields.u32());
+        let purged_to = if bits & 32 != 0 { Offset(fields.i64()) } else { Offset::ZERO };
         let mut suspects = Vec::new();
         for _ in 0..fields.u32() {
             let (segment, (is_short, needs_replay)) = (Offset(fields.i64()), flags(fields.i8()));
@@ -126,6 +131,7 @@ impl LogMarks {
             compacted_to,
             is_start_unconfirmed: bits & 8 != 0,
             epochs_crc,
+            purged_to,
         })
     }
 

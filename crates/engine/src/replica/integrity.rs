@@ -53,6 +53,10 @@ pub struct Integrity {
     disputed: Option<Range<Offset>>,
     /// A log start that nothing vouches for (R9).
     unconfirmed_start: Option<Offset>,
+    /// See [`LogMarks::purged_to`].
+    purged_to: Offset,
+    /// A leader has continued this log since it was opened.
+    has_fetched: bool,
 }
 
 /// The high watermarks that a truncation is judged by.
@@ -86,6 +90,7 @@ impl Integrity {
             holes: findings.holes,
             synced_before: marks.synced.min(log.end()),
             scrubbed_at: marks.scrubbed_at,
+            purged_to: marks.purged_to,
             unconfirmed_start: Some(log.start()).filter(|start| marks.is_start_unconfirmed && *start > Offset::ZERO),
             ..Self::default()
         }
@@ -125,6 +130,7 @@ impl Integrity {
             compacted_to: Offset::ZERO,
             is_start_unconfirmed: self.unconfirmed_start.is_some(),
             epochs_crc: Some(log.epochs().crc(start, last_synced)),
+            purged_to: self.purged_to,
         }
     }
 
@@ -309,7 +315,29 @@ impl Integrity {
 
     /// The leader's log continues this one.
     pub fn on_following(&mut self) {
-        self.refused = None;
+        (self.refused, self.has_fetched) = (None, true);
+    }
+
+    /// Compaction on some replica may have removed tombstones and markers below this offset.
+    pub fn purged_to(&self) -> Offset {
+        self.purged_to
+    }
+
+    /// Every replica has compacted up to `offset`, so this one may purge below it. Returns whether the marks must be written first.
+    pub fn on_purging(&mut self, offset: Offset) -> bool {
+        let is_new = self.purged_to < offset;
+        self.purged_to = self.purged_to.max(offset);
+        is_new
+    }
+
+    /// The leader has purged up to `offset`. Returns whether that makes this log outdated.
+    ///
+    /// Every replica had reached `offset`, so records that end below it come from a backup, unless they are a copy in progress.
+    pub fn on_leader_purged(&mut self, log: &Log, offset: Offset) -> bool {
+        self.purged_to = self.purged_to.max(offset);
+        let is_restored = !self.has_fetched && log.start() < log.end() && log.end() < offset;
+        self.is_outdated |= is_restored;
+        is_restored
     }
 
     /// Records an operator's consent to lose the current holes and the refused records.

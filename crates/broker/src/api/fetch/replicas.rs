@@ -12,6 +12,7 @@ use super::Item;
 use crate::api::context::Facts;
 use crate::api::leader_hint::LeaderHint;
 use crate::cluster::NodeContext;
+use crate::cluster::link::extension;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 
@@ -44,6 +45,13 @@ pub(super) fn report_log_start(partition: &Partition, want: Want, data: &mut Par
     }
     if !(partition.is_start_confirmed() || (is_out_of_range && want.last_fetched_epoch < 0)) {
         data.log_start_offset = Offset::NONE.get();
+    }
+}
+
+/// Tells a follower that tombstones after its position may be gone, so that it notices if it was restored from a backup.
+pub(super) fn report_purge(partition: &Partition, want: Want, data: &mut PartitionData) {
+    if data.error_code == 0 && want.fetch_offset < partition.purged_to() {
+        data.unknown_tagged_fields = extension(partition.purged_to().min(partition.log_end()).get().to_be_bytes().to_vec());
     }
 }
 

@@ -329,7 +329,13 @@ async fn with_peers(maintenance: &Maintenance, partition: &Partition, plan: Plan
     if milena_engine::planted::Planted::PurgeAlone.is_on() {
         return plan;
     }
-    let cleaned_to = Peers::of(&maintenance.node, partition).cleaned_to().await;
+    let mut cleaned_to = Peers::of(&maintenance.node, partition).cleaned_to().await;
+    if partition.is_replicated() && partition.note_purging(cleaned_to.min(plan.up_to)) {
+        let replicas = Arc::clone(&maintenance.replicas);
+        if !maintenance.replicas.background.run(move || replicas.write_high_watermarks().is_ok()).await.unwrap_or(false) {
+            cleaned_to = Offset::ZERO;
+        }
+    }
     let shared = maintenance.cleaner.shared();
     plan.with_replicas_cleaned_to(cleaned_to, shared.passes.get(&(partition.topic_id, partition.index)).map_or(&[], Vec::as_slice))
 }

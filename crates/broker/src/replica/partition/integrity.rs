@@ -88,6 +88,23 @@ impl Partition {
         Offset(self.unlisted_below.load(Ordering::Acquire)).max(self.cleaned_to().unwrap_or_default())
     }
 
+    /// See [`Integrity::purged_to`].
+    pub(crate) fn purged_to(&self) -> Offset {
+        Offset(self.purged_to.load(Ordering::Acquire))
+    }
+
+    /// See [`Integrity::on_purging`].
+    pub(crate) fn note_purging(&self, offset: Offset) -> bool {
+        self.purged_to.fetch_max(offset.get(), Ordering::AcqRel);
+        self.lock().is_ok_and(|mut state| state.integrity.on_purging(offset))
+    }
+
+    /// See [`Integrity::on_leader_purged`].
+    pub(crate) fn on_leader_purged(&self, replicas: &Replicas, offset: Offset) -> bool {
+        self.purged_to.fetch_max(offset.get(), Ordering::AcqRel);
+        self.change_integrity(replicas, |integrity, log| integrity.on_leader_purged(log, offset)).unwrap_or(false)
+    }
+
     /// Logs and counts holes that were not known before.
     pub(crate) fn report_holes(&self, replicas: &Replicas, holes: &[Hole], has_peers: bool) {
         let hint = match has_peers {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_engine::log::age::{AgeCheck, SecondClock};
@@ -9,6 +10,7 @@ use milena_engine::log::audit::Stale;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::log::scan::Scanned;
 use milena_engine::log::{Segment, TimeOffset};
+use milena_engine::replica::view::Isolation;
 use milena_engine::types::{Now, Offset, Timestamp};
 
 use super::{Partition, State};
@@ -19,7 +21,9 @@ const BEFORE_EVERYTHING: Timestamp = Timestamp(i64::MIN);
 
 impl Partition {
     /// Notes where retention lets the log begin. `None` if it keeps everything. Reads the end of each segment that it expires.
-    pub(crate) fn note_retention(&self, replicas: &Replicas, now: Now, second: SecondClock) -> Option<Offset> {
+    ///
+    /// Another replica agrees that the records below `agreed_to` are beyond `retention.ms`.
+    pub(crate) fn note_retention(&self, replicas: &Replicas, now: Now, second: SecondClock, agreed_to: Offset) -> Option<Offset> {
         let can_wait = self.is_replicated() && self.pressure() == Pressure::None;
         let now = Now { wall: second.retention_time(now.wall, can_wait).unwrap_or(BEFORE_EVERYTHING), ..now };
         loop {
@@ -28,10 +32,12 @@ impl Partition {
             // The age and size of a damaged segment are unknown, and the other replicas would follow the new log start.
             let damaged = state.integrity.next_segment(Offset::ZERO).filter(|_| can_wait);
             let limit = damaged.unwrap_or(Offset(i64::MAX)).min(state.replica.high_watermark());
-            let undated = state.log.expired_segments(now, limit).find(|segment| state.undated.contains(&segment.base)).cloned();
+            let age_limit = if can_wait { limit.min(agreed_to) } else { limit };
+            let undated = state.log.expired_segments(now, age_limit).find(|segment| state.undated.contains(&segment.base)).cloned();
             let Some(segment) = undated else {
                 state.log.expire_producers(now);
-                let from = state.log.retained_from(now, limit)?;
+                let timeless = Now { wall: BEFORE_EVERYTHING, ..now };
+                let from = state.log.retained_from(now, age_limit).max(state.log.retained_from(timeless, limit))?;
                 self.note_start(&mut state, from);
                 return Some(from);
             };
@@ -48,6 +54,13 @@ impl Partition {
                 }
             }
         }
+    }
+
+    /// The offset below which all records are older than `cutoff`, and whether a record's timestamp sets it. `None` if that is unknown.
+    pub(crate) async fn expired_to(self: &Arc<Self>, replicas: &Replicas, cutoff: Timestamp) -> Option<(Offset, bool)> {
+        let undated = self.look(|log, _| log.first_undated_since(cutoff)).ok()?;
+        let young = self.find_time(replicas, cutoff.max(Timestamp(0)), Isolation::Replica).await.ok()?;
+        Some(young.filter(|young| young.offset <= undated).map_or((undated, false), |young| (young.offset, true)))
     }
 
     /// Notes a start that retention has chosen inside the first segment.

@@ -129,6 +129,8 @@ pub struct Partition {
     truncated: AtomicBool,
     /// Mirrors [`Integrity::unconfirmed_start`] for fetches.
     is_start_unconfirmed: AtomicBool,
+    /// Mirrors [`Integrity::purged_to`] for fetches.
+    purged_to: AtomicI64,
 }
 
 /// Where a partition lies.
@@ -297,6 +299,7 @@ impl Partition {
             stays: Stays::default(),
             moving: Mutex::new(None),
             is_start_unconfirmed: AtomicBool::new(integrity.unconfirmed_start().is_some()),
+            purged_to: AtomicI64::new(integrity.purged_to().get()),
             state: Mutex::new(State {
                 verified: Verified::none_of(&log),
                 undated: Offset::ZERO..end,

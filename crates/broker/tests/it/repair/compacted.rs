@@ -145,3 +145,35 @@ fn the_hole_of_a_lost_active_segment_survives_a_second_restart() {
         }
     });
 }
+
+#[test]
+fn a_node_restored_from_a_backup_does_not_bring_back_a_deleted_key() {
+    simulate(6, async {
+        let mut cluster = TestCluster::builder().controllers(1).brokers(3).options(&OPTIONS).options(&CLEANER).start().await;
+        create(&cluster, &[2, 3, 4], &COMPACTED).await;
+        let put = async |cluster: &TestCluster, key: &str, value: Option<&str>| {
+            let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
+            assert_eq!(send(cluster, cluster.wait_for_leader(TOPIC, 0).await, records).await, ErrorCode::None);
+        };
+        put(&cluster, "gone", Some("old")).await;
+        put(&cluster, "kept", Some("1")).await;
+        cluster.stop(4).await;
+        let backup = ["", "t-0"].map(|name| (folder(name), cluster.read_files(4, &folder(name))));
+        cluster.restart(4).await;
+        put(&cluster, "gone", None).await;
+        for _ in 0..20 {
+            put(&cluster, "filler", Some("1")).await;
+            sleep(&cluster, 1).await;
+        }
+        assert_eq!(keys(&cluster, 2).await.unwrap(), ["kept"], "the tombstone is gone");
+        for node in [4, 3, 2] {
+            cluster.stop(node).await;
+        }
+        backup[0].1.iter().for_each(|(name, bytes)| cluster.write_file(4, &folder(name), bytes));
+        cluster.restore_folder(4, &backup[1].0, &backup[1].1);
+        cluster.restart_all(&[2, 3, 4]).await;
+        sleep(&cluster, 10).await;
+        cluster.wait_for_isr(TOPIC, 0, &[2, 3, 4]).await;
+        assert_eq!(keys(&cluster, 4).await.unwrap(), ["kept"]);
+    });
+}

@@ -158,3 +158,43 @@ fn retention_and_delete_records_free_space_everywhere_and_report_nothing() {
         });
     }
 }
+
+#[test]
+fn a_segment_with_older_records_expires_nothing() {
+    for (seed, is_active) in [(12, false), (13, true)] {
+        simulate(seed, async move {
+            let mut cluster = filled(&QUICK_RETENTION, if is_active { &[] } else { &SMALL_SEGMENTS }, 40).await;
+            cluster.create_topic("old", 1, 3, &[("retention.ms", "-1")]).await;
+            let (leader, first) = (cluster.wait_for_leader("old", 0).await, folder("t-0").join(FIRST));
+            for number in 0..batches::read_bytes(&cluster.disk(1).peek(&first).unwrap()).unwrap().len() {
+                let records = batches::of_values(cluster.os().clock.now().0 - 30 * DAY_MS, &[&value(number as i64 + 1000)]);
+                cluster.client(leader).await.call(&requests::produce("old", records), 12).await.unwrap();
+            }
+            cluster.stop(1).await;
+            cluster.write_file(1, &first, &cluster.disk(1).peek(&folder("old-0").join(FIRST)).unwrap());
+            cluster.remove(1, &first.with_extension("timeindex"));
+            cluster.remove(1, &folder("milena-closed-logs"));
+            cluster.restart(1).await;
+            sleep(&cluster, 5).await;
+            let_first_lead(&cluster).await;
+            sleep(&cluster, 5).await;
+            cluster.scrub(1).await;
+            sleep(&cluster, 5).await;
+            assert_whole(&cluster, &ALL, 40).await;
+        });
+    }
+}
+
+#[test]
+fn retention_by_age_waits_for_a_second_replica() {
+    simulate(14, async {
+        let mut cluster = TestCluster::builder().combined(3).options(&OPTIONS).options(&QUICK_RETENTION).start().await;
+        create(&cluster, &[1, 3], &[("retention.ms", "3000")]).await;
+        write(&cluster, 0..10).await;
+        cluster.stop(3).await;
+        sleep(&cluster, 8).await;
+        assert_eq!(read(&cluster, 1, 0).await.unwrap().len(), 10);
+        cluster.restart(3).await;
+        cluster.wait_for("the expiry", async || [1, 3].iter().all(|node| stored_offsets(&cluster, *node).is_empty()).then_some(())).await;
+    });
+}

@@ -16,6 +16,8 @@ const FIXED: &str = "0..200";
 const FIXED_CLUSTER: u64 = 2000;
 /// The link world's.
 const FIXED_LINK: u64 = 1000;
+/// The tier world's.
+const FIXED_TIER: u64 = 1000;
 /// Every case of the damage sweep: `milena_sim::damage_world::SEEDS`.
 const FIXED_DAMAGE: u64 = 5400;
 /// Every subset of the links between three nodes, and a sample for larger clusters.
@@ -31,6 +33,7 @@ pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
     run_seeds(root, &simulator, FIXED)?;
     run_cluster_seeds(root, &simulator, "cluster", FIXED_CLUSTER)?;
     run_cluster_seeds(root, &simulator, "link", FIXED_LINK)?;
+    run_cluster_seeds(root, &simulator, "tier", FIXED_TIER)?;
     run_cluster_seeds(root, &simulator, "damage", FIXED_DAMAGE)?;
     run_cluster_seeds(root, &simulator, "cuts", FIXED_CUTS)?;
     random_seeds(root, fresh)?;
@@ -48,13 +51,14 @@ pub fn quick(root: &Path) -> Result<()> {
     ["1..7", "65..71", "128..134"]
         .into_iter()
         .try_for_each(|seeds| run(root, &simulator, &["--jobs", JOBS, "--world", "cuts", "--seeds", seeds]))?;
+    run_cluster_seeds(root, &simulator, "tier", 12)?;
     run_cluster_seeds(root, &simulator, "link", 6)
 }
 
 /// Runs `count` random seeds in each world. The simulator prints them.
 pub(crate) fn random_seeds(root: &Path, count: &str) -> Result<()> {
     let simulator = optimized(root, "")?;
-    let worlds: [&[&str]; 3] = [&[], &["--world", "cluster"], &["--world", "link"]];
+    let worlds: [&[&str]; 4] = [&[], &["--world", "cluster"], &["--world", "link"], &["--world", "tier"]];
     worlds.into_iter().try_for_each(|world| run(root, &simulator, &[&["--jobs", JOBS, "--fresh", count], world].concat()))
 }
 

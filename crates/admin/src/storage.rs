@@ -2,11 +2,15 @@
 //!
 //! Kafka has no API for this. The messages travel as JSON in a tagged field of DescribeLogDirs, and the broker uses the same types.
 
+mod tier;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use milena_client::admin::Admin;
 use serde::{Deserialize, Serialize};
+
+pub use self::tier::{BackupReport, BackupTopic, NOTHING_TO_RESTORE, TierPartition, TierReport};
 
 /// What a broker is asked to do. It responds to `Health` with a [`crate::health::HealthResponse`], and to the others with a
 /// [`StorageReport`].
@@ -30,6 +34,11 @@ pub enum StorageRequest {
     StageStray { path: String, topic_id: [u8; 16], partition: i32 },
     /// Creates a topic from staged strays. Each partition has a broker and its log's last epoch. Needs Alter on the cluster too.
     RestoreTopic { topic: String, topic_id: [u8; 16], partitions: Vec<(i32, i32)> },
+    /// Changes nothing. The report lists the partitions that the broker leads, with their records in each tier.
+    DescribeTier,
+    /// Describes the backup in the object store. With `execute`, the cluster takes it over, which needs Alter on the cluster too.
+    /// `topic` limits it to one topic and its options.
+    RestoreBackup { execute: bool, topic: Option<String> },
 }
 
 /// The state of one broker's storage.
@@ -49,8 +58,12 @@ pub struct StorageReport {
     pub unconfirmed_starts: Vec<UnconfirmedStart>,
     /// Only for `DescribeStrays`.
     pub stray_logs: Vec<StrayReport>,
-    /// Why `StageStray` or `RestoreTopic` did nothing.
+    /// Why `StageStray`, `RestoreTopic` or `RestoreBackup` did nothing.
     pub refusal: Option<String>,
+    /// `None` if the broker has no object store and needs none.
+    pub tier: Option<TierReport>,
+    /// Only for `RestoreBackup`.
+    pub backup: Option<BackupReport>,
 }
 
 /// A log start that the other replicas do not adopt.

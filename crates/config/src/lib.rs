@@ -41,6 +41,7 @@ pub mod security;
 pub mod settings;
 pub mod sources;
 pub mod throttle;
+pub mod tiering;
 pub mod topic;
 pub mod topic_config;
 pub mod value;

@@ -2,7 +2,6 @@
 
 use crate::broker;
 use crate::option::{OptionRow, options};
-use crate::reasons::TIERING;
 
 options! { KAFKA:
     /// Cleanup policy: `delete` removes records by age and size, and `compact` keeps the last record of each key. Both may be listed; empty
@@ -33,9 +32,9 @@ options! { KAFKA:
     /// Replicas whose serving counts against the limit of their broker, as `partition:broker`; `*` for all.
     LEADER_REPLICATION_THROTTLED_REPLICAS: list "leader.replication.throttled.replicas" = "", ThrottledReplicas, Medium, OnResource, Works;
     /// How much of a partition stays on local disk when it is also remote; -2 means `retention.bytes`.
-    LOCAL_RETENTION_BYTES: long "local.retention.bytes" = "-2", AtLeast(-2), Medium, OnResource, Later(TIERING) => [broker::LOG_LOCAL_RETENTION_BYTES.times(1)];
+    LOCAL_RETENTION_BYTES: long "local.retention.bytes" = "-2", AtLeast(-2), Medium, OnResource, Works => [broker::LOG_LOCAL_RETENTION_BYTES.times(1)];
     /// How long records that are also remote stay on local disk; -2 means as long as `retention.ms`.
-    LOCAL_RETENTION_MS: long "local.retention.ms" = "-2", AtLeast(-2), Medium, OnResource, Later(TIERING) => [broker::LOG_LOCAL_RETENTION_MS.times(1)];
+    LOCAL_RETENTION_MS: long "local.retention.ms" = "-2", AtLeast(-2), Medium, OnResource, Works => [broker::LOG_LOCAL_RETENTION_MS.times(1)];
     /// How long a record may stay before its log is compacted regardless of the dirty ratio.
     MAX_COMPACTION_LAG_MS: long "max.compaction.lag.ms" = "9223372036854775807", AtLeast(1), Medium, OnResource, Works => [broker::LOG_CLEANER_MAX_COMPACTION_LAG_MS.times(1)];
     /// Largest record batch, compressed; a larger one is refused.
@@ -54,12 +53,16 @@ options! { KAFKA:
     MIN_INSYNC_REPLICAS: int "min.insync.replicas" = "1", AtLeast(1), Medium, OnResource, Works => [broker::MIN_INSYNC_REPLICAS.times(1)];
     /// Whether a new segment takes all its space on disk at once, if sixteen times as much is free.
     PREALLOCATE: boolean "preallocate" = "false", Any, Medium, OnResource, Works => [broker::LOG_PREALLOCATE.times(1)];
+    /// A closed segment is uploaded once this many bytes follow it, or once `remote.copy.lag.ms` allows it; -1 means the local retention size.
+    REMOTE_COPY_LAG_BYTES: long "remote.copy.lag.bytes" = "-1", AtLeast(-1), Medium, OnResource, Works, own => [broker::LOG_REMOTE_COPY_LAG_BYTES.times(1)];
+    /// A closed segment is uploaded once its newest record is this old, or once `remote.copy.lag.bytes` allows it; -1 means the local retention time.
+    REMOTE_COPY_LAG_MS: long "remote.copy.lag.ms" = "0", AtLeast(-1), Medium, OnResource, Works, own => [broker::LOG_REMOTE_COPY_LAG_MS.times(1)];
     /// Whether segments stop being copied to remote storage, while what is there stays readable.
-    REMOTE_LOG_COPY_DISABLE: boolean "remote.log.copy.disable" = "false", Any, Medium, OnResource, Later(TIERING);
+    REMOTE_LOG_COPY_DISABLE: boolean "remote.log.copy.disable" = "false", Any, Medium, OnResource, Works;
     /// Whether remote segments are deleted when remote storage is switched off for the topic.
-    REMOTE_LOG_DELETE_ON_DISABLE: boolean "remote.log.delete.on.disable" = "false", Any, Medium, OnResource, Later(TIERING);
-    /// Whether old segments are kept in remote storage; refused until there is such storage.
-    REMOTE_STORAGE_ENABLE: boolean "remote.storage.enable" = "false", Any, Medium, OnResource, Later(TIERING);
+    REMOTE_LOG_DELETE_ON_DISABLE: boolean "remote.log.delete.on.disable" = "false", Any, Medium, OnResource, Works;
+    /// Whether segments are copied to the object store, so that they can leave the local disks.
+    REMOTE_STORAGE_ENABLE: boolean "remote.storage.enable" = "false", Any, Medium, OnResource, Works;
     /// Size of one partition above which its oldest segments are deleted; -1 for no limit.
     RETENTION_BYTES: long "retention.bytes" = "-1", Any, Medium, OnResource, Works => [broker::LOG_RETENTION_BYTES.times(1)];
     /// How long records are kept; -1 for no limit.

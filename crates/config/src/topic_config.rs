@@ -106,8 +106,10 @@ pub enum TopicConfigError {
     Bad(#[from] BadValue),
     #[error("min.compaction.lag.ms={min} is above max.compaction.lag.ms={max}; lower the first or raise the second")]
     CompactionLags { min: i64, max: i64 },
-    #[error("remote.storage.enable=true needs tiered storage, which this release does not have; leave it false")]
+    #[error("remote.storage.enable=true needs remote.log.storage.system.enable=true and an object store on all nodes")]
     NoTieredStorage,
+    #[error(transparent)]
+    Tiering(#[from] crate::tiering::TieringError),
 }
 
 fn hint(nearest: Option<&str>) -> String {
@@ -135,8 +137,9 @@ pub fn check<'a>(asked: impl IntoIterator<Item = (&'a str, Option<&'a str>)>, br
     if min > max {
         faults.push(TopicConfigError::CompactionLags { min, max });
     }
-    if read(&good, broker, topic::REMOTE_STORAGE_ENABLE) == Some(true) {
-        faults.push(TopicConfigError::NoTieredStorage);
+    if crate::tiering::is_enabled(&good) {
+        faults.extend((!broker.get(crate::broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)).then_some(TopicConfigError::NoTieredStorage));
+        faults.extend(crate::tiering::check(&good, broker).err().map(TopicConfigError::Tiering));
     }
     faults
 }
@@ -154,7 +157,7 @@ fn value_of(row: &'static OptionRow, overrides: &Overrides, broker: &Settings) -
     own.or_else(|| broker.default_for(row))
 }
 
-fn read<T: Typed>(overrides: &Overrides, broker: &Settings, key: Key<T>) -> Option<T> {
+pub(crate) fn read<T: Typed>(overrides: &Overrides, broker: &Settings, key: Key<T>) -> Option<T> {
     value_of(key.row, overrides, broker).and_then(T::from_value)
 }
 

@@ -11,5 +11,6 @@ pub mod repairs;
 pub mod replica;
 pub mod share;
 pub mod telemetry;
+pub mod tier;
 pub mod transaction;
 pub mod types;

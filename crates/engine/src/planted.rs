@@ -82,6 +82,13 @@ pub enum Planted {
     LinkIgnoresHistory,
     /// A link is promoted before its copies are complete.
     LinkPromotesEarly,
+    /// A replica removes local segments that the manifest does not list yet.
+    EvictBeforeUpload,
+    /// A leader uploads records of open transactions.
+    UploadUndecided,
+
+    /// The log marks do not record that a log starts in the tier.
+    ForgetTierStart,
 }
 
 /// Whether this build can plant bugs.

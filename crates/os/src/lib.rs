@@ -3,7 +3,7 @@
 //! Seams are enums, not traits: every call site says what it does, nothing is generic for a test's sake.
 //! Not here: what bytes mean, any policy, any decision.
 //!
-//! Reading order: `clock`, `entropy`, `disk`, `net`, `thread`; then `event`, `process` and `memory`, which have no twin.
+//! Reading order: `clock`, `entropy`, `disk`, `net`, `store`, `thread`; then `event`, `process` and `memory`, which have no twin.
 #![allow(unsafe_code)]
 #![deny(clippy::undocumented_unsafe_blocks)]
 
@@ -16,6 +16,7 @@ pub mod event;
 pub mod memory;
 pub mod net;
 pub mod process;
+pub mod store;
 mod sys;
 pub mod thread;
 

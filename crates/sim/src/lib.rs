@@ -17,4 +17,5 @@ pub mod log_world;
 pub mod outcome;
 pub mod planted;
 pub mod table;
+pub mod tier_world;
 pub mod world;

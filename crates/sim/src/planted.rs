@@ -136,9 +136,17 @@ impl Bug {
         line("link-promotes-early", "a link is promoted before its copies are complete", World::Link, Planted::LinkPromotesEarly),
     ];
 
+    /// The bugs in tiered storage.
+    const TIER: [Self; 3] = [
+        line("evict-before-upload", "a replica removes segments that the store lacks", World::Tier, Planted::EvictBeforeUpload),
+        line("upload-undecided", "records of open transactions are uploaded", World::Tier, Planted::UploadUndecided),
+        line("forget-tier-start", "a restarted replica starts at its local records", World::Tier, Planted::ForgetTierStart),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
-        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS, &Self::REPAIR, &Self::QUEUES, &Self::LINKS].concat()
+        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS, &Self::REPAIR, &Self::QUEUES, &Self::LINKS, &Self::TIER]
+            .concat()
     }
 
     pub fn named(name: &str) -> Option<Self> {

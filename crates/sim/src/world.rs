@@ -8,7 +8,7 @@ use crate::check::Violation;
 use crate::outcome::Outcome;
 use crate::planted::{self, Bug};
 use crate::table::Table;
-use crate::{broker_world, cluster_world, cut_world, damage_world, link_world, log_world};
+use crate::{broker_world, cluster_world, cut_world, damage_world, link_world, log_world, tier_world};
 
 /// See the module of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,7 @@ pub enum World {
     Link,
     Damage,
     Cuts,
+    Tier,
 }
 
 impl World {
@@ -26,7 +27,7 @@ impl World {
     pub const ALL: [Self; 2] = [Self::Log, Self::Broker];
 
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts]).find(|world| world.name() == name)
+        Self::ALL.into_iter().chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts, Self::Tier]).find(|world| world.name() == name)
     }
 
     pub fn name(self) -> &'static str {
@@ -37,6 +38,7 @@ impl World {
             Self::Link => "link",
             Self::Damage => "damage",
             Self::Cuts => "cuts",
+            Self::Tier => "tier",
         }
     }
 
@@ -54,6 +56,7 @@ impl World {
             Self::Broker => broker_world::run(seed, planted),
             Self::Cluster => cluster_world::run(seed),
             Self::Link => link_world::run(seed),
+            Self::Tier => tier_world::run(seed),
             Self::Damage => damage_world::run(seed),
             Self::Cuts => cut_world::run(seed),
         };

@@ -11,6 +11,7 @@
 //! - Records that come from the disk are verified first. A position where the segment is damaged gets KAFKA_STORAGE_ERROR until another
 //!   replica leads or has repaired it, or CORRUPT_MESSAGE if there is no other replica.
 //! - What is not in memory is read off the connection's task and waited for, whatever `max_wait_ms` says.
+//! - Records that are only in the object store are waited for up to `remote.fetch.max.wait.ms`. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE.
 //! - Where the process has few descriptors left, some partitions give their records to a later request.
 //! - A follower reads from the leader up to the log end, and its fetch offset acknowledges what it has stored. With OFFSET_OUT_OF_RANGE it
 //!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
@@ -30,6 +31,7 @@
 //! Source: semantics rules 23-28, 31-34, 72, 85-87, 91-93; observed 12, 14.
 
 mod replicas;
+mod tiered;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
@@ -93,6 +95,8 @@ struct Item {
     parked: bool,
     /// What must be read to find something was cold, and is being read elsewhere.
     cold: Option<Searching>,
+    /// Its records are only in the object store.
+    download: Option<Box<tiered::Download>>,
     /// The follower that the consumer is to read from instead.
     preferred: Option<BrokerId>,
     /// What it returns counts against the replication throttle.
@@ -104,7 +108,19 @@ enum Found {
     #[default]
     NotYet,
     Read(Read),
+    /// Records from the object store; none while they are downloaded.
+    Tiered(Box<(Read, bytes::Bytes)>),
     Refused(ErrorCode),
+}
+
+impl Found {
+    fn bytes(&self) -> u64 {
+        match self {
+            Self::Read(read) => read.bytes(),
+            Self::Tiered(found) => found.1.len() as u64,
+            Self::NotYet | Self::Refused(_) => 0,
+        }
+    }
 }
 
 /// The broker that fetches as a follower.
@@ -132,6 +148,8 @@ pub(crate) struct PendingFetch {
     settled: bool,
     /// For some of `items` something is read from the disk.
     cold: bool,
+    /// Replaces `deadline` while some of `items` are downloaded.
+    download_deadline: Option<Monotonic>,
     /// For `items` and their answers, where they are more than may be kept.
     charge: Option<Charge>,
     throttle_time_ms: i32,
@@ -187,7 +205,7 @@ impl PendingFetch {
 
     /// What is read from the disk for it is waited for whatever `max_wait_ms` says: the records are there, and it does not wait for others.
     pub(crate) fn deadline(&self) -> Monotonic {
-        if self.cold { Monotonic(Duration::MAX) } else { self.deadline }
+        if self.cold { Monotonic(Duration::MAX) } else { self.download_deadline.unwrap_or(self.deadline) }
     }
 
     fn clear(&mut self) {
@@ -444,6 +462,7 @@ impl Finder {
             found: Found::NotYet,
             parked: false,
             cold: None,
+            download: None,
             preferred: None,
             throttled: false,
         }
@@ -482,6 +501,7 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
     // Bytes of throttled partitions, which are charged when the response is made.
     let mut throttled = 0;
     pending.cold = false;
+    let mut is_downloading = false;
     for (nth, item) in pending.items.iter_mut().enumerate() {
         let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| replicas.allowance(Side::Leader, from, to.id));
         let is_withheld = item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
@@ -491,6 +511,7 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
         if item.throttled || !item.stands(ask) {
             item.unpark(by);
             item.look(replicas, ask, needs_leader);
+            item.look_in_tier(replicas, ask, by);
         }
         match &mut item.found {
             Found::Read(read) => {
@@ -506,14 +527,21 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
                 at_once |= read.at_once;
                 pending.cold |= read.cold.is_some();
             }
+            Found::Tiered(found) => {
+                let bytes = found.1.len() as u64;
+                (total, left) = (total + bytes, left.saturating_sub(bytes));
+                at_once |= bytes > 0 || item.preferred.is_some();
+                is_downloading |= item.download.is_some();
+            }
             Found::NotYet | Found::Refused(_) => at_once = true,
         }
     }
     if pending.cold {
         begin_searches(replicas, &mut pending.items, by);
     }
+    pending.download_deadline = pending.reply.filter(|_| is_downloading).map(|reply| reply.began + tiered::max_wait(replicas));
     // Who is content with no bytes waits for nobody to write, but gets what there is.
-    at_once || (total >= pending.min_bytes && (total > 0 || !pending.cold))
+    at_once || (total >= pending.min_bytes && (total > 0 || !(pending.cold || is_downloading)))
 }
 
 /// A reply holds its files until its client has read it. Where the partition does not keep one open, or may give it up (a closed segment's), that takes a
@@ -637,7 +665,7 @@ pub(crate) fn apply_quotas(broker: &Broker, caller: &mut Caller, pending: &mut P
     if pending.follower.is_some() {
         return caller.meters().exempt();
     }
-    let bytes = || pending.items.iter().map(|item| if let Found::Read(read) = &item.found { read.bytes() } else { 0 }).sum();
+    let bytes = || pending.items.iter().map(|item| item.found.bytes()).sum();
     let delay = caller.meters().admit_fetch(&broker.node, bytes).err();
     pending.is_over_quota = delay.is_some();
     pending.throttle_time_ms = caller.meters().throttle(broker, delay.unwrap_or_default());
@@ -661,7 +689,7 @@ pub(crate) fn finish(
     scratch.response.throttle_time_ms = pending.throttle_time_ms;
     if !pending.is_over_quota {
         count(&broker.replicas, &pending);
-        fill(&mut pending, scratch, output);
+        fill(&broker.replicas, &mut pending, scratch, output);
     } else if let Some(session) = pending.session.take_if(|session| !session.is_incremental()) {
         // A session begins with a response that has every partition. The client opens a new one.
         broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
@@ -693,8 +721,8 @@ fn count(replicas: &Replicas, pending: &PendingFetch) {
     }
     for item in &pending.items {
         match &item.found {
-            Found::Read(read) => {
-                let bytes = read.bytes();
+            Found::Read(_) | Found::Tiered(_) => {
+                let bytes = item.found.bytes();
                 if item.throttled {
                     replicas.throttles.charge(Side::Leader, bytes);
                 }
@@ -713,7 +741,7 @@ fn count(replicas: &Replicas, pending: &PendingFetch) {
     }
 }
 
-fn fill(pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) {
+fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) {
     scratch.got_data.clear();
     let committed = pending.isolation == Some(Isolation::ReadCommitted);
     for nth in 0..pending.items.len() {
@@ -729,6 +757,7 @@ fn fill(pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) 
         let mut data = told(item, found, committed, output);
         if let (Some(_), Ok(partition)) = (pending.follower, &item.place) {
             replicas::report_log_start(partition, item.want, &mut data);
+            tiered::report_move(replicas, partition, &mut data);
             replicas::report_purge(partition, item.want, &mut data);
         }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
@@ -756,6 +785,13 @@ fn look_elsewhere(response: &mut FetchResponse) {
 
 fn answer(found: &Found) -> Answer {
     match found {
+        Found::Tiered(found) => Answer {
+            high_watermark: found.0.view.high_watermark,
+            log_start: found.0.view.log_start,
+            records_bytes: u32::try_from(found.1.len()).unwrap_or(u32::MAX),
+            error: false,
+            directs: false,
+        },
         Found::Read(read) => Answer {
             high_watermark: read.view.high_watermark,
             log_start: read.view.log_start,
@@ -795,6 +831,10 @@ fn told(item: &Item, found: Found, committed: bool, output: &mut Output) -> Part
         ..PartitionData::default()
     };
     match found {
+        Found::Tiered(found) => {
+            let (read, records) = *found;
+            data = PartitionData { records: Records::Bytes(records), ..told(item, Found::Read(read), committed, output) };
+        }
         Found::NotYet => data.error_code = ErrorCode::UnknownServerError.code(),
         Found::Refused(error) => data.error_code = error.code(),
         Found::Read(read) => {

@@ -4,6 +4,7 @@
 //! - A time gives the first record at or after it, exact inside a batch, with its own timestamp; none: -1 and -1.
 //! - -1 the end that the isolation level sees, -2 the log start, -3 the record with the largest timestamp, -4 the local log start,
 //!   -5 the end of what is tiered, -6 the start of what is not tiered yet. Without tiering -5 and -6 are -1.
+//! - A search in the object store that exceeds `timeout_ms`, or else `remote.list.offsets.request.timeout.ms`: REQUEST_TIMED_OUT.
 //! - -1, -2, -4, -5 and -6 answer timestamp -1.
 //! - A consumer that asks for an end or a time finds what a producer with acks=1 was told of before (`partition/committed`).
 //! - A special that the version does not know: UNSUPPORTED_VERSION. A partition named twice: INVALID_REQUEST.
@@ -18,9 +19,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use milena_config::broker::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS;
 use milena_engine::log::Log;
 use milena_engine::replica::view::Isolation;
+use milena_engine::tier::{Kind, Mode};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
@@ -30,6 +34,7 @@ use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::replica::partition::Partition;
 use crate::replica::partition::committed::Uncommitted;
+use crate::replica::tier::Policy;
 use crate::runtime::refusal::Refusal;
 
 /// The replica id of tools, which may ask any replica.
@@ -52,13 +57,24 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
     let mut response = ListOffsetsResponse { topics: take_denied(context, &mut request), ..ListOffsetsResponse::default() };
     uncommitted(context, &mut request, isolation).committed(context.replicas).await;
     let twice = named_twice(&request);
+    let deadline = context.replicas.tier.as_ref().map(|tier| {
+        let limit = if request.timeout_ms > 0 { request.timeout_ms.into() } else { tier.option(REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS) };
+        context.now().monotonic + Duration::from_millis(limit.unsigned_abs())
+    });
     for topic in &request.topics {
         let mut answer = ListOffsetsTopicResponse { name: topic.name.clone(), ..ListOffsetsTopicResponse::default() };
         for asked in &topic.partitions {
             let found = if twice.contains(&(topic.name.as_str(), asked.partition_index)) {
                 Err(Refusal::of(ErrorCode::InvalidRequest))
             } else {
-                find(context, &topic.name, asked, request.replica_id, isolation).await
+                let finding = find(context, &topic.name, asked, request.replica_id, isolation);
+                tokio::select! {
+                    biased;
+                    found = finding => found,
+                    () = context.node.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {
+                        Err(Refusal::of(ErrorCode::RequestTimedOut))
+                    }
+                }
             };
             answer.partitions.push(told(context.version, asked.partition_index, found));
         }
@@ -92,7 +108,7 @@ fn uncommitted(context: &Context<'_>, request: &mut ListOffsetsRequest, isolatio
             if asked.timestamp == LARGEST_TIMESTAMP && is_known(LARGEST_TIMESTAMP, context.version) {
                 // Where it has to be searched for, the question stays, for `by_largest_time`.
                 let known = |log: &Log| log.find_largest_behind_start().is_none().then(|| log.largest_timestamp()).flatten();
-                if let Ok(Some(largest)) = partition.look(|log, _| known(log)) {
+                if let Ok(Some(largest)) = partition.look(|log, view| known(log).filter(|_| view.log_start == log.start())) {
                     asked.timestamp = largest.timestamp.get();
                     uncommitted.add(partition, largest.offset.plus(1));
                 }
@@ -141,12 +157,14 @@ async fn find(
     let is_stale = isolation != Isolation::Replica && partition.is_high_watermark_stale();
     let not_yet = Refusal::of(if context.version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable });
     match asked.timestamp {
+        _ if partition.awaits_store() => Err(not_yet),
         LATEST | LARGEST_TIMESTAMP if is_stale => Err(not_yet),
         // The log of a linked partition has no records of this cluster's epoch, and consumers validate the epoch against it.
-        LATEST if partition.follows_source() => end(partition, view.end(isolation)),
+        LATEST if partition.follows_source() => end(context, partition, view.end(isolation)),
         LATEST => Ok(Found { offset: view.end(isolation), timestamp: Timestamp::NONE, epoch: view.epoch }),
-        EARLIEST | EARLIEST_LOCAL => end(partition, view.log_start),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found::NOTHING),
+        EARLIEST => end(context, partition, partition.tiered_offsets().map_err(|_| not_yet)?.start),
+        EARLIEST_LOCAL => end(context, partition, partition.local_start()),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Box::pin(tier_end(context, partition, asked.timestamp)).await,
         // Mostly `uncommitted` has put the timestamp in the place of the question.
         LARGEST_TIMESTAMP => by_largest_time(context, partition, isolation).await,
         time => match by_time(context, partition, Timestamp(time), isolation).await? {
@@ -168,8 +186,23 @@ fn is_known(special: i64, version: i16) -> bool {
     }
 }
 
-fn end(partition: &Partition, offset: Offset) -> Result<Found, Refusal> {
-    let epoch = partition.look(|log, _| log.epochs().epoch_of(offset))?.unwrap_or(LeaderEpoch::NONE);
+/// The last tiered offset, or the first one that is not uploaded.
+async fn tier_end(context: &Context<'_>, partition: &Partition, special: i64) -> Result<Found, Refusal> {
+    if Policy::of(context.node, &context.node.image(), &partition.topic).mode != Mode::Tiered {
+        return Ok(Found::NOTHING);
+    }
+    let manifest = context.replicas.tier()?.covering(partition.key(), partition.tiered_offsets()?).await?;
+    let stored_end = Some(manifest.end()).filter(|_| manifest.kind == Kind::Tier && !manifest.segments().is_empty());
+    match (special, stored_end) {
+        (LATEST_TIERED, Some(stored_end)) => end(context, partition, stored_end.plus(-1)),
+        (LATEST_TIERED, None) => Ok(Found::NOTHING),
+        _ => end(context, partition, partition.log_start().max(stored_end.unwrap_or_default())),
+    }
+}
+
+fn end(context: &Context<'_>, partition: &Partition, offset: Offset) -> Result<Found, Refusal> {
+    let in_tier = || context.replicas.tier.as_ref()?.known_manifest(partition.key())?.epoch_of(offset);
+    let epoch = partition.look(|log, _| log.epochs().epoch_of(offset))?.or_else(in_tier).unwrap_or(LeaderEpoch::NONE);
     Ok(Found { offset, timestamp: Timestamp::NONE, epoch })
 }
 
@@ -183,7 +216,7 @@ async fn by_largest_time(context: &Context<'_>, partition: &Arc<Partition>, isol
 
 async fn by_time(context: &Context<'_>, partition: &Arc<Partition>, target: Timestamp, isolation: Isolation) -> Result<Found, Refusal> {
     let Some(record) = partition.find_time(context.replicas, target, isolation).await? else { return Ok(Found::NOTHING) };
-    Ok(Found { timestamp: record.timestamp, ..end(partition, record.offset)? })
+    Ok(Found { timestamp: record.timestamp, ..end(context, partition, record.offset)? })
 }
 
 fn told(version: i16, index: i32, found: Result<Found, Refusal>) -> ListOffsetsPartitionResponse {

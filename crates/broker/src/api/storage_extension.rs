@@ -33,6 +33,8 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>
             | StorageRequest::Health { .. }
             | StorageRequest::PreviewLoss { .. }
             | StorageRequest::DescribeStrays { .. }
+            | StorageRequest::DescribeTier
+            | StorageRequest::RestoreBackup { execute: false, .. }
     );
     if !is_read_only {
         context.authorize(Operation::Alter, Resource::CLUSTER)?;
@@ -64,9 +66,28 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>
             tracing::warn!(topic = name, principal = %context.principal(), "restore_requested");
             Box::pin(strays::restore(replicas, RestoreTopic { name, topic_id, partitions })).await
         }
+        StorageRequest::DescribeTier => {
+            let mut report = StorageReport::default();
+            report.tier = replicas.tier_report(true);
+            report
+        }
+        StorageRequest::RestoreBackup { execute, topic } => Box::pin(restore_backup(context, execute, topic.as_deref())).await,
         _ => return Err(Refusal::of(ErrorCode::InvalidRequest)),
     };
     Ok(serde_json::to_vec(&report).expect("the report has only string keys"))
+}
+
+async fn restore_backup(context: &Context<'_>, execute: bool, topic: Option<&str>) -> StorageReport {
+    if execute {
+        tracing::warn!(topic, principal = %context.principal(), "cluster_restore_requested");
+    }
+    let restored = match &context.replicas.tier {
+        Some(tier) => crate::maintenance::tiering::cluster::restore(tier, execute, topic).await,
+        None => Err("the broker has no object store; set remote.log.storage.system.enable=true and the store's options".to_owned()),
+    };
+    let mut report = StorageReport::default();
+    (report.refusal, report.backup) = (restored.as_ref().err().cloned(), restored.ok());
+    report
 }
 
 fn find(replicas: &Replicas, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, Refusal> {
@@ -120,6 +141,7 @@ pub(super) fn report(broker: &Broker) -> StorageReport {
         }
     }
     report.repairs = replicas.damage.history();
+    report.tier = replicas.tier_report(false);
     let online = replicas.log_directories.paths().filter(|path| !replicas.log_directories.is_offline(path));
     report.directories = online.map(|path| directory_report(replicas, path)).collect();
     let overridden = broker.node.options.overridden().into_iter().map(|(name, in_file, in_effect)| {

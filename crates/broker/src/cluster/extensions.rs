@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use milena_engine::metadata::links::{LinkChange, LinkResult};
-use milena_engine::metadata::{Reply, Request, RestoreTopic};
+use milena_engine::metadata::{Reply, Request, RestoreBackup, RestoreTopic};
 use milena_engine::types::Offset;
 use milena_protocol::RawTaggedField;
 use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -48,6 +48,19 @@ impl Extension for RestoreTopic {
 
     fn result_in(reply: Reply) -> Option<Self::Result> {
         if let Reply::RestoreTopic(result) = reply { Some(result) } else { None }
+    }
+}
+
+impl Extension for RestoreBackup {
+    const TAG: u32 = SECOND_EXTENSION_TAG + 1;
+    type Result = Result<(), String>;
+
+    fn into_request(self) -> Request {
+        Request::RestoreBackup(self)
+    }
+
+    fn result_in(reply: Reply) -> Option<Self::Result> {
+        if let Reply::RestoreBackup(result) = reply { Some(result) } else { None }
     }
 }
 
@@ -100,6 +113,7 @@ impl Cluster {
         match field.tag {
             LinkChange::TAG => Some(extension(self.serve::<LinkChange>(&field.data).await)),
             RestoreTopic::TAG => Some(extension(self.serve::<RestoreTopic>(&field.data).await)),
+            RestoreBackup::TAG => Some(extension(self.serve::<RestoreBackup>(&field.data).await)),
             _ => None,
         }
     }

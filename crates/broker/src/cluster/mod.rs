@@ -29,6 +29,7 @@ use milena_engine::metadata::{
     AlterConfigsError, BrokerFeature, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, RegisterBroker,
     RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol,
 };
+use milena_engine::tier::TIER_FEATURE;
 use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
 
@@ -150,7 +151,7 @@ impl Cluster {
             features: SUPPORTED_FEATURES
                 .iter()
                 .map(|feature| BrokerFeature { name: feature.name.to_owned(), lowest: feature.lowest, highest: feature.highest })
-                .chain([BrokerFeature { name: LINK_FEATURE.to_owned(), lowest: 0, highest: 1 }])
+                .chain([LINK_FEATURE, TIER_FEATURE].map(|name| BrokerFeature { name: name.to_owned(), lowest: 0, highest: 1 }))
                 .collect(),
             rack: self.config.rack.clone(),
             directories,

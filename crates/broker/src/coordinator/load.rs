@@ -40,6 +40,9 @@ pub(super) enum LoadError {
 
 /// An active machine without state, if the partition has no records.
 pub(super) fn of_nothing<M: Machine>(node: &NodeContext, partition: &Partition) -> Option<Loaded<M>> {
+    if partition.awaits_store() {
+        return None;
+    }
     // A fetcher may have reserved offsets that it has yet to write.
     let view = partition.look(|log, view| (view.log_start == log.reserved_end()).then_some(view)).ok()??;
     let mut machine = M::new(node);

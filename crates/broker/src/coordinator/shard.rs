@@ -335,7 +335,7 @@ impl<M: Machine> Shard<M> {
     }
 
     async fn load(&self, replicas: &Replicas) {
-        if !self.lost_is_committed(&replicas.node).await {
+        if !self.is_restored(&replicas.node).await || !self.lost_is_committed(&replicas.node).await {
             return;
         }
         match load::load::<M>(replicas, &self.partition).await {
@@ -377,6 +377,21 @@ impl<M: Machine> Shard<M> {
                 self.lock().load_anew();
             }
         }
+    }
+
+    /// Waits until a new log has the records of its backup. Returns `false` if the shard is not loading any more.
+    async fn is_restored(&self, node: &NodeContext) -> bool {
+        while self.partition.awaits_store() && matches!(*self.lock(), Stage::Loading { .. }) {
+            tokio::select! {
+                biased;
+                _ = node.stopping.begun() => self.retire(),
+                () = node.os.clock.sleep(PANIC_PAUSE / 4) => {}
+            }
+        }
+        let end = self.partition.look(|log, _| log.reserved_end()).unwrap_or_default();
+        let Stage::Loading { at_least, .. } = &mut *self.lock() else { return false };
+        *at_least = end.max(*at_least);
+        true
     }
 
     /// Returns when the partition is no longer damaged.

@@ -40,6 +40,13 @@ pub(crate) fn cut(closed: &PartitionFiles, log: &Log, truncation: Truncation) ->
     disk.write_atomically(&files.folder().join(EPOCHS_FILE), epochs.to_text().as_bytes())
 }
 
+/// Starts an emptied log at `start` with the producer state of `snapshot`.
+pub(crate) fn seed(closed: &PartitionFiles, start: Offset, snapshot: &[u8]) -> io::Result<()> {
+    // The segment comes last, because recovery discards a snapshot without one.
+    closed.disk().write_atomically(&closed.path(start, FileKind::Snapshot), snapshot)?;
+    closed.disk().write_atomically(&closed.path(start, FileKind::Log), &[])
+}
+
 /// The position of the first batch that ends at or after `offset`, in the segment of `offset`. `None` if compaction left none.
 fn position_of(files: &PartitionFiles, log: &Log, offset: Offset) -> io::Result<Option<u64>> {
     let ask = Ask { from: offset.max(log.start()), up_to: log.end(), max_bytes: 1, at_least_one: true };

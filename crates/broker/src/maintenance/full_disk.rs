@@ -35,7 +35,9 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
 /// Retention deletes only whole segments, which frees nothing while one segment holds most of a partition.
 fn queue_trims(replicas: &Replicas) {
     let partitions = replicas.full_directories().flat_map(|directory| replicas.partitions_in(directory));
-    for partition in partitions.filter(|partition| partition.look(|log, _| log.bytes_to_trim().is_some()).unwrap_or(false)) {
+    for partition in partitions
+        .filter(|partition| !partition.follows_source() && partition.look(|log, _| log.bytes_to_trim().is_some()).unwrap_or(false))
+    {
         replicas.replication.to_trim.push(partition);
     }
 }

@@ -28,6 +28,7 @@ use crate::replica::log_dirs::future::Assigned;
 use crate::replica::log_dirs::offline::DirectoryFailed;
 use crate::replica::partition::table::{HostedTopic, NotHere};
 use crate::replica::partition::{OutOfService, Partition, log_options};
+use crate::replica::tier::Policy;
 
 /// Held while the partition table changes.
 #[derive(Debug, Default)]
@@ -189,6 +190,8 @@ const OPENED_AT_ONCE: usize = 8;
 struct Coming<'a> {
     topic: &'a Topic,
     config: Arc<TopicConfig>,
+    /// The object store may hold records of it.
+    uses_store: bool,
     /// As it is in the table now.
     known: Option<Arc<HostedTopic>>,
 }
@@ -198,6 +201,7 @@ fn host<'a>(maintenance: &Maintenance, image: &Image, phase: Phase, topics: &[&'
     let coming = |topic: &'a Topic| Coming {
         topic,
         config: config_of(&maintenance.node, image, &topic.name),
+        uses_store: maintenance.replicas.tier.is_some() && Policy::of(&maintenance.node, image, &topic.name).mode.kind().is_some(),
         known: maintenance.replicas.partitions.hosted().by_id(topic.id).map(Arc::clone),
     };
     let topics: Vec<Coming<'a>> = topics.iter().copied().map(coming).collect();
@@ -267,7 +271,12 @@ fn find_or_open(
     let replication =
         Replication { leader_epoch: has_peers.then_some(registered.leader_epoch), is_being_added: registered.adding.contains(&me) };
     let before = registered.directory(me).filter(|_| !is_new);
-    let Some((opened, integrity)) = open(replicas, (topic, index), &coming.config, before, replication)? else { return Ok(None) };
+    let Some((opened, mut integrity)) = open(replicas, (topic, index), &coming.config, before, replication)? else { return Ok(None) };
+    // A partition in its first epoch has had no other leader that could have uploaded.
+    integrity.tier.is_unchecked &= coming.uses_store && registered.leader_epoch.get() > 0;
+    if coming.uses_store && !coming.config.cleanup_policy.compact {
+        integrity.doubt_tier_start(&opened.log);
+    }
     replicas.node.metrics.log_recovery_bytes.add(opened.scanned_bytes);
     let has_scanned = opened.scanned_bytes > 0;
     let high_watermark = replicas.log_directories.take_high_watermark(&opened.files, &topic.name, index);

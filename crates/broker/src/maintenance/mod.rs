@@ -1,4 +1,4 @@
-//! Background work on hosted partitions: opening and removing them, retention, compaction, the scrub and moves between log directories.
+//! Background work on hosted partitions: opening and removing them, retention, compaction, the scrub, tiering and moves between log directories.
 
 pub mod cleaner;
 pub(crate) mod full_disk;
@@ -9,6 +9,7 @@ pub(crate) mod scrub;
 mod second_clock;
 mod second_opinion;
 pub(crate) mod strays;
+pub(crate) mod tiering;
 
 use std::sync::Arc;
 

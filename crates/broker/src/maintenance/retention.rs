@@ -332,7 +332,7 @@ fn begin_where_noted(replicas: &Replicas) -> io::Result<()> {
     // A journal is replayed batch by batch, and a log start in the middle of one cuts none: so what lies below is synced first. Until
     // then no checkpoint tells of such a start (see `Partition::standings`).
     for (partition, start) in &noted {
-        let runs_ahead = |log: &Log| log.options().durability == Durability::PowerSafe && log.synced() < *start;
+        let runs_ahead = |log: &Log| log.options().durability == Durability::PowerSafe && log.synced() < start.local;
         if partition.look(|log, _| runs_ahead(log)).unwrap_or(false)
             && let Err(error) = partition.sync_written(replicas)
         {

@@ -20,7 +20,11 @@ pub(super) async fn collect(maintenance: &Maintenance, now: Now) -> Agreed {
     let hosted = Arc::clone(&maintenance.replicas.partitions.hosted());
     let (image, mut peers, mut unanswered) = (node.image(), None, 0);
     let others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != node.id()).collect();
-    let replicated: Vec<_> = hosted.topics().flat_map(|topic| topic.partitions()).filter(|partition| partition.is_replicated()).collect();
+    let replicated: Vec<_> = hosted
+        .topics()
+        .flat_map(|topic| topic.partitions())
+        .filter(|partition| partition.is_replicated() && !partition.follows_source())
+        .collect();
     for partition in replicated {
         let Some((cutoff, wanted)) = expiring(partition, Now { wall, ..now }) else { continue };
         let Some(published) = image.partition(&partition.topic, partition.index) else { continue };

@@ -144,6 +144,18 @@ metrics! {
     link_partitions_failing: Series<Numbers, ByLink> = "milena_link_partitions_failing";
     /// Problems that `milena link status` lists for a link, without notes.
     link_findings: Series<Numbers, ByLink> = "milena_link_findings";
+    /// Bytes of record batches that this broker uploaded to the object store.
+    tier_uploaded_bytes: Counter = "milena_tier_uploaded_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec";
+    /// Bytes of record batches that this broker downloaded from the object store.
+    tier_downloaded_bytes: Counter = "milena_tier_downloaded_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec";
+    /// Uploads, downloads and deletions that failed.
+    tier_errors: Counter = "milena_tier_errors_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyErrorsPerSec";
+    /// Bytes of record batches in the object store, over the partitions that this broker leads.
+    tier_bytes: Gauge = "milena_tier_bytes", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes";
+    /// How long the oldest upload that is due has been pending.
+    tier_upload_delay: Gauge = "milena_tier_upload_delay_seconds";
+    /// Problems with the object store that `milena cluster status` lists for this broker.
+    tier_problems: Gauge = "milena_tier_problems";
     /// Bytes of record batches that this broker fetched as a follower.
     replication_fetched_bytes: Counter = "milena_replication_fetched_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec";
     /// Bytes of record batches that this broker sent to followers.

@@ -19,6 +19,8 @@ pub(crate) struct Events {
     pub(crate) to_truncate: Queue,
     /// Partitions on a full disk whose first segment is mostly beyond `retention.bytes`.
     pub(crate) to_trim: Queue,
+    /// Replicas that cannot continue without the object store.
+    pub(crate) to_tier: Queue,
     /// A replica has become a stray directory.
     pub(crate) stray_added: Notify,
     /// A follower noted its leader's log start offset.

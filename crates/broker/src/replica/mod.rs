@@ -15,6 +15,7 @@ pub(crate) mod partition;
 pub(crate) mod peers;
 pub(crate) mod space;
 pub(crate) mod throttles;
+pub(crate) mod tier;
 
 use std::sync::Arc;
 
@@ -52,6 +53,8 @@ pub struct Replicas {
     pub(crate) throttles: Throttles,
     pub(crate) damage: Damage,
     pub(crate) space: Space,
+    /// `None` unless tiered storage is enabled.
+    pub(crate) tier: Option<Arc<tier::Tier>>,
     /// Whether leaders direct consumers to followers in their rack.
     pub(crate) selects_replicas: bool,
 }

@@ -283,6 +283,9 @@ impl Fetcher {
                 slot.partition.truncate(replicas, reported, |log| follower::after_out_of_range(log, log_start, high_watermark)),
             );
         }
+        if let Some(continues_at) = offset_in_extension(data).filter(|_| data.error_code == ErrorCode::OffsetMovedToTieredStorage.code()) {
+            slot.partition.on_moved_to_tier(replicas, sent, (log_start, continues_at));
+        }
         if data.error_code != 0 {
             return Err(FetchError::Refused(data.error_code));
         }

@@ -59,6 +59,7 @@ use crate::replica::log_dirs::LogDirectories;
 use crate::replica::partition::table::Table;
 use crate::replica::space::Space;
 use crate::replica::throttles::Throttles;
+use crate::replica::tier::Tier;
 use crate::replication;
 use crate::runtime::admission::Admission;
 use crate::runtime::security::Security;
@@ -227,6 +228,7 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
     let scrub = broker.node.os.worker("scrub", 1).map_err(|error| StartError::Failed(format!("the scrub thread: {error}")))?;
     tasks.spawn(until_stopped(&broker.node, scrub::run(Arc::clone(&broker.maintenance), scrub)));
     tasks.spawn(until_stopped(&broker.node, full_disk::run(Arc::clone(&broker.maintenance))));
+    tasks.spawn(until_stopped(&broker.node, crate::maintenance::tiering::run(Arc::clone(&broker.maintenance))));
     tasks.spawn(until_stopped(&broker.node, crate::maintenance::strays::run(Arc::clone(&broker.replicas))));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;
@@ -418,7 +420,9 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
     let housekeeping = Housekeeping::start(&os).map_err(|error| StartError::Failed(format!("the housekeeping thread: {error}")))?;
     let cleaner = Cleaner::default();
     let node = Arc::new(NodeContext::new(Arc::clone(&config), os, cluster, Admission::new(memory)));
+    let tier = Tier::open(&node).map_err(|error| StartError::Failed(format!("the object store of tiered storage: {error}")))?;
     let replicas = Arc::new(Replicas {
+        tier,
         node: Arc::clone(&node),
         partitions: Table::default(),
         space: Space::new(log_directories.paths()),

@@ -42,6 +42,7 @@ mod share_groups;
 mod stalls;
 mod streams_groups;
 mod telemetry;
+mod tiering;
 mod topics;
 mod transactions;
 

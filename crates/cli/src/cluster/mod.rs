@@ -2,7 +2,7 @@
 //!
 //! Reading order: `local`, `up`, `detach` and `down`; then `snapshot` (what the cluster looks like), `status`, `rebalance` and `moves`.
 //! `status` and `can_stop` print the `findings` of `milena_admin::health`.
-//! `storage`, `scrub`, `accept_loss` and `restore_stray` work only with Milena brokers.
+//! `storage`, `scrub`, `accept_loss`, `restore_stray`, `tier` and `restore` work only with Milena brokers.
 //! `restart` and `maintenance` poll the health model through `waiting`, and share `leadership`.
 
 mod accept_loss;
@@ -19,12 +19,14 @@ mod permissions;
 mod rebalance;
 mod replace_voter;
 mod restart;
+mod restore;
 mod restore_stray;
 mod scrub;
 mod snapshot;
 mod status;
 mod storage;
 mod throttle;
+mod tier;
 mod up;
 mod waiting;
 
@@ -58,6 +60,8 @@ enum Command {
     Scrub(scrub::Arguments),
     AcceptLoss(accept_loss::Arguments),
     RestoreStray(restore_stray::Arguments),
+    Tier(tier::Arguments),
+    Restore(restore::Arguments),
     Balancer(balancer::Arguments),
     Rebalance(rebalance::RebalanceArguments),
     Decommission(rebalance::DecommissionArguments),
@@ -96,6 +100,8 @@ fn dispatch(arguments: &Arguments) -> anyhow::Result<()> {
         Command::Scrub(arguments) => runtime.block_on(scrub::run(arguments)),
         Command::AcceptLoss(arguments) => runtime.block_on(accept_loss::run(arguments)),
         Command::RestoreStray(arguments) => runtime.block_on(restore_stray::run(arguments)),
+        Command::Tier(arguments) => runtime.block_on(tier::run(arguments)),
+        Command::Restore(arguments) => runtime.block_on(restore::run(arguments)),
         Command::Balancer(arguments) => runtime.block_on(balancer::run(arguments)),
         Command::Rebalance(arguments) => runtime.block_on(rebalance::rebalance(arguments)),
         Command::Decommission(arguments) => runtime.block_on(rebalance::decommission(arguments)),

@@ -1,7 +1,7 @@
 //! Options: creation of topics, and replication.
 
 use crate::option::options;
-use crate::reasons::{AUTOTUNING, PURGATORY, TIERING};
+use crate::reasons::{AUTOTUNING, PURGATORY};
 
 options! { TOPICS_ROWS:
     /// Default number of partitions of a new topic.
@@ -45,7 +45,7 @@ options! { TOPICS_ROWS:
     /// Selects the replica that a consumer reads from. The class name of Kafka's rack-aware selector is recognized.
     REPLICA_SELECTOR_CLASS: string "replica.selector.class" = null, Any, Medium, ReadOnly, Works;
     /// Whether a new follower starts after the data that is already in the remote tier.
-    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE: boolean "follower.fetch.last.tiered.offset.enable" = "false", Any, Medium, ClusterWide, Later(TIERING);
+    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE: boolean "follower.fetch.last.tiered.offset.enable" = "false", Any, Medium, ClusterWide, Works;
     /// Maximum bytes in a fetch response, whatever the client requests; a larger first batch is still returned whole.
     FETCH_MAX_BYTES: int "fetch.max.bytes" = "57671680", AtLeast(1024), Medium, ReadOnly, Works;
     /// Maximum number of fetch sessions that are cached; clients beyond it send full fetches.

@@ -14,7 +14,7 @@ pub(super) fn relations(settings: &Settings, faults: &mut Vec<Fault>) {
     directories(settings, faults);
     network::connections(settings, faults);
     network::connections_per_ip(settings, faults);
-    not_yet(settings, faults);
+    faults.extend(crate::tiering::StoreConfig::of(settings).err());
 }
 
 fn identity(settings: &Settings, faults: &mut Vec<Fault>) {
@@ -107,14 +107,6 @@ fn directories(settings: &Settings, faults: &mut Vec<Fault>) {
             let why = "is not one of log.dirs";
             faults.push(Fault::Refused { option: "cordoned.log.dirs", value: cordoned, why });
         }
-    }
-}
-
-/// What would be a promise that this release cannot keep is refused, not passed over.
-fn not_yet(settings: &Settings, faults: &mut Vec<Fault>) {
-    if settings.get(REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
-        let instead = "tiered storage is not supported yet; set it to false and check that the local disks have enough space";
-        faults.push(Fault::NotYet { option: "remote.log.storage.system.enable", value: "true".to_owned(), instead });
     }
 }
 

@@ -323,6 +323,8 @@ pub enum Fault {
     Exclude { left: &'static str, right: &'static str },
     #[error("{option}={value}: {why}")]
     Refused { option: &'static str, value: String, why: &'static str },
+    #[error("{name} is not supported by the built-in object stores; remove it, and set encryption or storage classes on the bucket")]
+    StoreOption { name: String },
     #[error("{option}={value} comes in a later release: {instead}")]
     NotYet { option: &'static str, value: String, instead: &'static str },
     #[error("{option}={class} is a Java class, which cannot be loaded here; {instead}")]

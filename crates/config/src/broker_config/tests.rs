@@ -184,7 +184,7 @@ fn one_rule_one_fault() {
         ("authorizer.class.name=a.B", "Java class"),
         ("group.share.assignors=a.B", "the built-in one is simple"),
         ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name=a.B is a Java class"),
-        ("remote.log.storage.system.enable=true", "tiered storage is not supported yet"),
+        ("remote.log.storage.system.enable=true", "set exactly one of rsm.config.storage.root"),
         ("metrics.listener=nowhere", "metrics.listener: `nowhere` is not a valid host:port"),
         ("cordoned.log.dirs=/other", "is not one of log.dirs"),
         ("config.providers=file, env\nlog.dirs=/data/${env:NODE}", "log.dirs=/data/${env:NODE}: the placeholder is unresolved"),

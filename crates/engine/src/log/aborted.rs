@@ -68,6 +68,11 @@ impl Log {
         self.aborted.all().last().map(|aborted| aborted.last_offset)
     }
 
+    /// The aborted transactions that have records in `range`, by their first offsets.
+    pub fn aborted_within(&self, range: Range<Offset>) -> Vec<AbortedTransaction> {
+        self.aborted.within(range)
+    }
+
     /// Lowers `up_to` so that a `read_committed` read from `from` covers a bounded number of aborted transactions.
     pub fn committed_read_end(&self, from: Offset, up_to: Offset) -> Offset {
         let ended = self.aborted.all();

@@ -5,9 +5,10 @@
 //! ```text
 //! milena-log-marks (`own_file`), per partition:  log start 8, synced end 8, committed end 8, last scrub 8, last abort 8 (or -1),
 //!                                                an offset 8 (or -1) and its leader epoch 4,
-//!                                                flags 1 (doubtful, outdated, compacted, unconfirmed start, epochs, purged),
+//!                                                flags 1 (doubtful, outdated, compacted, unconfirmed start, epochs, purged,
+//!                                                tier start, tier unchecked),
 //!                                                if compacted: the manifest's end of compaction 8, if epochs: their CRC-32C 4,
-//!                                                if purged: the end of the purged range 8,
+//!                                                if purged: the end of the purged range 8, if tier start: that offset 8,
 //!                                                damaged segments 4, each: base 8, flags 1 (short, needs replay)
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
 //! ```
@@ -57,6 +58,10 @@ pub struct LogMarks {
     pub epochs_crc: Option<u32>,
     /// Compaction may have removed tombstones and markers below this offset, which every replica had reached.
     pub purged_to: Offset,
+    /// The offsets from here to `start` are only in the object store.
+    pub tier_start: Option<Offset>,
+    /// The log is new, and the object store may hold earlier records of its partition.
+    pub is_tier_unchecked: bool,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -90,11 +95,13 @@ impl LogMarks {
         bytes.push(
             flags(self.is_doubtful, self.is_outdated)
                 | flags(is_compacted, self.is_start_unconfirmed) << 2
-                | flags(self.epochs_crc.is_some(), self.purged_to > Offset::ZERO) << 4,
+                | flags(self.epochs_crc.is_some(), self.purged_to > Offset::ZERO) << 4
+                | flags(self.tier_start.is_some(), self.is_tier_unchecked) << 6,
         );
         bytes.extend(self.compacted_to.get().to_be_bytes().into_iter().filter(|_| is_compacted));
         bytes.extend(self.epochs_crc.into_iter().flat_map(u32::to_be_bytes));
         bytes.extend(self.purged_to.get().to_be_bytes().into_iter().filter(|_| self.purged_to > Offset::ZERO));
+        bytes.extend(self.tier_start.into_iter().flat_map(|start| start.get().to_be_bytes()));
         bytes.extend(u32::try_from(self.suspects.len()).unwrap_or(u32::MAX).to_be_bytes());
         for suspect in &self.suspects {
             bytes.extend(suspect.segment.get().to_be_bytes());
@@ -112,6 +119,7 @@ impl LogMarks {
         let compacted_to = if bits & 4 != 0 { Offset(fields.i64()) } else { Offset::ZERO };
         let epochs_crc = (bits & 16 != 0).then(|| fields.u32());
         let purged_to = if bits & 32 != 0 { Offset(fields.i64()) } else { Offset::ZERO };
+        let tier_start = (bits & 64 != 0).then(|| Offset(fields.i64()));
         let mut suspects = Vec::new();
         for _ in 0..fields.u32() {
             let (segment, (is_short, needs_replay)) = (Offset(fields.i64()), flags(fields.i8()));
@@ -132,6 +140,8 @@ impl LogMarks {
             is_start_unconfirmed: bits & 8 != 0,
             epochs_crc,
             purged_to,
+            tier_start,
+            is_tier_unchecked: bits < 0,
         })
     }
 

@@ -6,8 +6,8 @@
 //! (written; readers see no more), *durable end* (on stable storage), and acknowledgements follow the log end under `page-cache`,
 //! the durable end under `power-safe`. Reads and searches by time are plans that the shell carries out: it reads what they ask for.
 //!
-//! Deliberately not here: validation of batches (`protocol::batch::validate`), high watermark and waiters (`replica`), tiering (it
-//! comes), which bytes the journal holds (`journal`).
+//! Deliberately not here: validation of batches (`protocol::batch::validate`), high watermark and waiters (`replica`), tiering
+//! (`tier`; a log starts at the first local offset), which bytes the journal holds (`journal`).
 //!
 //! Invariants, cited by assertions and tests:
 //! - L1: log start ≤ log end ≤ reserved end; durable end, recovery point ≤ log end.

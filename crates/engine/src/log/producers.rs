@@ -188,7 +188,7 @@ impl AbortedTransaction {
     }
 
     /// As [`AbortedTransaction::from_bytes`], but short bytes stick to `fields`.
-    pub(super) fn take(fields: &mut Cursor<'_>) -> Option<Self> {
+    pub(crate) fn take(fields: &mut Cursor<'_>) -> Option<Self> {
         let version = fields.i16();
         let found = Self {
             producer: ProducerId(fields.i64()),

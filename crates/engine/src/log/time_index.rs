@@ -51,7 +51,7 @@ pub(super) fn from_bytes(base: Offset, bytes: &[u8]) -> Option<TimeOffset> {
 }
 
 /// The largest timestamp of a batch's records. An emptied batch keeps one, but has no record that a search could give.
-pub(super) fn timestamp_of(batch: RawBatch<'_>) -> Timestamp {
+pub(crate) fn timestamp_of(batch: RawBatch<'_>) -> Timestamp {
     match batch.header() {
         Ok(header) if header.records_count == 0 => Timestamp::NONE,
         Ok(header) => Timestamp(header.max_timestamp),

@@ -193,7 +193,8 @@ impl Metadata {
             ConfigKind::ClientMetrics if resource.name.is_empty() => return Err(AlterConfigsError::NoSubscription),
             ConfigKind::ClientMetrics => check_subscription(&held)?,
         }
-        Ok(difference(resource, old, &new))
+        let feature = if resource.kind == ConfigKind::Topic { self.image.change_tiering(&resource.name, old, &new)? } else { None };
+        Ok(feature.into_iter().chain(difference(resource, old, &new)).collect())
     }
 
     /// A link would undo the change.

@@ -22,6 +22,7 @@
 
 mod acls;
 pub mod adoption;
+mod backup;
 mod balancer;
 mod brokers;
 mod configs;
@@ -48,6 +49,7 @@ mod scram;
 mod sessions;
 mod snapshot;
 mod suspicions;
+mod tiering;
 mod timers;
 mod tokens;
 mod topics;
@@ -67,6 +69,7 @@ use crate::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 #[cfg(test)]
 pub(crate) use acls::tests as acl_tests;
 pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME};
+pub use backup::RestoreBackup;
 pub use balancer::{BalancerEvent, LoadReport, OwnedMove};
 pub use brokers::{RegisterBroker, RegisterBrokerError, Registered, UnregisterBrokerError};
 pub use configs::{AlterConfigs, AlterConfigsError, ConfigChange, ConfigKind, ConfigResource};
@@ -144,6 +147,7 @@ pub enum Request {
     DelegationToken(TokenRequest),
     Link(links::LinkChange),
     RestoreTopic(RestoreTopic),
+    RestoreBackup(RestoreBackup),
 }
 
 /// What a waiter is told when the decision's records are committed.
@@ -187,6 +191,7 @@ pub enum Reply {
     Link(links::LinkResult),
     /// The error is a message for the operator.
     RestoreTopic(Result<(), String>),
+    RestoreBackup(Result<(), String>),
 }
 
 /// Facts to append as one entry, and who is to be told what once it is committed.
@@ -267,6 +272,7 @@ impl Metadata {
             Request::AlterScram(changes) => self.alter_scram(changes),
             Request::DelegationToken(ask) => self.delegation_token(now.wall, ask),
             Request::RestoreTopic(ask) => self.restore_topic(&ask),
+            Request::RestoreBackup(ask) => self.restore_backup(&ask),
             Request::Link(change) => self.change_link(now.wall, change),
             Request::AllocateProducerIds { broker, broker_epoch } => self.allocate_producer_ids(broker, broker_epoch),
             Request::ElectLeaders(ask) => self.elect_leaders(&ask),

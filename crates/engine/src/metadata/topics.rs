@@ -237,6 +237,8 @@ impl Metadata {
         let factor = placed.first().map_or(0, Vec::len);
         let mut records = vec![Record::Topic { name: ask.name.clone(), topic_id: ask.topic_id }];
         records.extend(configs);
+        let overrides = ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect();
+        records.extend(image.change_tiering(&ask.name, &Default::default(), &overrides)?);
         for (index, replicas) in (0..).map(PartitionIndex).zip(placed) {
             records.push(Record::Partition(new_partition(image, ask.topic_id, index, replicas)));
         }

@@ -28,6 +28,7 @@ use crate::log::marks::LogMarks;
 use crate::log::recover::Findings;
 use crate::metadata::Impairment;
 use crate::planted::Planted;
+use crate::tier::TierStart;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
 /// See the module documentation.
@@ -57,6 +58,8 @@ pub struct Integrity {
     purged_to: Offset,
     /// A leader has continued this log since it was opened.
     has_fetched: bool,
+    /// Where the partition starts if that is below the local log.
+    pub tier: TierStart,
 }
 
 /// The high watermarks that a truncation is judged by.
@@ -91,7 +94,9 @@ impl Integrity {
             synced_before: marks.synced.min(log.end()),
             scrubbed_at: marks.scrubbed_at,
             purged_to: marks.purged_to,
-            unconfirmed_start: Some(log.start()).filter(|start| marks.is_start_unconfirmed && *start > Offset::ZERO),
+            unconfirmed_start: Some(log.start())
+                .filter(|start| marks.is_start_unconfirmed && *start > Offset::ZERO && marks.tier_start.is_none()),
+            tier: TierStart::new(log, marks),
             ..Self::default()
         }
     }
@@ -99,6 +104,7 @@ impl Integrity {
     /// Takes over what recovery cannot know from the state of the log that this one replaces.
     pub fn inherit(&mut self, earlier: &Self) {
         self.short_of = earlier.short_of;
+        self.tier.is_doubtful = earlier.tier.is_doubtful;
         self.suspected.clone_from(&earlier.suspected);
         if !self.holes.is_empty() {
             self.accepted_losses.clone_from(&earlier.accepted_losses);
@@ -131,6 +137,8 @@ impl Integrity {
             is_start_unconfirmed: self.unconfirmed_start.is_some(),
             epochs_crc: Some(log.epochs().crc(start, last_synced)),
             purged_to: self.purged_to,
+            tier_start: self.tier.noted().filter(|first| *first < start && !Planted::ForgetTierStart.is_on()),
+            is_tier_unchecked: self.tier.is_unchecked,
         }
     }
 
@@ -316,6 +324,19 @@ impl Integrity {
     /// The leader's log continues this one.
     pub fn on_following(&mut self) {
         (self.refused, self.has_fetched) = (None, true);
+    }
+
+    /// The log has just been opened, and its topic is tiered. Without marks, even a sole replica does not know where the partition starts.
+    pub fn doubt_tier_start(&mut self, log: &Log) {
+        if self.tier.is_unmarked && log.start() > Offset::ZERO {
+            self.unconfirmed_start = Some(log.start());
+        }
+        self.tier.is_doubtful = self.unconfirmed_start.is_some();
+    }
+
+    /// Whether a leader has continued this log since it was opened.
+    pub fn has_fetched(&self) -> bool {
+        self.has_fetched
     }
 
     /// Compaction on some replica may have removed tombstones and markers below this offset.

@@ -29,6 +29,7 @@ pub struct MemoryNet {
     state: Arc<Mutex<NetState>>,
     links: Arc<Mutex<Links>>,
     host: Option<IpAddr>,
+    store: Arc<crate::store::SimStore>,
 }
 
 #[derive(Debug)]
@@ -76,12 +77,22 @@ impl MemoryNet {
     pub fn new(seed: u64) -> Arc<Self> {
         let random = (seed != 0).then(|| Random::new(seed));
         let state = NetState { listeners: BTreeMap::new(), connections: Vec::new(), names: BTreeMap::new(), next_port: FIRST_PORT, random };
-        Arc::new(Self { state: Arc::new(Mutex::new(state)), links: Arc::new(Mutex::new(Links::new(seed))), host: None })
+        Arc::new(Self {
+            state: Arc::new(Mutex::new(state)),
+            links: Arc::new(Mutex::new(Links::new(seed))),
+            host: None,
+            store: Arc::new(crate::store::SimStore::new(seed)),
+        })
     }
 
     /// The same network as seen by the host at `ip`. Its connections come from `ip`, and its wildcard and loopback addresses mean `ip`.
     pub fn host(&self, ip: IpAddr) -> Arc<Self> {
-        Arc::new(Self { state: Arc::clone(&self.state), links: Arc::clone(&self.links), host: Some(ip) })
+        Arc::new(Self { state: Arc::clone(&self.state), links: Arc::clone(&self.links), host: Some(ip), store: Arc::clone(&self.store) })
+    }
+
+    /// The object store that every host of this network reaches.
+    pub fn store(&self) -> &Arc<crate::store::SimStore> {
+        &self.store
     }
 
     /// Closes every socket of the host at `ip`, as the kernel does when a process dies. Peers first receive what was already sent.

@@ -55,7 +55,32 @@ fn damage(id: i32, storage: &StorageReport) -> Vec<Finding> {
         let remedy = "Stop the broker, remove the partition's directory and start it again. If the records should be gone, run `milena delete-records`.";
         Finding::warning("log_start_unconfirmed", message, remedy)
     });
-    lines.map(|line| Finding::problem("replica_damaged", line, remedy)).chain(starts).collect()
+    lines.map(|line| Finding::problem("replica_damaged", line, remedy)).chain(starts).chain(tier(id, storage)).collect()
+}
+
+/// Warnings, because the broker still serves its local records and must stay ready.
+fn tier(id: i32, storage: &StorageReport) -> Vec<Finding> {
+    /// Longer than an upload takes at the lowest rate that the store's timeout allows.
+    const UPLOAD_DELAY_MAX_MS: u64 = 15 * 60 * 1000;
+    let Some(tier) = &storage.tier else { return Vec::new() };
+    let remedy = "Check the object store and the broker's rsm.config options. Records stay on the disks until they are uploaded.";
+    let failing = tier.problems.first().map(|first| {
+        let message = format!("broker {id} has {} with the object store; {first}", count(tier.problem_count as usize, "problem"));
+        Finding::warning("tier_failing", message, remedy)
+    });
+    let delayed = (tier.upload_delay_ms > UPLOAD_DELAY_MAX_MS).then(|| {
+        Finding::warning(
+            "tier_upload_delayed",
+            format!("an upload of broker {id} has been pending for {} min", tier.upload_delay_ms / 60_000),
+            remedy,
+        )
+    });
+    let restoring = (tier.restoring > 0).then(|| {
+        let message =
+            format!("broker {id} does not serve {} until it has read the object store", count(tier.restoring as usize, "partition"));
+        Finding::warning("tier_restoring", message, "Wait, and watch `milena cluster tier`.")
+    });
+    [failing, delayed, restoring].into_iter().flatten().collect()
 }
 
 fn directories(id: i32, storage: &StorageReport) -> Vec<Finding> {

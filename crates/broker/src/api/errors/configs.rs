@@ -91,6 +91,7 @@ pub(super) fn of_topic_config(error: &TopicConfigError) -> Refusal {
         TopicConfigError::Unknown { .. }
         | TopicConfigError::NoValue { .. }
         | TopicConfigError::CompactionLags { .. }
+        | TopicConfigError::Tiering(_)
         | TopicConfigError::NoTieredStorage => Refusal::because(ErrorCode::InvalidConfig, error),
     }
 }

@@ -370,9 +370,10 @@ fn look(maintenance: &Maintenance) -> Found {
             ripens = true;
             continue;
         }
-        let cleaned_to = partition.cleaned_to();
+        let (cleaned_to, copy_end) = (partition.cleaned_to(), partition.compactable_copy_end());
+        ripens |= copy_end.is_some();
         let candidate = partition.look(|log, view| {
-            let candidate = log.compaction(now, view.high_watermark, cleaned_to)?;
+            let candidate = log.compaction(now, view.high_watermark.min(copy_end.unwrap_or(view.high_watermark)), cleaned_to)?;
             Some((candidate, candidate.is_due(log.options())))
         });
         let Ok(Some((candidate, due))) = candidate else { continue };

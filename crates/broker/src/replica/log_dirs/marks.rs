@@ -87,7 +87,10 @@ impl LogDirectories {
         if checkpointed > marks.start {
             let folder = directory.path.join(format!("{}-{}", key.0, key.1));
             let first = if self.disk.exists(&folder)? { segment_bases(&self.disk, &folder)?.first().copied() } else { None };
-            marks.start = marks.start_with(checkpointed, first);
+            let start = marks.start_with(checkpointed, first);
+            // Older marks do not show whether the segments in between went to the object store.
+            marks.is_start_unconfirmed |= start > marks.start;
+            marks.start = start;
             if marks.start < checkpointed {
                 let hint = "log-start-offset-checkpoint contradicts the log marks; the records between the two offsets are kept";
                 tracing::warn!(folder = %folder.display(), ignored = checkpointed.get(), log_start = marks.start.get(), hint, "log_start_ignored");

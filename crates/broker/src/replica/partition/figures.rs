@@ -58,7 +58,7 @@ impl Partition {
             folder,
             bytes: log.size(),
             segments: log.segments().len(),
-            start: log.start(),
+            start: state.first_offset(),
             end: log.end(),
             appended: state.appended,
             sent_bytes,

@@ -55,8 +55,7 @@ impl Partition {
         // Here rather than with the response, because the high watermark may reach it only after the flush.
         let (leader_epoch, (reported_in, leader_start)) = (state.replica.epoch(), state.leader_start);
         let start = leader_start.min(state.replica.high_watermark());
-        if start > state.start_on_disk() {
-            state.start_to_come = start;
+        if state.advance_start(start) {
             replicas.replication.log_start_moved.notify_one();
         }
         if !state.integrity.may_fetch(state.is_in_sync) {
@@ -70,7 +69,7 @@ impl Partition {
         }
         let last_epoch = if Planted::SkipTruncation.is_on() { LeaderEpoch::NONE } else { follower::last_epoch(log) };
         let fetch_offset = if log.start() == stored && reported_in == leader_epoch { stored.max(leader_start) } else { stored };
-        Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: log.start() })
+        Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: state.first_offset() })
     }
 
     /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.
@@ -151,7 +150,7 @@ impl Partition {
     }
 
     /// The state, if the partition still follows the same leader from the same offset.
-    fn lock_at(&self, sent: Position) -> Option<MutexGuard<'_, State>> {
+    pub(super) fn lock_at(&self, sent: Position) -> Option<MutexGuard<'_, State>> {
         self.lock().ok().filter(|state| {
             let follows = state.rewrite.is_none() && state.replica.following().is_some();
             follows && (state.replica.epoch(), state.log.reserved_end()) == (sent.leader_epoch, sent.end)

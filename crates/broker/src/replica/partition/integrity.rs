@@ -217,12 +217,23 @@ impl Partition {
             return Err(LeaderAppendError::DiskFull);
         }
         // A sole replica cannot be repaired by waiting.
-        if !state.integrity.knows_producers() && self.is_replicated() { Err(LeaderAppendError::Repairing) } else { Ok(()) }
+        if (!state.integrity.knows_producers() && self.is_replicated()) || state.integrity.tier.is_unchecked {
+            Err(LeaderAppendError::Repairing)
+        } else {
+            Ok(())
+        }
     }
 
     /// Ends the states that last until the replica is in sync.
     pub(super) fn follow_isr(self: &Arc<Self>, replicas: &Replicas, state: &mut State, Assignment { me, published, .. }: Assignment<'_>) {
-        state.is_in_sync = published.leader.is_some() && published.isr.contains(&me);
+        let was_in_sync = std::mem::replace(&mut state.is_in_sync, published.leader.is_some() && published.isr.contains(&me));
+        // A follower that has caught up with a leader has whatever that leader continued.
+        if state.is_in_sync && !was_in_sync && published.leader != Some(me) && state.integrity.has_fetched() {
+            state.integrity.tier.is_unchecked = false;
+        }
+        if state.integrity.tier.is_unchecked || state.integrity.tier.is_doubtful {
+            replicas.replication.to_tier.push(Arc::clone(self));
+        }
         if published.leader == Some(me) && state.integrity.is_outdated() {
             tracing::error!(topic = &*self.topic, partition = self.index.get(), "outdated_replica_elected");
         }

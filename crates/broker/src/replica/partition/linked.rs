@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::replica::follower::Truncation;
 use milena_engine::replica::link::{CopyError, CopyPosition, LinkMode};
-use milena_engine::types::{Now, Offset, Waiter};
+use milena_engine::types::{Now, Offset, Timestamp, Waiter};
 
 use super::following::Response;
 use super::rewriting::Rewrite;
@@ -30,8 +30,7 @@ impl Partition {
     pub(crate) fn link_readiness(&self, replicas: &Replicas, source_start: Offset, by: Waiter) -> LinkReadiness {
         let Some(mut state) = self.lock().ok().filter(|state| state.is_copying()) else { return LinkReadiness::Gone };
         let start = source_start.min(state.replica.high_watermark());
-        if start > state.start_on_disk() {
-            state.start_to_come = start;
+        if state.advance_start(start) {
             replicas.replication.log_start_moved.notify_one();
         }
         if self.pressure() >= Pressure::Producers {
@@ -63,6 +62,7 @@ impl Partition {
         if let Some(start) = sent.restart_offset(response.records.map(|records| records.first), response.log_start)? {
             // The partition that replaces this one would not know of a proposal.
             if !state.replica.is_changing_isr() {
+                state.integrity.tier.advance(start);
                 state.rewrite = Some(Rewrite::Truncate { truncation: Truncation::Restart(start), sets_aside: false });
                 drop(state);
                 replicas.replication.to_truncate.push(Arc::clone(self));
@@ -73,6 +73,18 @@ impl Partition {
             self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
         }
         Ok(true)
+    }
+
+    /// The copy's options were those of its source at `time`.
+    pub(crate) fn on_options_confirmed(&self, time: Timestamp) {
+        self.lock().iter_mut().for_each(|state| state.options_confirmed_at = time);
+    }
+
+    /// The end of the records that a copy may compact: those that it had before its options were last confirmed. `None` if it is no copy.
+    pub(crate) fn compactable_copy_end(&self) -> Option<Offset> {
+        let state = self.lock().ok().filter(|state| state.replica.link().follows_source())?;
+        let earlier = state.log.segments().iter().filter(|segment| segment.created < state.options_confirmed_at);
+        Some(earlier.map(|segment| segment.base).max().unwrap_or_default())
     }
 
     /// Whether the log may still grow by records that the link's source has already.

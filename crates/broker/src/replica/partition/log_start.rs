@@ -29,6 +29,10 @@ impl Partition {
         loop {
             // Out of service, nothing of it is touched.
             let mut state = self.lock().ok()?;
+            // A copy's options can be older than its source's, so only the source's log start deletes its records.
+            if state.first_offset() < state.log.start() || state.replica.link().follows_source() {
+                return self.note_tier_retention(replicas, &mut state, now);
+            }
             // The age and size of a damaged segment are unknown, and the other replicas would follow the new log start.
             let damaged = state.integrity.next_segment(Offset::ZERO).filter(|_| can_wait);
             let limit = damaged.unwrap_or(Offset(i64::MAX)).min(state.replica.high_watermark());
@@ -58,19 +62,26 @@ impl Partition {
 
     /// The offset below which all records are older than `cutoff`, and whether a record's timestamp sets it. `None` if that is unknown.
     pub(crate) async fn expired_to(self: &Arc<Self>, replicas: &Replicas, cutoff: Timestamp) -> Option<(Offset, bool)> {
+        if self.log_start() < self.local_start() {
+            let manifest = replicas.tier.as_ref()?.known_manifest(self.key())?;
+            let young = manifest.segments().iter().find(|segment| segment.age_from() >= cutoff).map_or(manifest.end(), |it| it.id.base);
+            if young < self.local_start() {
+                return Some((young, false));
+            }
+        }
         let undated = self.look(|log, _| log.first_undated_since(cutoff)).ok()?;
-        let young = self.find_time(replicas, cutoff.max(Timestamp(0)), Isolation::Replica).await.ok()?;
+        let young = self.find_local_time(replicas, cutoff.max(Timestamp(0)), Isolation::Replica).await.ok()?;
         Some(young.filter(|young| young.offset <= undated).map_or((undated, false), |young| (young.offset, true)))
     }
 
     /// Notes a start that retention has chosen inside the first segment.
     pub(crate) fn note_retained_from(&self, from: Offset) {
-        self.lock().iter_mut().for_each(|state| self.note_start(state, from));
+        self.lock().iter_mut().filter(|state| !state.replica.link().follows_source()).for_each(|state| self.note_start(state, from));
     }
 
     fn note_start(&self, state: &mut State, from: Offset) {
         assert!(from <= state.replica.high_watermark(), "R1: retention deletes only committed records");
-        state.start_to_come = from.max(state.start_to_come);
+        state.advance_start(from);
         self.confirm_start(state, from);
     }
 

@@ -15,7 +15,7 @@
 //!
 //! Reading order: this file, `turn`, `durable`, `read`, `role`, `leading`, `following`, `linked`,
 //! `rewriting`, `truncating`, `transactions`, `committed`, `syncing`, `moving`,
-//! `integrity`, `verifying`, `walking`, `log_start`, `table`, `figures`.
+//! `integrity`, `verifying`, `walking`, `log_start`, `tiered`, `table`, `figures`.
 
 pub(crate) mod committed;
 mod doubt;
@@ -34,6 +34,7 @@ pub(crate) mod syncing;
 pub mod table;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod tiered;
 pub mod time;
 pub(crate) mod transactions;
 pub(crate) mod truncating;
@@ -55,6 +56,7 @@ use milena_engine::log::verified::Verified;
 use milena_engine::log::{self, AbortedTransaction, ClosedLog, Durability, Log, LogOptions, ProducerError, ResumePoint};
 use milena_engine::replica::integrity::Integrity;
 use milena_engine::replica::leader::{self, Leader, TooFewReplicas, UpTo};
+use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::state::Replica;
 use milena_engine::replica::view::View;
 use milena_engine::types::{LeaderEpoch, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
@@ -97,6 +99,8 @@ pub struct Partition {
     high_watermark: AtomicI64,
     log_end: AtomicI64,
     log_start: AtomicI64,
+    /// Where the partition starts if that is below `log_start`.
+    tier_start: AtomicI64,
     durable_end: AtomicI64,
     /// Whether appends go to the journal.
     routing: Mutex<durable::Routing>,
@@ -158,6 +162,12 @@ struct State {
     rewrite: Option<Rewrite>,
     /// The files for a queued [`Rewrite::Repair`].
     repair: Option<Box<Repair>>,
+    /// The leader has only the tier's copy of this follower's next records.
+    moved_to_tier: Option<tiered::Moved>,
+    /// The producer snapshot for a queued restart in the tier.
+    seed: Option<Vec<u8>>,
+    /// When a link last found that the copy has the options of its source.
+    options_confirmed_at: Timestamp,
     /// The fetcher that waits for the last append to become durable.
     awaits_flush: Option<Waiter>,
     turn: Turn,
@@ -175,6 +185,13 @@ pub struct StartMoves {
     pub start: Offset,
     /// Whether it is still to move.
     pub moves: bool,
+}
+
+/// The log starts that await their checkpoint.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NotedStart {
+    pub(crate) local: Offset,
+    tier: Option<Offset>,
 }
 
 /// One of the places where a partition's log lies; while it moves there are two.
@@ -300,6 +317,7 @@ impl Partition {
             moving: Mutex::new(None),
             is_start_unconfirmed: AtomicBool::new(integrity.unconfirmed_start().is_some()),
             purged_to: AtomicI64::new(integrity.purged_to().get()),
+            tier_start: AtomicI64::new(integrity.tier.first_offset(Offset(i64::MAX)).get()),
             state: Mutex::new(State {
                 verified: Verified::none_of(&log),
                 undated: Offset::ZERO..end,
@@ -311,6 +329,9 @@ impl Partition {
                 integrity,
                 rewrite: None,
                 repair: None,
+                moved_to_tier: None,
+                seed: None,
+                options_confirmed_at: Timestamp::NONE,
                 awaits_flush: None,
                 turn: Turn::default(),
                 unindexed_aborts: Vec::new(),
@@ -403,7 +424,7 @@ impl Partition {
                 let counts_at = last_offset.plus(1);
                 leader.park_duplicate(counts_at, incoming.by);
                 let stamps = incoming.checked.header.timestamp_type() == TimestampType::LogAppendTime;
-                return Ok(Appended { base_offset, counts_at, log_append_time: stamps.then_some(timestamp), log_start: log.start() });
+                return Ok(Appended { base_offset, counts_at, log_append_time: stamps.then_some(timestamp), log_start: self.log_start() });
             }
             Err(refused) => return Err(AppendError::from(refused).into()),
         };
@@ -435,7 +456,12 @@ impl Partition {
         } else if queued {
             leader.park_written(counts_at, incoming.by);
         }
-        Ok(Appended { base_offset: appended.base_offset, counts_at, log_append_time: appended.log_append_time, log_start: log.start() })
+        Ok(Appended {
+            base_offset: appended.base_offset,
+            counts_at,
+            log_append_time: appended.log_append_time,
+            log_start: self.log_start(),
+        })
     }
 
     /// The ends that readers see, at this moment.
@@ -493,6 +519,12 @@ impl Partition {
 
     /// Nothing below is given to readers any more.
     pub fn log_start(&self) -> Offset {
+        // In this order, because an eviction sets the tier's start before it moves the local one.
+        self.local_start().min(Offset(self.tier_start.load(Ordering::Acquire)))
+    }
+
+    /// The first offset on the local disk. Records from [`Partition::log_start`] up to it are in the object store.
+    pub(crate) fn local_start(&self) -> Offset {
         Offset(self.log_start.load(Ordering::Acquire))
     }
 
@@ -660,24 +692,33 @@ impl Partition {
         if !state.replica.is_leader() {
             return Err(Refusal::of(ErrorCode::NotLeaderOrFollower));
         }
+        if state.replica.link() != LinkMode::Unlinked {
+            return Err(Refusal::because(ErrorCode::PolicyViolation, &LeaderAppendError::Linked));
+        }
         let first_kept = state.replica.commits().first_kept(up_to)?;
-        let moves = first_kept > state.log.start();
-        state.start_to_come = state.start_to_come.max(first_kept);
+        let start = state.first_offset();
+        state.advance_start(first_kept);
         self.confirm_start(&mut state, first_kept);
-        Ok(StartMoves { start: first_kept.max(state.log.start()), moves })
+        Ok(StartMoves { start: first_kept.max(start), moves: first_kept > start })
     }
 
     /// Where the log is to begin and does not yet; `None`: nothing is to come, or it is out of service.
-    pub(crate) fn start_to_come(&self) -> Option<Offset> {
+    pub(crate) fn start_to_come(&self) -> Option<NotedStart> {
         let state = self.lock().ok()?;
-        Some(state.start_to_come).filter(|start| *start > state.log.start())
+        let is_pending = state.start_to_come > state.log.start() || state.integrity.tier.awaits_checkpoint();
+        is_pending.then(|| NotedStart { local: state.start_on_disk(), tier: state.integrity.tier.noted() })
     }
 
     /// `start` was noted and is checkpointed: the log begins there, for everybody to see.
-    pub(crate) fn begin_at(&self, start: Offset) -> io::Result<()> {
+    pub(crate) fn begin_at(&self, start: NotedStart) -> io::Result<()> {
         let mut effects = log::Effects::default();
         // Out of service, it begins there when it is loaded anew.
-        let _ = self.change(|log, _| log.advance_start(start, &mut effects));
+        if let Ok(mut state) = self.lock() {
+            state.integrity.tier.on_checkpointed(start.tier);
+            self.publish_tier_start(&state);
+            state.log.advance_start(start.local, &mut effects);
+            self.log_start.store(state.log.start().get(), Ordering::Release);
+        }
         self.perform(&effects).map(drop)
     }
 
@@ -743,11 +784,23 @@ impl State {
         self.start_to_come.max(self.log.start())
     }
 
+    /// The partition's log start, in either tier.
+    fn first_offset(&self) -> Offset {
+        self.integrity.tier.first_offset(self.log.start())
+    }
+
+    /// Notes that the records below `start` are deleted from both tiers. Returns whether that needs a checkpoint.
+    fn advance_start(&mut self, start: Offset) -> bool {
+        let moves = start > self.start_on_disk();
+        self.start_to_come = self.start_to_come.max(start);
+        self.integrity.tier.advance(start) || moves
+    }
+
     fn view(&self) -> View {
         let high_watermark = self.replica.high_watermark();
         View {
             epoch: self.replica.epoch(),
-            log_start: self.log.start(),
+            log_start: self.first_offset(),
             high_watermark,
             last_stable: self.log.last_stable(high_watermark),
             log_end: self.log.end(),

@@ -94,7 +94,7 @@ impl Partition {
     /// Finds the bytes that `ask` may have.
     ///
     /// Errors: the reader's leader epoch or offset does not fit, the partition is out of service, its files cannot be read or are damaged where the
-    /// reader is.
+    /// reader is. OFFSET_MOVED_TO_TIERED_STORAGE: the records are only in the object store.
     pub fn read(&self, replicas: &Replicas, ask: Ask) -> Result<Read, Refusal> {
         self.read_with(replicas, ask, Access::Blocking)
     }
@@ -106,7 +106,10 @@ impl Partition {
 
     /// The bytes that `ask` may have, and the aborted transactions among them, for a caller that looks into batches itself.
     pub(crate) async fn read_bytes(self: &Arc<Self>, replicas: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
-        let mut read = self.read_warm(replicas, ask)?;
+        let mut read = match self.read_warm(replicas, ask) {
+            Err(refusal) if refusal.error == ErrorCode::OffsetMovedToTieredStorage => return Box::pin(self.read_tier(replicas, ask)).await,
+            read => read?,
+        };
         if let Some(search) = read.cold {
             let (partition, folder) = (Arc::clone(self), self.site().files.folder().to_owned());
             // It only loads the pages. The second read reports any error.
@@ -142,6 +145,7 @@ impl Partition {
             let (view, planned, is_blocked) = {
                 let state = self.lock()?;
                 let view = state.view();
+                state.check_local(view, ask)?;
                 (
                     view,
                     plan((&state.log, &state.replica), view, ask, from),

@@ -50,7 +50,11 @@ impl Partition {
         leader_high_watermark: Offset,
     ) -> bool {
         let unclean_epoch = replicas.node.image().unclean_epoch(self.topic_id, self.index);
-        let State { integrity, log, replica, .. } = &mut *state;
+        let State { integrity, log, replica, leader_start, .. } = &mut *state;
+        // A restart must not claim that the tier has records below the leader's start.
+        if matches!(truncation, Truncation::Restart(_)) {
+            integrity.tier.advance(leader_start.1);
+        }
         let watermarks = Watermarks { own: replica.high_watermark(), leader: leader_high_watermark };
         let (truncation, sets_aside) = match integrity.consent(log, watermarks, truncation, unclean_epoch) {
             Consent::Truncate(truncation) => (truncation, false),

@@ -24,6 +24,28 @@ impl Partition {
         target: Timestamp,
         isolation: Isolation,
     ) -> Result<Option<TimeOffset>, Refusal> {
+        loop {
+            let tiered = self.tiered_offsets()?;
+            if !tiered.is_empty()
+                && let Some(found) = Box::pin(replicas.tier()?.find_time(self.key(), tiered.clone(), target)).await?
+            {
+                return Ok(Some(found));
+            }
+            let found = self.find_local_time(replicas, target, isolation).await?;
+            // An eviction in between has moved records that neither search has seen.
+            if self.local_start() <= tiered.end.max(self.log_start()) {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// As [`Partition::find_time`], among the records on the local disk.
+    pub(super) async fn find_local_time(
+        self: &Arc<Self>,
+        replicas: &Replicas,
+        target: Timestamp,
+        isolation: Isolation,
+    ) -> Result<Option<TimeOffset>, Refusal> {
         let mut from = Offset::ZERO;
         let mut tries = 0;
         loop {
@@ -45,6 +67,16 @@ impl Partition {
     ///
     /// [`Log::largest_timestamp`]: milena_engine::log::Log::largest_timestamp
     pub async fn largest_timestamp(self: &Arc<Self>, replicas: &Replicas) -> Result<Option<TimeOffset>, Refusal> {
+        let (local, tiered) = (self.largest_local_timestamp(replicas).await?, self.tiered_offsets()?);
+        if tiered.is_empty() {
+            return Ok(local);
+        }
+        let manifest = Box::pin(replicas.tier()?.covering(self.key(), tiered.clone())).await?;
+        let remote = manifest.segments().iter().filter_map(|segment| segment.largest).filter(|it| tiered.contains(&it.offset));
+        Ok(remote.chain(local).reduce(|best, next| if next.timestamp > best.timestamp { next } else { best }))
+    }
+
+    async fn largest_local_timestamp(self: &Arc<Self>, replicas: &Replicas) -> Result<Option<TimeOffset>, Refusal> {
         let mut tries = 0;
         loop {
             let (known, search) = self.look(|log, _| (log.largest_timestamp(), log.find_largest_behind_start()))?;

@@ -92,6 +92,10 @@ impl Truncating<'_> {
                 partition.set_aside(replicas, &log, truncation);
             }
             truncate::cut(&partition.site().files, &log, truncation)?;
+            let seed = partition.state.lock().unwrap_or_else(PoisonError::into_inner).seed.take();
+            if let (Truncation::Restart(start), Some(snapshot)) = (truncation, seed) {
+                truncate::seed(&partition.site().files, start, &snapshot)?;
+            }
             match truncation {
                 // Everything that remains is fsynced, so invalid bytes in it are holes.
                 Truncation::From(end) => promised.synced = end,

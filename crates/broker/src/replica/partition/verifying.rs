@@ -144,7 +144,7 @@ impl Partition {
             high_watermark: witness.high_watermark.get(),
             witness_offset: witness.offset.get(),
             witness_epoch: witness.epoch.map(LeaderEpoch::get),
-            log_start: state.log.start().get(),
+            log_start: state.first_offset().get(),
             compacted_below: self.compacted_below().get(),
             ..PeerResponse::default()
         })

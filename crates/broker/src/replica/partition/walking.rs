@@ -49,7 +49,7 @@ impl Partition {
         if self.integrity(|it| it.is_outdated() || it.short_of().is_some() || it.refused().is_some()) {
             return Ok(None);
         }
-        let offsets = offsets.start.max(self.log_start())..offsets.end.min(self.high_watermark());
+        let offsets = offsets.start.max(self.local_start())..offsets.end.min(self.high_watermark());
         let (mut spans, mut first) = (Spans::new(offsets.clone(), DIGEST_BYTES_MAX), None);
         let take_run =
             |spans: &mut Spans| spans.take().into_iter().find_map(|span| if let Span::Records(run) = span { Some(run) } else { None });

@@ -37,7 +37,7 @@ async fn trim(job: &Job<'_>) -> Result<u64, RepairError> {
     while partition.start_to_come().is_some() {
         replicas.node.os.clock.sleep(START_POLL).await;
     }
-    if partition.log_start() < start {
+    if partition.local_start() < start {
         return Err(RepairError::Changed);
     }
     let repair = fill::rebuild(job, &mut Sources::new(replicas, partition), &inspection, false).await?;

@@ -18,6 +18,7 @@ mod links;
 mod remote;
 mod replication;
 mod shares;
+mod tier;
 mod topics;
 mod transactions;
 
@@ -164,6 +165,7 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     broker.node.cluster.controller.report(metrics);
     cluster::look(&broker.node, &image);
     links::look(broker);
+    tier::look(&broker.replicas);
     let mut directories = Directories::new(&broker.replicas);
     let topics_left_out = topics::look(&broker.maintenance, limits, &mut directories);
     directories.tell(&broker.replicas);

@@ -1,0 +1,190 @@
+//! A replica's side of tiered storage: which offsets are only in the object store, evictions, and restarts in the tier.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_engine::log::{self, AbortedTransaction, Log};
+use milena_engine::replica::follower::{Fetched, Truncation};
+use milena_engine::replica::view::View;
+use milena_engine::tier::{TierStart, plan};
+use milena_engine::types::{Now, Offset, Waiter};
+use milena_protocol::ErrorCode;
+
+use super::following::Position;
+use super::read::Ask;
+use super::rewriting::Rewrite;
+use super::turn::Turns;
+use super::{Partition, State};
+use crate::replica::Replicas;
+use crate::runtime::refusal::Refusal;
+
+/// A leader's response that sends a follower to the tier.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Moved {
+    sent: Position,
+    /// The follower may continue at this offset or a later one.
+    pub(crate) continues_at: Offset,
+}
+
+/// Where an emptied log continues the tier.
+#[derive(Debug)]
+pub(crate) struct Restart {
+    /// The offsets that the tier has. The log starts at their end.
+    pub(crate) stored: Range<Offset>,
+    pub(crate) snapshot: Vec<u8>,
+}
+
+impl State {
+    /// Fails a read that the local log cannot serve, although the partition may have the records.
+    pub(super) fn check_local(&self, view: View, ask: Ask) -> Result<(), Refusal> {
+        let is_below = ask.want.fetch_offset < self.log.start();
+        if self.awaits_store() || (is_below && self.integrity.tier.is_doubtful) {
+            return Err(Refusal::storage());
+        }
+        if is_below && ask.want.fetch_offset >= view.log_start {
+            view.check_epoch(ask.want.current_leader_epoch)?;
+            return Err(Refusal::of(ErrorCode::OffsetMovedToTieredStorage));
+        }
+        Ok(())
+    }
+
+    fn awaits_store(&self) -> bool {
+        self.integrity.tier.is_unchecked && self.replica.is_leader()
+    }
+}
+
+impl Partition {
+    pub(crate) fn tier_start(&self) -> TierStart {
+        self.integrity(|integrity| integrity.tier)
+    }
+
+    pub(super) fn publish_tier_start(&self, state: &State) {
+        self.tier_start.store(state.integrity.tier.first_offset(Offset(i64::MAX)).get(), Ordering::Release);
+    }
+
+    /// Whether it leads with a new log that has yet to continue the records in the object store.
+    pub(crate) fn awaits_store(&self) -> bool {
+        self.lock().is_ok_and(|state| state.awaits_store())
+    }
+
+    /// The offsets that are only in the object store. Fails while they are unknown.
+    pub(crate) fn tiered_offsets(&self) -> Result<Range<Offset>, Refusal> {
+        let state = self.lock()?;
+        if state.awaits_store() || state.integrity.tier.is_doubtful {
+            return Err(Refusal::storage());
+        }
+        Ok(state.first_offset()..state.log.start())
+    }
+
+    /// As [`Partition::read_bytes`], from the object store.
+    pub(super) async fn read_tier(&self, replicas: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
+        let (tier, from) = (replicas.tier()?, ask.want.fetch_offset);
+        let part = tier.in_time(tier.read(self.key(), from)).await.ok_or_else(Refusal::storage)??;
+        let (records, aborted) = part.slice(ask);
+        Ok((records.to_vec(), aborted))
+    }
+
+    /// Retention of a replica that starts in the tier, or whose start a link's source sets. Returns the offset below which local segments are to be removed.
+    pub(super) fn note_tier_retention(&self, replicas: &Replicas, state: &mut State, now: Now) -> Option<Offset> {
+        state.log.expire_producers(now);
+        let start = state.first_offset();
+        let decides = state.replica.is_leader() && !state.replica.link().follows_source();
+        let manifest = replicas.tier.as_ref().and_then(|tier| tier.known_manifest(self.key())).filter(|_| decides);
+        let expired = manifest.map_or(start, |manifest| plan::expired_to(now.wall, &manifest, &state.log, start));
+        let has_moved = state.advance_start(expired.min(state.replica.high_watermark()));
+        let log = &state.log;
+        let first_end = log.segments().get(1).map_or(log.reserved_end(), |next| next.base);
+        let has_evicted = first_end <= log.start() && log.segments().front().is_some_and(|first| first.base < first_end);
+        (has_moved || has_evicted).then(|| state.start_on_disk())
+    }
+
+    /// Moves the local start to the offset that `decide` returns, and keeps the partition's start.
+    pub(crate) fn evict(&self, replicas: &Replicas, decide: impl FnOnce(&Log, View) -> Option<Offset>) {
+        let Some(mut state) = self.lock().ok().filter(|state| state.rewrite.is_none()) else { return };
+        let Some(start) = decide(&state.log, state.view()).filter(|start| *start > state.start_on_disk()) else { return };
+        assert!(start <= state.replica.high_watermark(), "T3: only committed records are evicted");
+        let (local, next) = (state.log.start(), state.start_on_disk());
+        state.integrity.tier.on_evicting(local, next);
+        state.start_to_come = start;
+        self.confirm_start(&mut state, start);
+        self.publish_tier_start(&state);
+        replicas.replication.log_start_moved.notify_one();
+    }
+
+    /// Gives up the records below `start` that are only in the object store.
+    pub(crate) fn drop_tiered_below(&self, replicas: &Replicas, start: Offset) {
+        let Ok(mut state) = self.lock() else { return };
+        let start = start.min(state.log.start());
+        if state.advance_start(start) {
+            replicas.replication.log_start_moved.notify_one();
+        }
+    }
+
+    /// Ends the doubt about a start that has no marks. `stored` are the offsets in the tier.
+    pub(crate) fn on_tier_found(&self, stored: Range<Offset>) {
+        let Some(mut state) = self.lock().ok().filter(|state| state.integrity.tier.is_doubtful) else { return };
+        state.integrity.tier.is_doubtful = false;
+        let local = state.log.start();
+        if state.integrity.unconfirmed_start().is_some() && stored.start < local && local <= stored.end {
+            state.integrity.tier.on_found(stored.start);
+            self.confirm_start(&mut state, local);
+            self.publish_tier_start(&state);
+        }
+    }
+
+    /// The log has everything that the object store holds, so it may serve as a leader.
+    pub(crate) fn on_tier_continued(&self) {
+        let (mut effects, Ok(mut guard)) = (log::Effects::default(), self.lock()) else { return };
+        let state = &mut *guard;
+        // The copied batches have replaced the leader's own epoch.
+        if state.awaits_store() && !state.replica.link().follows_source() {
+            state.log.on_leader_epoch(state.replica.epoch(), &mut effects);
+        }
+        state.integrity.tier.is_unchecked = false;
+        drop(guard);
+        if effects.epochs_changed {
+            self.site().files.note_epochs();
+        }
+    }
+
+    /// The leader has only the tier's copy of the records at `sent`.
+    pub(crate) fn on_moved_to_tier(self: &Arc<Self>, replicas: &Replicas, sent: Position, (leader_start, continues_at): (Offset, Offset)) {
+        if let Some(mut state) = self.lock_at(sent) {
+            (state.leader_start, state.moved_to_tier) = ((sent.leader_epoch, leader_start), Some(Moved { sent, continues_at }));
+            replicas.replication.to_tier.push(Arc::clone(self));
+        }
+    }
+
+    /// The leader's last such response, if it still applies.
+    pub(crate) fn moved_to_tier(&self) -> Option<Moved> {
+        let moved = self.lock().ok()?.moved_to_tier?;
+        self.lock_at(moved.sent).map(|_| moved)
+    }
+
+    /// Queues the removal of a log that ends within the tier. A follower needs the leader's response; a leader must await the store.
+    pub(crate) fn restart_in_tier(self: &Arc<Self>, replicas: &Replicas, moved: Option<Moved>, restart: Restart) {
+        let may_lead = |state: &State| state.awaits_store() && state.rewrite.is_none() && !state.replica.is_changing_isr();
+        let state = moved.map_or_else(|| self.lock().ok().filter(|state| may_lead(state)), |moved| self.lock_at(moved.sent));
+        let Some(mut state) = state.filter(|state| state.log.reserved_end() < restart.stored.end) else { return };
+        let start = restart.stored.start.max(state.first_offset()).max(state.leader_start.1);
+        state.integrity.tier.on_restarting(start);
+        state.rewrite = Some(Rewrite::Truncate { truncation: Truncation::Restart(restart.stored.end), sets_aside: false });
+        state.seed = Some(restart.snapshot);
+        drop(state);
+        tracing::info!(topic = %self.topic, partition = self.index.get(), offset = restart.stored.end.get(), "replica_continues_tier");
+        replicas.replication.to_truncate.push(Arc::clone(self));
+    }
+
+    /// Appends batches from the object store to a leader that awaits it. Returns `false` if they do not continue its log.
+    pub(crate) fn append_restored(self: &Arc<Self>, replicas: &Replicas, by: Waiter, batches: &[u8]) -> bool {
+        let Some(mut state) = self.lock().ok().filter(|state| state.awaits_store() && state.rewrite.is_none()) else { return false };
+        let records = Fetched::verify(batches, state.replica.epoch()).ok().flatten();
+        let Some(records) = records.filter(|records| records.first >= state.log.reserved_end()) else { return false };
+        let mut turns = Turns::of(replicas);
+        self.stage_copies(&mut state, (replicas.node.now(), by), (records, batches), &mut turns);
+        drop(state);
+        turns.perform(batches, replicas);
+        true
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads verified batches from the object store, by offset or by time.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use milena_config::broker::{REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS, REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND};
+use milena_engine::journal::Key;
+use milena_engine::log::{AbortedTransaction, TimeOffset};
+use milena_engine::replica::view::Isolation;
+use milena_engine::tier::{Manifest, Part, SegmentId, SegmentIndex, TierSegment, names};
+use milena_engine::types::{Offset, Timestamp};
+use milena_os::store::StoreError;
+
+use super::cache::{Content, Name};
+use super::{Subject, Tier, TierError};
+use crate::replica::partition::read::Ask;
+
+/// Parts of the same segment that are downloaded ahead of a reader.
+const READ_AHEAD: usize = 2;
+
+/// The verified part that holds an offset.
+#[derive(Debug)]
+pub(crate) struct LoadedPart {
+    tier: Arc<Tier>,
+    segment: TierSegment,
+    index: Arc<SegmentIndex>,
+    part: Part,
+    bytes: Bytes,
+}
+
+impl LoadedPart {
+    /// The batches that `ask` may have, and the aborted transactions among them.
+    pub(crate) fn slice(&self, ask: Ask) -> (Bytes, Vec<AbortedTransaction>) {
+        let from = ask.want.fetch_offset;
+        let slice = Part::slice(&self.bytes, &(from..self.segment.end), ask.max_bytes, ask.one_at_least);
+        if slice.end >= self.part.end {
+            self.tier.release(Name::Part(self.segment.id, self.part.end));
+        }
+        let needs_aborted = ask.isolation == Isolation::ReadCommitted && !slice.bytes.is_empty();
+        (self.bytes.slice(slice.bytes), if needs_aborted { self.index.aborted_within(from..slice.end) } else { Vec::new() })
+    }
+
+    /// All batches from `from` on.
+    pub(crate) fn rest(&self, from: Offset) -> Bytes {
+        self.tier.release(Name::Part(self.segment.id, self.part.end));
+        self.bytes.slice(Part::slice(&self.bytes, &(from..self.segment.end), u64::MAX, true).bytes)
+    }
+}
+
+impl Tier {
+    /// `None` if `work` exceeds `remote.list.offsets.request.timeout.ms`.
+    pub(crate) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let limit = Duration::from_millis(self.option(REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS).unsigned_abs());
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.node.os.clock.sleep(limit) => None,
+        }
+    }
+
+    /// The part that holds `offset`.
+    pub(crate) async fn read(self: &Arc<Self>, key: Key, offset: Offset) -> Result<LoadedPart, TierError> {
+        let read = self.with_manifest(key, offset..offset.plus(1), |manifest| async move {
+            let segment = *manifest.segment_at(offset).expect("the manifest covers the offset");
+            let index = self.index(key, &segment).await?;
+            let corrupt = || TierError::Corrupt(self.store.full_name(&names::index(key, segment.id)));
+            let (part, later) = index.parts_from(offset).split_first().ok_or_else(corrupt)?;
+            self.read_ahead(key, &manifest, &segment, [&[*part], later].concat());
+            let (part, bytes) = (*part, self.part(key, segment.id, *part).await?);
+            Ok(LoadedPart { tier: Arc::clone(self), segment, index, part, bytes })
+        });
+        read.await
+    }
+
+    /// The first record in `offsets` whose timestamp is at or after `target`.
+    pub(crate) async fn find_time(
+        self: &Arc<Self>,
+        key: Key,
+        offsets: Range<Offset>,
+        target: Timestamp,
+    ) -> Result<Option<TimeOffset>, TierError> {
+        let offsets = &offsets;
+        let search = self.with_manifest(key, offsets.clone(), |manifest| async move {
+            for segment in manifest.segments().to_vec() {
+                let within = segment.id.base.max(offsets.start)..segment.end.min(offsets.end);
+                if within.is_empty() || segment.largest.is_none_or(|largest| largest.timestamp < target) {
+                    continue;
+                }
+                let parts = self.index(key, &segment).await?.parts_from(within.start).to_vec();
+                for part in parts.into_iter().filter(move |part| part.largest >= target) {
+                    let found = Part::find_time(&self.part(key, segment.id, part).await?, &within, target);
+                    self.release(Name::Part(segment.id, part.end));
+                    if found.is_some() || part.end >= offsets.end {
+                        return Ok(found);
+                    }
+                }
+            }
+            Ok(None)
+        });
+        search.await
+    }
+
+    /// A manifest that lists all of `offsets`, which may be empty.
+    pub(crate) async fn covering(self: &Arc<Self>, key: Key, offsets: Range<Offset>) -> Result<Arc<Manifest>, TierError> {
+        self.with_manifest(key, offsets, |manifest| async move { Ok(manifest) }).await
+    }
+
+    /// Runs `read` with the known manifest, and again with the latest if that one lacks `offsets` or names a missing object.
+    async fn with_manifest<T, F: Future<Output = Result<T, TierError>>>(
+        self: &Arc<Self>,
+        key: Key,
+        offsets: Range<Offset>,
+        read: impl Fn(Arc<Manifest>) -> F,
+    ) -> Result<T, TierError> {
+        let covers = |manifest: &Arc<Manifest>| offsets.is_empty() || (manifest.start() <= offsets.start && offsets.end <= manifest.end());
+        if let Some(known) = self.known_manifest(key).filter(covers) {
+            match read(known).await {
+                Err(TierError::Store(StoreError::NotFound(_))) => {}
+                result => return self.noting(key, result),
+            }
+        }
+        let load = || {
+            let tier = Arc::clone(self);
+            async move { tier.load_manifest(key).await.map(Content::Manifest) }
+        };
+        let result = match self.cached((Name::Manifest(key), 0), load).await {
+            Ok(Content::Manifest(manifest)) if covers(&manifest) => read(manifest).await,
+            // This replica is about to learn the new log start.
+            Ok(Content::Manifest(manifest)) if offsets.start < manifest.start() => Err(TierError::Changed),
+            Ok(_) => Err(TierError::Unlisted(offsets)),
+            Err(error) => Err(error),
+        };
+        self.noting(key, result)
+    }
+
+    fn noting<T>(&self, key: Key, result: Result<T, TierError>) -> Result<T, TierError> {
+        result.inspect_err(|error| self.status.on_failure(&self.node, Subject::Reads(key), error))
+    }
+
+    /// The index of `segment`.
+    pub(crate) async fn index(self: &Arc<Self>, key: Key, segment: &TierSegment) -> Result<Arc<SegmentIndex>, TierError> {
+        match self.cached((Name::Index(segment.id), segment.index_bytes.into()), || self.download_index(key, segment.id)).await? {
+            Content::Index(index) => Ok(index),
+            Content::Manifest(_) | Content::Part(_) => unreachable!("an entry has the kind of its name"),
+        }
+    }
+
+    async fn part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> Result<Bytes, TierError> {
+        match self.cached((Name::Part(id, part.end), part.length.into()), || self.download_part(key, id, part)).await? {
+            Content::Part(bytes) => Ok(bytes),
+            Content::Manifest(_) | Content::Index(_) => unreachable!("an entry has the kind of its name"),
+        }
+    }
+
+    /// Begins the first of `parts`, and the next ones and the next index while the cache is at most half in use.
+    fn read_ahead(self: &Arc<Self>, key: Key, manifest: &Manifest, segment: &TierSegment, parts: Vec<Part>) {
+        for (part, shares) in parts.iter().zip([1].into_iter().chain([2; READ_AHEAD])) {
+            self.begin((Name::Part(segment.id, part.end), part.length.into()), shares, || self.download_part(key, segment.id, *part));
+        }
+        if let Some(next) = manifest.segment_at(segment.end).filter(|_| parts.len() <= READ_AHEAD) {
+            self.begin((Name::Index(next.id), next.index_bytes.into()), 2, || self.download_index(key, next.id));
+        }
+    }
+
+    fn download_index(self: &Arc<Self>, key: Key, id: SegmentId) -> impl Future<Output = Result<Content, TierError>> + use<> {
+        let (tier, name) = (Arc::clone(self), names::index(key, id));
+        async move {
+            let index = SegmentIndex::parse(id, &tier.store.get(&name, None).await?);
+            Ok(Content::Index(Arc::new(index.ok_or_else(|| TierError::Corrupt(tier.store.full_name(&name)))?)))
+        }
+    }
+
+    fn download_part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> impl Future<Output = Result<Content, TierError>> + use<> {
+        let (tier, name) = (Arc::clone(self), names::batches(key, id, part.object));
+        async move {
+            tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
+            let bytes = tier.store.get(&name, Some(part.range())).await?;
+            tier.node.metrics.tier_downloaded_bytes.add(bytes.len() as u64);
+            if part.matches(&bytes) { Ok(Content::Part(bytes)) } else { Err(TierError::Corrupt(tier.store.full_name(&name))) }
+        }
+    }
+}

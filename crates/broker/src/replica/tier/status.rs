@@ -1,0 +1,133 @@
+//! What has gone wrong with the object store, and how long uploads have been pending.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use milena_admin::storage::{TierPartition, TierReport};
+use milena_config::tiering;
+use milena_engine::journal::Key;
+use milena_engine::tier::Mode;
+use milena_engine::types::Monotonic;
+
+use super::{Policy, TierError, lock};
+use crate::cluster::NodeContext;
+use crate::replica::Replicas;
+
+/// How long a failed read is reported, since no later success shows that it is over.
+const READ_PROBLEM_LASTS: Duration = Duration::from_secs(300);
+/// A problem that lasts is logged again after this long.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const PROBLEMS_NAMED: usize = 10;
+
+/// What a problem concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    /// The claim, the metadata backup and deleted topics.
+    Cluster,
+    Upkeep(Key),
+    Reads(Key),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    problems: Mutex<BTreeMap<Subject, Problem>>,
+    /// Since when an upload has been due.
+    pending: Mutex<BTreeMap<Key, Monotonic>>,
+}
+
+#[derive(Debug)]
+struct Problem {
+    error: TierError,
+    last_seen: Monotonic,
+    last_logged: Monotonic,
+}
+
+impl Status {
+    pub(crate) fn on_failure(&self, node: &NodeContext, subject: Subject, error: &TierError) {
+        if *error == TierError::Changed {
+            return;
+        }
+        node.metrics.tier_errors.increment();
+        let (now, mut problems) = (node.monotonic(), lock(&self.problems));
+        let logged = problems.get(&subject).map(|known| known.last_logged).filter(|at| now < *at + LOG_INTERVAL);
+        problems.insert(subject, Problem { error: error.clone(), last_seen: now, last_logged: logged.unwrap_or(now) });
+        drop(problems);
+        if logged.is_none() {
+            tracing::warn!(subject = %describe(node, subject), %error, "tier_operation_failed");
+        }
+    }
+
+    pub(crate) fn on_success(&self, subject: Subject) {
+        lock(&self.problems).remove(&subject);
+    }
+
+    /// An upload is due from `since` on, or none is.
+    pub(crate) fn set_pending(&self, key: Key, since: Option<Monotonic>) {
+        let mut pending = lock(&self.pending);
+        match since {
+            Some(since) => drop(pending.entry(key).or_insert(since)),
+            None => drop(pending.remove(&key)),
+        }
+    }
+
+    pub(super) fn retain(&self, is_hosted: impl Fn(Key) -> bool) {
+        lock(&self.pending).retain(|key, _| is_hosted(*key));
+        lock(&self.problems).retain(|subject, _| match subject {
+            Subject::Cluster => true,
+            Subject::Upkeep(key) | Subject::Reads(key) => is_hosted(*key),
+        });
+    }
+}
+
+fn describe(node: &NodeContext, subject: Subject) -> String {
+    let name =
+        |key: Key| format!("{}-{}", node.image().topic_by_id(key.topic).map_or("a deleted topic", |topic| &topic.name), key.partition);
+    match subject {
+        Subject::Cluster => "the cluster".to_owned(),
+        Subject::Upkeep(key) => name(key),
+        Subject::Reads(key) => format!("reading {}", name(key)),
+    }
+}
+
+impl Replicas {
+    /// The state of tiered storage on this broker, with the partitions that it leads if `lists_partitions`. `None` if it plays no part.
+    pub(crate) fn tier_report(&self, lists_partitions: bool) -> Option<TierReport> {
+        let (node, hosted, mut report) = (&self.node, self.partitions.hosted(), TierReport::default());
+        let (now, image) = (node.monotonic(), node.image());
+        let Some(tier) = &self.tier else {
+            let is_tiered = |name: &str| image.topic_configs(name).is_some_and(|overrides| tiering::is_enabled(overrides));
+            let topic = hosted.topics().find(|topic| is_tiered(&topic.name) && topic.partitions().next().is_some())?;
+            report.problems.push(format!("topic {} is tiered, but this broker lacks remote.log.storage.system.enable=true", topic.name));
+            report.problem_count = 1;
+            return Some(report);
+        };
+        let mut problems = lock(&tier.status.problems);
+        problems.retain(|subject, problem| !matches!(subject, Subject::Reads(_)) || now < problem.last_seen + READ_PROBLEM_LASTS);
+        let named = problems.iter().take(PROBLEMS_NAMED).map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
+        (report.problems, report.problem_count) = (named.collect(), problems.len() as u64);
+        drop(problems);
+        let pending = lock(&tier.status.pending).clone();
+        let delay_ms = |since: &Monotonic| u64::try_from(now.0.saturating_sub(since.0).as_millis()).unwrap_or(u64::MAX);
+        report.upload_delay_ms = pending.values().map(delay_ms).max().unwrap_or(0);
+        for topic in hosted.topics() {
+            let mode = lists_partitions.then(|| Policy::of(node, &image, &topic.name).mode);
+            for partition in topic.partitions().filter(|partition| partition.is_leader()) {
+                let manifest = tier.known_manifest(partition.key());
+                let bytes = manifest.as_ref().map(|manifest| manifest.bytes());
+                let is_restoring = partition.awaits_store();
+                (report.bytes, report.restoring) = (report.bytes + bytes.unwrap_or(0), report.restoring + u64::from(is_restoring));
+                let Some(mode) = mode else { continue };
+                let mut listed = TierPartition::default();
+                (listed.topic, listed.partition) = (topic.name.to_string(), partition.index.get());
+                (listed.is_tiered, listed.is_backed_up, listed.is_restoring) = (mode == Mode::Tiered, mode == Mode::Backup, is_restoring);
+                (listed.log_start, listed.local_start) = (partition.log_start().get(), partition.local_start().get());
+                (listed.log_end, listed.local_bytes) = partition.look(|log, _| (log.end().get(), log.size())).unwrap_or_default();
+                listed.stored_end = manifest.filter(|it| !it.segments().is_empty()).map(|it| it.end().get());
+                (listed.stored_bytes, listed.upload_delay_ms) = (bytes, pending.get(&partition.key()).map_or(0, delay_ms));
+                report.partitions.push(listed);
+            }
+        }
+        Some(report)
+    }
+}

@@ -1,0 +1,10 @@
+//! The gauges of tiered storage.
+
+use crate::replica::Replicas;
+
+pub(super) fn look(replicas: &Replicas) {
+    let (report, metrics) = (replicas.tier_report(false).unwrap_or_default(), &replicas.node.metrics);
+    metrics.tier_bytes.set(report.bytes.cast_signed());
+    metrics.tier_upload_delay.set((report.upload_delay_ms / 1000).cast_signed());
+    metrics.tier_problems.set(report.problem_count.cast_signed());
+}

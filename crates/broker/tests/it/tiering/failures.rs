@@ -1,0 +1,172 @@
+//! A store that is down, slow or has lost objects, and replicas that have lost files or records.
+
+use super::*;
+
+/// Aiven #596: uploads stopped in silence. apache/kafka#21049: local segments outlived the total retention.
+#[test]
+fn an_outage_is_reported_keeps_the_records_and_does_not_stop_retention() {
+    simulate(1, async {
+        let mut cluster = evicted(1, &[], 10).await;
+        cluster.network().store().set_faults(|faults| faults.failures = 1000);
+        write(&cluster, 10..30).await;
+        sleep(&cluster, 5).await;
+        assert!(problems(&cluster, 1).await.contains("t-0") && state(&cluster, TOPIC).await.upload_delay_ms >= 4000);
+        assert_eq!(read(&cluster, 1, 10).await.unwrap().len(), 20);
+        assert_eq!(read(&cluster, 1, 0).await, Err(ErrorCode::KafkaStorageError));
+        configure(&cluster, &[("retention.ms", "2000")]).await;
+        wait_for_eviction(&cluster).await;
+
+        configure(&cluster, &[("retention.ms", "-1")]).await;
+        cluster.kill(1).await;
+        cluster.restart(1).await;
+        write(&cluster, 30..40).await;
+        cluster.network().store().set_faults(|faults| faults.failures = 0);
+        wait_for_eviction(&cluster).await;
+        assert_serves(&cluster, 30..40).await;
+        assert_eq!(stored_bytes(&cluster), 10 * 170);
+    });
+}
+
+/// Aiven #483: a fetch's timeout cancelled its download. Redpanda #8331: shutdown waited for the store.
+#[test]
+fn a_slow_store_delays_only_its_own_readers() {
+    simulate(2, async {
+        let mut cluster = evicted(1, &[], 10).await;
+        cluster.network().store().set_faults(|faults| faults.hangs = true);
+        cluster.stop(1).await;
+        cluster.restart(1).await;
+        write(&cluster, 10..12).await;
+        let waiting = fetch(&cluster, 1, 0).await;
+        assert_eq!((waiting.error_code, batches::read(&waiting.records).unwrap().len()), (0, 0));
+        assert_eq!((list_offset(&cluster, -2).await, list_offset(&cluster, 0).await), (Ok(0), Err(ErrorCode::RequestTimedOut)));
+        cluster.network().store().set_faults(|faults| (faults.hangs, faults.latency) = (false, Duration::from_secs(3)));
+        assert_serves(&cluster, 0..12).await;
+    });
+}
+
+#[test]
+fn a_missing_or_corrupt_object_is_named_and_never_skipped() {
+    for (seed, suffix, is_removed) in [(3, "0.log", true), (4, "0.log", false), (5, "index", true), (6, "index", false)] {
+        simulate(seed, async move {
+            let mut cluster = evicted(1, &[], 20).await;
+            let name = objects(&cluster)[1].replace("0.log", suffix);
+            cluster.network().store().with_objects(|all| {
+                let mut bytes = all.remove(&name).unwrap().to_vec();
+                // In a batch, this is the leader epoch, which its own CRC does not cover.
+                bytes[15] ^= 1;
+                all.extend((!is_removed).then(|| (name.clone(), bytes.into())));
+            });
+            cluster.stop(1).await;
+            cluster.restart(1).await;
+            assert_eq!(read(&cluster, 1, 0).await, Err(ErrorCode::CorruptMessage));
+            assert!(problems(&cluster, 1).await.contains(&name));
+            assert_serves(&cluster, 15..20).await;
+        });
+    }
+}
+
+#[test]
+fn a_store_that_loses_objects_makes_no_replica_evict_them() {
+    for (seed, lost) in [(7, "/segments/"), (8, "topics/")] {
+        simulate(seed, async move {
+            let cluster = builder().combined(3).start().await;
+            cluster.create_topic(TOPIC, 1, 3, &TIERED[..3]).await;
+            write(&cluster, 0..20).await;
+            sleep(&cluster, 2).await;
+            cluster.network().store().with_objects(|all| all.retain(|name, _| !name.contains(lost)));
+            configure(&cluster, &[TIERED[3]]).await;
+            wait_for_eviction(&cluster).await;
+            assert_serves(&cluster, 0..20).await;
+        });
+    }
+}
+
+#[test]
+fn lost_or_older_log_marks_delete_nothing_from_the_tier() {
+    for (seed, nodes, is_older) in [(9, 1, false), (10, 3, false), (11, 1, true), (12, 3, true)] {
+        simulate(seed, async move {
+            let mut cluster = builder().combined(nodes).start().await;
+            cluster.create_topic(TOPIC, 1, nodes as i16, &TIERED).await;
+            let (ids, marks) = (cluster.ids(), Path::new(LOG_DIR).join("milena-log-marks"));
+            let leader = cluster.wait_for_leader(TOPIC, 0).await;
+            cluster.stop(leader).await;
+            let older = cluster.disk(leader).peek(&marks).unwrap();
+            cluster.restart(leader).await;
+            write(&cluster, 0..20).await;
+            wait_for_eviction(&cluster).await;
+            cluster.kill_all(&ids).await;
+            cluster.write_file(leader, &marks, if is_older { &older } else { b"corrupt" });
+            cluster.restart_all(&ids).await;
+            sleep(&cluster, 5).await;
+            assert_serves(&cluster, 0..20).await;
+        });
+    }
+}
+
+/// apache/kafka#15817: overlapping segments of two leaders stopped deletion.
+#[test]
+fn an_unclean_election_replaces_the_tier_where_it_diverges() {
+    simulate(13, async {
+        let mut cluster = builder().controllers(1).brokers(2).start().await;
+        cluster
+            .create_topic(TOPIC, 1, 2, &[&TIERED[..], &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]].concat())
+            .await;
+        write(&cluster, 0..12).await;
+        sleep(&cluster, 1).await;
+        cluster.stop(3).await;
+        write(&cluster, 100..120).await;
+        cluster.wait_for("the eviction", async || (local_bytes(&cluster, 2) == 0).then_some(())).await;
+        cluster.kill(2).await;
+        cluster.restart(3).await;
+        write(&cluster, 12..40).await;
+        cluster.restart(2).await;
+        cluster.wait_for_isr(TOPIC, 0, &[2, 3]).await;
+        wait_for_eviction(&cluster).await;
+        assert_serves(&cluster, 0..40).await;
+        assert_eq!(stored_bytes(&cluster), 60 * 170, "the records of the first leader are set aside");
+    });
+}
+
+#[test]
+fn the_only_replica_continues_the_tier_after_losing_its_disk() {
+    simulate(14, async {
+        let mut cluster = builder().controllers(1).brokers(1).start().await;
+        cluster.create_topic(TOPIC, 1, 1, &TIERED).await;
+        write(&cluster, 0..20).await;
+        wait_for_eviction(&cluster).await;
+        cluster.stop(2).await;
+        cluster.wipe(2);
+        cluster.restart(2).await;
+        assert_serves(&cluster, 0..20).await;
+        write(&cluster, 20..25).await;
+        assert_serves(&cluster, 0..25).await;
+    });
+}
+
+#[test]
+fn a_damaged_segment_is_not_uploaded_until_it_is_repaired() {
+    simulate(15, async {
+        let cluster = builder().combined(3).start().await;
+        cluster.create_topic(TOPIC, 1, 3, &TIERED[1..]).await;
+        write(&cluster, 0..20).await;
+        let first = Path::new(LOG_DIR).join("t-0/00000000000000000000.log");
+        cluster.flip_bit(cluster.wait_for_leader(TOPIC, 0).await, &first, 300, 2);
+        configure(&cluster, &[TIERED[0]]).await;
+        wait_for_eviction(&cluster).await;
+        assert_serves(&cluster, 0..20).await;
+    });
+}
+
+#[test]
+fn a_second_cluster_on_the_prefix_is_refused() {
+    simulate(16, async {
+        let first = evicted(1, &[], 10).await;
+        let before = first.network().store().with_objects(|all| all.clone());
+        let second = builder().second_cluster().combined(1).start().await;
+        second.create_topic(TOPIC, 1, 1, &TIERED).await;
+        write(&second, 0..20).await;
+        sleep(&second, 4).await;
+        assert!(problems(&second, 11).await.contains("belongs to cluster"));
+        assert!(first.network().store().with_objects(|all| *all == before) && local_bytes(&second, 11) == 20 * 170);
+    });
+}

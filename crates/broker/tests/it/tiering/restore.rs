@@ -1,0 +1,171 @@
+//! A new cluster that is built from the object store alone.
+
+use milena_os::disk::{Disk, OpenOptions};
+use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
+
+use super::*;
+use crate::adopted::{files, write_all};
+use crate::kept_formats::{folder, tar, tree};
+
+const PROMPT: [(&str, &str); 2] = [("milena.tier.upload.deadline.ms", "500"), ("log.cleaner.backoff.ms", "300")];
+
+async fn call_coordinator<R: milena_testkit::Request>(cluster: &TestCluster, request: &R, version: i16) -> Option<R::Response> {
+    let found = call_leader(cluster, &FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() }, 3).await;
+    cluster.client(Some(found.node_id).filter(|_| found.error_code == 0)?).await.call(request, version).await.ok()
+}
+
+async fn restore(cluster: &TestCluster) -> Option<String> {
+    cluster.storage(cluster.broker_ids()[0], &StorageRequest::RestoreBackup { execute: true, topic: None }).await.unwrap().refusal
+}
+
+async fn put(cluster: &TestCluster, key: &str, value: Option<&str>) {
+    let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
+    let mut client = cluster.client(cluster.wait_for_leader("table", 0).await).await;
+    assert_eq!(client.call(&requests::produce("table", records), 9).await.unwrap().responses[0].partition_responses[0].error_code, 0);
+}
+
+#[test]
+fn tiered_and_compacted_topics_and_group_offsets_come_back() {
+    simulate(1, async {
+        let mut lost = builder().combined(3).options(&PROMPT).start().await;
+        lost.create_topic(TOPIC, 1, 3, &TIERED).await;
+        lost.create_topic("table", 1, 3, &[("cleanup.policy", "compact"), ("segment.ms", "200"), ("delete.retention.ms", "500")]).await;
+        write(&lost, 0..20).await;
+        put(&lost, "gone", Some("1")).await;
+        put(&lost, "kept", Some("1")).await;
+        sleep(&lost, 2).await;
+        // The tombstone is written and removed while the store is down.
+        lost.network().store().set_faults(|faults| faults.failures = 1000);
+        put(&lost, "gone", None).await;
+        for _ in 0..8 {
+            put(&lost, "filler", Some("1")).await;
+            sleep(&lost, 1).await;
+        }
+        lost.network().store().set_faults(|faults| faults.failures = 0);
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() }];
+        let topics = vec![OffsetCommitRequestTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
+        let commit = OffsetCommitRequest { group_id: "g".to_owned(), topics, ..Default::default() };
+        lost.wait_for("a commit", async || {
+            call_coordinator(&lost, &commit, 8).await.filter(|it| it.topics[0].partitions[0].error_code == 0)
+        })
+        .await;
+        sleep(&lost, 4).await;
+        lost.power_off(&[1, 2, 3]).await;
+
+        let mut cluster = builder().second_cluster().combined(3).options(&PROMPT).start().await;
+        assert_eq!(restore(&cluster).await, None);
+        // An election in the middle loses no progress.
+        let leader = cluster.wait_for_leader("table", 0).await;
+        cluster.kill(leader).await;
+        cluster.restart(leader).await;
+        assert_eq!((state(&cluster, TOPIC).await.log_end, state(&cluster, "table").await.log_end), (20, 11));
+        cluster.wait_for_isr(TOPIC, 0, &cluster.ids()).await;
+        write(&cluster, 20..30).await;
+        assert_serves(&cluster, 0..30).await;
+        let fetch = OffsetFetchRequest { group_id: "g".to_owned(), topics: None, ..Default::default() };
+        let offsets =
+            cluster.wait_for("the group", async || call_coordinator(&cluster, &fetch, 7).await.filter(|it| it.error_code == 0)).await;
+        assert_eq!(offsets.topics[0].partitions[0].committed_offset, 7);
+        let mut client = cluster.client(cluster.wait_for_leader("table", 0).await).await;
+        let first = client.call(&requests::fetch("table", 0, 1 << 20), 12).await.unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!(batches::read(&first.records).unwrap()[0].key.as_deref(), Some(&b"kept"[..]));
+        wait_for_eviction(&cluster).await;
+        assert_eq!(restore(&cluster).await.as_deref(), Some(milena_admin::storage::NOTHING_TO_RESTORE));
+    });
+}
+
+#[test]
+fn an_empty_cluster_with_the_same_id_does_not_replace_the_backup() {
+    simulate(2, async {
+        let mut cluster = evicted(1, &[], 10).await;
+        cluster.kill(1).await;
+        cluster.wipe(1);
+        cluster.restart(1).await;
+        sleep(&cluster, 2).await;
+        assert!(problems(&cluster, 1).await.contains("run `milena cluster restore`"));
+        assert_eq!(restore(&cluster).await, None);
+        assert_serves(&cluster, 0..10).await;
+    });
+}
+
+#[test]
+fn one_topic_is_restored_first_and_the_others_later() {
+    simulate(5, async {
+        let mut lost = evicted(1, &[], 10).await;
+        lost.create_topic("other", 1, 1, &TIERED).await;
+        sleep(&lost, 1).await;
+        lost.kill(1).await;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        for (topic, is_refused) in [("unknown", true), (TOPIC, false)] {
+            let request = StorageRequest::RestoreBackup { execute: true, topic: Some(topic.to_owned()) };
+            assert_eq!(cluster.storage(11, &request).await.unwrap().refusal.is_some(), is_refused);
+        }
+        assert_serves(&cluster, 0..10).await;
+        sleep(&cluster, 2).await;
+        assert!(problems(&cluster, 11).await.contains("the last backup has topic other"));
+        assert_eq!(restore(&cluster).await, None);
+        assert_eq!(state(&cluster, "other").await.log_end, 0);
+    });
+}
+
+#[test]
+fn a_restore_that_cannot_be_completed_changes_nothing() {
+    simulate(3, async {
+        let _lost = evicted(3, &[], 5).await;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert!(restore(&cluster).await.unwrap().contains("only 1 brokers are live"));
+        cluster.create_topic(TOPIC, 1, 1, &[]).await;
+        assert!(restore(&cluster).await.unwrap().contains("has its own topic t"));
+        assert!(problems(&cluster, 11).await.contains("belongs to cluster"));
+    });
+}
+
+/// `KEEP_TIER=NAME` writes this build's directory and objects to `golden/formats/tier`. An object's first line is its name.
+#[test]
+fn a_kept_directory_and_its_store_are_read_and_restored() {
+    let (data, store) = (Path::new("/data"), Path::new("/data/objects"));
+    if let Ok(name) = std::env::var("KEEP_TIER") {
+        simulate(4, async {
+            let mut cluster = builder().combined(1).options(&PROMPT).start().await;
+            cluster.create_topic(TOPIC, 1, 1, &[&TIERED[..], &[("retention.ms", "-1")]].concat()).await;
+            cluster.create_topic("table", 1, 1, &[("cleanup.policy", "compact")]).await;
+            put(&cluster, "kept", Some("1")).await;
+            write(&cluster, 0..20).await;
+            wait_for_eviction(&cluster).await;
+            delete_records(&cluster, 3).await;
+            sleep(&cluster, 2).await;
+            cluster.stop(1).await;
+            let mut all = tree(&Disk::Sim(cluster.disk(1).clone()), data);
+            for (number, (name, bytes)) in cluster.network().store().with_objects(|all| all.clone()).into_iter().enumerate() {
+                all.push((store.join(number.to_string()), [name.as_bytes(), b"\n", &bytes].concat()));
+            }
+            let file = Disk::Real.open(&folder().join(format!("tier/{name}.tar.zst")), OpenOptions::REPLACE).unwrap();
+            file.write_all_at(0, &zstd::encode_all(tar(&all).as_slice(), 19).unwrap()).unwrap();
+        });
+    }
+    for keeps_disk in [true, false] {
+        simulate(4, async move {
+            let kept = files(&Disk::Real.read(&folder().join("tier/first.tar.zst")).unwrap());
+            let (objects, directory): (Vec<_>, Vec<_>) = kept.into_iter().partition(|(path, _)| path.starts_with(store));
+            let mut cluster = builder().combined(1).start().await;
+            cluster.stop(1).await;
+            let objects = objects.into_iter().map(|(_, mut name)| {
+                let bytes = name.split_off(name.iter().position(|byte| *byte == b'\n').unwrap());
+                (String::from_utf8(name).unwrap(), bytes[1..].to_vec().into())
+            });
+            cluster.network().store().with_objects(|all| *all = objects.collect());
+            if keeps_disk {
+                cluster.remove(1, data);
+                write_all(&Disk::Sim(cluster.disk(1).clone()), &directory);
+            }
+            cluster.restart(1).await;
+            if !keeps_disk {
+                assert_eq!(restore(&cluster).await, None);
+            }
+            assert_serves(&cluster, 3..20).await;
+            assert_eq!((list_offset(&cluster, -2).await, state(&cluster, "table").await.log_end), (Ok(3), 1));
+        });
+    }
+}

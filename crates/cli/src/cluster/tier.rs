@@ -1,0 +1,126 @@
+//! `milena cluster tier`: what the disks and the object store hold of each topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use indicatif::HumanBytes;
+use milena_admin::storage::{StorageRequest, TierPartition, call};
+use milena_client::TopicPartition;
+use milena_client::admin::Admin;
+
+use super::snapshot::Snapshot;
+use super::{Connection, count};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Show what the disks and the object store hold of each tiered or backed-up topic.
+///
+/// Sizes are those of one replica. Exits with 1 if a broker has a problem with the store, or a partition has no leader that responds.
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// Show the partitions of this topic, with their offsets.
+    #[arg(short, long)]
+    topic: Option<String>,
+}
+
+/// The leaders' reports.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) partitions: BTreeMap<TopicPartition, TierPartition>,
+    /// The partitions that no broker has reported.
+    pub(super) missing: BTreeSet<TopicPartition>,
+    pub(super) problems: Vec<String>,
+}
+
+pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let survey = Survey::take(&arguments.connection.admin(TIMEOUT)?).await?;
+    match &arguments.topic {
+        Some(topic) => {
+            let partitions: Vec<_> = survey.partitions.values().filter(|partition| partition.topic == *topic).collect();
+            ensure!(!partitions.is_empty() || survey.missing.iter().any(|it| it.topic() == topic), "topic {topic:?} does not exist");
+            print_partitions(partitions);
+        }
+        None => print_topics(&survey),
+    }
+    survey.problems.iter().for_each(|problem| println!("Problem: {problem}"));
+    if let Some(first) = survey.missing.first() {
+        anyhow::bail!("no leader reported on {}, such as {first}", count(survey.missing.len(), "partition"));
+    }
+    ensure!(survey.problems.is_empty(), "the brokers have problems with the object store");
+    Ok(())
+}
+
+impl Survey {
+    pub(super) async fn take(admin: &Admin) -> anyhow::Result<Self> {
+        let (snapshot, mut survey) = (Snapshot::take(admin).await?, Self::default());
+        for (&id, _) in snapshot.brokers.iter().filter(|(_, broker)| !broker.fenced) {
+            let report = call(admin, id, &StorageRequest::DescribeTier).await.with_context(|| format!("broker {id}"))?.tier;
+            let report = report.with_context(|| format!("broker {id} has no object store; set remote.log.storage.system.enable=true"))?;
+            let unnamed = report.problem_count.saturating_sub(report.problems.len() as u64);
+            survey.problems.extend(report.problems.iter().map(|problem| format!("broker {id}: {problem}")));
+            survey.problems.extend((unnamed > 0).then(|| format!("broker {id} has {unnamed} more")));
+            let keyed = report.partitions.into_iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it));
+            survey.partitions.extend(keyed.filter(|(key, _)| snapshot.partitions.get(key).is_some_and(|it| it.leader == Some(id))));
+        }
+        survey.missing = snapshot.partitions.into_keys().filter(|key| !survey.partitions.contains_key(key)).collect();
+        Ok(survey)
+    }
+}
+
+fn use_of(partition: &TierPartition) -> &'static str {
+    match partition {
+        TierPartition { is_restoring: true, .. } => "restoring",
+        TierPartition { is_tiered: true, .. } => "tiered",
+        TierPartition { is_backed_up: true, .. } => "backup",
+        _ if partition.log_start < partition.local_start => "read-only",
+        _ => "local",
+    }
+}
+
+/// The bytes on disk and in the store, the offsets that are not uploaded, and the delay.
+fn totals(partitions: &[&TierPartition]) -> [String; 4] {
+    let stored: Option<u64> = partitions.iter().map(|it| it.stored_bytes.or((use_of(it) == "local").then_some(0))).sum();
+    let pending: i64 =
+        partitions.iter().map(|it| it.log_end - it.stored_end.unwrap_or(0).clamp(it.local_start, it.log_end.max(it.local_start))).sum();
+    [
+        HumanBytes(partitions.iter().map(|it| it.local_bytes).sum()).to_string(),
+        stored.map_or("unknown".to_owned(), |bytes| HumanBytes(bytes).to_string()),
+        pending.to_string(),
+        format!("{} s", partitions.iter().map(|it| it.upload_delay_ms).max().unwrap_or(0) / 1000),
+    ]
+}
+
+fn print_topics(survey: &Survey) {
+    let mut topics: BTreeMap<&str, Vec<&TierPartition>> = BTreeMap::new();
+    survey.partitions.values().for_each(|partition| topics.entry(&partition.topic).or_default().push(partition));
+    topics.retain(|_, partitions| partitions.iter().any(|partition| use_of(partition) != "local"));
+    if topics.is_empty() {
+        return println!("No topic uses the object store. Set remote.storage.enable=true on one.");
+    }
+    let row = |(topic, partitions): (&str, Vec<&TierPartition>)| {
+        let shown = partitions.iter().max_by_key(|it| (it.is_restoring, use_of(it) != "local")).map_or("", |it| use_of(it));
+        [topic.to_owned(), shown.to_owned()].into_iter().chain(totals(&partitions)).collect()
+    };
+    print_table("TOPIC USE ON-DISK IN-STORE NOT-UPLOADED DELAY", topics.into_iter().map(row));
+}
+
+pub(super) fn print_partitions(partitions: Vec<&TierPartition>) {
+    let row = |it: &TierPartition| {
+        let offsets = [Some(it.log_start), Some(it.local_start), it.stored_end, Some(it.log_end)];
+        let offsets = offsets.map(|offset| offset.map_or("-".to_owned(), |offset| offset.to_string()));
+        [format!("{}-{}", it.topic, it.partition), use_of(it).to_owned()].into_iter().chain(offsets).chain(totals(&[it])).collect()
+    };
+    print_table("PARTITION USE START LOCAL-START STORED-END END ON-DISK IN-STORE NOT-UPLOADED DELAY", partitions.into_iter().map(row));
+}
+
+fn print_table(headings: &str, rows: impl Iterator<Item = Vec<String>>) {
+    let rows: Vec<Vec<String>> = std::iter::once(headings.split(' ').map(str::to_owned).collect()).chain(rows).collect();
+    let widths: Vec<usize> = (0..rows[0].len()).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
+    for row in rows {
+        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        println!("{}", cells.join("  ").trim_end());
+    }
+}

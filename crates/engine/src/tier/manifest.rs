@@ -1,0 +1,231 @@
+//! The list of a partition's tier segments.
+//!
+//! ```text
+//! body (`sealed`, "milenat1"):  kind 1, the writer's leader epoch 4, log start 8, segments, segments that are set aside, leader epochs
+//! a list:                       count 4, items
+//! a segment:                    base 8, leader epoch 4, random 8, end 8, bytes of batches 8, bytes of the index 4,
+//!                               largest timestamp 8 (or -1) and its offset 8, time of upload 8, truncated 1
+//! a leader epoch:               epoch 4, first offset 8
+//! ```
+#![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
+
+use milena_protocol::wire::Cursor;
+
+use super::sealed::{put_list, seal, take_list, unseal};
+use crate::log::{Epochs, Log, TimeOffset};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
+
+const MAGIC: [u8; 8] = *b"milenat1";
+/// How long a segment stays in the store after the leader's log has contradicted it.
+const SET_ASIDE_MS: i64 = 7 * 24 * 3600 * 1000;
+
+/// What the segments are for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// Readers get records from them.
+    #[default]
+    Tier,
+    /// A restore copies them to the local log.
+    Backup,
+}
+
+/// Names a segment's objects. No two uploads share one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentId {
+    pub base: Offset,
+    /// That of the leader which uploaded it.
+    pub epoch: LeaderEpoch,
+    pub random: u64,
+}
+
+/// The batches of one offset range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TierSegment {
+    pub id: SegmentId,
+    pub end: Offset,
+    pub bytes: u64,
+    pub index_bytes: u32,
+    pub largest: Option<TimeOffset>,
+    /// When it was uploaded, or set aside.
+    pub since: Timestamp,
+    /// Its objects have batches beyond `end`, and its index describes the producers there.
+    pub is_truncated: bool,
+}
+
+/// See the module documentation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// The number in the object's name. 0 if the partition has no manifest.
+    pub number: u64,
+    pub kind: Kind,
+    pub writer_epoch: LeaderEpoch,
+    start: Offset,
+    segments: Vec<TierSegment>,
+    set_aside: Vec<TierSegment>,
+    epochs: Epochs,
+}
+
+impl Manifest {
+    /// `None` if the object is corrupt.
+    pub fn parse(number: u64, bytes: &[u8]) -> Option<Self> {
+        let mut fields = Cursor::new(unseal(MAGIC, bytes)?);
+        let kind = [Kind::Tier, Kind::Backup].get(usize::try_from(fields.i8()).ok()?).copied()?;
+        let (writer_epoch, start) = (LeaderEpoch(fields.i32()), Offset(fields.i64()));
+        let (segments, set_aside) = (take_list(&mut fields, TierSegment::take)?, take_list(&mut fields, TierSegment::take)?);
+        let mut epochs = Epochs::default();
+        for (epoch, first) in take_list(&mut fields, |fields| (LeaderEpoch(fields.i32()), Offset(fields.i64())))? {
+            epochs.assign(epoch, first);
+        }
+        let manifest = Self { number, kind, writer_epoch, start, segments, set_aside, epochs };
+        (fields.check().is_ok() && manifest.is_contiguous()).then_some(manifest)
+    }
+
+    /// The contents of the object.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        assert!(self.is_contiguous(), "T2");
+        let mut body = vec![u8::from(self.kind == Kind::Backup)];
+        body.extend(self.writer_epoch.get().to_be_bytes().into_iter().chain(self.start.get().to_be_bytes()));
+        put_list(&mut body, &self.segments, TierSegment::put);
+        put_list(&mut body, &self.set_aside, TierSegment::put);
+        put_list(&mut body, self.epochs.entries(), |entry, bytes| {
+            bytes.extend(entry.epoch.get().to_be_bytes().into_iter().chain(entry.start.get().to_be_bytes()));
+        });
+        seal(MAGIC, &body)
+    }
+
+    fn is_contiguous(&self) -> bool {
+        let follows = self.segments.iter().zip(self.segments.iter().skip(1)).all(|(before, after)| before.end == after.id.base);
+        let covers_start = self.segments.first().is_none_or(|first| (first.id.base..first.end).contains(&self.start));
+        follows && covers_start && self.start >= Offset::ZERO && self.segments.iter().all(|segment| segment.id.base < segment.end)
+    }
+
+    /// The partition's log start when it was written.
+    pub fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// The first offset that is not uploaded.
+    pub fn end(&self) -> Offset {
+        self.segments.last().map_or(self.start, |last| last.end)
+    }
+
+    /// Oldest first.
+    pub fn segments(&self) -> &[TierSegment] {
+        &self.segments
+    }
+
+    /// The size of all batches.
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().fold(0, |sum, segment| sum.saturating_add(segment.bytes))
+    }
+
+    /// The segment that contains `offset`.
+    pub fn segment_at(&self, offset: Offset) -> Option<&TierSegment> {
+        self.segments.get(self.segments.partition_point(|segment| segment.end <= offset)).filter(|_| offset >= self.start)
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.epoch_of(offset).filter(|_| offset < self.end())
+    }
+
+    /// The segments whose objects must stay (T5).
+    pub fn referenced(&self) -> impl Iterator<Item = SegmentId> {
+        self.segments.iter().chain(&self.set_aside).map(|segment| segment.id)
+    }
+
+    /// The offset up to which the uploaded records are also those of `log`, judged by leader epochs as a follower's truncation is.
+    pub fn agreed_end(&self, log: &Log) -> Offset {
+        let mut end = self.end();
+        if self.epochs.entries().is_empty() {
+            return end.min(log.end());
+        }
+        for entry in self.epochs.entries().iter().rev() {
+            if let Some((_, own_end)) =
+                log.end_offset_for(entry.epoch).filter(|(epoch, own_end)| *epoch == entry.epoch && *own_end > entry.start)
+            {
+                return end.min(own_end);
+            }
+            end = entry.start;
+        }
+        // Records below the local start cannot be compared. They agreed when they were evicted.
+        self.end().min(log.start())
+    }
+
+    /// Lists a segment that continues the others, with the leader epochs that `log` has for it.
+    pub fn push(&mut self, segment: TierSegment, epochs: &Epochs) {
+        if self.segments.is_empty() {
+            (self.start, self.epochs) = (segment.id.base, Epochs::default());
+        }
+        assert_eq!(self.end(), segment.id.base, "T2");
+        let later = epochs.entries().iter().map(|entry| entry.start).filter(|start| (segment.id.base..segment.end).contains(start));
+        for (epoch, first) in std::iter::once(segment.id.base).chain(later).filter_map(|first| Some((epochs.epoch_of(first)?, first))) {
+            self.epochs.assign(epoch, first);
+        }
+        self.segments.push(segment);
+    }
+
+    /// Forgets the segments below a confirmed log start.
+    pub fn advance_start(&mut self, start: Offset) {
+        if start > self.start && !self.segments.is_empty() {
+            self.segments.retain(|segment| segment.end > start);
+            self.start = start;
+            self.epochs.truncate_from_start(start);
+            self.epochs.truncate_from_end(if self.segments.is_empty() { Offset::ZERO } else { self.end() });
+        }
+    }
+
+    /// Forgets the segments from `base` on, which the same manifest replaces.
+    pub fn remove_from(&mut self, base: Offset) {
+        self.segments.retain(|segment| segment.id.base < base && self.start < base);
+        self.start = self.start.min(base);
+        self.epochs.truncate_from_end(self.end());
+    }
+
+    /// Ends the segments at `end`, where the leader's history differs. Their objects stay for a week.
+    pub fn set_aside_from(&mut self, now: Timestamp, end: Offset) {
+        self.set_aside
+            .extend(self.segments.iter().filter(|segment| segment.end > end).map(|segment| TierSegment { since: now, ..*segment }));
+        if let Some(straddling) = self.segments.iter_mut().find(|segment| segment.id.base < end && end < segment.end) {
+            (straddling.end, straddling.is_truncated) = (end, true);
+        }
+        self.remove_from(end);
+    }
+
+    /// Forgets the segments that were set aside long enough before `now`.
+    pub fn expire_set_aside(&mut self, now: Timestamp) {
+        self.set_aside.retain(|segment| now.get().saturating_sub(segment.since.get()) <= SET_ASIDE_MS);
+    }
+
+    /// Forgets every segment.
+    pub fn clear(&mut self) {
+        self.remove_from(self.start);
+        self.set_aside.clear();
+    }
+}
+
+impl TierSegment {
+    /// The time from which retention counts.
+    pub fn age_from(&self) -> Timestamp {
+        self.largest.map_or(self.since, |largest| largest.timestamp)
+    }
+
+    fn put(&self, bytes: &mut Vec<u8>) {
+        let largest = self.largest.unwrap_or(TimeOffset { timestamp: Timestamp::NONE, offset: Offset::NONE });
+        bytes.extend(self.id.base.get().to_be_bytes().into_iter().chain(self.id.epoch.get().to_be_bytes()));
+        bytes.extend([self.id.random.cast_signed(), self.end.get(), self.bytes.cast_signed()].into_iter().flat_map(i64::to_be_bytes));
+        bytes.extend(self.index_bytes.to_be_bytes());
+        bytes.extend([largest.timestamp.get(), largest.offset.get(), self.since.get()].into_iter().flat_map(i64::to_be_bytes));
+        bytes.push(self.is_truncated.into());
+    }
+
+    fn take(fields: &mut Cursor<'_>) -> Self {
+        let id = SegmentId { base: Offset(fields.i64()), epoch: LeaderEpoch(fields.i32()), random: fields.i64().cast_unsigned() };
+        let (end, bytes, index_bytes) = (Offset(fields.i64()), fields.i64().cast_unsigned(), fields.u32());
+        let largest = Some(TimeOffset { timestamp: Timestamp(fields.i64()), offset: Offset(fields.i64()) });
+        let largest = largest.filter(|largest| largest.timestamp >= Timestamp(0));
+        Self { id, end, bytes, index_bytes, largest, since: Timestamp(fields.i64()), is_truncated: fields.i8() != 0 }
+    }
+}

@@ -1,0 +1,122 @@
+//! An object store: S3, Google Cloud Storage, Azure, a directory, or a simulated one.
+//!
+//! Names are relative to the configured prefix. A *directory* is the part of names up to a slash. A request that fails may still take
+//! effect, even later.
+
+#[cfg(feature = "object-store")]
+mod real;
+mod sim;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use milena_config::tiering::StoreConfig;
+
+pub use self::sim::{SimStore, StoreFaults};
+use crate::Os;
+use crate::clock::Clock;
+use crate::net::Net;
+
+/// A handle to the store.
+#[derive(Debug)]
+pub struct Store {
+    prefix: String,
+    backend: Backend,
+}
+
+#[derive(Debug)]
+enum Backend {
+    #[cfg(feature = "object-store")]
+    Real(real::RealStore),
+    Sim(Arc<SimStore>, Clock),
+}
+
+/// Why a request failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    #[error("object {0} is missing")]
+    NotFound(String),
+    #[error("object {0} exists")]
+    Exists(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+#[derive(Debug, Clone)]
+enum Request {
+    Put(Bytes),
+    Create(Bytes),
+    Get(Option<Range<u64>>),
+    List,
+    Delete,
+    DeleteDirectory,
+}
+
+/// Requests leave empty what they do not return.
+#[derive(Debug, Default)]
+struct Response {
+    content: Bytes,
+    names: Vec<String>,
+}
+
+impl Store {
+    /// Sends no request. A host on a memory network gets that network's store.
+    pub fn open(os: &Os, config: &StoreConfig) -> Result<Self, StoreError> {
+        let backend = match &os.net {
+            Net::Memory(net) => Backend::Sim(Arc::clone(net.store()), os.clock.clone()),
+            #[cfg(feature = "object-store")]
+            Net::Tcp => Backend::Real(real::RealStore::open(&config.backend)?),
+            #[cfg(not(feature = "object-store"))]
+            Net::Tcp => return Err(StoreError::Failed("this build lacks the Cargo feature `tiering`".to_owned())),
+        };
+        Ok(Self { prefix: config.prefix.clone(), backend })
+    }
+
+    /// Durably stores an object, replacing any of that name.
+    pub async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
+        self.call(name, Request::Put(content)).await.map(drop)
+    }
+
+    /// Durably stores an object unless one of that name exists. After an internal retry, the existing one may be the caller's.
+    pub async fn create(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
+        self.call(name, Request::Create(content)).await.map(drop)
+    }
+
+    /// Reads an object or a range of it. The result is shorter if the object is.
+    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        Ok(self.call(name, Request::Get(range)).await?.content)
+    }
+
+    /// The sorted names of the objects and directories directly in `directory`.
+    pub async fn list(&self, directory: &str) -> Result<Vec<String>, StoreError> {
+        let mut names = self.call(directory, Request::List).await?.names;
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Succeeds if the object is missing.
+    pub async fn delete(&self, name: &str) -> Result<(), StoreError> {
+        self.call(name, Request::Delete).await.map(drop)
+    }
+
+    /// Deletes every object below `directory`.
+    pub async fn delete_directory(&self, directory: &str) -> Result<(), StoreError> {
+        self.call(directory, Request::DeleteDirectory).await.map(drop)
+    }
+
+    /// The name that the store's own tools show.
+    pub fn full_name(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    async fn call(&self, name: &str, request: Request) -> Result<Response, StoreError> {
+        match &self.backend {
+            #[cfg(feature = "object-store")]
+            Backend::Real(store) => store.call(self.full_name(name), request).await,
+            Backend::Sim(store, clock) => store.call(clock, self.full_name(name), request).await,
+        }
+    }
+}

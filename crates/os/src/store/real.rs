@@ -1,0 +1,126 @@
+//! The stores of the `object_store` crate. Requests run on their own thread, because signing an upload hashes all of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt};
+use milena_config::tiering::Backend;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use tokio::runtime::Runtime;
+
+use super::{Request, Response, StoreError};
+
+/// For one attempt. It allows an upload at 280 KiB/s.
+const ATTEMPT_TIMEOUT: &str = "60s";
+/// For a request with its retries, and for a file system that hangs.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+const BLOCKING_THREADS_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct RealStore {
+    objects: Arc<dyn ObjectStore>,
+    /// Taken when it is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl RealStore {
+    pub(super) fn open(backend: &Backend) -> Result<Self, StoreError> {
+        let objects = client(backend).map_err(|error| StoreError::Failed(describe(&error)))?;
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(1).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("object-store").enable_all();
+        Ok(Self { objects, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
+    }
+
+    pub(super) async fn call(&self, name: String, request: Request) -> Result<Response, StoreError> {
+        let objects = Arc::clone(&self.objects);
+        let task = self.runtime.as_ref().expect("the store is not being dropped").spawn(async move {
+            match tokio::time::timeout(REQUEST_TIMEOUT, perform(&*objects, &Path::from(name.as_str()), request)).await {
+                Ok(Ok(response)) => Ok(response),
+                Ok(Err(Error::NotFound { source, .. })) if !source.to_string().contains("NoSuchBucket") => Err(StoreError::NotFound(name)),
+                Ok(Err(Error::AlreadyExists { .. } | Error::Precondition { .. })) => Err(StoreError::Exists(name)),
+                Ok(Err(error)) => Err(StoreError::Failed(format!("{name}: {}", describe(&error)))),
+                Err(_) => Err(StoreError::Failed(format!("{name}: no response within {} s", REQUEST_TIMEOUT.as_secs()))),
+            }
+        });
+        task.await.unwrap_or_else(|error| Err(StoreError::Failed(error.to_string())))
+    }
+}
+
+impl Drop for RealStore {
+    /// Shutdown does not wait for requests in flight.
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+fn client(backend: &Backend) -> object_store::Result<Arc<dyn ObjectStore>> {
+    // The callers retry with their own backoff, and report the failure meanwhile.
+    let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+    Ok(match backend {
+        // It is not created, because it may be on a file system that is not mounted yet.
+        Backend::Directory { root } => Arc::new(LocalFileSystem::new_with_prefix(root)?.with_fsync(true).with_automatic_cleanup(true)),
+        Backend::S3 { bucket, region, endpoint, is_path_style, key } => {
+            let mut builder = match key {
+                Some((id, secret)) => AmazonS3Builder::new().with_access_key_id(id.reveal()).with_secret_access_key(secret.reveal()),
+                None => AmazonS3Builder::from_env(),
+            };
+            if let Some(url) = endpoint {
+                builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_allow_http(url.starts_with("http:"));
+            }
+            builder = region.iter().fold(builder, AmazonS3Builder::with_region);
+            builder = builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), ATTEMPT_TIMEOUT);
+            Arc::new(builder.with_bucket_name(bucket).with_virtual_hosted_style_request(!is_path_style).with_retry(retry).build()?)
+        }
+        Backend::Gcs { bucket, credentials_path } => {
+            let with_file = |path| GoogleCloudStorageBuilder::new().with_service_account_path(path);
+            let builder = credentials_path.as_ref().map_or_else(GoogleCloudStorageBuilder::from_env, with_file);
+            Arc::new(builder.with_config("timeout".parse()?, ATTEMPT_TIMEOUT).with_bucket_name(bucket).with_retry(retry).build()?)
+        }
+        Backend::Azure { container, account, endpoint, key } => {
+            let mut builder =
+                key.as_ref().map_or_else(MicrosoftAzureBuilder::from_env, |key| MicrosoftAzureBuilder::new().with_access_key(key.reveal()));
+            if let Some(url) = endpoint {
+                builder = builder.with_endpoint(url.clone()).with_allow_http(url.starts_with("http:"));
+            }
+            builder = builder.with_config("timeout".parse()?, ATTEMPT_TIMEOUT);
+            Arc::new(builder.with_account(account).with_container_name(container).with_retry(retry).build()?)
+        }
+    })
+}
+
+async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request) -> object_store::Result<Response> {
+    let mut response = Response::default();
+    let unless_missing = |result| if matches!(result, Err(Error::NotFound { .. })) { Ok(()) } else { result };
+    match request {
+        Request::Put(content) => drop(objects.put(path, content.into()).await?),
+        Request::Create(content) => drop(objects.put_opts(path, content.into(), PutMode::Create.into()).await?),
+        Request::Get(Some(range)) => response.content = objects.get_range(path, range).await?,
+        Request::Get(None) => response.content = objects.get(path).await?.bytes().await?,
+        Request::List => {
+            let listed = objects.list_with_delimiter(Some(path)).await?;
+            let paths = listed.common_prefixes.iter().chain(listed.objects.iter().map(|object| &object.location));
+            response.names = paths.filter(|listed| *listed != path).filter_map(Path::filename).map(str::to_owned).collect();
+        }
+        Request::Delete => unless_missing(objects.delete(path).await)?,
+        Request::DeleteDirectory => {
+            let mut deleted = objects.delete_stream(objects.list(Some(path)).map_ok(|object| object.location).boxed());
+            while let Some(result) = deleted.next().await {
+                unless_missing(result.map(drop))?;
+            }
+        }
+    }
+    Ok(response)
+}
+
+/// One line that includes the root cause, which the library's own message often leaves out.
+fn describe(error: &Error) -> String {
+    let (text, root) = (error.to_string(), std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source()).last());
+    let root = root.map(ToString::to_string).filter(|root| !text.contains(root.as_str()));
+    let text = root.map_or_else(|| text.clone(), |root| format!("{text}: {root}"));
+    text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(600).collect()
+}

@@ -176,14 +176,25 @@ pub enum FindingKind {
     Users,
     Groups,
     TransactionalIds,
+    /// A producer that used the cluster before the link may have the ID of one in a copy.
+    Producers,
     /// No obstacle.
     Note,
 }
 
 impl FindingKind {
     /// The kinds of obstacle that an operator can accept.
-    pub const ACCEPTABLE: [Self; 8] =
-        [Self::Topics, Self::Compaction, Self::Options, Self::Acls, Self::Quotas, Self::Users, Self::Groups, Self::TransactionalIds];
+    pub const ACCEPTABLE: [Self; 9] = [
+        Self::Topics,
+        Self::Compaction,
+        Self::Options,
+        Self::Acls,
+        Self::Quotas,
+        Self::Users,
+        Self::Groups,
+        Self::TransactionalIds,
+        Self::Producers,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -198,6 +209,7 @@ impl FindingKind {
             Self::Users => "users",
             Self::Groups => "groups",
             Self::TransactionalIds => "transactional-ids",
+            Self::Producers => "producers",
             Self::Note => "note",
         }
     }
@@ -255,7 +267,7 @@ pub async fn call(admin: &Admin, request: &LinkRequest) -> Result<Vec<LinkStatus
     let body = Some(serde_json::to_vec(request)?).filter(|body| body.len() <= REQUEST_BYTES_MAX).ok_or(LinkError::TooLarge)?;
     let mut broker = admin.describe_cluster().await?.nodes.iter().map(|node| node.id).min().unwrap_or_default();
     for _ in 0..REDIRECTS_MAX {
-        let response = match admin.call_storage_extension(broker, body.clone()).await {
+        let response = match call_while_live(admin, broker, body.clone()).await? {
             Err(error) if error.code() == Some(milena_protocol::ErrorCode::InvalidRequest) => None,
             response => response?,
         };
@@ -266,4 +278,21 @@ pub async fn call(admin: &Admin, request: &LinkRequest) -> Result<Vec<LinkStatus
         }
     }
     Err(LinkError::Refused { message: "the brokers disagree on which of them coordinates links".to_owned(), is_temporary: true })
+}
+
+/// The client would retry a broker that has left the cluster until its own timeout, although another one coordinates links by then.
+async fn call_while_live(admin: &Admin, broker: i32, body: Vec<u8>) -> Result<milena_client::Result<Option<Vec<u8>>>, LinkError> {
+    let gone = async {
+        loop {
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            if admin.describe_cluster().await.is_ok_and(|cluster| cluster.nodes.iter().all(|node| node.id != broker)) {
+                return format!("broker {broker}, which coordinated links, has left the cluster");
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        response = admin.call_storage_extension(broker, body) => Ok(response.map(|body| body.map(Vec::from))),
+        message = gone => Err(LinkError::Refused { message, is_temporary: true }),
+    }
 }

@@ -27,6 +27,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DeleteGroupsRequest) 
             continue;
         }
         let error_code = delete(context, &group_id).await.map_or_else(|refusal| refusal.error.code(), |()| 0);
+        context.broker.links.on_group_deleted();
         results.push(DeletableGroupResult { group_id, error_code, ..DeletableGroupResult::default() });
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }

@@ -55,6 +55,7 @@ pub(crate) async fn serve(broker: &Broker, request: NodeRequest) -> NodeResponse
     let (address, caller) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Caller::node());
     let facts = Facts { peer: address, local: address, listener: Arc::from(""), software: Arc::default() };
     let context = &Context::new(RequestInfo { broker, facts: &facts, client_id: b"link-driver", version: 0 }, &caller);
+    let received = context.now().wall;
     tokio::select! {
         biased;
         () = context.node.cluster.published.reached(Offset(request.metadata_offset)) => {}
@@ -63,8 +64,15 @@ pub(crate) async fn serve(broker: &Broker, request: NodeRequest) -> NodeResponse
     let state = check_generation(context, &request).map_err(|refusal| problem(refusal).message)?;
     let mut reply = NodeReply::default();
     match &request.action {
-        Action::Report { with_producers } => {
-            reply.copies = broker.links.observations.report(context.replicas, &request.link, *with_producers)
+        Action::Report { with_producers, options_age_ms } => {
+            reply.copies = broker.links.observations.report(context.replicas, &request.link, *with_producers);
+            reply.group_deletions = broker.links.group_deletions.load(std::sync::atomic::Ordering::Relaxed);
+            if let Some(age_ms) = options_age_ms {
+                let (hosted, topics) = (context.replicas.partitions.hosted(), context.node.image().linked_topics(&request.link));
+                let time = milena_engine::types::Timestamp(received.get() - i64::from(*age_ms));
+                let copies = topics.iter().filter_map(|linked| hosted.by_id(linked.topic.id)).flat_map(|topic| topic.partitions());
+                copies.for_each(|partition| partition.on_options_confirmed(time));
+            }
         }
         Action::AbortTransactions if state == LinkState::FailingOver => abort_transactions(context, &request.link).await,
         Action::AbortTransactions => return Err("the link is not failing over".to_owned()),

@@ -23,7 +23,7 @@ use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    match delete(context, request).await {
+    match delete(context, request).await.inspect(|_| context.broker.links.on_group_deleted()) {
         Ok(topics) => OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() },
         Err(refusal) => OffsetDeleteResponse { error_code: refusal.error.code(), ..OffsetDeleteResponse::default() },
     }

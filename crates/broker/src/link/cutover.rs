@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::{Link, LinkError, LinkState, LinkStep, SourceAcl};
+use milena_engine::types::ProducerId;
 use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 
 use super::driver::{Depth, Driver, Overview};
@@ -111,7 +112,17 @@ impl Driver {
     async fn compare(&mut self, link: &Link, earlier: &Survey) -> Result<(Survey, Vec<Finding>), Problem> {
         let view: View = self.view(link).await?;
         let survey = self.survey(link, Ok(&view), Depth::Full).await;
-        let obstacles = [survey.obstacles(earlier), self.missing_copies(link, &view)?].concat();
+        let mut obstacles = [survey.obstacles(earlier), self.missing_copies(link, &view)?].concat();
+        let image = self.node.image();
+        if let Some(((topic, partition), id)) =
+            survey.lowest_producer(|id| link.had_producers && image.is_ambiguous_producer(ProducerId(id)))
+        {
+            let message = format!(
+                "{topic}-{partition} has records of producer {id}, an ID that this cluster may have given to another producer before the \
+                 link, whose records would be taken for duplicates; restart every producer that used this cluster before"
+            );
+            obstacles.push(Finding::new(FindingKind::Producers, message));
+        }
         Ok((survey, obstacles))
     }
 
@@ -133,7 +144,7 @@ impl Driver {
 
     /// Returns the brokers that have not confirmed the link's state.
     async fn await_brokers(&mut self, link: &Link) -> Vec<Finding> {
-        let responses = self.nodes.call_all(link, &Action::Report { with_producers: false }).await;
+        let responses = self.nodes.call_all(link, &Action::Report { with_producers: false, options_age_ms: None }).await;
         let silent = responses.into_values().filter_map(Result::err);
         silent.map(|error| Finding::new(FindingKind::Note, format!("a broker may not accept writes yet: {error}"))).collect()
     }

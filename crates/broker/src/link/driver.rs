@@ -71,6 +71,8 @@ pub(super) struct Driver {
     pub(super) known_ends: BTreeMap<(String, i32), (i64, Monotonic)>,
     pub(super) goals: BTreeMap<TopicId, Goal>,
     full_at: Monotonic,
+    /// When the options that all copies now have were read, until the brokers are told.
+    pub(super) options_read_at: Option<Monotonic>,
     /// The lasting findings of the last round.
     pub(super) logged: Vec<Finding>,
     name: String,
@@ -94,6 +96,7 @@ impl Driver {
             known_ends: BTreeMap::new(),
             goals: BTreeMap::new(),
             full_at: Monotonic::default(),
+            options_read_at: None,
             logged: Vec::new(),
             name: name.to_owned(),
             handle: Arc::clone(&handle),
@@ -144,7 +147,11 @@ impl Driver {
         let (view, mut findings) = (self.view(link).await, Vec::new());
         let copied = view.as_ref().ok().filter(|_| link.state == LinkState::Active);
         if let Some(view) = copied {
+            let began_at = self.node.monotonic();
             findings.extend(self.copy_topics(link, view, depth).await);
+            self.options_read_at = Some(began_at).filter(|_| depth == Depth::Full && findings.is_empty() && self.has_all_options(link));
+        } else if let Ok(view) = &view {
+            findings.extend(self.uncopied(link, view));
         }
         let survey = self.survey(link, view.as_ref(), depth).await;
         if let Some(view) = copied {

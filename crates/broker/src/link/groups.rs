@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::{Link, LinkState, LinkStep, LinkedTopic};
-use milena_engine::types::PartitionIndex;
+use milena_engine::types::{BrokerId, PartitionIndex};
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
@@ -35,9 +35,18 @@ pub(super) struct Groups {
     pub(super) configurable: Vec<String>,
     /// The groups that have members in the source.
     pub(super) active: BTreeSet<String>,
+    /// The last count of deletions that each broker here has reported.
+    deletions: BTreeMap<BrokerId, u64>,
 }
 
 impl Groups {
+    /// A deletion here makes the link copy every group again, although its offsets have not changed in the source.
+    pub(super) fn on_deletions(&mut self, broker: BrokerId, count: u64) {
+        if self.deletions.insert(broker, count).unwrap_or(0) != count {
+            self.copied.clear();
+        }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.copied.len()
     }

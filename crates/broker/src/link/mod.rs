@@ -40,6 +40,8 @@ use crate::replica::Replicas;
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     pub(crate) observations: Observations,
+    /// Counts the groups and offsets that clients have deleted here, which a link then copies again.
+    pub(crate) group_deletions: std::sync::atomic::AtomicU64,
     /// Empty unless this broker coordinates links.
     drivers: Mutex<BTreeMap<String, Arc<Handle>>>,
     changed: Notify,
@@ -55,6 +57,10 @@ pub(crate) struct Environment {
 }
 
 impl Links {
+    pub(crate) fn on_group_deleted(&self) {
+        self.group_deletions.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Call it after each publication of the metadata.
     pub(crate) fn follow(&self, image: &Image) {
         if image.has_been_linked() {

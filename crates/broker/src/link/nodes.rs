@@ -39,6 +39,9 @@ pub(crate) struct NodeRequest {
 pub(crate) enum Action {
     Report {
         with_producers: bool,
+        /// How long ago the driver began to read the options that all copies now have, if it has just done so.
+        #[serde(default)]
+        options_age_ms: Option<u32>,
     },
     /// Aborts the open transactions of the copies that the broker leads, and reports when the markers are committed.
     AbortTransactions,
@@ -94,6 +97,8 @@ pub(crate) struct NodeReply {
     pub(crate) copies: Vec<CopyReport>,
     /// In the order of the request.
     pub(crate) imported: Vec<Imported>,
+    /// Only for a report. It changes when a client deletes a group or its offsets on the broker.
+    pub(crate) group_deletions: u64,
 }
 
 /// An error is temporary.

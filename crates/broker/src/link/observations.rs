@@ -68,9 +68,10 @@ pub(crate) struct CopyReport {
     pub(super) tombstone_ms: Option<u64>,
     pub(super) problem: Option<Problem>,
     pub(super) divergence: Option<String>,
-    /// The producer ID and first offset of each open transaction. Like the next two, it is set only on request.
+    /// The producer ID and first offset of each open transaction. Like the rest, it is set only on request.
     pub(super) open: Vec<(i64, i64)>,
     pub(super) max_producer_id: Option<i64>,
+    pub(super) min_producer_id: Option<i64>,
     pub(super) max_coordinator_epoch: Option<i32>,
 }
 
@@ -123,6 +124,7 @@ impl Observations {
                 divergence: seen.divergence,
                 open: producers().filter_map(|(id, producer)| Some((id.get(), producer.transaction?.get()))).collect(),
                 max_producer_id: producers().map(|(id, _)| id.get()).max(),
+                min_producer_id: producers().map(|(id, _)| id.get()).min(),
                 max_coordinator_epoch: producers().map(|(_, producer)| producer.coordinator_epoch).max(),
             }
         });

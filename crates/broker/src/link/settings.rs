@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::{
-    Link, LinkNotice, LinkNoticeKind, LinkStep, LinkedTopic, SourceAccess, SourceAcl, SourceOption, SourceQuota, SourceTopic,
+    Link, LinkNotice, LinkNoticeKind, LinkState, LinkStep, LinkedTopic, SourceAccess, SourceAcl, SourceOption, SourceQuota, SourceTopic,
 };
 use milena_engine::metadata::{ConfigKind, is_internal};
 use milena_protocol::ErrorCode;
@@ -69,6 +69,42 @@ impl Driver {
         };
         let missing = selected(view, &topics).filter(|(name, source)| !is_copied(name, source) && !is_told(name));
         Ok(missing.map(|(name, _)| Finding::new(FindingKind::Pending, format!("topic {name}: it has partitions without a copy"))).collect())
+    }
+
+    /// What the source has gained, or created again, since a link that is paused or has ended stopped copying.
+    pub(super) fn uncopied(&self, link: &Link, view: &View) -> Vec<Finding> {
+        let (Ok(topics), linked) = (pattern(&link.spec.topics), self.node.image().linked_topics(&link.name)) else { return Vec::new() };
+        let linked: BTreeMap<&str, &LinkedTopic> = linked.iter().map(|linked| (&*linked.topic.name, linked)).collect();
+        let kind = match link.state {
+            LinkState::Promoted => FindingKind::Writes,
+            LinkState::FailedOver => FindingKind::Note,
+            LinkState::Active | LinkState::Paused | LinkState::Frozen | LinkState::FailingOver => FindingKind::Topics,
+        };
+        let finding = |(name, source): (&String, &MetadataResponseTopic)| {
+            let Some(linked) = linked.get(name.as_str()) else {
+                // A name that is taken here was an obstacle before, which the operator has accepted.
+                let kind = if self.node.image().topic(name).is_some() && link.state.is_finished() { FindingKind::Note } else { kind };
+                return Some(Finding::new(kind, format!("topic {name} of the source has no copy")));
+            };
+            let copied =
+                linked.topic.partitions.keys().filter(|index| !link.state.is_finished() || linked.copied_end(**index).is_some()).count();
+            if link.state.is_finished() && source.error_code == 0 && view.original(linked).is_err() {
+                return Some(Finding::new(
+                    kind,
+                    format!("topic {name} was created again in the source, and none of its new records were copied"),
+                ));
+            }
+            let last = source.partitions.len().checked_sub(1).filter(|last| *last >= copied)?;
+            Some(Finding::new(kind, format!("topic {name}: partitions {copied} to {last} of the source have no copy")))
+        };
+        selected(view, &topics).filter_map(finding).collect()
+    }
+
+    /// Whether the last round could read the options of every copy.
+    pub(super) fn has_all_options(&self, link: &Link) -> bool {
+        let image = self.node.image();
+        let mut of_copies = self.topic_findings.iter().filter(|(name, _)| image.unfinished_link_of(name) == Some(&link.name));
+        of_copies.all(|(_, findings)| findings.iter().all(|finding| finding.kind == FindingKind::Options))
     }
 
     async fn send_topics(&mut self, link: &Link, due: Vec<(&String, &MetadataResponseTopic)>) -> Result<(), Problem> {

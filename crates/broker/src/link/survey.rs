@@ -41,7 +41,9 @@ impl Driver {
         let mut survey = Survey { source_error: view.err().cloned(), ..Survey::default() };
         let mut copies = BTreeMap::new();
         if !link.state.is_finished() {
-            for response in self.nodes.call_all(link, &Action::Report { with_producers: depth == Depth::Full }).await {
+            let options_age_ms = self.options_read_at.take().and_then(|at| u32::try_from((self.node.monotonic() - at).as_millis()).ok());
+            for response in self.nodes.call_all(link, &Action::Report { with_producers: depth == Depth::Full, options_age_ms }).await {
+                response.1.iter().for_each(|reply| self.groups.on_deletions(response.0, reply.group_deletions));
                 match response {
                     (id, Ok(reply)) => copies.extend(reply.copies.into_iter().map(|copy| ((copy.topic.clone(), copy.partition, id), copy))),
                     (_, Err(error)) => survey.node_errors.push(error),
@@ -197,6 +199,13 @@ impl Survey {
             state.max_producer_id = state.max_producer_id.max(copy.max_producer_id.unwrap_or(-1));
         }
         Some(state)
+    }
+
+    /// The first copy with a producer ID that `is_ambiguous` accepts, and that ID.
+    pub(super) fn lowest_producer(&self, is_ambiguous: impl Fn(i64) -> bool) -> Option<(&(String, i32), i64)> {
+        self.partitions
+            .iter()
+            .find_map(|(key, compared)| Some((key, compared.copy.as_ref()?.min_producer_id.filter(|id| is_ambiguous(*id))?)))
     }
 
     /// -1 if no copy has a transaction marker.

@@ -258,6 +258,101 @@ fn a_consumer_that_is_ahead_of_the_copy_waits_and_a_failover_reports_the_gap() {
     });
 }
 
+async fn set_option(cluster: &TestCluster, topic: &str, (name, value): (&str, &str)) {
+    let mut request = milena_testkit::share::configure(topic, &[(name, value)]);
+    request.resources[0].resource_type = 2;
+    assert_eq!(call(cluster, &request, 1).await.responses[0].error_code, 0);
+}
+
+#[test]
+fn a_copy_deletes_nothing_under_outdated_options_or_on_request() {
+    simulate(20, async {
+        let quick = [("log.retention.check.interval.ms", "500"), ("log.initial.task.delay.ms", "100"), ("log.cleaner.backoff.ms", "300")];
+        let source = TestCluster::builder().combined(1).start().await;
+        let pair = Pair { source, target: TestCluster::builder().second_cluster().combined(1).options(&quick).start().await };
+        pair.source.create_topic("aged", 1, 1, &[("retention.ms", "2000")]).await;
+        pair.source.create_topic("keyed", 1, 1, &[("cleanup.policy", "compact"), ("segment.ms", "100")]).await;
+        command(&pair.target, links::create(NAME, &pair.source.bootstrap())).await.unwrap();
+        pair.until("the copies", |link| link.partitions.len() == 2 && is_caught_up(link)).await;
+        set_option(&pair.source, "aged", ("retention.ms", "-1")).await;
+        set_option(&pair.source, "keyed", ("cleanup.policy", "delete")).await;
+        for topic in ["aged", "keyed"].repeat(6) {
+            let records = batches::of_keys(pair.source.os().clock.now().0, &[(b"key", Some(b"value"))]);
+            call(&pair.source, &requests::produce(topic, records), 9).await;
+            crate::pause(Duration::from_millis(500)).await;
+        }
+        let mut request = DeleteRecordsRequest { topics: vec![Default::default()], ..Default::default() };
+        (request.topics[0].name, request.topics[0].partitions) = ("aged".to_owned(), vec![Default::default()]);
+        request.topics[0].partitions[0].offset = 3;
+        assert_eq!(call(&pair.target, &request, 2).await.topics[0].partitions[0].error_code, ErrorCode::PolicyViolation.code());
+        for topic in ["aged", "keyed"] {
+            let mut offsets = Vec::new();
+            while offsets.last() != Some(&5) {
+                let fetch = requests::fetch(topic, offsets.last().map_or(0, |last| last + 1), 1 << 20);
+                let data = call(&pair.target, &fetch, 12).await.responses.remove(0).partitions.remove(0);
+                assert_eq!(data.error_code, 0, "{topic}");
+                offsets.extend(batches::read(&data.records).unwrap().iter().map(|record| record.offset));
+            }
+            assert_eq!(offsets, [0, 1, 2, 3, 4, 5], "{topic}");
+        }
+    });
+}
+
+#[test]
+fn a_topic_without_a_copy_is_reported_in_every_state() {
+    simulate(21, async {
+        let pair = Pair::linked(&["a"]).await;
+        pair.set_paused(true).await;
+        pair.source.create_topic("late", 1, 1, &[]).await;
+        let is_reported = |link: &LinkStatus| link.findings.iter().any(|finding| finding.message == "topic late of the source has no copy");
+        pair.until("the finding", is_reported).await;
+        assert!(is_reported(&command(&pair.target, LinkRequest::Failover { name: NAME.to_owned(), dry_run: false }).await.unwrap()));
+        pair.until("the finding after the failover", |link| link.state != "paused" && is_reported(link)).await;
+    });
+}
+
+#[test]
+fn a_deleted_group_is_copied_again_at_once() {
+    simulate(22, async {
+        let pair = Pair::linked(&["a"]).await;
+        call(&pair.source, &FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() }, 4).await;
+        crate::pause(Duration::from_millis(200)).await;
+        commit(&pair.source, -1, 2).await;
+        pair.until("the group", |link| link.groups == 1).await;
+        let request = milena_protocol::messages::delete_groups_request::DeleteGroupsRequest {
+            groups_names: vec!["g".to_owned()],
+            ..Default::default()
+        };
+        assert_eq!(call(&pair.target, &request, 2).await.results[0].error_code, 0);
+        crate::pause(Duration::from_secs(2)).await;
+        assert_eq!(group_offset(&pair.target).await.0, 2);
+    });
+}
+
+#[test]
+fn a_producer_id_from_before_the_link_is_an_obstacle() {
+    simulate(23, async {
+        let pair = Pair::start(&["a"]).await;
+        let init =
+            milena_protocol::messages::init_producer_id_request::InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let allocate = async || Some(call(&pair.target, &init, 4).await).filter(|it| it.error_code == 0);
+        let producer_id = pair.target.wait_for("a producer ID", allocate).await.producer_id;
+        let options = milena_protocol::batch::BatchOptions { producer_id, producer_epoch: 0, base_sequence: 0, ..Default::default() };
+        call(&pair.source, &requests::produce("a", batches::of_values_with(options, 0, &[b"x"])), 9).await;
+        command(&pair.target, links::create(NAME, &pair.source.bootstrap())).await.unwrap();
+        pair.until("the copy", |link| link.partitions.len() == 1 && is_caught_up(link)).await;
+        for (accepted, state) in [(None, "active"), (Some(FindingKind::Producers), "promoted")] {
+            let promote = LinkRequest::Promote {
+                name: NAME.to_owned(),
+                dry_run: false,
+                fence_source: false,
+                accepted: accepted.into_iter().collect(),
+            };
+            assert_eq!(command(&pair.target, promote).await.unwrap().state, state);
+        }
+    });
+}
+
 #[test]
 fn bad_links_are_refused() {
     simulate(5, async {

@@ -10,7 +10,9 @@ use twox_hash::XxHash3_128;
 
 use super::stored::{self, FENCES, QUOTAS, Values};
 use super::{Link, LinkNotice, LinkNoticeKind};
-use crate::metadata::{Acl, AclId, ConfigChange, ConfigResource, Metadata, QuotaChange, QuotaEntity, QuotaPart, Record, quotas};
+use crate::metadata::{
+    Acl, AclId, ConfigChange, ConfigResource, Metadata, QuotaChange, QuotaEntity, QuotaPart, Record, is_internal, quotas,
+};
 
 /// A member is `None` if it is not copied, or could not be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,8 +117,33 @@ impl Metadata {
         }
         let revoked = self.image.acls().iter().filter(|(id, acl)| !wanted.contains(&***acl) && *id == acl_id(link, acl));
         records.extend(revoked.map(|(id, _)| Record::Acl { id, acl: None }));
-        let added = wanted.into_iter().filter(|acl| !self.image.acls().contains(acl));
-        records.extend(added.map(|acl| Record::Acl { id: acl_id(link, &acl), acl: Some(acl) }));
+        for acl in wanted.into_iter().filter(|acl| !self.image.acls().contains(acl)) {
+            match self.own_topic_opened_by(link, &acl) {
+                None => records.push(Record::Acl { id: acl_id(link, &acl), acl: Some(acl) }),
+                Some(topic) => {
+                    let (principal, pattern) = (&acl.principal, &acl.resource_name);
+                    let cause = format!("it would also grant access to {topic}, which is not linked; add it here if you want that");
+                    notices.push(notice(
+                        LinkNoticeKind::Acl,
+                        format!("the ACL of {principal:?} on topics {pattern:?} is not copied: {cause}"),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// A topic outside `link` to which `acl` would allow access.
+    fn own_topic_opened_by(&self, link: &Link, acl: &Acl) -> Option<&str> {
+        if (acl.resource_type, acl.permission) != (AclResourceType::Topic, AclPermissionType::Allow) {
+            return None;
+        }
+        let is_own = |name: &&str| !is_internal(name) && self.image.unfinished_link_of(name) != Some(&link.name);
+        let mut names = self.image.topics().map(|topic| &*topic.name);
+        match (acl.pattern_type, acl.resource_name.as_str()) {
+            (AclPatternType::Prefixed, prefix) => names.filter(|name| name.starts_with(prefix)).find(is_own),
+            (_, "*") => names.find(is_own),
+            (_, name) => self.image.topic(name).map(|topic| &*topic.name).filter(is_own),
+        }
     }
 
     fn copy_quotas(&self, link: &Link, source: &[SourceQuota], (records, notices): &mut Copied) {

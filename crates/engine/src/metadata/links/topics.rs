@@ -67,7 +67,8 @@ impl SourceOption {
 
 /// Whether a link sets the option on its topics.
 pub(in crate::metadata) fn is_copied_option(name: &str) -> bool {
-    !LOCAL_OPTIONS.contains(&name)
+    // Tiering depends on this cluster's object store.
+    !LOCAL_OPTIONS.contains(&name) && !name.starts_with("remote.") && !name.starts_with("local.retention.")
 }
 
 /// The entry that is being built.

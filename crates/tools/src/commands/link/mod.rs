@@ -87,7 +87,8 @@ enum Command {
         /// Add ACLs to the source that deny everyone Write on the linked topics.
         #[arg(long)]
         fence_source: bool,
-        /// Promote despite obstacles of these kinds: topics, compaction, options, acls, quotas, users, groups, transactional-ids.
+        /// Promote despite obstacles of these kinds: topics, compaction, options, acls, quotas, users, groups, transactional-ids,
+        /// producers.
         #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = acceptable)]
         accept: Vec<FindingKind>,
     },

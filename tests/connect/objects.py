@@ -3,7 +3,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import threading
 import time
 import urllib.parse
@@ -14,9 +13,8 @@ from pathlib import Path
 from typing import Protocol
 from xml.etree import ElementTree
 
-from servers import DIRECT, Rest, Site, broker, packages, stop, until
+from servers import DIRECT, Rest, Site, broker, seaweed, stop, until
 
-SEAWEEDFS = "seaweedfs=4.18"
 KEY_ID, SECRET_KEY, BUCKET = "sink", "sink-secret", "lake"
 KILLS, RECORDS_PER_HOUR = 4, 2000
 
@@ -65,12 +63,8 @@ class Seaweed:
         actions = [f"{action}:{BUCKET}/topics/*" for action in ("Read", "Write", "List")]
         sink = {"name": "sink", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET_KEY}], "actions": actions}
         identities.write_text(json.dumps({"identities": [sink, {"name": "anonymous", "actions": ["Read", "List"]}]}))
-        services = [f"{service}.port{kind}" for service in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
-        ports = dict(zip(services, distinct_ports(len(services)), strict=True))
-        flags = {"dir": data, "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "s3": "true", "s3.config": identities, "s3.port.iceberg": 0}
-        flags |= {"master.telemetry": "false", "master.volumeSizeLimitMB": 64, "volume.max": 32, "master.electionTimeout": "1s"}
-        flags |= {"filer.localSocket": data / "filer.sock", "s3.localSocket": data / "s3.sock"}
-        self.command = [str(weed()), "server", *(f"-{name}={value}" for name, value in (flags | ports).items())]
+        ports = dict(zip(seaweed.PORTS, distinct_ports(len(seaweed.PORTS)), strict=True))
+        self.command = seaweed.command(data, identities, ports)
         self.url = f"http://127.0.0.1:{ports['s3.port']}"
         self.options: Mapping[str, str] = {"store.url": self.url, "s3.bucket.name": BUCKET, "s3.retry.backoff.ms": "20"}
         self.options |= {"aws.access.key.id": KEY_ID, "aws.secret.access.key": SECRET_KEY}
@@ -108,16 +102,6 @@ class Seaweed:
         wait()
         self.cache.clear()
         self.process = self.site.start(self.command, log="seaweed.log")
-
-
-def weed() -> Path:
-    prefix = packages.CACHE / SEAWEEDFS.replace("=", "-")
-    if not (prefix / "bin" / "weed").exists():
-        if not shutil.which("micromamba"):
-            sys.exit("this check installs SeaweedFS with micromamba, which is not on the PATH")
-        create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
-        subprocess.run([*create, SEAWEEDFS], check=True, stdout=sys.stderr)
-    return prefix / "bin" / "weed"
 
 
 def distinct_ports(count: int) -> list[int]:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "compat"))
 import broker  # noqa: E402
 import packages  # noqa: E402
+import seaweed as seaweed  # noqa: E402
 import reference_kafka  # noqa: E402
 
 T = TypeVar("T")

@@ -16,6 +16,7 @@ import queues
 import restarts
 import rotation
 import sweeps
+import tiering
 import transactions
 import wire
 from faults import FAULTS, Round, needs_namespaces
@@ -212,6 +213,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **operations.SCENARIOS,
     **restarts.SCENARIOS,
     **sweeps.SCENARIOS,
+    **tiering.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,
 }

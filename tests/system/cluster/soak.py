@@ -9,7 +9,8 @@ checked as it is consumed and again from the logs at the end:
 3. milena-streams' word count with exactly-once. At the end it must also restore its counts from the compacted changelog.
 
 These topics keep all records, so that their replicas can be compared byte for byte. Another topic and the internal ones have short
-segments, so that rolling, retention and compaction run all the time. Their replicas are not compared.
+segments, so that rolling, retention and compaction run all the time. Their replicas are not compared. One more topic is tiered to a
+directory, which also holds the backup of the cluster.
 """
 import contextlib
 import functools
@@ -22,6 +23,7 @@ from collections import Counter
 from collections.abc import Callable
 
 import fixture
+import tiering
 import transactions
 import workload
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
@@ -63,6 +65,9 @@ OPTIONS = fixture.OPTIONS | {
     "log.cleaner.backoff.ms": "5000",
     # So that partitions switch between the journal and their segments under this light load.
     "milena.journal.bypass.bytes": "1000",
+    "remote.log.storage.system.enable": "true",
+    "remote.log.manager.task.interval.ms": "2000",
+    "milena.tier.upload.deadline.ms": "20000",
 }
 CLIENT_OPTIONS = {"reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 5000}
 APPLICATION = "word-count"
@@ -74,7 +79,7 @@ STREAMS_PROPERTIES = (
     "repartition.purge.interval.ms=10000",
     "topic.segment.ms=10000",
 )
-EXPIRING, LEDGER = "expiring", "ledger"
+EXPIRING, LEDGER, ARCHIVE = "expiring", "ledger", "archive"
 # The value of a record that is written to be aborted. Committed values count from 1.
 ABORTED = b"-1"
 
@@ -181,6 +186,8 @@ class Load:
         clients.create_topic(EXPIRING, 2, 3, {"segment.ms": "5000", "retention.ms": "15000"})
         self.numbers = NumberProducer(clients, TOPIC, workload.PARTITIONS, {"linger.ms": 50}, interval=0.02)
         self.expiring = NumberProducer(clients, EXPIRING, 2, {}, interval=0.2)
+        clients.create_topic(ARCHIVE, 2, 3, tiering.TIERED | {"segment.ms": "10000"})
+        self.archive = NumberProducer(clients, ARCHIVE, 2, {}, interval=0.1)
         self.groups = [Group(clients, protocol) for protocol in PROTOCOLS]
         self.ledger = Run(context, None, LEDGER, clients)
         self.writers = [TransactionWriter(clients, f"{LEDGER}-{index}", context.random.random()) for index in range(2)]
@@ -209,9 +216,10 @@ class Load:
         self.counts.wait_for_output(words + 1)
 
     def verify(self) -> None:
-        for writer in (self.numbers, self.expiring, self.lines, *self.writers):
+        for writer in (self.numbers, self.expiring, self.archive, self.lines, *self.writers):
             writer.finish()
         self.verify_numbers()
+        self.verify_archive()
         self.verify_ledger()
         self.verify_counts()
         (earliest,) = self.clients.admin.list_offsets({TopicPartition(EXPIRING, 0): OffsetSpec.earliest()}).values()
@@ -229,6 +237,12 @@ class Load:
             stored[index] += 1
         check(set(stored) == {self.numbers.sent}, f"{TOPIC} has {stored} records, but {self.numbers.sent} each were acknowledged")
         print(f"  idempotent producer: {sum(stored)} records, longest stall {self.numbers.longest_stall:.1f} s")
+
+    def verify_archive(self) -> None:
+        tiering.wait_for_eviction(self.cluster, ARCHIVE, self.archive.sent)
+        stored = sorted(map(check_record, scan(self.clients, ARCHIVE, 2)))
+        check(stored == list(itertools.product(range(2), range(self.archive.sent))), f"{ARCHIVE} has {len(stored)} records")
+        print(f"  tiered topic: {len(stored)} records read from the store")
 
     def verify_ledger(self) -> None:
         self.verify_output(self.ledger, sum((writer.expected for writer in self.writers), Counter[bytes]()), int)
@@ -258,11 +272,13 @@ class Load:
 
 
 def start_cluster(context: Context) -> SecuredCluster:
-    options = OPTIONS | dict(option.split("=", 1) for option in context.arguments.set)
+    store = context.directory / "store"
+    store.mkdir()
+    options = OPTIONS | {"rsm.config.storage.root": str(store)} | dict(option.split("=", 1) for option in context.arguments.set)
     cluster = context.enter_context(SecuredCluster(context.program, context.directory, options, ["clients", "streams"]))
     cluster.create_voters()
     cluster.format_and_start()
-    topics = [f"--topic={topic}" for topic in (TOPIC, EXPIRING, LEDGER, "lines", "counts")]
+    topics = [f"--topic={topic}" for topic in (TOPIC, EXPIRING, LEDGER, ARCHIVE, "lines", "counts")]
     groups = [f"--group={group}" for group in ("unused", *(f"{protocol}-group" for protocol in PROTOCOLS))]
     cluster.allow("clients", "--producer", "--consumer", *topics, *groups)
     cluster.allow("clients", "--operation=Write", f"--transactional-id={LEDGER}-", "--resource-pattern-type=prefixed")

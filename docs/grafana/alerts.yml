@@ -110,3 +110,7 @@ groups:
         expr: milena_link_partitions_failing > 0 or milena_link_lag_seconds > 300
         for: 10m
         annotations: {summary: "{{ $labels.job }}: link {{ $labels.link }} is stopped or behind"}
+      - alert: MilenaTierFailing
+        expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }}: the object store fails, or uploads are behind"}

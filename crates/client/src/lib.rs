@@ -53,9 +53,9 @@ pub use error::{Error, ErrorKind, Result};
 pub use membership::{Membership, MembershipConfig};
 pub use milena_protocol::{ErrorCode, Uuid};
 pub use producer::{Acks, Compression, Delivery, Producer, ProducerConfig, ProducerRecord, RecordMetadata};
-pub use producer::{OwnedRecord, PartitionRequest, Partitioner, ProducerMetrics};
+pub use producer::{OwnedRecord, PartitionRequest, Partitioner, ProducerMetrics, Undelivered};
 pub use topic_partition::TopicPartition;
-pub use transaction_session::{TransactionOutcome, TransactionSession};
+pub use transaction_session::{SessionRebalance, TransactionOutcome, TransactionSession};
 
 /// Compiles the manual's examples.
 #[cfg(all(doctest, feature = "json"))]

@@ -3,17 +3,18 @@
 //! Invariants
 //! - S1: a transaction commits only together with the offsets of every record that was returned in it.
 //! - S2: after an abort, no record is returned until the positions are back where the transaction began.
+//! - S3: a seek outlasts aborts, until a transaction commits a record that was read after it or the partition is taken away.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::{
     Consumer, ConsumerConfig, ConsumerMetrics, ConsumerRecord, Delivery, Error, ErrorCode, ErrorKind, IsolationLevel, Producer,
-    ProducerConfig, ProducerMetrics, ProducerRecord, RebalanceKind, Result, SeekTo, TopicPartition,
+    ProducerConfig, ProducerMetrics, ProducerRecord, Rebalance, RebalanceKind, Result, SeekTo, TopicPartition, lock,
 };
 
 /// A group consumer and a transactional producer that process each input record exactly once.
@@ -34,6 +35,25 @@ pub struct TransactionSession {
     interrupted: bool,
     /// The first offset that the transaction read from each partition.
     first_offsets: BTreeMap<TopicPartition, i64>,
+    seeks: Seeks,
+}
+
+/// The argument of the callback given to [`TransactionSession::on_rebalance`]. Unlike a [`Rebalance`], it cannot commit offsets.
+#[derive(Debug)]
+pub struct SessionRebalance {
+    rebalance: Rebalance,
+    seeks: Seeks,
+}
+
+/// The seeks that an abort must not undo (S3).
+type Seeks = Arc<Mutex<BTreeMap<TopicPartition, Seek>>>;
+
+#[derive(Debug, Clone, Copy)]
+enum Seek {
+    /// No record has been returned since.
+    Unread(SeekTo),
+    /// With the offset of the first record that was returned since.
+    Read(i64),
 }
 
 /// How [`TransactionSession::commit`] ended a transaction.
@@ -66,17 +86,51 @@ impl TransactionSession {
         producer: ProducerConfig,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Self> {
-        let mut consumer = Consumer::new(consumer.for_transactions()?.isolation_level(IsolationLevel::ReadCommitted))?;
-        let revoked = Arc::new(AtomicBool::new(false));
-        let flag = revoked.clone();
-        consumer.on_rebalance(move |rebalance| {
-            flag.fetch_or(rebalance.kind() != RebalanceKind::Assigned, Ordering::Relaxed);
-            std::future::ready(Ok(()))
-        });
-        consumer.subscribe(topics)?;
+        let consumer = Consumer::new(consumer.for_transactions()?.isolation_level(IsolationLevel::ReadCommitted))?;
+        let (revoked, first_offsets, seeks) = Default::default();
         let producer = Producer::new(producer)?;
-        producer.init_transactions().await?;
-        Ok(Self { consumer, producer, phase: Phase::Idle, revoked, interrupted: false, first_offsets: BTreeMap::new() })
+        let mut session = Self { consumer, producer, phase: Phase::Idle, revoked, interrupted: false, first_offsets, seeks };
+        session.on_rebalance(|_| std::future::ready(Ok(())));
+        session.consumer.subscribe(topics)?;
+        session.producer.init_transactions().await?;
+        Ok(session)
+    }
+
+    /// Like [`Consumer::on_rebalance`]. Set it before the first poll to see the first assignment.
+    pub fn on_rebalance<F>(&mut self, mut callback: impl FnMut(SessionRebalance) -> F + Send + 'static)
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let (revoked, seeks) = (self.revoked.clone(), self.seeks.clone());
+        self.consumer.on_rebalance(move |rebalance| {
+            if rebalance.kind() != RebalanceKind::Assigned {
+                revoked.store(true, Ordering::Relaxed);
+                lock(&seeks).retain(|partition, _| !rebalance.partitions().contains(partition));
+            }
+            callback(SessionRebalance { rebalance, seeks: seeks.clone() })
+        });
+    }
+
+    /// Like [`Consumer::seek`]. An abort returns to this position until a transaction has committed a record that follows it.
+    ///
+    /// It fails if the open transaction has read from `partition`, or is being ended. Call `commit` or `abort` first.
+    pub fn seek(&mut self, partition: &TopicPartition, to: SeekTo) -> Result<()> {
+        if self.first_offsets.contains_key(partition) || !matches!(self.phase, Phase::Idle | Phase::Open) {
+            return Err(Error::new(ErrorKind::InvalidState, format!("commit or abort the transaction before seeking in {partition}")));
+        }
+        self.consumer.seek(partition, to)?;
+        lock(&self.seeks).insert(partition.clone(), Seek::Unread(to));
+        Ok(())
+    }
+
+    /// Like [`Consumer::pause`]. A commit or an abort does not resume the partitions.
+    pub fn pause(&self, partitions: &[TopicPartition]) -> Result<()> {
+        self.consumer.pause(partitions)
+    }
+
+    /// Like [`Consumer::resume`].
+    pub fn resume(&self, partitions: &[TopicPartition]) -> Result<()> {
+        self.consumer.resume(partitions)
     }
 
     /// Like [`Consumer::poll`]. The records become part of the open transaction.
@@ -87,6 +141,9 @@ impl TransactionSession {
         self.note_revocation();
         for run in records.chunk_by(|a, b| a.topic_partition() == b.topic_partition()) {
             self.first_offsets.entry(run[0].topic_partition().clone()).or_insert(run[0].offset());
+            if let Some(seek @ Seek::Unread(_)) = lock(&self.seeks).get_mut(run[0].topic_partition()) {
+                *seek = Seek::Read(run[0].offset());
+            }
         }
         Ok(records)
     }
@@ -103,6 +160,7 @@ impl TransactionSession {
     pub async fn commit(&mut self) -> Result<TransactionOutcome> {
         let reason = match self.try_commit().await {
             Ok(()) => {
+                lock(&self.seeks).retain(|partition, _| !self.first_offsets.contains_key(partition));
                 self.reset();
                 return Ok(TransactionOutcome::Committed);
             }
@@ -129,11 +187,20 @@ impl TransactionSession {
         let committed = if partitions.is_empty() { BTreeMap::new() } else { self.consumer.committed(&partitions).await? };
         // A partition may have been with another member meanwhile, so a later committed offset takes precedence. A missing or
         // deleted one would let `auto.offset.reset=latest` skip records, also in a partition that the transaction has not read yet.
+        let positions = self.consumer.positions();
         self.consumer.seek_to_committed();
         for (partition, offset) in starts.iter().filter(|(partition, start)| committed.get(partition).is_none_or(|at| at.offset < **start))
         {
             // The seek fails only if the partition is no longer assigned.
             drop(self.consumer.seek(partition, SeekTo::Offset(*offset)));
+        }
+        for (partition, seek) in lock(&self.seeks).iter() {
+            let to = match *seek {
+                Seek::Read(offset) => SeekTo::Offset(offset),
+                // The end may have moved since the seek.
+                Seek::Unread(to) => positions.get(partition).map_or(to, |position| SeekTo::Offset(position.offset)),
+            };
+            drop(self.consumer.seek(partition, to));
         }
         self.reset();
         Ok(())
@@ -201,6 +268,33 @@ impl TransactionSession {
     fn reset(&mut self) {
         (self.phase, self.interrupted) = (Phase::Idle, false);
         self.first_offsets.clear();
+    }
+}
+
+impl SessionRebalance {
+    /// What happened to the partitions.
+    pub fn kind(&self) -> RebalanceKind {
+        self.rebalance.kind()
+    }
+
+    /// The partitions that changed, in order.
+    pub fn partitions(&self) -> &[TopicPartition] {
+        self.rebalance.partitions()
+    }
+
+    /// Like [`TransactionSession::seek`]. It fails unless this rebalance has assigned `partition`.
+    pub fn seek(&self, partition: &TopicPartition, to: SeekTo) -> Result<()> {
+        if self.kind() != RebalanceKind::Assigned || !self.partitions().contains(partition) {
+            return Err(Error::new(ErrorKind::InvalidState, format!("cannot seek in {partition}: this rebalance has not assigned it")));
+        }
+        self.rebalance.seek(partition, to)?;
+        lock(&self.seeks).insert(partition.clone(), Seek::Unread(to));
+        Ok(())
+    }
+
+    /// Like [`TransactionSession::pause`].
+    pub fn pause(&self, partitions: &[TopicPartition]) -> Result<()> {
+        self.rebalance.pause(partitions)
     }
 }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, btree_map};
 use std::fmt::Debug;
 use std::ops::{Deref, DerefMut};
 
-use super::{Acl, Admin, Each, ElectionType, NewTopic, ReplicationFactorChange};
-use crate::{Result, TopicPartition, Uuid};
+use super::{Acl, Admin, Each, ElectionType, NewTopic, ReplicationFactorChange, TopicDescription};
+use crate::{Error, ErrorKind, Result, TopicPartition, Uuid};
 
 /// One result for each item of a change. It dereferences to the map of results, and iterates over it.
 #[derive(Debug, Clone)]
@@ -151,4 +151,26 @@ impl Admin {
     pub async fn try_fence_producers(&self, ids: &[String]) -> Result<ItemResults<String, ()>> {
         self.fence_producers(ids).await.map(ItemResults)
     }
+}
+
+/// The calls that take a list of names, for one name.
+impl Admin {
+    /// Like [`describe_topics`](Self::describe_topics), for one topic.
+    pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription> {
+        result_of(name, self.describe_topics(&[name.to_owned()]).await?)
+    }
+
+    /// Like [`try_delete_topics`](Self::try_delete_topics), for one topic.
+    pub async fn delete_topic(&self, name: &str) -> Result<()> {
+        result_of(name, self.try_delete_topics(&[name.to_owned()]).await?.0)
+    }
+
+    /// Like [`try_fence_producers`](Self::try_fence_producers), for one transactional ID.
+    pub async fn fence_producer(&self, id: &str) -> Result<()> {
+        result_of(id, self.try_fence_producers(&[id.to_owned()]).await?.0)
+    }
+}
+
+fn result_of<V>(name: &str, mut results: Each<String, V>) -> Result<V> {
+    results.remove(name).unwrap_or_else(|| Err(Error::new(ErrorKind::Protocol, format!("the response has no result for {name}"))))
 }

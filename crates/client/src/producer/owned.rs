@@ -74,6 +74,11 @@ impl OwnedRecord {
         self
     }
 
+    /// Like [`header`](Self::header), for a value that is not null.
+    pub fn with_header(self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        self.header(name, Some(value.into()))
+    }
+
     /// Borrows the record, to send it and keep it.
     pub fn as_record(&self) -> ProducerRecord<'_> {
         ProducerRecord {

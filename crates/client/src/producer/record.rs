@@ -63,6 +63,11 @@ impl<'a> ProducerRecord<'a> {
         self
     }
 
+    /// Like [`header`](Self::header), for a value that is not null.
+    pub fn with_header(self, name: &'a str, value: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
+        self.header(name, Some(value.as_ref()))
+    }
+
     /// An upper bound on the encoded size.
     pub(super) fn size(&self) -> usize {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);

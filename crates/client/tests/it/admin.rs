@@ -95,3 +95,11 @@ async fn removing_a_static_member_empties_its_group() {
     admin.delete_group(&group).await.unwrap();
     assert_eq!(admin.describe_group(&group).await.unwrap_err().code(), Some(ErrorCode::GroupIdNotFound));
 }
+
+#[tokio::test]
+async fn calls_for_one_topic_return_its_own_error() {
+    let topic = Topic::create(2).await;
+    assert_eq!(admin().describe_topic(&topic.name).await.unwrap().partitions.len(), 2);
+    admin().delete_topic(&topic.name).await.unwrap();
+    assert_eq!(admin().delete_topic(&topic.name).await.unwrap_err().code(), Some(ErrorCode::UnknownTopicOrPartition));
+}

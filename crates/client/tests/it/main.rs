@@ -13,5 +13,6 @@ mod groups;
 mod produce_faults;
 mod producing;
 mod proxy;
+mod session;
 mod share;
 mod transactions;

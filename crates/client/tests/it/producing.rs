@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use milena_client::{ErrorCode, ErrorKind, ProducerRecord, TimestampType};
+use milena_client::{ErrorCode, ErrorKind, OwnedRecord, ProducerRecord, TimestampType};
 use milena_protocol::batch::BatchHeader;
 use milena_protocol::{AnyRequest, ApiKey};
 
@@ -148,4 +148,19 @@ async fn a_closed_producer_refuses_records_from_its_clones() {
     let producer = producer(bootstrap(), &[]);
     producer.clone().close().await.unwrap();
     assert_eq!(producer.send(ProducerRecord::new("t")).await.unwrap_err().kind(), ErrorKind::Closed);
+}
+
+#[tokio::test]
+async fn a_failure_returns_the_record() {
+    let topic = Topic::create_with(&unique("small"), 1, &[("max.message.bytes", "500")]).await;
+    let producer = producer(bootstrap(), &[("max.request.size", "5000")]);
+    let record = |bytes| OwnedRecord::new(&topic.name).with_header("source", "web").value(vec![7; bytes]);
+    let (error, returned) = producer.send_or_return(record(9000)).await.err().unwrap().into_parts();
+    assert_eq!((error.kind(), returned), (ErrorKind::RecordTooLarge, record(9000)));
+    let (error, returned) = producer.send_or_return(record(1000)).await.unwrap().await.unwrap_err().into_parts();
+    assert_eq!((error.code(), returned), (Some(ErrorCode::MessageTooLarge), record(1000)));
+    assert_eq!(producer.send_or_return(record(10)).await.unwrap().await.unwrap().offset, Some(0));
+    producer.send(topic.record().with_header("source", "web")).await.unwrap().await.unwrap();
+    let records = topic.read_all().await;
+    assert!(records.len() == 2 && records.iter().all(|record| record.headers().eq([(&b"source"[..], Some(&b"web"[..]))])));
 }

@@ -293,10 +293,40 @@ def check_failover(site: Site, primary: Database) -> None:
     stop(pipeline.worker)
 
 
+def check_privileges(site: Site, database: Database) -> None:
+    """The catalog hides the table `b`, because the user may read only `a`."""
+    database.sql("".join(f"CREATE TABLE {name} (id int PRIMARY KEY); INSERT INTO {name} VALUES (1);" for name in "ab"))
+    database.sql(f"REVOKE SELECT ON *.* FROM {ACCOUNT}; GRANT SELECT ON a TO {ACCOUNT}")
+    pipeline = Pipeline(site, database)
+    pipeline.source(UNLOCKED | {"table.include.list": r"SOURCE.A,source\.b"})
+    pipeline.wait_for_failure("in", "copying source.b needs SELECT on it")
+    assert "snapshot_limited_by_privileges" not in pipeline.log()
+
+    pipeline.source(UNLOCKED | {"table.include.list": "source.[ab]"})
+    wait_for_stream(pipeline)
+    wait_for_rows(pipeline, "a", [1])
+    assert 'snapshot_limited_by_privileges database="source"' in pipeline.log()
+    database.sql("INSERT INTO b VALUES (2)")
+    pipeline.wait_for_failure("in", "the user lacks SELECT on source.b")
+    # Without snapshots, the log has all that is asked for.
+    pipeline.source(UNLOCKED | {"table.include.list": "source.[ab]", "snapshot.mode": "no_data"})
+    wait_for_rows(pipeline, "b", [2])
+
+    # A name that the user could read may be absent.
+    database.sql(f"GRANT SELECT ON source.* TO {ACCOUNT}")
+    warnings = pipeline.log().count("snapshot_limited_by_privileges")
+    pipeline.source(UNLOCKED | {"table.include.list": "source.[b],source.absent", "snapshot.mode": "always"})
+    wait_for_rows(pipeline, "b", [2, 1, 2])
+    assert pipeline.log().count("snapshot_limited_by_privileges") == warnings
+    stop(pipeline.worker)
+
+
 CHECKS: dict[str, Callable[[Site], None]] = {
     # With GTIDs, MySQL refuses a transaction that also changes a non-transactional table.
     "mysql_cases": lambda site: check_cases(site, MySql(site, "database", "--gtid-mode=OFF", "--enforce-gtid-consistency=OFF")),
     "mariadb_cases": lambda site: check_cases(site, MariaDb(site)),
+    "mysql_privileges": lambda site: check_privileges(site, MySql(site)),
+    "mariadb_privileges": lambda site: check_privileges(site, MariaDb(site)),
     "mysql_failover": lambda site: check_failover(site, MySql(site)),
     "mariadb_failover": lambda site: check_failover(site, MariaDb(site)),
 }

@@ -3,9 +3,9 @@
 //! With `binlog_row_metadata=FULL`, the log has the names, types and key of a table before its rows, so DDL needs no parsing.
 //! A position is a file and an offset on one server. Its GTIDs are used only to find it on another.
 //!
-//! Reading order: this file, `options`; `position`, `gtid`, `status` and `resume` (places in the log); `catalog`, `defaults`, `view`,
-//! `snapshot` and `chunks` (reading tables); `dump`, `stream`, `lookahead`, `statement` and `rows` (reading the log); `values`,
-//! `charset`, `client`, `relay` (TLS that the driver cannot provide).
+//! Reading order: this file, `options`; `position`, `gtid`, `status` and `resume` (places in the log); `catalog`, `privileges`,
+//! `defaults`, `view`, `snapshot` and `chunks` (reading tables); `dump`, `stream`, `lookahead`, `statement` and `rows` (reading the log);
+//! `values`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
 
 mod catalog;
 mod charset;
@@ -17,6 +17,7 @@ mod gtid;
 mod lookahead;
 mod options;
 mod position;
+mod privileges;
 mod relay;
 mod resume;
 mod rows;

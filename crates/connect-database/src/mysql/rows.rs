@@ -18,7 +18,7 @@ use mysql_common::io::ParseBuf;
 use super::catalog::{self, Definition};
 use super::charset::Charset;
 use super::values::{Calendar, SqlType, convert};
-use super::{BinlogPosition, MySql};
+use super::{BinlogPosition, MySql, privileges};
 use crate::capture::table::{Column, Row, Table, TableName};
 
 const LOG_TARGET: &str = "milena_connect::database::mysql::rows";
@@ -55,6 +55,7 @@ impl Layout {
         }
         let definitions = catalog::definitions(server, connection, &name).await?;
         if definitions.is_empty() {
+            privileges::check_unlisted(server, connection, &name).await?;
             let hint = "unless the table has been dropped, the user lacks SELECT on it, and snapshots omit its rows";
             tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), hint, "captured_table_hidden");
         }

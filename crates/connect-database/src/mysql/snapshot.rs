@@ -7,7 +7,7 @@ use mysql_async::{Conn, Row};
 use super::catalog::{self, Described, Storage, quote_table};
 use super::client::{error, quote};
 use super::values::{Calendar, SqlType};
-use super::{BinlogPosition, MySql, view};
+use super::{BinlogPosition, MySql, privileges, view};
 use crate::capture::mapping::SortOrder;
 use crate::capture::output::{Output, Unreadable};
 use crate::capture::table::TableName;
@@ -35,6 +35,7 @@ impl Snapshot {
         let mut connection = view::connect(server).await?;
         let position = view::begin(server, &mut connection).await?;
         let captured = catalog::captured_tables(server, &mut connection).await?;
+        privileges::check_before_snapshot(server, &mut connection, &captured).await?;
         if captured.is_empty() {
             tracing::warn!(target: LOG_TARGET, "no_table_captured");
         }

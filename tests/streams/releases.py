@@ -1,4 +1,4 @@
-"""Builds upgrade.rs against the last release and against this tree."""
+"""Builds upgrade.rs against each release and against this tree."""
 import io
 import shutil
 import subprocess
@@ -9,7 +9,8 @@ from pathlib import Path
 from packages import CACHE
 from workspace import ROOT, TARGET, profiles
 
-RELEASE = "4419ac80"
+# The first numbered its repartition topics by their position in the topology.
+RELEASES = ["4419ac80", "19791f09"]
 PROGRAM = ROOT / "tests" / "streams" / "upgrade.rs"
 MANIFEST = """
 [package]
@@ -26,11 +27,11 @@ tokio = {{ version = "1", features = ["macros", "rt", "signal"] }}
 """
 
 
-def released_source() -> Path:
+def released_source(release: str) -> Path:
     """The path is stable, so that Cargo compiles the release only once."""
-    source = CACHE / f"source-{RELEASE}"
+    source = CACHE / f"source-{release}"
     if not source.exists():
-        archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+        archive = subprocess.run(["git", "archive", release], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as scratch, tarfile.open(fileobj=io.BytesIO(archive)) as files:
             files.extractall(Path(scratch, "source"))
@@ -38,15 +39,18 @@ def released_source() -> Path:
     return source
 
 
-def build() -> Path:
-    """Returns the directory with `upgrade-released` and `upgrade-current`."""
-    sources = {"released": released_source(), "current": ROOT}
+def build(release: str) -> Path:
+    """Returns the program. Each release has its own project, because one lock file cannot have two crates of the same version."""
+    source = released_source(release)
     with tempfile.TemporaryDirectory(prefix="milena-upgrade-") as project:
-        for name, source in sources.items():
-            Path(project, name).mkdir()
-            Path(project, name, "Cargo.toml").write_text(MANIFEST.format(name=name, program=PROGRAM, source=source))
         manifest = Path(project, "Cargo.toml")
-        manifest.write_text(f'[workspace]\nresolver = "3"\nmembers = {list(sources)}\n{profiles()}')
-        shutil.copy(sources["released"] / "Cargo.lock", project)
+        manifest.write_text(MANIFEST.format(name=release, program=PROGRAM, source=source) + f"\n[workspace]\n{profiles()}")
+        shutil.copy(ROOT / "Cargo.lock", project)
         subprocess.run(["cargo", "build", "--quiet", "--manifest-path", manifest, "--target-dir", TARGET], cwd=ROOT, check=True)
-    return TARGET / "debug"
+    return TARGET / "debug" / f"upgrade-{release}"
+
+
+def build_current() -> Path:
+    """It is an example of the library, so it shares the workspace's build."""
+    subprocess.run("cargo build --quiet --package milena-streams --package milena-anchor --example upgrade".split(), cwd=ROOT, check=True)
+    return TARGET / "debug" / "examples" / "upgrade"

@@ -1,10 +1,10 @@
-//! An application that `run upgrade` builds against the last release and against this tree: `upgrade BOOTSTRAP STATE MODE`.
+//! An application that `run upgrade` builds against each release and against this tree: `upgrade BOOTSTRAP STATE MODE`.
 //!
 //! In the mode `slow` it leaves a backlog in its repartition topic, and `edited` adds a filter to an unrelated branch.
 
 use std::time::Duration;
 
-use milena_streams::{BoxError, JoinWindows, Streams, StreamsBuilder, StreamsConfig};
+use milena_streams::{BoxError, JoinWindows, Streams, StreamsBuilder, StreamsConfig, Windows};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main(flavor = "current_thread")]
@@ -24,6 +24,17 @@ async fn main() -> Result<(), BoxError> {
     joined.group_by_key().count("counts").to("counts");
     let windows = JoinWindows::within(Duration::from_secs(3600));
     joined.join(&builder.stream::<String, String>("late"), windows, "pairs", |row, _| row).to("pairs");
+
+    let labels = builder.table::<String, String>("labels", "labels");
+    rows.join_foreign(&labels, |_, row| Some(row.clone()), "labelled", |_, label| label).to("labelled");
+    // These hold their results until after the upgrade. The value is the event time.
+    let events = builder.stream_with_timestamps::<String, String>("events", |_, time| time.parse().unwrap_or(-1));
+    let second = Duration::from_secs(1);
+    let finals = events.group_by_key().windowed_by(Windows::tumbling(second)).count("windows").suppress_until_window_closes("open");
+    finals.to_stream().map(|window, count| (window.key, count)).to("finals");
+    let never = builder.stream::<String, String>("never");
+    events.left_join(&never, JoinWindows::within(second), "unmatched", |time, _| time).to("unmatched");
+    events.to("seen");
 
     let mut terminate = signal(SignalKind::terminate())?;
     let config = StreamsConfig::new("upgrade", bootstrap).exactly_once().state_dir(state);

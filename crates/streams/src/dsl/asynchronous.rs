@@ -93,6 +93,23 @@ impl<K: Clone + 'static, V: Clone + 'static> KStream<K, V> {
         self.call("KSTREAM-FLATMAPVALUES-ASYNC", limits, map, |result| result)
     }
 
+    /// Runs a future for each record, and ends the stream. A record's offset is committed only after its call has ended.
+    pub fn for_each_async<F>(&self, limits: AsyncLimits, action: impl Fn(K, V) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        drop(self.call("KSTREAM-FOREACH-ASYNC", limits, action, |()| Ok::<_, Infallible>(None::<()>)));
+    }
+
+    /// Like [`for_each_async`](Self::for_each_async), with errors as in [`try_map_values_async`](Self::try_map_values_async).
+    pub fn try_for_each_async<E, F>(&self, limits: AsyncLimits, action: impl Fn(K, V) -> F + Send + Sync + 'static)
+    where
+        E: Into<BoxError> + 'static,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+    {
+        drop(self.call("KSTREAM-FOREACH-ASYNC", limits, action, |result| result.map(|()| None::<()>)));
+    }
+
     /// `finish` turns the output of a future into the values to forward.
     fn call<R, I, E, F>(
         &self,

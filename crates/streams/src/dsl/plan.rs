@@ -336,7 +336,8 @@ impl Table {
         let (ForeignJoin { kind, extract, partitioner, joiner }, name) = (join, &options.name);
         self.changes.builder.assert_same(&right.changes.builder);
         let store = self.changes.builder.add_store(&options.with_suffix("subscription-store"), Layout::KeyValue);
-        let subscriptions = self.changes.then("KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", &[], foreign_key::subscribe(kind, extract));
+        let subscriptions =
+            self.changes.then("KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", &[], foreign_key::subscribe(kind, extract.clone()));
         // The resolver compares each response with the left table's current value.
         lock(&self.changes.builder.0).order_sensitive.push(subscriptions.node);
         let subscriptions = subscriptions.through(&format!("{name}-subscription-registration-topic"), None, partitioner);
@@ -346,8 +347,10 @@ impl Table {
         let later = right.changes.then("KTABLE-FK-JOIN-SUBSCRIPTION-PROCESSOR", &[store], foreign_key::notify(store));
         let responses = first.merge(&[later], "KTABLE-MERGE", &[], pass_through());
         let responses = responses.through(&format!("{name}-subscription-response-topic"), None, Partitioner::InValue);
-        let resolve = foreign_key::resolve(kind, self.getter.clone(), joiner);
-        responses.join_table("KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER", self, resolve).materialize("KTABLE-FK-JOIN-OUTPUT", options)
+        let output = self.changes.builder.add_store(options, Layout::KeyValue);
+        let resolve = foreign_key::resolve(kind, self.getter.clone(), extract, joiner, output);
+        let results = responses.join_table("KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER", self, resolve);
+        results.then("KTABLE-FK-JOIN-OUTPUT", &[output], table::materialize(output)).emitting(output, None)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::operator::table::{Getter, JoinKind, store_getter};
 use crate::operator::{Context, Message, Partitioner, stateless};
 use crate::processor::{self, Processor};
 use crate::topology::OperatorFactory;
-use crate::{BoxError, Codec, Error, JoinWindows, Result};
+use crate::{BoxError, Codec, Error, JoinWindows, Record, Result};
 
 /// A stream of records with keys `K` and values `V`. Operators keep each record's timestamp and headers.
 ///
@@ -46,6 +46,24 @@ impl<K: Clone + 'static, V: Clone + 'static> KStream<K, V> {
 
     pub fn map_values<R: Clone + 'static>(&self, map: impl Fn(V) -> R + Send + Sync + 'static) -> KStream<K, R> {
         self.then("KSTREAM-MAPVALUES", move |context, key, value| context.forward_typed(key, map(value)))
+    }
+
+    /// Like [`map_values`](Self::map_values), with the key. Unlike [`map`](Self::map), it causes no repartitioning.
+    ///
+    /// To use the key in a join, let the joiner return both values as a pair, and combine them here.
+    pub fn map_values_with_key<R: Clone + 'static>(&self, map: impl Fn(&K, V) -> R + Send + Sync + 'static) -> KStream<K, R> {
+        self.then("KSTREAM-MAPVALUES", move |context, key, value| {
+            let value = map(&key, value);
+            context.forward_typed(key, value)
+        })
+    }
+
+    /// Replaces each value by its whole record, so that the next operator, such as an async one, can read the timestamp and the headers.
+    /// Changing those in the value does not change those that are written.
+    pub fn records(&self) -> KStream<K, Record<K, V>> {
+        self.then("KSTREAM-MAPVALUES", |context, key: K, value| {
+            context.forward_typed(key.clone(), Record { key, value, timestamp: context.timestamp, headers: context.headers.clone() })
+        })
     }
 
     /// Like [`map_values`](Self::map_values). An error goes to the [processing error handler](crate::StreamsConfig::on_processing_error).

@@ -78,6 +78,15 @@ impl<K: Codec, V: Codec> KTable<K, V> {
         KTable::new(self.0.transform("KTABLE-MAPVALUES", Arc::new(move |_, value| encode(&map(decode(Some(value))?))), false))
     }
 
+    /// Like [`map_values`](Self::map_values), with the key.
+    pub fn map_values_with_key<R: Codec>(&self, map: impl Fn(&K, V) -> R + Send + Sync + 'static) -> KTable<K, R> {
+        let map = move |key: &Slice, value: &Slice| {
+            let (key, value) = decode_both(Some(key), Some(value))?;
+            encode(&map(&key, value))
+        };
+        KTable::new(self.0.transform("KTABLE-MAPVALUES", Arc::new(map), false))
+    }
+
     /// Keeps the table in a store, for queries or to avoid recomputing it.
     pub fn materialize(&self, store: impl Into<Materialized>) -> Self {
         Self::new(self.0.materialize(&store.into().values::<V>()))

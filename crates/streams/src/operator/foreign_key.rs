@@ -2,11 +2,12 @@
 //!
 //! The left task sends a subscription to the task of the foreign key. That task stores it, and responds now and whenever the right
 //! value changes. Both messages carry a hash of the left value, by which the left task discards responses that have become stale.
+//! A discarded response may have been a deletion, so unlike in Java, every subscription gets a response.
 //!
 //! Formats, with `pack`ed fields after the fixed ones:
 //! - subscription: the foreign key; the instruction (1 byte), the left partition (4 bytes), the hash and the primary key
 //! - stored subscription: the packed foreign key and the primary key; the left partition and the hash
-//! - response: the primary key; the left partition, the hash and the right value
+//! - response: the primary key; the left partition, the hash and the right value; optionally `IF_PRESENT`, which earlier releases ignore
 
 use fjall::Slice;
 use twox_hash::XxHash3_128;
@@ -18,12 +19,14 @@ use crate::codec::concat;
 use crate::store::{Access, Cursor};
 use crate::topology::{OperatorFactory, StoreId};
 
-/// Subscribes, and asks for a response only if the right value exists.
+/// Subscribes. Without a right value, the response has `IF_PRESENT`.
 const SUBSCRIBE: u8 = 0;
 const SUBSCRIBE_AND_RESPOND: u8 = 1;
 const UNSUBSCRIBE: u8 = 2;
 /// Unsubscribes, and asks for an empty response, which deletes the result.
 const UNSUBSCRIBE_AND_RESPOND: u8 = 3;
+/// Ends a response that deletes the result only if there is one, so that it usually causes no tombstone.
+const IF_PRESENT: &[u8] = &[1];
 
 /// Turns changes of the left table into subscriptions.
 pub(crate) fn subscribe(kind: JoinKind, foreign_key: Transform) -> OperatorFactory {
@@ -72,7 +75,10 @@ pub(crate) fn register(store: StoreId, right: Getter) -> OperatorFactory {
         match (instruction, found) {
             (SUBSCRIBE | SUBSCRIBE_AND_RESPOND, Some(found)) => respond(context, primary_key, &subscription, Some(&found.value)),
             (SUBSCRIBE_AND_RESPOND | UNSUBSCRIBE_AND_RESPOND, _) => respond(context, primary_key, &subscription, None),
-            (SUBSCRIBE | UNSUBSCRIBE, _) => Ok(()),
+            (SUBSCRIBE, None) => {
+                context.forward(&Change::new(Some(primary_key), Some(concat(&[&subscription, &pack(&[None]), IF_PRESENT]))))
+            }
+            (UNSUBSCRIBE, _) => Ok(()),
             _ => Err(malformed()),
         }
     })
@@ -92,15 +98,24 @@ pub(crate) fn notify(store: StoreId) -> OperatorFactory {
     })
 }
 
-/// Joins responses with the current left value.
-pub(crate) fn resolve(kind: JoinKind, left: Getter, joiner: Joiner) -> OperatorFactory {
+/// Joins responses with the current left value. `output` is the store of the results.
+pub(crate) fn resolve(kind: JoinKind, left: Getter, foreign_key: Transform, joiner: Joiner, output: StoreId) -> OperatorFactory {
     stateless(move |context, message| {
         let Change { key: Some(key), value: Some(value), .. } = message.encoded() else { return Err(malformed()) };
         let mut fields = value.get(4..).ok_or_else(malformed)?;
         let (subscribed_hash, right) = (unpack(&mut fields)?, unpack(&mut fields)?);
         let left = left(context.task, key)?.map(|left| left.value);
+        let delete_result = || match context.task.lookup(output, key)? {
+            Some(_) => context.forward(&Change::new(Some(key.clone()), None)),
+            None => Ok(()),
+        };
         if hash(left.as_deref()) != subscribed_hash {
-            return Ok(());
+            // An inner join does not subscribe for a row without a foreign key, so no other response may follow.
+            let is_last = kind == JoinKind::Inner && left.map_or(Ok(None), |left| foreign_key(key, &left))?.is_none();
+            return if is_last { delete_result() } else { Ok(()) };
+        }
+        if fields == IF_PRESENT {
+            return delete_result();
         }
         let has_result = left.is_some() && (right.is_some() || kind == JoinKind::Left);
         context.forward(&Change::new(Some(key.clone()), if has_result { joiner(left.as_deref(), right.as_deref())? } else { None }))

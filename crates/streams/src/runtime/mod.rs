@@ -12,6 +12,8 @@
 //! - W5: no application code runs while a transaction is open, so slow code cannot make one time out.
 //! - W6: without transactions, changelog records are sent only after all earlier output is acknowledged. They may record that a result
 //!   was emitted, after which processing the input again would not repeat it.
+//! - W7: without transactions, a store's changelog records are sent only after those of the stores downstream are acknowledged. A store
+//!   that is ahead sees no change in the repeated input, so it would never correct one downstream that is behind.
 //!
 //! Reading order: this file, `topics`, `edits`, `usage`, `worker`, `active`, `writer`, `changelogs`, `global`, `group`, `assignor`, `state`.
 

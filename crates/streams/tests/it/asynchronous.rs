@@ -277,3 +277,25 @@ async fn a_task_with_an_async_operator_does_not_starve_restoration() {
         close(streams).await;
     }
 }
+
+#[test]
+fn an_async_action_sees_the_record_and_its_failure_is_handled() {
+    let (builder, (sender, seen)) = (StreamsBuilder::new(), std::sync::mpsc::channel());
+    let (records, limits) = (builder.stream::<String, i64>("in").records(), AsyncLimits::new(4, ms(60_000)));
+    records.for_each_async(limits, move |_, record| {
+        let sender = sender.clone();
+        async move {
+            tokio::time::sleep(ms(5)).await;
+            sender.send((record.timestamp, record.headers.get("h").map(<[u8]>::to_vec))).unwrap();
+        }
+    });
+    records.try_for_each_async(limits, |_, record| async move { u8::try_from(record.value).map(drop) });
+    let config = StreamsConfig::new("test", "").on_processing_error(ErrorHandler::DeadLetter("dead".into()));
+    let mut driver = TestDriver::with_config(&builder.build().unwrap(), config).unwrap();
+    let mut first = record("k", 1_i64, 7);
+    first.headers.push("h", Some(b"x"));
+    driver.pipe("in", first).unwrap();
+    driver.pipe("in", record("k", -1_i64, 8)).unwrap();
+    assert_eq!(Vec::from_iter(seen.try_iter()), [(7, Some(b"x".to_vec())), (8, None)]);
+    assert_eq!(Vec::from_iter(driver.read::<String, i64>("dead").unwrap().into_iter().map(|letter| letter.value)), [-1]);
+}

@@ -112,3 +112,19 @@ fn late_and_null_records_are_counted() {
     driver.pipe_all("right", [50, 10].map(|time| record("a", 0_i64, time))).unwrap();
     assert_eq!((driver.metrics().records_late, driver.metrics().records_dropped), (3, 1));
 }
+
+#[test]
+fn a_foreign_key_result_is_deleted_although_its_response_is_overtaken() {
+    // The value names the right row by its tens, and has no foreign key if it is negative.
+    for updates in [[Some(20), Some(21)], [None, Some(20)], [Some(-1), Some(-2)], [Some(-1), None]] {
+        let builder = StreamsBuilder::new();
+        let (left, right) = (builder.table::<i64, i64>("left", "lefts"), builder.table::<i64, i64>("right", "rights"));
+        left.join_foreign(&right, |_, value| (*value >= 0).then_some(value / 10), "joined", |_, right| right).to("out");
+        let mut driver = TestDriver::new(&builder.build().unwrap()).unwrap();
+        driver.pipe("right", Record::new(1_i64, 7_i64, 0)).unwrap();
+        driver.pipe("left", Record::new(0_i64, 10_i64, 0)).unwrap();
+        driver.pipe_all("left", updates.map(|value: Option<i64>| Record::new(0_i64, value, 0))).unwrap();
+        let written = driver.read::<i64, Option<i64>>("out").unwrap();
+        assert_eq!(Vec::from_iter(written.into_iter().map(|record| record.value)), [Some(7), None], "{updates:?}");
+    }
+}

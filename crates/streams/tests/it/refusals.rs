@@ -2,7 +2,7 @@
 
 use milena_client::ProducerRecord;
 use milena_client::admin::{ConfigChange, ConfigResource};
-use milena_streams::{ErrorHandler, JoinWindows, Streams, StreamsBuilder, StreamsConfig, TestDriver, Windows};
+use milena_streams::{ErrorHandler, JoinWindows, State, Streams, StreamsBuilder, StreamsConfig, TestDriver, Windows};
 
 use crate::fixture::{Application, Output, admin, close, ms, record, until, within};
 
@@ -34,6 +34,32 @@ async fn a_held_result_survives_its_refusal() {
     set(&output, "max.message.bytes", "100000").await;
     let streams = Streams::start(&topology, app.config("b")).await.unwrap();
     assert_eq!(Output::new(&output, 1).texts(1).await, [format!("held={large}")]);
+    close(streams).await;
+}
+
+#[tokio::test]
+async fn a_store_never_falls_behind_the_table_upstream() {
+    let app = Application::new();
+    let (input, changelog) = (app.topic("in", 1).await, format!("{}-active-changelog", app.id));
+    let builder = StreamsBuilder::new();
+    builder.table::<String, String>(&input, "all").filter(|_, state| state == "active").materialize("active");
+    let topology = builder.build().unwrap();
+    let row = |streams: &Streams, store| streams.store(store).ok()?.key_value::<String, String>().ok()?.get(&"k".into()).ok()?;
+
+    app.send([ProducerRecord::new(&input).key("k").value("active")]).await;
+    let streams = Streams::start(&topology, app.config("a")).await.unwrap();
+    until(|| row(&streams, "active").is_some()).await;
+    set(&changelog, "max.message.bytes", "10").await;
+    app.send([ProducerRecord::new(&input).key("k").value("closed")]).await;
+    until(|| streams.state() == State::Stopped || row(&streams, "all").is_some_and(|state| state == "closed")).await;
+    drop(within(streams.close()).await);
+
+    set(&changelog, "max.message.bytes", "100000").await;
+    let streams = Streams::start(&topology, app.config("b")).await.unwrap();
+    until(|| row(&streams, "all").is_some_and(|state| state == "closed")).await;
+    // The stores of a task commit one after the other.
+    until(|| streams.metrics().commits > 0 || streams.metrics().records_processed == 0).await;
+    assert_eq!(streams.store("active").unwrap().key_value::<String, String>().unwrap().get(&"k".into()).unwrap(), None);
     close(streams).await;
 }
 

@@ -9,7 +9,7 @@ use super::{MAX_TRANSACTION_BYTES, POLL_INTERVAL, TIME_SLICE, Worker};
 use crate::Result;
 use crate::runtime::active::ActiveTask;
 use crate::runtime::worker::recovery::Failures;
-use crate::task::{Flush, Outbox, Progress};
+use crate::task::{Flush, Outbox, Outgoing, Progress};
 
 impl Worker {
     pub(super) fn is_commit_due(&self) -> bool {
@@ -20,11 +20,7 @@ impl Worker {
         self.flush().await?;
         let Outbox { records, changelog, .. } = self.outbox.take();
         self.writer.send(records).await?;
-        // A transaction stores both or neither.
-        if !changelog.is_empty() && self.writer.is_open() && !self.instance.environment.config.exactly_once {
-            self.writer.flush().await?;
-        }
-        self.writer.send(changelog).await?;
+        self.send_changelogs(changelog).await?;
         let has_writes = self.running.values().any(|active| active.task.stores().any(|(_, store)| store.borrow().is_dirty()));
         if let Some(offsets) = self.offsets_to_commit(has_writes || self.writer.is_open()).await? {
             let ends = self.writer.commit(&self.consumer, offsets.clone()).await?;
@@ -40,6 +36,22 @@ impl Worker {
             self.running.values().flat_map(|active| active.task.stores()).for_each(|(_, store)| store.borrow_mut().evict());
         }
         self.commit_at = Instant::now() + self.instance.environment.config.interval();
+        Ok(())
+    }
+
+    /// Upholds W6 and W7. A transaction stores all records or none, so it needs no order.
+    async fn send_changelogs(&mut self, mut records: Vec<Outgoing>) -> Result<()> {
+        if self.instance.environment.config.exactly_once {
+            return self.writer.send(records).await;
+        }
+        // A store's changelog gets its ID after those of the stores upstream. The sort is stable.
+        records.sort_by_key(|record| record.topic);
+        while let Some(last) = records.last().map(|record| record.topic) {
+            if self.writer.is_open() {
+                self.writer.flush().await?;
+            }
+            self.writer.send(records.split_off(records.partition_point(|record| record.topic < last))).await?;
+        }
         Ok(())
     }
 

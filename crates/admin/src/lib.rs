@@ -8,7 +8,7 @@
 //! - A3: the headers of a dead letter are untrusted. A replay reads and writes only topics that its caller has allowed.
 //!
 //! Reading order: `partitions` and `reader`; then `offset_reset`, `dead_letters`, `link`, `storage` and `throttle`, which are independent;
-//! then `health`. `records` decodes record contents.
+//! then `health`. `records` decodes record contents, and `units` the durations and sizes in options.
 
 pub mod dead_letters;
 pub mod health;
@@ -19,3 +19,4 @@ pub mod reader;
 pub mod records;
 pub mod storage;
 pub mod throttle;
+pub mod units;

@@ -39,6 +39,8 @@ pub(crate) struct Context {
     /// Whether the command destroys something, and has yet to name the cluster.
     pub(crate) announces_target: bool,
     pub(crate) matches: ArgMatches,
+    /// Why the tool may have missed something. It continues with the rest, and then fails.
+    pub(crate) gaps: Vec<String>,
     out: BufWriter<io::Stdout>,
     write_error: Option<io::Error>,
 }
@@ -54,6 +56,7 @@ impl Context {
             client_options: Vec::new(),
             announces_target: false,
             matches: ArgMatches::default(),
+            gaps: Vec::new(),
             out,
             write_error: None,
         }

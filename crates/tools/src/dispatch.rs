@@ -110,6 +110,9 @@ fn run(tool: &Tool, parser: Command, arguments: &[OsString], mut context: Contex
 }
 
 fn finish(result: Result<()>, report: Report, mut context: Context) -> ExitCode {
+    let gaps = std::mem::take(&mut context.gaps);
+    gaps.iter().for_each(|gap| context.error(gap));
+    let result = result.and_then(|()| if gaps.is_empty() { Ok(()) } else { Err(Failure::Partial("the result is incomplete".to_owned())) });
     let result = match (result, context.flush()) {
         (Ok(()) | Err(Failure::Partial(_)), Err(unwritten)) => Err(unwritten),
         (result, _) => result,

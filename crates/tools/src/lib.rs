@@ -23,6 +23,7 @@ mod dispatch;
 mod failure;
 mod files;
 mod latency;
+mod listing;
 mod pace;
 mod probe;
 mod profile;
@@ -31,9 +32,8 @@ mod signals;
 mod syntax;
 mod table;
 mod time;
-mod units;
 
-use milena_admin::records;
+use milena_admin::{records, units};
 
 pub use connect::{OptionsError, Target, client_options};
 pub use dispatch::{Builtin, dispatch};

@@ -9,7 +9,7 @@ use milena_client::admin::{Admin, ClusterDescription, LogDir};
 use milena_client::{Error, ErrorCode, ErrorKind};
 use tokio::task::JoinSet;
 
-use super::fallback;
+use super::fallback::{self, Stored};
 use super::report::{DiskReport, HealthResponse, NodeReport};
 use super::view::{BrokerView, ClusterView, Contact, Gap};
 use crate::storage::{StorageError, StorageRequest};
@@ -26,6 +26,13 @@ enum Probed {
     Plain(Vec<LogDir>),
 }
 
+#[derive(PartialEq, Eq)]
+enum Listing {
+    AllBrokers,
+    /// Kafka before 4.0 does not list the brokers that are down.
+    UnfencedBrokers,
+}
+
 /// A broker that can describe the cluster. The best one sorts first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Source {
@@ -39,8 +46,8 @@ struct Source {
 /// timeout of `admin`, the view has one gap and no nodes.
 pub async fn collect(admin: &Admin) -> ClusterView {
     let mut view = ClusterView::default();
-    let cluster = match describe_cluster(admin).await {
-        Ok(cluster) => cluster,
+    let (cluster, listing) = match describe_cluster(admin).await {
+        Ok(described) => described,
         Err(error) => {
             view.gaps.push(Gap::of(None, "cannot describe the cluster", &error));
             return view;
@@ -58,22 +65,28 @@ pub async fn collect(admin: &Admin) -> ClusterView {
     }
     let mut results = probes.join_all().await;
     results.sort_by_key(|(id, ..)| *id);
+    let directories = results.iter().map(|(_, result, _)| match result {
+        Ok(Probed::Plain(directories)) => Some(directories.as_slice()),
+        Ok(Probed::Milena(_)) | Err(_) => None,
+    });
+    let mut stored = Stored::new(directories);
+    stored.is_complete &= listing == Listing::AllBrokers;
     let mut sources: Vec<Source> = results.into_iter().filter_map(|(id, result, address)| record(&mut view, id, address, result)).collect();
     sources.sort();
     if sources.is_empty() {
-        fallback::complete(admin, &mut view).await;
+        fallback::complete(admin, &mut view, stored).await;
     } else {
         complete(admin, &mut view, &sources).await;
     }
     view
 }
 
-async fn describe_cluster(admin: &Admin) -> Result<ClusterDescription, Error> {
+async fn describe_cluster(admin: &Admin) -> Result<(ClusterDescription, Listing), Error> {
     match admin.describe_cluster_with_fenced().await {
         Err(error) if !matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Connection | ErrorKind::Authentication) => {
-            admin.describe_cluster().await
+            Ok((admin.describe_cluster().await?, Listing::UnfencedBrokers))
         }
-        result => result,
+        result => Ok((result?, Listing::AllBrokers)),
     }
 }
 
@@ -167,6 +180,6 @@ fn is_unsupported(error: &Error) -> bool {
 impl Gap {
     pub(super) fn of(node: Option<i32>, what: &str, error: &Error) -> Self {
         let is_denied = matches!(error.code(), Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed));
-        Self { node, is_denied, is_unsupported: is_unsupported(error), message: format!("{what}: {error}") }
+        Self { node, is_denied, is_unsupported: is_unsupported(error), hides_topics: false, message: format!("{what}: {error}") }
     }
 }

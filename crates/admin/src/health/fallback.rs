@@ -2,10 +2,10 @@
 //!
 //! The requests that wait for the controller come last, because they block their connection while there is none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_client::admin::{Admin, ConfigResource, QuorumDescription, QuorumReplica};
+use milena_client::admin::{Admin, ConfigResource, LogDir, QuorumDescription, QuorumReplica};
 use milena_client::{ErrorCode, ErrorKind, TopicPartition};
 use tokio::time::timeout;
 
@@ -15,13 +15,38 @@ const TOPICS_TIMEOUT: Duration = Duration::from_secs(6);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that has not fetched for this long is down. The default fetch timeout is two seconds.
 const SILENCE_MAX_MS: i64 = 3000;
+/// Only a user who may describe every topic learns that this one does not exist.
+const ABSENT_TOPIC: &str = "milena-permission-probe-5f0c1e7a";
 
-pub(super) async fn complete(admin: &Admin, view: &mut ClusterView) {
+/// The topics in the brokers' log directories. Unlike the topic list, these are not filtered by ACLs.
+pub(super) struct Stored {
+    topics: BTreeSet<String>,
+    /// Whether every directory of every broker was listed.
+    pub(super) is_complete: bool,
+}
+
+impl Stored {
+    /// `brokers` has `None` for a broker that did not list its directories.
+    pub(super) fn new<'a>(brokers: impl Iterator<Item = Option<&'a [LogDir]>> + Clone) -> Self {
+        let replicas = brokers.clone().flatten().flatten().flat_map(|directory| &directory.replicas);
+        Self {
+            topics: replicas.map(|replica| replica.partition.topic().to_owned()).collect(),
+            is_complete: brokers.into_iter().all(|listed| listed.is_some_and(|listed| listed.iter().all(|it| it.error.is_none()))),
+        }
+    }
+}
+
+pub(super) async fn complete(admin: &Admin, view: &mut ClusterView, stored: Stored) {
     if !view.brokers().any(|(_, broker)| broker.contact == Contact::Reached) {
         return view.gaps.push(gap("the quorum and the topics were not checked, because no broker responds at its advertised address"));
     }
     match timeout(TOPICS_TIMEOUT, topics(admin)).await.unwrap_or_else(|_| Err(gap("cannot describe the topics: timed out"))) {
-        Ok(topics) => view.topics = Some(topics),
+        Ok(topics) => {
+            let checked = timeout(TOPICS_TIMEOUT, check_no_hidden_topic(admin, &topics, stored)).await;
+            let failure = checked.unwrap_or_else(|_| Err(gap("cannot check for hidden topics: timed out"))).err();
+            view.gaps.extend(failure.map(|gap| Gap { hides_topics: true, ..gap }));
+            view.topics = Some(topics);
+        }
         Err(gap) => view.gaps.push(gap),
     }
     if let Err(gap) =
@@ -70,6 +95,32 @@ async fn topics(admin: &Admin) -> Result<Vec<TopicView>, Gap> {
         topics.push(TopicView { name, partitions: partitions.collect() });
     }
     Ok(topics)
+}
+
+async fn check_no_hidden_topic(admin: &Admin, listed: &[TopicView], mut stored: Stored) -> Result<(), Gap> {
+    for topic in listed {
+        stored.topics.remove(&topic.name);
+    }
+    let names = Vec::from_iter(stored.topics.into_iter().chain((!stored.is_complete).then(|| ABSENT_TOPIC.to_owned())));
+    if names.is_empty() {
+        return Ok(());
+    }
+    let failed = |error| Gap::of(None, "cannot check for hidden topics", &error);
+    let mut denied = Vec::new();
+    for (name, topic) in admin.describe_topics(&names).await.map_err(failed)? {
+        match topic {
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => denied.push(name),
+            Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => return Err(failed(error)),
+            // Created or deleted since the topics were listed.
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let message = match denied.iter().find(|name| *name != ABSENT_TOPIC) {
+        Some(name) => format!("cannot describe the topic {name}; this needs Describe on every topic"),
+        None if denied.is_empty() => return Ok(()),
+        None => "topics may be hidden: not every log directory could be listed, so this needs Describe on the topic `*`".to_owned(),
+    };
+    Err(Gap { is_denied: true, message, ..Gap::default() })
 }
 
 /// After a failure, `min_isr` is 0 for the remaining topics, so no rule about it applies.

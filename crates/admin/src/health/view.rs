@@ -34,6 +34,8 @@ pub struct Gap {
     pub is_denied: bool,
     /// The cluster lacks an API, as old Kafka releases and those that use ZooKeeper do.
     pub is_unsupported: bool,
+    /// The view has only the topics that the client may describe, and others may exist.
+    pub hides_topics: bool,
     pub message: String,
 }
 
@@ -153,6 +155,11 @@ impl ClusterView {
     /// The leader of the quorum, unless a majority of the voters is known to be gone.
     pub fn active_controller(&self) -> Option<i32> {
         self.quorum.as_ref()?.leader.filter(|_| !self.has_lost_majority())
+    }
+
+    /// Whether the view has every topic of the cluster.
+    pub fn has_all_topics(&self) -> bool {
+        self.topics.is_some() && !self.gaps.iter().any(|gap| gap.hides_topics)
     }
 
     /// Whether node `id` is up and in all its ISRs, its voter has caught up and its coordinators have loaded.

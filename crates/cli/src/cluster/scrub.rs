@@ -49,6 +49,11 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let (admin, topic) = (admin.clone(), arguments.topic.clone());
         scrubs.spawn(async move { (id, scrub(&admin, id, topic).await) });
     }
+    for (name, partition) in partitions() {
+        let unregistered = partition.replicas.iter().filter(|id| !snapshot.brokers.contains_key(id));
+        problems
+            .extend(unregistered.map(|id| format!("the replica of {name} on broker {id} was not scrubbed: the broker is not registered")));
+    }
     let mut results = scrubs.join_all().await;
     results.sort_by_key(|(id, _)| *id);
     for (id, result) in results {

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, bail, ensure};
-use milena_admin::health::{ClusterView, collect};
+use anyhow::{Context, bail};
+use milena_admin::health::collect;
 use milena_client::admin::{Admin, ConfigResource, LogDir};
 use milena_client::{Error, ErrorCode, ErrorKind, TopicPartition};
 use milena_config::broker::BALANCER_PINNED_TOPICS;
@@ -16,8 +16,6 @@ use super::plan::{self, BrokerState};
 
 /// Moves leave a twentieth of each disk free, and at most this much: twice the largest default reserve of a broker.
 const KEPT_FREE_MAX: i64 = 2 << 30;
-/// Only a user who may describe every topic learns that this one does not exist.
-const ABSENT_TOPIC: &str = "milena-permission-probe-5f0c1e7a";
 
 #[derive(Debug)]
 pub(super) struct Snapshot {
@@ -71,12 +69,7 @@ impl Snapshot {
             .nodes
             .into_iter()
             .map(|node| (node.id, Broker { rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) }));
-        let (brokers, view) = (brokers.collect(), collect(admin).await);
-        let partitions = partitions_in(&view)?;
-        // Kafka has only the topic list, which ACLs filter.
-        if view.nodes.values().all(|node| node.incarnation.is_none()) {
-            require_no_hidden_topic(admin, &brokers, &partitions).await?;
-        }
+        let (brokers, partitions) = (brokers.collect(), partitions(admin).await?);
         Ok(Self { brokers, partitions, pinned: Vec::new(), in_maintenance: BTreeSet::new() })
     }
 
@@ -145,12 +138,8 @@ impl Broker {
 }
 
 pub(super) async fn partitions(admin: &Admin) -> anyhow::Result<Partitions> {
-    partitions_in(&collect(admin).await)
-}
-
-/// A health report has every topic, whatever the user may describe.
-fn partitions_in(view: &ClusterView) -> anyhow::Result<Partitions> {
-    if view.topics.is_none() {
+    let view = collect(admin).await;
+    if !view.has_all_topics() {
         bail!("the partitions are unknown: {}", view.gaps.iter().map(|gap| gap.message.as_str()).collect::<Vec<_>>().join("; "));
     }
     let partitions = view.partitions().map(|(topic, it)| {
@@ -158,26 +147,6 @@ fn partitions_in(view: &ClusterView) -> anyhow::Result<Partitions> {
         (TopicPartition::new(topic.name.as_str(), it.index), state)
     });
     Ok(partitions.collect())
-}
-
-/// Log directories show the replicas of hidden topics too, but only those of the brokers that respond.
-async fn require_no_hidden_topic(admin: &Admin, brokers: &BTreeMap<i32, Broker>, partitions: &Partitions) -> anyhow::Result<()> {
-    let stored = brokers.values().filter_map(|broker| broker.storage.as_ref()).flat_map(|storage| storage.sizes.keys());
-    let mut names: BTreeSet<&str> = stored.filter(|name| !partitions.contains_key(name)).map(TopicPartition::topic).collect();
-    let is_unseen = |broker: &Broker| broker.storage.as_ref().is_none_or(|storage| !storage.offline_directories.is_empty());
-    names.extend(brokers.values().any(is_unseen).then_some(ABSENT_TOPIC));
-    let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    for (name, topic) in admin.describe_topics(&names).await.context("cannot describe the topics")? {
-        // The others were created or deleted meanwhile.
-        let Some(error) = topic.err().filter(|error| error.code() != Some(ErrorCode::UnknownTopicOrPartition)) else { continue };
-        let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
-        ensure!(!is_denied || name != ABSENT_TOPIC, "a broker or log directory is down, so this needs Describe on the topic `*`");
-        return Err(error).with_context(|| format!("cannot describe the topic {name}; this needs Describe on every topic"));
-    }
-    Ok(())
 }
 
 /// Asks the brokers concurrently. Returns the responses and the failures.

@@ -46,7 +46,7 @@ pub(super) fn none_of(findings: &[Finding]) -> Check<()> {
 
 /// Passes if `view` lists the brokers, the voters and the topics.
 pub(super) fn complete(view: &ClusterView) -> Check<()> {
-    if view.quorum.is_some() && view.topics.is_some() { Ok(()) } else { Err(view.gaps.iter().map(|gap| gap.message.clone()).collect()) }
+    if view.quorum.is_some() && view.has_all_topics() { Ok(()) } else { Err(view.gaps.iter().map(|gap| gap.message.clone()).collect()) }
 }
 
 /// A view that is [`complete`].

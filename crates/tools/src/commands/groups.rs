@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<()> {
     let group_type = arguments.group_type.as_deref().or(arguments.share.then_some("share")).or(arguments.streams.then_some("streams"));
-    let mut groups = arguments.connection.admin(context).await?.list_groups().await?;
+    let mut groups = crate::listing::groups(&arguments.connection.admin(context).await?, context).await?;
     groups.retain(|group| {
         group_type.is_none_or(|wanted| group.group_type.eq_ignore_ascii_case(wanted))
             && arguments.protocol.as_ref().is_none_or(|wanted| group.protocol_type == *wanted)

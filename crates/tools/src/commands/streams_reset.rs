@@ -121,6 +121,9 @@ async fn internal_topics(arguments: &Arguments, admin: &Admin, mut topics: Vec<S
         topics.retain(|topic| arguments.internal_topics.contains(topic));
         return Ok(topics);
     }
+    if let Some(gap) = crate::listing::group_gap(admin).await?.filter(|_| !topics.is_empty()) {
+        return rejected(format!("cannot tell whether another application owns a topic, because {gap}; use --internal-topics"));
+    }
     for group in admin.list_groups().await?.into_iter().filter(|group| group.id.starts_with(&prefix)) {
         if let Some(topic) = topics.iter().find(|topic| topic.starts_with(&format!("{}-", group.id))) {
             return rejected(format!(

@@ -64,6 +64,12 @@ pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &
             }
             admin.set_scram_password(name, &mechanism, &password, None).await?;
             outln!(context, "{} user {name} with {mechanism}.", if is_new { "Created" } else { "Updated" });
+            for other in users.get(name).into_iter().flatten().filter(|it| it.mechanism != mechanism) {
+                let other = &other.mechanism;
+                context.warn(format!(
+                    "the password of {name} for {other} is unchanged, and still logs in; update it with --mechanism {other}"
+                ));
+            }
         }
         Command::List(output) => {
             let (mut table, mut documents) = (Table::new(&[("USER", 15), ("MECHANISMS", 0)]), Vec::new());

@@ -47,8 +47,10 @@ pub fn assess(view: &ClusterView) -> Health {
 pub(super) fn unknowns(view: &ClusterView) -> Vec<Finding> {
     const RETRY: &str = "Run `milena doctor` to check the connections, then try again.";
     const GRANT: &str = "Grant Describe on the cluster: `milena acls --add --allow-principal User:NAME --operation Describe --cluster`.";
+    const GRANT_TOPICS: &str = "Run `milena acls --add --allow-principal User:NAME --operation Describe --topic '*'`, and remove denials.";
     let finding = |gap: &Gap| {
         let (code, remedy) = match gap {
+            Gap { is_denied: true, hides_topics: true, .. } => (Finding::NOT_AUTHORIZED, GRANT_TOPICS),
             Gap { is_denied: true, .. } => (Finding::NOT_AUTHORIZED, GRANT),
             Gap { is_unsupported: true, .. } => (Finding::NOT_SUPPORTED, "This check needs Milena, or Kafka in KRaft mode."),
             _ => ("not_collected", RETRY),

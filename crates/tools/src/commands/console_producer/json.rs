@@ -34,6 +34,12 @@ impl JsonRecord {
         let Some(object) = document.as_object().filter(|object| object.contains_key("value")) else {
             return Err("expected an object with the field \"value\"; to send each line as it is, omit --input json".to_owned());
         };
+        // The web console marks the records that a `read_committed` consumer does not get.
+        if let Some(outcome @ ("aborted" | "unsettled")) = document["transaction"].as_str() {
+            return Err(format!(
+                "the record's transaction is {outcome}; remove the line, or its field \"transaction\" to produce it anyway"
+            ));
+        }
         if let Some(unknown) = object.keys().find(|name| !FIELDS.contains(&name.as_str()) && !IGNORED.contains(&name.as_str())) {
             return Err(format!("unknown field {unknown:?}; the fields are {}", FIELDS.join(", ")));
         }

@@ -109,7 +109,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return list(&arguments, &admin, context).await;
     }
     let groups: BTreeSet<String> = match arguments.all_groups {
-        true => consumer_groups(&admin).await?.into_iter().map(|group| group.id).collect(),
+        true => consumer_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
         false => arguments.group.iter().cloned().collect(),
     };
     if arguments.reset_offsets {
@@ -158,8 +158,8 @@ fn validate_regex(pattern: &str, context: &mut Context) -> Result<()> {
     Ok(())
 }
 
-async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
-    let mut groups = admin.list_groups().await?;
+async fn consumer_groups(admin: &Admin, context: &mut Context) -> Result<Vec<GroupListing>> {
+    let mut groups = crate::listing::groups(admin, context).await?;
     groups.retain(super::groups::is_consumer_group);
     Ok(groups)
 }
@@ -167,7 +167,7 @@ async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
 async fn list(arguments: &Arguments, admin: &Admin, context: &mut Context) -> Result<()> {
     let states = choices("--state", arguments.state.as_deref(), &STATES)?;
     let types = choices("--type", arguments.group_type.as_deref(), &TYPES)?;
-    let mut groups = consumer_groups(admin).await?;
+    let mut groups = consumer_groups(admin, context).await?;
     groups.retain(|group| {
         (states.is_empty() || states.contains(&&*group.state)) && (types.is_empty() || types.contains(&&*group.group_type))
     });

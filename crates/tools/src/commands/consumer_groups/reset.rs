@@ -202,6 +202,12 @@ pub(super) async fn run(
             None => drop(plans.insert(group, plan(&options.scenario, admin, group, topics, context).await?)),
         }
     }
+    if context.mode == Mode::Milena && !arguments.all_groups {
+        let unmoved = plans.iter().filter(|(_, offsets)| offsets.is_empty()).map(|(group, _)| group);
+        context
+            .gaps
+            .extend(unmoved.map(|group| format!("group '{group}' has no offsets in topics that this user may describe; name a --topic")));
+    }
     let mut failed = Vec::new();
     for (group, offsets) in plans.iter().filter(|_| options.execute) {
         match commit(admin, group, offsets, context).await {

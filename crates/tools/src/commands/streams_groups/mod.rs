@@ -101,7 +101,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return list(&arguments, &admin, context).await;
     }
     let groups: BTreeSet<String> = match arguments.all_groups {
-        true => streams_groups(&admin).await?.into_iter().map(|group| group.id).collect(),
+        true => streams_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
         false => arguments.group.iter().cloned().collect(),
     };
     if arguments.describe {
@@ -129,15 +129,15 @@ fn check(arguments: &Arguments) -> Result<()> {
     if arguments.reset_offsets { arguments.reset.check(has_topics, "--input-topic or --all-input-topics") } else { Ok(()) }
 }
 
-async fn streams_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
-    let mut groups = admin.list_groups().await?;
+async fn streams_groups(admin: &Admin, context: &mut Context) -> Result<Vec<GroupListing>> {
+    let mut groups = crate::listing::groups(admin, context).await?;
     groups.retain(|group| group.group_type == "Streams");
     Ok(groups)
 }
 
 async fn list(arguments: &Arguments, admin: &Admin, context: &mut Context) -> Result<()> {
     let states = choices("--state", arguments.state.as_deref(), &STATES)?;
-    let mut groups = streams_groups(admin).await?;
+    let mut groups = streams_groups(admin, context).await?;
     groups.retain(|group| states.is_empty() || states.contains(&&*group.state));
     if arguments.output.is_json() {
         context.json(&groups.iter().map(|group| json!({"group": group.id, "state": group.state})).collect());

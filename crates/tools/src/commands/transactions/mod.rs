@@ -13,6 +13,7 @@ use crate::arguments::{Output, join};
 use crate::connect::Connection;
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, rejected, usage};
+use crate::listing::{TRANSACTION_STATE, coordinator_gap};
 use crate::table::Table;
 use crate::time::now_ms;
 
@@ -126,6 +127,7 @@ pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &
                 filter = filter.older_than(Duration::from_millis(millis));
             }
             print_listings(&admin.list_transactions(&filter).await?, &output, context);
+            context.gaps.extend(coordinator_gap(admin, TRANSACTION_STATE, "transactions").await?);
         }
         Command::Describe { transactional_id, output } => {
             for (id, described) in admin.describe_transactions(&[transactional_id]).await? {

@@ -10,6 +10,7 @@ use super::{age_ms, or_none, print, table};
 use crate::arguments::Output;
 use crate::context::Context;
 use crate::failure::{Result, rejected};
+use crate::listing::{topic_gap, transactional_id_gap};
 
 /// The partitions to search.
 #[derive(Debug, clap::Args)]
@@ -40,11 +41,12 @@ pub(super) async fn blocking(admin: &Admin, scope: &Scope, output: &Output, cont
     // The earliest transaction of a partition sets its last stable offset.
     open.dedup_by(|later, earliest| later.partition == earliest.partition);
     let owners = owners(admin, &open).await?;
+    let certain = check_unowned(admin, &open, &owners).await?;
     let (mut table, mut documents) =
         (table("Topic Partition LastStableOffset ProducerId TransactionalId TransactionState OpenMs"), Vec::new());
     for it in &open {
         let (id, known) = (owners.get(&it.producer.id).map(|(id, _)| id), it.description(&owners));
-        let state = known.map_or("Hanging", |known| &known.state);
+        let state = known.map_or(if certain.is_ok() || id.is_some() { "Hanging" } else { "Unknown" }, |known| &known.state);
         // Only the coordinator knows when a transaction began. A hanging one is at least as old as its last write.
         let open_ms = age_ms(known.and_then(|known| known.start_time).unwrap_or(it.producer.last_timestamp));
         let (topic, index) = (it.partition.topic(), it.partition.partition());
@@ -59,13 +61,15 @@ pub(super) async fn blocking(admin: &Admin, scope: &Scope, output: &Output, cont
     } else {
         print(&table, context)
     }
-    complete
+    certain.and(complete)
 }
 
 pub(super) async fn find_hanging(admin: &Admin, scope: &Scope, idle_ms: i64, output: &Output, context: &mut Context) -> Result<()> {
     let (mut open, complete) = scope.search(admin, context).await?;
     open.retain(|it| age_ms(it.producer.last_timestamp) >= idle_ms);
     let owners = owners(admin, &open).await?;
+    let certain = check_unowned(admin, &open, &owners).await?;
+    open.retain(|it| certain.is_ok() || owners.contains_key(&it.producer.id));
     let mut table = table("Topic Partition ProducerId ProducerEpoch CoordinatorEpoch StartOffset LastTimestamp Duration(min)");
     let mut documents = Vec::new();
     for Open { partition, start_offset, producer: it } in open.iter().filter(|it| it.description(&owners).is_none()) {
@@ -81,7 +85,15 @@ pub(super) async fn find_hanging(admin: &Admin, scope: &Scope, idle_ms: i64, out
     } else {
         print(&table, context)
     }
-    complete
+    certain.and(complete)
+}
+
+/// The inner error says why a transaction without a listed owner may be alive. Aborting it would then commit only a part of it.
+async fn check_unowned(admin: &Admin, open: &[Open], owners: &Owners) -> Result<Result<()>> {
+    if open.iter().all(|it| owners.contains_key(&it.producer.id)) {
+        return Ok(Ok(()));
+    }
+    Ok(transactional_id_gap(admin).await?.map_or(Ok(()), |gap| rejected(format!("cannot tell whether a transaction hangs, because {gap}"))))
 }
 
 pub(super) async fn describe_producers(
@@ -103,7 +115,7 @@ impl Scope {
     /// The open transactions by partition and offset, and an error if some partitions could not be searched.
     async fn search(&self, admin: &Admin, context: &mut Context) -> Result<(Vec<Open>, Result<()>)> {
         let (mut open, mut complete) = (Vec::new(), Ok(()));
-        for (partition, producers) in describe_producers(admin, self.broker_id, &self.partitions(admin).await?).await? {
+        for (partition, producers) in describe_producers(admin, self.broker_id, &self.partitions(admin, context).await?).await? {
             let producers = producers.unwrap_or_else(|error| {
                 context.error(format!("{partition}: {}", context.explain(&error)));
                 complete = rejected("some partitions could not be searched");
@@ -117,11 +129,16 @@ impl Scope {
         Ok((open, complete))
     }
 
-    async fn partitions(&self, admin: &Admin) -> Result<Vec<TopicPartition>> {
+    async fn partitions(&self, admin: &Admin, context: &mut Context) -> Result<Vec<TopicPartition>> {
         let names = match (&self.topic, self.partition) {
             (Some(topic), Some(index)) => return Ok(vec![TopicPartition::new(topic, index)]),
             (Some(topic), None) => vec![topic.clone()],
-            (None, _) => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
+            (None, _) => {
+                let mut names = Vec::from_iter(admin.list_topics().await?.into_iter().map(|topic| topic.name));
+                names.sort();
+                context.gaps.extend(topic_gap(admin, &names).await?);
+                names
+            }
         };
         let mut partitions = Vec::new();
         for (name, topic) in admin.describe_topics(&names).await? {

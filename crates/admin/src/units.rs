@@ -10,7 +10,7 @@ const SIZES: [(&str, i64); 9] = [
 ];
 
 /// The milliseconds of `90s` or `1h30m`. `None` for a number without a unit, and on overflow.
-pub(crate) fn millis(text: &str) -> Option<i64> {
+pub fn millis(text: &str) -> Option<i64> {
     let (mut rest, mut total) = (text.trim(), 0_i64);
     loop {
         let unit = rest.find(char::is_alphabetic)?;
@@ -24,12 +24,12 @@ pub(crate) fn millis(text: &str) -> Option<i64> {
 }
 
 /// The bytes of `10MB` or `1.5GiB`.
-pub(crate) fn bytes(text: &str) -> Option<i64> {
+pub fn bytes(text: &str) -> Option<i64> {
     quantity(&text.trim().to_lowercase(), &SIZES)
 }
 
 /// `value` as a plain number, if it has a unit that suits the option `name`. Any other value is left for its receiver to validate.
-pub(crate) fn expand(name: &str, value: &str) -> String {
+pub fn expand(name: &str, value: &str) -> String {
     let name = name.trim();
     let is_size = [".bytes", ".size", ".memory", "_byte_rate", ".throttled.rate", ".bytes.per.second"].iter().any(|it| name.ends_with(it));
     let number = if name.ends_with(".ms") { millis(value) } else { bytes(value).filter(|_| is_size) };

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { act, click, dialog, expectRows, fill, inspect, page, see } from "../support/browser";
+import { act, click, dialog, expectRows, fill, inspect, page, rows, see } from "../support/browser";
 import { Cluster, MARKUP } from "../support/cluster";
 
 const password = (first: string, second = first) => ({ Password: first, "Repeat the password": second });
@@ -59,6 +59,9 @@ export function clients(): void {
     await page.goto(`${cluster.url}/transactions?q=transfer`);
     await expectRows("Transactions", [/^transfer-writer\s+transfers-0\s+Ongoing\s+[\d.]+ s\s+10 min/]);
     await inspect("transactions");
+    await page.goto(`${cluster.url}/topics/transfers`);
+    await see("Unsettled");
+    await page.goto(`${cluster.url}/transactions?q=transfer`);
     const abort = (name: string) => page.request.post(`${cluster.url}/api/transactions/abort?name=${name}&started=1`);
     assert.equal((await abort("transfer-writer")).status(), 409);
     assert(!(await abort("mistyped")).ok());
@@ -69,6 +72,16 @@ export function clients(): void {
     await page.goto(`${cluster.url}/topics/transfers?committed=1`);
     await see("Reached the end");
     await expectRows("Records", 0);
+    await cluster.tool("producer-perf --topic transfers --num-records 2 --throughput -1 --record-size 10 --transactional-id second-writer");
+    await page.goto(`${cluster.url}/topics/transfers`);
+    await see("Aborted");
+    const marks = (await rows("Records").allInnerTexts()).map((row) => /Aborted|Unsettled/.exec(row)?.[0]);
+    assert.deepEqual(marks, [undefined, undefined, ...marks.slice(2).map(() => "Aborted")]);
+    await inspect("records-aborted");
+    await page.goto(`${cluster.url}/topics/transfers?record=0-0`);
+    await see("Its transaction was aborted", dialog());
+    const line = await (await page.request.post(`${cluster.url}/api/topic/export?name=transfers`, { data: { records: [[0, 0]] } })).text();
+    await assert.rejects(cluster.tool("produce --topic transfers --input json", [], line), /transaction is aborted/);
     await page.goto(`${cluster.url}/topics/__transaction_state?q=transfer-writer`);
     await see('"producerId"');
   });

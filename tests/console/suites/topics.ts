@@ -12,11 +12,12 @@ export function topics(): void {
     await act("Create topic", { Name: "payments", Partitions: "4", "Replication factor": "9", Retention: "1 day" }, "Create");
     await see("INVALID_REPLICATION_FACTOR", dialog());
     await inspect("topic-create");
-    await fill({ "Replication factor": "3", "Other options": "max.message.bytes = 5000\n" });
+    await fill({ "Replication factor": "3", "Other options": "max.message.bytes = 5kB\n" });
     await click("Create");
     await see("The topic is empty");
     await inspect("topic-empty");
     await cluster.expectOutput("topics --describe --topic payments", /PartitionCount: 4\s+ReplicationFactor: 3.*retention.ms=86400000/);
+    await cluster.expectOutput("topics --describe --topic payments", /max.message.bytes=5000\b/);
   });
 
   it("changes and removes an option, and adds partitions", async () => {
@@ -24,7 +25,7 @@ export function topics(): void {
     await page.goto(`${cluster.url}/topics/payments/configuration`);
     await act("Edit retention.ms", { Value: "soon" }, "Save");
     await see("INVALID_CONFIG", dialog());
-    await fill({ Value: "7200000" });
+    await fill({ Value: "2h" });
     await click("Save");
     await see("2 h");
     await inspect("topic-configuration");

@@ -101,6 +101,11 @@ export async function inspect(name: string): Promise<void> {
     await eventually(async () =>
       assert((await page.evaluate(() => document.documentElement.scrollWidth)) <= NARROW.width, "the page is too wide"),
     );
+    const cutOff = await page.locator("main td.buttons button").evaluateAll((buttons) => {
+      const isCutOff = (it: Element) => it.getBoundingClientRect().right > (it.closest(".scroll")?.getBoundingClientRect().right ?? 0);
+      return buttons.filter(isCutOff).map((it) => it.textContent);
+    });
+    assert.deepEqual(cutOff, [], "buttons are cut off");
     await screenshot(`${name}-narrow-dark`);
   } finally {
     await page.setViewportSize(WIDE);

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::Query;
+use milena_admin::units;
 use milena_client::admin::{ConfigChange, ConfigResource, ConfigResourceType};
 use serde::Deserialize;
 use serde_json::json;
@@ -52,7 +53,7 @@ pub(super) async fn alter(
     Json(change): Json<Change>,
 ) -> Reply {
     let change = match change.value {
-        Some(value) => ConfigChange::set(target.option, value),
+        Some(value) => ConfigChange::set(&target.option, units::expand(&target.option, &value)),
         None => ConfigChange::delete(target.option),
     };
     session.admin.alter_configs(&resource.into(), &[change]).await?;

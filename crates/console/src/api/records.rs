@@ -21,6 +21,7 @@ use super::{Named, done};
 use crate::failure::{Failure, Reply, Result, all};
 use crate::records::decode::Decoders;
 use crate::records::export::{self, Selection};
+use crate::records::outcome::{Outcomes, Unmarked};
 use crate::records::scan::{Request, Scan};
 use crate::records::view::{DETAIL, record_json};
 use crate::session::{Session, User};
@@ -91,7 +92,9 @@ pub(super) async fn describe(
     Query(decoders): Query<Decoders>,
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    Ok(Json(record_json(&address.read(&session).await?, decoders, &DETAIL)))
+    let record = address.read(&session).await?;
+    let unmarked = vec![Unmarked::new(&record, record_json(&record, decoders, &DETAIL))];
+    Ok(Json(Outcomes::new(&session.client).mark(unmarked).await?.pop().expect("marking keeps every record")))
 }
 
 pub(super) async fn export(

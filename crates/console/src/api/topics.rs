@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
+use milena_admin::units;
 use milena_client::TopicPartition;
 use milena_client::admin::{NewTopic, OffsetSpec, TopicDescription};
 use serde::Deserialize;
@@ -89,7 +90,7 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
 pub(super) async fn create(User(session): User, Query(Named { name }): Query<Named>, Json(creation): Json<Creation>) -> Reply {
     let topic =
         NewTopic::new(&name).partitions(creation.partitions.unwrap_or(-1)).replication_factor(creation.replication_factor.unwrap_or(-1));
-    let topic = creation.configs.into_iter().fold(topic, |topic, (name, value)| topic.config(name, value));
+    let topic = creation.configs.iter().fold(topic, |topic, (name, value)| topic.config(name, units::expand(name, value)));
     only(session.admin.try_create_topics(&[topic]).await?.into_map())?;
     // The front end opens the topic next, and the broker that describes it may learn of it a moment later.
     for _ in 0..20 {

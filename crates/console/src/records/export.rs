@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::decode::{Decoded, Decoders};
+use super::outcome::{Outcomes, Unmarked};
 use super::scan::MAX_PAGE_RECORDS;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
@@ -30,7 +31,7 @@ pub(crate) async fn export(session: &Session, topic: &str, selection: Selection)
     }
     let partitions: BTreeMap<i32, TopicPartition> =
         session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect();
-    let (mut addresses, mut reader, mut lines) = (selection.records, super::reader(&session.client)?, String::new());
+    let (mut addresses, mut reader, mut lines, mut bytes) = (selection.records, super::reader(&session.client)?, Vec::new(), 0);
     addresses.sort_unstable();
     for (index, offset) in addresses {
         let partition = partitions.get(&index).ok_or_else(|| Failure::not_found(format_args!("topic {topic} has no partition {index}")))?;
@@ -41,13 +42,14 @@ pub(crate) async fn export(session: &Session, topic: &str, selection: Selection)
         if key.or(value).is_some() {
             line["decoded"] = json!({ "key": key, "value": value });
         }
-        lines.extend([&line.to_string(), "\n"]);
-        if lines.len() > MAX_EXPORT_BYTES {
+        bytes += line.to_string().len();
+        lines.push(Unmarked::new(&record, line));
+        if bytes > MAX_EXPORT_BYTES {
             let limit = MAX_EXPORT_BYTES >> 20;
             return Err(Failure::invalid(format_args!(
                 "the export exceeds {limit} MiB; narrow the search, or use milena consume --output json"
             )));
         }
     }
-    Ok(lines)
+    Ok(Outcomes::new(&session.client).mark(lines).await?.into_iter().map(|line| line.to_string() + "\n").collect())
 }

@@ -1,12 +1,13 @@
 //! Reads and writes records for the browser. No consumer here joins a group or commits offsets.
 //!
 //! Reading order: `decode` (bytes as text), `filter` and `fields` (what matches), `view` (how a record is shown), `page` (which matches
-//! fit a page), `scan` (the search), `export`.
+//! fit a page), `outcome` (aborted records), `scan` (the search), `export`.
 
 pub(crate) mod decode;
 pub(crate) mod export;
 mod fields;
 mod filter;
+pub(crate) mod outcome;
 mod page;
 pub(crate) mod scan;
 pub(crate) mod view;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::decode::Decoders;
 use super::filter::{Filter, Search};
+use super::outcome::{Outcomes, Unmarked};
 use super::page::{Direction, Page, Ranges};
 use super::view::{SUMMARY, record_json};
 use super::{FETCH_WAIT, POLL_TIMEOUT, consumer};
@@ -80,6 +81,7 @@ pub(crate) struct Scan {
     permit: Arc<OwnedSemaphorePermit>,
     began: Instant,
     consumer: Consumer,
+    outcomes: Outcomes,
     remaining: Ranges,
     offline: Vec<i32>,
     progress: Progress,
@@ -118,8 +120,8 @@ impl Scan {
         let consumer = consumer(&session.client, isolation, if request.is_live() { TAIL_FETCH_WAIT } else { FETCH_WAIT })?;
         let remaining = ranges(&consumer, &online(&described), &request).await?;
         let progress = Progress { total: remaining.values().map(|range| range.end - range.start).sum(), ..Progress::default() };
-        let began = Instant::now();
-        Ok(Self { topic, request, filter, permit, began, consumer, remaining, offline, progress, reported: began, lines })
+        let (began, outcomes) = (Instant::now(), Outcomes::new(&session.client));
+        Ok(Self { topic, request, filter, permit, began, consumer, outcomes, remaining, offline, progress, reported: began, lines })
     }
 
     pub(crate) async fn run(mut self, mut session_end: watch::Receiver<()>) {
@@ -158,7 +160,7 @@ impl Scan {
             }
             let (window_began, mut page) = (Instant::now(), Page::new(direction, wanted, &self.remaining, width));
             self.fill(&mut page, std::mem::take(&mut is_first)).await?;
-            let records = page.finish(&mut self.remaining);
+            let records = self.outcomes.mark(page.finish(&mut self.remaining)).await?;
             wanted -= records.len();
             self.send(json!({ "records": records, "progress": self.progress })).await;
             if window_began.elapsed() < WINDOW_TIME {
@@ -168,7 +170,7 @@ impl Scan {
         Ok("complete")
     }
 
-    async fn fill(&mut self, page: &mut Page<Value>, is_first: bool) -> Result<()> {
+    async fn fill(&mut self, page: &mut Page<Unmarked>, is_first: bool) -> Result<()> {
         let mut open: Vec<TopicPartition> = page.windows().keys().map(|index| TopicPartition::new(&self.topic, *index)).collect();
         self.consumer.assign(open.clone())?;
         open.iter().try_for_each(|it| self.consumer.seek(it, SeekTo::Offset(page.windows()[&it.partition()].start)))?;
@@ -178,12 +180,7 @@ impl Scan {
             for record in self.examine(records).await? {
                 // An earlier match may have shrunk the window.
                 if page.covers(record.partition(), record.offset()) {
-                    page.offer(
-                        record.partition(),
-                        record.offset(),
-                        record.timestamp(),
-                        record_json(&record, self.request.decoders, &SUMMARY),
-                    );
+                    page.offer(record.partition(), record.offset(), record.timestamp(), self.summary(&record));
                 }
             }
             // A window may end in transaction markers or a compacted gap, so only the position shows that it has been read.
@@ -217,13 +214,14 @@ impl Scan {
             let polled = self.consumer.poll(REPORT_INTERVAL).await?;
             for record in self.examine(polled).await? {
                 if records.len() < MAX_TAIL_RECORDS {
-                    records.push(record_json(&record, self.request.decoders, &SUMMARY));
+                    records.push(self.summary(&record));
                 } else {
                     self.progress.skipped += 1;
                 }
             }
             if self.reported.elapsed() >= REPORT_INTERVAL {
-                self.send(json!({ "records": std::mem::take(&mut records), "progress": self.progress })).await;
+                let records = self.outcomes.mark(std::mem::take(&mut records)).await?;
+                self.send(json!({ "records": records, "progress": self.progress })).await;
             }
         }
         Ok("budget")
@@ -238,6 +236,11 @@ impl Scan {
             self.progress.bytes += length(record.key()) + length(record.value()) + headers;
         }
         self.filter.select(records, &self.permit).await
+    }
+
+    fn summary(&self, record: &ConsumerRecord) -> Unmarked {
+        let json = record_json(record, self.request.decoders, &SUMMARY);
+        if self.request.committed_only { Unmarked::committed(json) } else { Unmarked::new(record, json) }
     }
 
     fn is_over_budget(&self) -> bool {

@@ -61,7 +61,7 @@ export function CreateTopic() {
           <Select value={retention} set={setRetention} options={RETENTIONS} />
         </Field>
       </div>
-      <Field label="Other options" hint="One name=value on each line.">
+      <Field label="Other options" hint="One name=value on each line. Durations and sizes may have units, such as 7d or 1GiB.">
         <TextArea rows={3} placeholder="min.insync.replicas=2" value={others} set={setOthers} />
       </Field>
     </FormDialog>

@@ -31,7 +31,7 @@ const seconds = (ms: number | null | undefined) => duration(ms == null ? null : 
 const COLUMNS: Column<Transaction>[] = [
   { title: "Transactional ID", cell: (it) => <Identity {...it} />, class: "main" },
   { title: "State", cell: (it) => <Badge tone={it.started == null ? undefined : "info"}>{words(it.state)}</Badge> },
-  { title: "Open for", cell: (it) => seconds(it.openMs), class: "number" },
+  { title: "Open for", cell: (it) => seconds(it.openMs), class: "number optional" },
   { title: "Timeout", cell: (it) => seconds(it.timeoutMs), class: "number optional" },
   { title: "Producer", cell: (it) => it.producer ?? UNKNOWN, class: "number optional" },
   { title: "Coordinator", cell: (it) => <a href={pathTo("brokers", it.coordinator)}>Broker {it.coordinator}</a>, class: "optional" },

@@ -10,6 +10,7 @@ import { bytes, count, plural, sentence, timestamp } from "../format";
 import { setQuery, useQuery } from "../router";
 import { RecordDetail } from "./detail";
 import { Export } from "./export";
+import { OutcomeBadge } from "./outcome";
 import { Preview } from "./payload";
 import { isRunning, type KafkaRecord, MAX_RECORDS, type Scan, type ScanRequest, useScan } from "./scan";
 import { SearchForm, useScanRequest } from "./search-form";
@@ -17,15 +18,18 @@ import { SearchForm, useScanRequest } from "./search-form";
 const TIME: Column<KafkaRecord> = {
   title: "Timestamp",
   cell: (it) => (
-    <button
-      type="button"
-      class="link"
-      aria-label={`Open offset ${it.offset} of partition ${it.partition}`}
-      onClick={() => setQuery({ record: `${it.partition}-${it.offset}` })}
-    >
-      <span class="date">{timestamp(it.timestamp).slice(0, 11)}</span>
-      {timestamp(it.timestamp).slice(11)}
-    </button>
+    <>
+      <button
+        type="button"
+        class="link"
+        aria-label={`Open offset ${it.offset} of partition ${it.partition}`}
+        onClick={() => setQuery({ record: `${it.partition}-${it.offset}` })}
+      >
+        <span class="date">{timestamp(it.timestamp).slice(0, 11)}</span>
+        {timestamp(it.timestamp).slice(11)}
+      </button>
+      <OutcomeBadge transaction={it.transaction} />
+    </>
   ),
 };
 export const KEY: Column<KafkaRecord> = { title: "Key", cell: (it) => <Preview payload={it.key} />, class: "key optional" };

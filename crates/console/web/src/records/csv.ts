@@ -9,17 +9,18 @@ interface Line {
   key: Bytes;
   value: Bytes;
   headers: unknown[];
+  transaction?: string;
   decoded?: Record<"key" | "value", string | null>;
 }
 
 /** The byte order mark makes Excel read the file as UTF-8. */
-export const CSV_HEADING = "\ufeffpartition,offset,timestamp,key,value,headers\r\n";
+export const CSV_HEADING = "\ufeffpartition,offset,timestamp,transaction,key,value,headers\r\n";
 
 export function csvRows(jsonLines: string): string {
   const lines: Line[] = jsonLines.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
   const row = (it: Line) => {
     const texts = [it.decoded?.key ?? it.key, it.decoded?.value ?? it.value, it.headers.length > 0 ? JSON.stringify(it.headers) : null];
-    return `${[it.partition, it.offset, it.timestamp, ...texts.map(cell)].join(",")}\r\n`;
+    return `${[it.partition, it.offset, it.timestamp, it.transaction ?? "", ...texts.map(cell)].join(",")}\r\n`;
   };
   return lines.map(row).join("");
 }

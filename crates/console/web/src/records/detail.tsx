@@ -8,6 +8,7 @@ import { Stats } from "../components/stats";
 import { type Column, Table } from "../components/table";
 import { report, reportFailure } from "../components/toasts";
 import { bytes, count, timestamp, words } from "../format";
+import { OutcomeNotice } from "./outcome";
 import { Content, Preview } from "./payload";
 import type { Decoders, KafkaRecord, Payload } from "./scan";
 
@@ -32,8 +33,9 @@ export function RecordDetail({ topic, partition, offset, decoders }: Props) {
     <Dialog title="Record" class="drawer">
       <div class="body">
         <Loaded from={record}>
-          {({ key, value, headers, headerCount, timestamp: time }) => (
+          {({ key, value, headers, headerCount, timestamp: time, transaction }) => (
             <>
+              <OutcomeNotice transaction={transaction} />
               <Stats
                 items={[
                   ["Partition", String(partition)],

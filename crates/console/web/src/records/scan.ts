@@ -27,6 +27,8 @@ export interface KafkaRecord {
   value: Payload | null;
   headerCount: number;
   headers: { name: Payload; value: Payload | null }[];
+  /** Present if a `read_committed` consumer does not get the record. */
+  transaction?: "aborted" | "unsettled";
   /** From the headers of a dead letter. */
   cause: ({ topic: string } & Record<"partition" | "offset" | "source" | "deliveries" | "message", string | null>) | null;
 }

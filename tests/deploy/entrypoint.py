@@ -98,6 +98,30 @@ def own_file(engine: Engine) -> None:
     serving(engine, environment={"KAFKA_LOG_DIRS": "/opt/kafka/logs"}).stop()
 
 
+def other_ways_to_name_directories(engine: Engine) -> None:
+    """Overrides, Kafka's start script, a copy of the image's file and further directories get the same checks."""
+
+    def log_of(words: list[str], mounts: dict[str, Path], awaited: str, **environment: str) -> str:
+        started = engine.start(Container("node", [*ENTRYPOINT, *words], mounts=mounts, environment=environment))
+        wait_for(awaited, lambda: awaited in started.log.read_text())
+        started.stop()
+        return started.log.read_text()
+
+    for number, target in enumerate(("/var/lib/kafka/data", "/tmp/kraft-combined-logs")):
+        unused = {target: engine.volume(f"unused-{number}", target)}
+        log_of(["server", "--override", "num.partitions=3"], unused, "outside the volume", KAFKA_LOG_DIRS="/tmp/elsewhere")
+        log_of(["server", "--override=log.dirs=/tmp/elsewhere"], unused, "outside the volume")
+    own = "/var/lib/milena"
+    for number, variables in enumerate(({"KAFKA_LOG_DIRS": f"{own},/tmp/elsewhere"}, {"KAFKA_METADATA_LOG_DIR": "/tmp/elsewhere"})):
+        log_of(["server"], {own: engine.volume(f"partly-{number}", own)}, "/tmp/elsewhere is not on a volume", **variables)
+    file = engine.directory / "short.properties"
+    file.write_text("#milena:defaults\nlisteners=PLAINTEXT://localhost:9092\n")
+    for number, words in enumerate((["server"], ["kafka-server-start.sh", "/etc/milena/server.properties"])):
+        volume = engine.volume(f"short-{number}", own)
+        log_of(words, {own: volume, "/etc/milena/server.properties": file}, "server_ready")
+        check((volume / "meta.properties").exists(), f"{words} left the volume unused")
+
+
 def testcontainers(engine: Engine) -> None:
     """The start scripts of the modules for Java and Node, and for Go and Python, with the lines that they wait for."""
     steps = ". /etc/confluent/docker/bash-config\n/etc/confluent/docker/configure\n/etc/confluent/docker/launch"
@@ -115,6 +139,7 @@ def entrypoint(work: Path) -> None:
         precedence(engine)
         volumes(engine)
         own_file(engine)
+        other_ways_to_name_directories(engine)
         testcontainers(engine)
         refused(engine, "MILENA_", "--override", "node.id=2", environment={"CLUSTER_ID": "x"})
         three = {"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "3"}

@@ -94,6 +94,8 @@ pub(crate) struct Loaded {
     /// What it was built from. The options include those with a mechanism prefix.
     options: Options,
     files: BTreeMap<PathBuf, u64>,
+    /// The section of the JAAS file that applies to the listener, if it has entries.
+    jaas_section: Option<String>,
 }
 
 #[derive(Debug)]
@@ -148,7 +150,8 @@ impl Loaded {
         let max_login_bytes = usize::try_from(options.number("sasl.server.max.receive.size", 512 << 10)?).unwrap_or(usize::MAX);
         let is_peer = usage.mechanism_option.is_some() && !usage.is_standalone;
         let probe = tls.as_ref().filter(|_| is_peer).map(|tls| loader.probe(options.clone(), tls)).transpose()?;
-        let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take() };
+        let jaas_section = if usage.protocol.has_sasl() { loader.section_in_use(&options)? } else { None };
+        let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take(), jaas_section };
         // An old certificate that fails by itself, for example because it has expired, proves nothing.
         if previous.is_some_and(|old| old.reaches(old) && !loaded.reaches(&loaded)) {
             let reason = "nodes with the new stores would not trust each other; the trust store must have the CA of the key store";
@@ -324,6 +327,17 @@ impl Loader<'_> {
             return Err(ConfigError::new(option, format_args!("{mechanism} is not in the listener's {MECHANISMS}")));
         }
         Ok(mechanism)
+    }
+
+    /// Fails if a reload would replace a section that has disappeared by users that were ignored, as after the file was truncated.
+    fn section_in_use(&self, options: &Options) -> Result<Option<String>, ConfigError> {
+        // A file that cannot be read is reported where an entry of it is needed.
+        let has = |name: &String| jaas::file_has_section(options, &[name.as_str()], self.read).unwrap_or(false);
+        if let Some(old) = self.previous.and_then(|previous| previous.jaas_section.as_ref()).filter(|old| !has(old)) {
+            let reason = format!("the JAAS file no longer has entries in {old}; restore them, or restart the node to use other entries");
+            return Err(ConfigError::new(JAAS, reason));
+        }
+        Ok([self.jaas_section(), "KafkaServer".to_owned()].into_iter().find(has))
     }
 
     fn jaas_section(&self) -> String {

@@ -179,6 +179,25 @@ async fn plain_users_come_from_a_jaas_file_that_is_reloaded() {
 }
 
 #[tokio::test]
+async fn an_emptied_jaas_section_does_not_activate_the_users_that_it_overrides() {
+    let entry = |user: &str| format!("org.apache.kafka.common.security.plain.PlainLoginModule required user_{user}={user}-secret;");
+    let (own, general) = (format!("client.KafkaServer {{ {} }};", entry("ann")), format!("KafkaServer {{ {} }};", entry("bob")));
+    let stale = entry("bob");
+    let options = [
+        ("listener.name.client.plain.sasl.jaas.config", ""),
+        ("java.security.auth.login.config", "/jaas.conf"),
+        ("sasl.jaas.config", &stale),
+    ];
+    let broker = on_loopback("SASL_PLAINTEXT", &[("/jaas.conf", &format!("{own}\n{general}"))], &options).await;
+    for rest in [general.as_str(), ""] {
+        write(broker.os(), "/jaas.conf", rest);
+        crate::pause(Duration::from_secs(3)).await;
+        assert!(log_in(&broker, &plain("bob")).await.is_err());
+        log_in(&broker, &plain("ann")).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn the_client_renews_its_session_on_the_same_connection() {
     let broker = on_loopback("SASL_PLAINTEXT", &[], &[("connections.max.reauth.ms", "500")]).await;
     let (admin, metrics) = (admin(&broker, &plain("ann")), &broker.server().broker().metrics);

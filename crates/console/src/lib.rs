@@ -25,6 +25,7 @@ mod records;
 mod session;
 mod settings;
 mod survey;
+mod tier;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -35,6 +35,7 @@ READING = [
     Command(f"scrub --topic {TOPIC}", "Broker 3: verified 1 replica", ("Describe", "Alter")),
     Command("scrub", "Broker 3: verified", ("Describe", "Alter")),
     Command(f"accept-loss --topic {TOPIC} --partition 0 --execute", "has records to discard"),
+    Command(f"tier --topic {TOPIC}", f"{TOPIC}-0"),
     Command("maintenance list", "No broker is in maintenance"),
     Command("rolling-restart --nodes 3 --dry-run -- true", "It cannot stop now"),
 ]
@@ -45,7 +46,9 @@ CHANGING = [
 
 
 def start(context: Context, users: list[str], is_dynamic: bool = False) -> SecuredCluster:
-    cluster = context.enter_context(SecuredCluster(context.program, context.directory, {}, users))
+    (context.directory / "store").mkdir()
+    options = {"remote.log.storage.system.enable": "true", "rsm.config.storage.root": str(context.directory / "store")}
+    cluster = context.enter_context(SecuredCluster(context.program, context.directory, options, users))
     cluster.create_voters()
     if is_dynamic:
         cluster.quorum_options = {"controller.quorum.bootstrap.servers": ",".join(it.controller_endpoint for it in cluster.nodes.values())}

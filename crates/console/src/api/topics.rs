@@ -15,7 +15,7 @@ use super::{Named, Paging, done, merged};
 use crate::failure::{Failure, Reply, Result, only};
 use crate::session::{Session, User};
 use crate::survey::{TopicUsage, offsets, partition_json, sum};
-use crate::{health, monitor};
+use crate::{health, monitor, tier};
 
 /// A leader that has just failed must not delay the page until the client's timeout. The page then shows no offsets.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +84,10 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
         let key = TopicPartition::new(&name, partition.index);
         merged(partition_json(&name, partition), json!({ "start": bounds.0.get(&key), "end": bounds.1.get(&key) }))
     });
-    Ok(Json(merged(summary(&topic, &bounds, usage), json!({ "placements": paging.json(topic.partitions.len(), rows.collect()) }))))
+    let placements = paging.json(topic.partitions.len(), rows.collect());
+    let is_tiered = tier::is_tiered(&session.admin, &name).await;
+    let stored = if is_tiered { tier::stored_bytes(&session.admin, &topic).await } else { None };
+    Ok(Json(merged(summary(&topic, &bounds, usage), json!({ "placements": placements, "tiered": is_tiered, "storedSize": stored }))))
 }
 
 pub(super) async fn create(User(session): User, Query(Named { name }): Query<Named>, Json(creation): Json<Creation>) -> Reply {

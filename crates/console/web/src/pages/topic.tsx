@@ -41,10 +41,20 @@ const COLUMNS: Column<Partition>[] = [
   },
 ];
 
+interface TopicDetails extends TopicSummary {
+  placements: Paged<Partition>;
+  tiered: boolean;
+  storedSize: number | null;
+}
+
+function storedSize(topic: TopicDetails): [string, string][] {
+  return topic.tiered ? [["Size in object store", bytes(topic.storedSize)]] : [];
+}
+
 export function Topic({ name, tab }: { name: string; tab?: string }) {
   const current = chooseTab(TABS, tab);
   const { page } = usePaging();
-  const topic = useApi<TopicSummary & { placements: Paged<Partition> }>(url("topic", { name, page: current === "partitions" ? page : 0 }));
+  const topic = useApi<TopicDetails>(url("topic", { name, page: current === "partitions" ? page : 0 }));
   return (
     <>
       <Header title={name} parent={["Topics", "/topics"]} badges={topic.data && <HealthBadge {...topic.data} />}>
@@ -58,6 +68,7 @@ export function Topic({ name, tab }: { name: string; tab?: string }) {
                 ["Records", count(data.records)],
                 ["Records/s", compact(data.rate)],
                 ["Size on disk", bytes(data.size)],
+                ...storedSize(data),
                 ["Partitions", count(data.partitions)],
                 ["Replication factor", count(data.replicationFactor)],
               ]}

@@ -53,7 +53,7 @@ enum Command {
         /// Do not copy quotas.
         #[arg(long)]
         no_quotas: bool,
-        /// The bytes per second that each broker may fetch, such as 50MB.
+        /// The bytes per second that each broker may fetch, such as 50MB; 0 for no limit.
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         throttle: Option<u64>,
     },
@@ -191,7 +191,7 @@ impl Cutover {
         } else {
             report::findings(context, &link.findings);
             match (link.is_finished(), count) {
-                (true, _) => outln!(context, "Link {} is {}: its {} are writable.", link.name, link.state, report::size(&link)),
+                (true, _) => outln!(context, "Link {} is {}. Clients can now write to its {}.", link.name, link.state, report::size(&link)),
                 (false, 0) => outln!(context, "Nothing stands in the way for the {} of link {}.", report::size(&link), link.name),
                 (false, _) => {}
             }

@@ -104,9 +104,12 @@ async fn lower_offsets(admin: &Admin, group: &GroupListing, ends: &BTreeMap<Topi
     let ahead = offsets.iter().filter_map(|(key, offset)| Some((key.clone(), *ends.get(key).filter(|end| offset > *end)?)));
     let (lowered, deadline): (BTreeMap<_, _>, _) = (ahead.collect(), clock.monotonic() + SESSION_LIMIT);
     for attempt in (0..).take_while(|_| !lowered.is_empty()) {
-        let altered =
-            if is_share { admin.alter_share_group_offsets(id, &lowered).await } else { admin.alter_group_offsets(id, &lowered).await };
-        let Err(error) = altered.and_then(|results| results.into_values().try_for_each(|result| result)) else { break };
+        let altered = if is_share {
+            admin.try_alter_share_group_offsets(id, &lowered).await
+        } else {
+            admin.try_alter_group_offsets(id, &lowered).await
+        };
+        let Err(error) = altered.and_then(|results| results.all()) else { break };
         let has_members =
             matches!(error.code(), Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup | ErrorCode::RebalanceInProgress));
         ensure!(has_members && clock.monotonic() < deadline, error);

@@ -16,6 +16,8 @@ pub struct TierStart {
     pub is_unchecked: bool,
     /// The marks were lost, so records below the local start may be in the store.
     pub is_doubtful: bool,
+    /// The marks on disk may still say that the log is unchecked.
+    is_check_unrecorded: bool,
     /// The log was opened without marks.
     pub(crate) is_unmarked: bool,
 }
@@ -25,7 +27,14 @@ impl TierStart {
     pub fn new(log: &Log, marks: &LogMarks) -> Self {
         let is_unmarked = LogMarks { is_start_unconfirmed: false, ..marks.clone() } == LogMarks::default();
         let is_unchecked = marks.is_tier_unchecked || (is_unmarked && log.end() == Offset::ZERO);
-        Self { visible: marks.tier_start, noted: marks.tier_start, is_unchecked, is_doubtful: false, is_unmarked }
+        Self {
+            visible: marks.tier_start,
+            noted: marks.tier_start,
+            is_unchecked,
+            is_doubtful: false,
+            is_check_unrecorded: false,
+            is_unmarked,
+        }
     }
 
     /// The first offset of the partition, given that of the local log.
@@ -38,9 +47,16 @@ impl TierStart {
         self.noted
     }
 
-    /// Whether a noted start is not visible yet.
+    /// Whether a noted start is not visible yet, or a restart would make the log wait for the store again.
     pub fn awaits_checkpoint(&self) -> bool {
-        self.noted != self.visible
+        self.noted != self.visible || self.is_check_unrecorded
+    }
+
+    /// The log has everything that the store holds. Returns whether that changes the marks.
+    pub fn on_checked(&mut self) -> bool {
+        let was_unchecked = std::mem::take(&mut self.is_unchecked);
+        self.is_check_unrecorded |= was_unchecked;
+        was_unchecked
     }
 
     /// The partition is to start at `offset`. Returns whether that changes the marks.
@@ -52,7 +68,7 @@ impl TierStart {
 
     /// `noted` is durable, so readers may see it.
     pub fn on_checkpointed(&mut self, noted: Option<Offset>) {
-        self.visible = self.visible.max(noted);
+        (self.visible, self.is_check_unrecorded) = (self.visible.max(noted), false);
     }
 
     /// Local records are about to be removed, while the partition keeps its start. `next_start` is a start that awaits its checkpoint.

@@ -169,10 +169,14 @@ impl Model {
         {
             let partitions = vec![ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() }];
             let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
-            let found = call_leader(cluster, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }, 7).await;
-            let found = found.map(|mut response| response.topics.remove(0).partitions.remove(0));
+            let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+            // The broker repeats a failed download's error for a moment.
+            let is_final = |error: i16| error != ErrorCode::KafkaStorageError.code();
+            let search =
+                async || call_leader(cluster, &request, 7).await?.topics.pop()?.partitions.pop().filter(|it| is_final(it.error_code));
+            let found = cluster.wait_for("a search by time", search).await;
             // A retry may have stored the record twice.
-            if !found.as_ref().is_some_and(|found| found.offset <= offset && found.timestamp == timestamp) {
+            if found.offset > offset || found.timestamp != timestamp {
                 self.violation("times_are_found", format!("offset {offset} has timestamp {timestamp}, but the search gave {found:?}"));
             }
         }

@@ -39,9 +39,7 @@ impl Visit<'_> {
         if manifest.number > 0 {
             tracing::info!(topic = %partition.topic, partition = self.key.partition.get(), log_end = end.get(), "partition_restored");
         }
-        partition.on_tier_continued();
-        // The marks must not send a later process back to the store.
-        self.tiering.maintenance.housekeeping.on_written();
+        partition.on_tier_continued(self.replicas);
         Ok(Next::Soon)
     }
 

@@ -72,7 +72,7 @@ impl Visit<'_> {
         if start.is_doubtful || start.is_unchecked || lacks_manifest {
             let manifest = self.load_manifest().await?;
             if start.is_unchecked && partition.log_end() >= manifest.end() && !partition.is_leader() {
-                partition.on_tier_continued();
+                partition.on_tier_continued(self.replicas);
             }
         }
         let next = if partition.is_leader() {

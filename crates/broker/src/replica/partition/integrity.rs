@@ -227,9 +227,10 @@ impl Partition {
     /// Ends the states that last until the replica is in sync.
     pub(super) fn follow_isr(self: &Arc<Self>, replicas: &Replicas, state: &mut State, Assignment { me, published, .. }: Assignment<'_>) {
         let was_in_sync = std::mem::replace(&mut state.is_in_sync, published.leader.is_some() && published.isr.contains(&me));
-        // A follower that has caught up with a leader has whatever that leader continued.
-        if state.is_in_sync && !was_in_sync && published.leader != Some(me) && state.integrity.has_fetched() {
-            state.integrity.tier.is_unchecked = false;
+        // A follower that has caught up with a leader has whatever that leader continued. An unclean election leaves an ISR of one.
+        let has_caught_up = state.is_in_sync && !was_in_sync && published.isr.len() > 1 && state.integrity.has_fetched();
+        if has_caught_up && state.integrity.tier.on_checked() {
+            replicas.replication.log_start_moved.notify_one();
         }
         if state.integrity.tier.is_unchecked || state.integrity.tier.is_doubtful {
             replicas.replication.to_tier.push(Arc::clone(self));

@@ -134,14 +134,16 @@ impl Partition {
     }
 
     /// The log has everything that the object store holds, so it may serve as a leader.
-    pub(crate) fn on_tier_continued(&self) {
+    pub(crate) fn on_tier_continued(&self, replicas: &Replicas) {
         let (mut effects, Ok(mut guard)) = (log::Effects::default(), self.lock()) else { return };
         let state = &mut *guard;
         // The copied batches have replaced the leader's own epoch.
         if state.awaits_store() && !state.replica.link().follows_source() {
             state.log.on_leader_epoch(state.replica.epoch(), &mut effects);
         }
-        state.integrity.tier.is_unchecked = false;
+        if state.integrity.tier.on_checked() {
+            replicas.replication.log_start_moved.notify_one();
+        }
         drop(guard);
         if effects.epochs_changed {
             self.site().files.note_epochs();

@@ -50,6 +50,8 @@ enum Request {
     Create(Bytes),
     Get(Option<Range<u64>>),
     List,
+    ListAll,
+
     Delete,
     DeleteDirectory,
 }
@@ -59,6 +61,7 @@ enum Request {
 struct Response {
     content: Bytes,
     names: Vec<String>,
+    sizes: Vec<u64>,
 }
 
 impl Store {
@@ -95,6 +98,12 @@ impl Store {
         names.sort();
         names.dedup();
         Ok(names)
+    }
+
+    /// The size of every object below `directory`, with its name relative to that, in any order.
+    pub async fn list_all(&self, directory: &str) -> Result<Vec<(String, u64)>, StoreError> {
+        let listed = self.call(directory, Request::ListAll).await?;
+        Ok(listed.names.into_iter().zip(listed.sizes).collect())
     }
 
     /// Succeeds if the object is missing.

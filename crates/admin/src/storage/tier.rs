@@ -13,6 +13,8 @@ pub struct TierReport {
     /// The first few of `problem_count`.
     pub problems: Vec<String>,
     pub problem_count: u64,
+    /// One of the problems that is a missing or corrupt object.
+    pub loss: Option<String>,
     /// How long the oldest upload that is due has been pending.
     pub upload_delay_ms: u64,
     /// The bytes in the store, over the partitions that the broker leads.
@@ -67,4 +69,6 @@ pub struct BackupTopic {
     pub partitions: u64,
     /// It was tiered or compacted. Any other topic is restored empty.
     pub has_records: bool,
+    /// The defaults of the backup's brokers that become options of the topic, because this cluster has others.
+    pub pinned: Vec<String>,
 }

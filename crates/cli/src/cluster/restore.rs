@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use milena_admin::storage::{BackupReport, NOTHING_TO_RESTORE, StorageRequest, call};
+use milena_admin::storage::{BackupReport, NOTHING_TO_RESTORE, StorageRequest, TierPartition, call};
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing};
 use milena_os::clock::Clock;
@@ -15,6 +15,8 @@ use super::{Connection, count};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
+/// After this long without progress, the command prints what it waits for.
+const QUIET: Duration = Duration::from_secs(5);
 /// How long partitions may be without a leader, or brokers may fail to read the store.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 /// The restored members of a group leave after their session timeout, which is at most this long by default.
@@ -69,15 +71,20 @@ fn print_backup(backup: &BackupReport) {
     for topic in &backup.topics {
         let records = if topic.has_records { "" } else { "; it was neither tiered nor compacted, so it is restored EMPTY" };
         println!("  {}: {}{records}", topic.name, count(topic.partitions as usize, "partition"));
+        if !topic.pinned.is_empty() {
+            println!("    It gets {}, because this cluster has other defaults.", topic.pinned.join(" and "));
+        }
     }
 }
 
 /// Copying compacted topics takes as long as it takes, so only a lack of progress ends the wait.
 async fn await_partitions(admin: &Admin) -> anyhow::Result<Survey> {
-    let (clock, mut last, mut since) = (Clock::Real, None, Clock::Real.monotonic());
+    let (clock, mut last, mut since, mut shown) = (Clock::Real, None, Clock::Real.monotonic(), None);
+    // A group's offset is lowered to the end, which must therefore be final.
+    let is_waiting = |partition: &&TierPartition| partition.is_restoring || partition.stored_end > Some(partition.log_end);
     loop {
         let survey = Survey::take(admin).await?;
-        let waiting = survey.missing.len() + survey.partitions.values().filter(|partition| partition.is_restoring).count();
+        let waiting = survey.missing.len() + survey.partitions.values().filter(is_waiting).count();
         let progress = (waiting, survey.partitions.values().map(|partition| partition.log_end).fold(0, i64::wrapping_add));
         if waiting == 0 {
             return Ok(survey);
@@ -85,6 +92,9 @@ async fn await_partitions(admin: &Admin) -> anyhow::Result<Survey> {
             since = clock.monotonic();
         }
         let cause = survey.problems.first().map_or("see `milena cluster status`", String::as_str);
+        if clock.monotonic() >= since + QUIET && shown.replace(cause.to_owned()).as_deref() != Some(cause) {
+            println!("Waiting for {}: {cause}", count(waiting, "partition"));
+        }
         ensure!(clock.monotonic() < since + STALL_LIMIT, "the restore of {} does not advance: {cause}", count(waiting, "partition"));
         clock.sleep(POLL).await;
     }

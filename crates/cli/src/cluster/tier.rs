@@ -98,7 +98,10 @@ fn print_topics(survey: &Survey) {
     survey.partitions.values().for_each(|partition| topics.entry(&partition.topic).or_default().push(partition));
     topics.retain(|_, partitions| partitions.iter().any(|partition| use_of(partition) != "local"));
     if topics.is_empty() {
-        return println!("No topic uses the object store. Set remote.storage.enable=true on one.");
+        if survey.problems.is_empty() && survey.missing.is_empty() {
+            println!("No topic uses the object store. Set remote.storage.enable=true on one.");
+        }
+        return;
     }
     let row = |(topic, partitions): (&str, Vec<&TierPartition>)| {
         let shown = partitions.iter().max_by_key(|it| (it.is_restoring, use_of(it) != "local")).map_or("", |it| use_of(it));

@@ -5,8 +5,10 @@
 //! ```
 //!
 //! A backup has topics with their IDs and options, remembered deletions, cluster-wide and group options, ACLs, quotas, SCRAM credentials
-//! and the next producer ID. It has no brokers, options of single brokers, links or delegation tokens.
+//! the next producer ID, and the brokers' defaults for retention. It has no brokers,
+//! options of single brokers, links or delegation tokens.
 
+use milena_config::TopicConfig;
 use milena_config::dynamic::MANAGED;
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +33,43 @@ pub struct RestoreBackup {
 impl Image {
     /// The contents of a backup object. They change with leader epochs, but not with ISRs or registrations.
     pub fn to_backup(&self) -> Option<Vec<u8>> {
-        let topics = self.backed_up_topics().flat_map(|topic| self.topic_records(topic));
+        let defaults =
+            self.records().filter(|record| matches!(record, Record::Config { resource, .. } if *resource == defaults_resource()));
+        let topics = defaults.chain(self.backed_up_topics().flat_map(|topic| self.topic_records(topic)));
         Some(seal(MAGIC, &encode_entry(&self.shared_records().chain(topics).collect::<Vec<_>>()).ok()?))
+    }
+
+    /// This image with the effective `defaults` of its topics, for [`Image::pin_defaults`].
+    pub fn with_defaults(&self, defaults: &TopicConfig) -> Self {
+        let mut image = self.clone();
+        for (name, value) in deleting_options(defaults) {
+            image.apply(&Record::Config { resource: defaults_resource(), name: name.to_owned(), value: Some(value) });
+        }
+        image
+    }
+
+    /// Makes each default of this backup that differs from `defaults` an option of the user topics that rely on it. Otherwise a
+    /// shorter retention would delete the restored records. Returns each topic with the `NAME=VALUE` that it got.
+    ///
+    /// If `is_whole`, the cluster-wide options are restored too, and need no such help.
+    pub fn pin_defaults(&mut self, defaults: &TopicConfig, is_whole: bool) -> Vec<(String, String)> {
+        let (stored, mut pinned) = (self.configs(&defaults_resource()).cloned().unwrap_or_default(), Vec::new());
+        let topics: Vec<String> = self.topics().map(|topic| topic.name.to_string()).filter(|name| !is_internal(name)).collect();
+        for (name, current) in deleting_options(defaults) {
+            let is_shared = is_whole && self.configs(&ConfigResource::cluster()).is_some_and(|it| it.contains_key(&format!("log.{name}")));
+            let Some(value) = stored.get(name).filter(|value| **value != current && !is_shared) else { continue };
+            for topic in &topics {
+                if self.topic_configs(topic).is_none_or(|options| !options.contains_key(name)) {
+                    self.apply(&Record::Config {
+                        resource: ConfigResource::topic(topic),
+                        name: name.to_owned(),
+                        value: Some(value.clone()),
+                    });
+                    pinned.push((topic.clone(), format!("{name}={value}")));
+                }
+            }
+        }
+        pinned
     }
 
     /// `None` if the object is corrupt.
@@ -105,6 +142,18 @@ impl Image {
         }));
         records
     }
+}
+
+/// It exists only in backups.
+fn defaults_resource() -> ConfigResource {
+    ConfigResource { kind: ConfigKind::Broker, name: "topic-defaults".to_owned() }
+}
+
+fn deleting_options(config: &TopicConfig) -> [(&'static str, String); 3] {
+    let policies = [("compact", config.cleanup_policy.compact), ("delete", config.cleanup_policy.delete)];
+    let policy: Vec<&str> = policies.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+    let limit = |limit: Option<i64>| limit.unwrap_or(-1).to_string();
+    [("cleanup.policy", policy.join(",")), ("retention.bytes", limit(config.retention_bytes)), ("retention.ms", limit(config.retention_ms))]
 }
 
 impl Metadata {

@@ -194,6 +194,16 @@ impl Manifest {
         self.remove_from(end);
     }
 
+    /// Sets aside the segments among `present` that it does not list and that start at or after its end (T6). Returns the first of them.
+    pub fn set_aside_unlisted(&mut self, now: Timestamp, present: impl Iterator<Item = SegmentId>) -> Option<SegmentId> {
+        let unlisted: Vec<SegmentId> =
+            present.filter(|id| id.base >= self.end() && self.referenced().all(|listed| listed != *id)).collect();
+        let unknown =
+            |&id: &SegmentId| TierSegment { id, end: id.base, bytes: 0, index_bytes: 0, largest: None, since: now, is_truncated: true };
+        self.set_aside.extend(unlisted.iter().map(unknown));
+        unlisted.first().copied()
+    }
+
     /// Forgets the segments that were set aside long enough before `now`.
     pub fn expire_set_aside(&mut self, now: Timestamp) {
         self.set_aside.retain(|segment| now.get().saturating_sub(segment.since.get()) <= SET_ASIDE_MS);

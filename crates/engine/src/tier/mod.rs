@@ -11,10 +11,12 @@
 //! - T3: a replica removes a local segment only if the latest manifest lists its records in the replica's own history.
 //! - T4: a segment leaves the manifest only below a confirmed log start, when a replacement is listed, or to be set aside.
 //! - T5: a writer deletes an object only if its own latest manifest does not list it, and its epoch is not later than the writer's.
+//! - T6: a log that continues the store sets aside the unlisted segments beyond its end, because their manifest may be missing.
 //!
-//! Reading order: this file, `start`, `manifest`, `index`, `writer`, `plan`, `names`, `sealed`.
+//! Reading order: this file, `start`, `manifest`, `index`, `writer`, `plan`, `names`, `listing`, `sealed`.
 
 mod index;
+mod listing;
 mod manifest;
 pub mod names;
 pub mod plan;
@@ -27,6 +29,7 @@ mod writer;
 use milena_config::tiering::TopicTiering;
 
 pub use self::index::{Part, SegmentIndex, Slice};
+pub use self::listing::Listing;
 pub use self::manifest::{Kind, Manifest, SegmentId, TierSegment};
 pub use self::start::TierStart;
 pub use self::writer::SegmentWriter;

@@ -106,6 +106,15 @@ async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request) -> ob
             let paths = listed.common_prefixes.iter().chain(listed.objects.iter().map(|object| &object.location));
             response.names = paths.filter(|listed| *listed != path).filter_map(Path::filename).map(str::to_owned).collect();
         }
+        Request::ListAll => {
+            let (mut listed, directory) = (objects.list(Some(path)), format!("{path}/"));
+            while let Some(object) = listed.try_next().await? {
+                if let Some(name) = object.location.as_ref().strip_prefix(&directory) {
+                    response.names.push(name.to_owned());
+                    response.sizes.push(object.size);
+                }
+            }
+        }
         Request::Delete => unless_missing(objects.delete(path).await)?,
         Request::DeleteDirectory => {
             let mut deleted = objects.delete_stream(objects.list(Some(path)).map_ok(|object| object.location).boxed());

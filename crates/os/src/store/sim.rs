@@ -120,6 +120,11 @@ impl State {
                 let below = self.objects.range(directory.clone()..).map_while(|(name, _)| name.strip_prefix(&directory));
                 response.names = below.filter_map(|rest| rest.split('/').next()).map(str::to_owned).collect();
             }
+            Request::ListAll => {
+                let below =
+                    self.objects.range(directory.clone()..).map_while(|(name, it)| Some((name.strip_prefix(&directory)?, it.len())));
+                (response.names, response.sizes) = below.map(|(name, size)| (name.to_owned(), size as u64)).unzip();
+            }
             Request::Delete => drop(self.objects.remove(&name)),
             Request::DeleteDirectory => self.objects.retain(|name, _| !name.starts_with(&directory)),
         }

@@ -33,7 +33,12 @@ pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
         Finding::warning("disk_slow", message, "Check the disk's latency and health. The broker leads again after five minutes.")
     }));
     findings.extend(coordinators(id, report));
-    findings.into_iter().map(|finding| finding.about(id)).collect()
+    // Not about the broker, which must stay ready: no other broker could serve those records either.
+    let loss = report.storage.as_ref().and_then(|storage| storage.tier.as_ref()?.loss.as_ref()).map(|loss| {
+        let remedy = "Restore the object from a copy of the bucket, or give its records up with `milena delete-records`.";
+        Finding::problem("tier_damaged", format!("broker {id} found damage in the object store; {loss}"), remedy)
+    });
+    findings.into_iter().map(|finding| finding.about(id)).chain(loss).collect()
 }
 
 fn offline_directories(id: i32, report: &NodeReport) -> Option<Finding> {
@@ -64,7 +69,7 @@ fn tier(id: i32, storage: &StorageReport) -> Vec<Finding> {
     const UPLOAD_DELAY_MAX_MS: u64 = 15 * 60 * 1000;
     let Some(tier) = &storage.tier else { return Vec::new() };
     let remedy = "Check the object store and the broker's rsm.config options. Records stay on the disks until they are uploaded.";
-    let failing = tier.problems.first().map(|first| {
+    let failing = tier.problems.iter().find(|problem| Some(*problem) != tier.loss.as_ref()).map(|first| {
         let message = format!("broker {id} has {} with the object store; {first}", count(tier.problem_count as usize, "problem"));
         Finding::warning("tier_failing", message, remedy)
     });

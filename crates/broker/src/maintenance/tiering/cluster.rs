@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_admin::storage::{BackupReport, BackupTopic};
+use milena_config::TopicConfig;
 use milena_config::broker::TIER_BACKUP_ENABLE;
-use milena_engine::metadata::Image;
+use milena_engine::metadata::{Image, is_internal};
 use milena_engine::tier::{Mode, names};
 use milena_engine::types::{Monotonic, TopicId};
 
@@ -66,6 +67,7 @@ async fn maintain(tier: &Tier, image: &Image, done: &mut Done) -> Result<(), Tie
         let listed = tier.store.list(names::TOPICS).await?;
         // Only a recorded deletion counts. A topic can also be unknown because the metadata is older than the store.
         for id in listed.iter().filter_map(|entry| names::topic_of(entry)).filter(|id| image.is_deleted(*id)).collect::<Vec<_>>() {
+            tier.recheck_owner().await?;
             tier.store.delete_directory(&names::topic(id)).await?;
         }
         done.sweeps_until = Some(until).filter(|until| now < *until);
@@ -74,21 +76,29 @@ async fn maintain(tier: &Tier, image: &Image, done: &mut Done) -> Result<(), Tie
 }
 
 async fn back_up(tier: &Tier, image: &Image, done: &mut Done) -> Result<(), TierError> {
-    let bytes = image.to_backup().ok_or_else(|| TierError::Backup("it cannot be encoded".to_owned()))?;
+    let bytes =
+        image.with_defaults(&topic_defaults(tier)).to_backup().ok_or_else(|| TierError::Backup("it cannot be encoded".to_owned()))?;
     if done.backup.as_ref() == Some(&bytes) {
         return Ok(());
     }
     let (number, stored) = load_backup(tier).await?;
     let is_unknown = |id: TopicId| image.topic_by_id(id).is_none() && !image.is_deleted(id);
-    if let Some(topic) = stored.iter().flat_map(Image::topics).find(|topic| is_unknown(topic.id)) {
+    // Once this cluster has its own internal topic, the backup's can no longer be restored.
+    let is_superseded = |name: &str| is_internal(name) && image.topic(name).is_some();
+    if let Some(topic) = stored.iter().flat_map(Image::topics).find(|topic| is_unknown(topic.id) && !is_superseded(&topic.name)) {
         let remedy = "run `milena cluster restore`, or set another rsm.config.key.prefix";
         return Err(TierError::Backup(format!("the last backup has topic {}, which this cluster does not know; {remedy}", topic.name)));
     }
     if stored.and_then(|stored| stored.to_backup()).as_ref() != Some(&bytes) {
+        tier.recheck_owner().await?;
         tier.append(names::METADATA, number + 1, bytes.clone().into(), BACKUPS_KEPT).await?;
     }
     done.backup = Some(bytes);
     Ok(())
+}
+
+fn topic_defaults(tier: &Tier) -> TopicConfig {
+    TopicConfig::effective(&Default::default(), &tier.node.options.config().settings)
 }
 
 async fn load_backup(tier: &Tier) -> Result<(u64, Option<Image>), TierError> {
@@ -104,7 +114,8 @@ async fn load_backup(tier: &Tier) -> Result<(u64, Option<Image>), TierError> {
 pub(crate) async fn restore(tier: &Tier, executes: bool, topic: Option<&str>) -> Result<BackupReport, String> {
     let (claim, owner) = tier.owner().await.map_err(|error| error.to_string())?;
     let backup = load_backup(tier).await.map_err(|error| error.to_string())?.1;
-    let backup = backup.ok_or_else(|| format!("the store has no backup in {}", tier.store.full_name(names::METADATA)))?;
+    let mut backup = backup.ok_or_else(|| format!("the store has no backup in {}", tier.store.full_name(names::METADATA)))?;
+    let pinned = backup.pin_defaults(&topic_defaults(tier), topic.is_none());
     let backup = match topic {
         Some(name) => backup.with_only_topic(name).ok_or_else(|| format!("the backup has no user topic {name:?}"))?,
         None => backup,
@@ -114,6 +125,7 @@ pub(crate) async fn restore(tier: &Tier, executes: bool, topic: Option<&str>) ->
     if executes {
         if owner.as_ref() != Some(&tier.node.cluster.id) {
             tier.claim(claim).await.map_err(|error| error.to_string())?;
+            tier.recheck_owner().await.map_err(|error| error.to_string())?;
         }
         for request in backup.restore_requests().ok_or("the backup cannot be encoded")? {
             tier.node.cluster.call_extension(request).await.map_err(|error| error.to_string())??;
@@ -125,6 +137,7 @@ pub(crate) async fn restore(tier: &Tier, executes: bool, topic: Option<&str>) ->
         let (mut listed, mode) = (BackupTopic::default(), Policy::of(&tier.node, &backup, &topic.name).mode);
         (listed.name, listed.partitions) = (topic.name.to_string(), topic.partitions.size() as u64);
         listed.has_records = matches!(mode, Mode::Tiered | Mode::Backup);
+        listed.pinned = pinned.iter().filter(|(name, _)| *name == listed.name).map(|(_, option)| option.clone()).collect();
         report.topics.push(listed);
     }
     Ok(report)
@@ -137,7 +150,8 @@ fn check_restorable(image: &Image, backup: &Image, is_owner: bool) -> Result<(),
     for topic in backup.backed_up_topics().filter(|topic| is_missing(topic.id)) {
         let replicas = topic.partitions.values().map(|partition| partition.replicas.len()).min().unwrap_or(1);
         if image.topic(&topic.name).is_some() {
-            return Err(format!("this cluster has its own topic {}; restore into a new cluster before any client uses it", topic.name));
+            let remedy = "restore into a new cluster before any client uses it, or restore single topics with --topic";
+            return Err(format!("this cluster has its own topic {}; {remedy}", topic.name));
         } else if replicas > brokers {
             return Err(format!("topic {} has {replicas} replicas, but only {brokers} brokers are live", topic.name));
         }

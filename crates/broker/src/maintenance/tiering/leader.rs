@@ -10,12 +10,14 @@ use milena_config::tiering::TopicTiering;
 use milena_engine::log::Log;
 use milena_engine::replica::view::View;
 use milena_engine::tier::plan::{self, Urgency};
-use milena_engine::tier::{Kind, Manifest, Mode, SegmentId, names};
+use milena_engine::tier::{Kind, Listing, Manifest, Mode, SegmentId, TierSegment, names};
 use milena_engine::types::{LeaderEpoch, Offset};
-use milena_os::store::StoreError;
 
 use super::visit::{Next, Progress, Visit};
 use crate::replica::tier::TierError;
+
+/// How often the leader of an idle partition checks that the store still has its objects.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Visit<'_> {
     pub(super) async fn lead(&self, progress: &mut Progress) -> Result<Next, TierError> {
@@ -29,18 +31,20 @@ impl Visit<'_> {
         }
         // Before any request, so that the delay grows while the store is down.
         self.note_pending(progress, known.as_deref().unwrap_or(&Manifest::default()))?;
-        let (stored, present) = match known.filter(|_| progress.surveyed_in == Some(epoch)) {
-            Some(known) => (known, None),
-            None => (self.load_manifest().await?, Some(self.list_segments().await?)),
-        };
+        let (stored, present) =
+            match known.filter(|_| progress.surveyed_in == Some(epoch) && self.tier.node.monotonic() < progress.survey_at) {
+                Some(known) => (known, None),
+                None => (self.load_manifest().await?, Some(self.list_segments().await?)),
+            };
         if stored.writer_epoch > epoch {
             return Err(TierError::Fenced(stored.writer_epoch));
         }
+        let awaits_start = self.adopt_backup_start(&stored)?;
         let mut next = Manifest::clone(&stored);
         self.reconcile(&mut next, present.as_ref())?;
         let ranges = self.plan(progress, &mut next)?;
         let has_uploaded = self.upload(&mut next, ranges, epoch).await?;
-        let has_garbage = present.iter().flatten().any(|id| id.epoch <= epoch && stored.referenced().all(|listed| listed != *id));
+        let has_garbage = present.as_ref().is_some_and(|present| !garbage(&stored, present, epoch).is_empty());
         let is_unclean = Some(stored.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition);
         let (current, present) = if next != *stored || has_garbage || (is_unclean && stored.number > 0) {
             let (committed, present) = self.commit(next, epoch).await?;
@@ -50,6 +54,7 @@ impl Visit<'_> {
         };
         progress.surveyed_in = Some(epoch);
         if let Some(present) = present {
+            progress.survey_at = self.tier.node.monotonic() + SURVEY_INTERVAL;
             self.check_presence(progress, &current, &present);
         }
         self.tier.status.set_pending(self.key, None);
@@ -58,7 +63,20 @@ impl Visit<'_> {
                 progress.unstored_since.filter(|_| !self.is_overdue(progress) || self.has_closed_after(current.end()));
         }
         self.note_pending(progress, &current)?;
-        Ok(if has_uploaded && self.has_closed_after(current.end()) { Next::Soon } else { Next::NextRound })
+        Ok(if awaits_start || (has_uploaded && self.has_closed_after(current.end())) { Next::Soon } else { Next::NextRound })
+    }
+
+    /// A restored log begins with a whole batch, so its start may lie before the backup's. Returns whether that is not committed yet.
+    fn adopt_backup_start(&self, manifest: &Manifest) -> Result<bool, TierError> {
+        let start = manifest.start();
+        let (is_behind, is_committed) =
+            self.partition.look(|log, view| (log.start() < start && start <= manifest.agreed_end(log), start <= view.high_watermark))?;
+        let applies = is_behind && manifest.kind == Kind::Backup && !manifest.segments().is_empty();
+        if applies && is_committed {
+            self.partition.note_retained_from(start);
+            self.replicas.replication.log_start_moved.notify_one();
+        }
+        Ok(applies && !is_committed)
     }
 
     fn has_closed_after(&self, offset: Offset) -> bool {
@@ -102,7 +120,7 @@ impl Visit<'_> {
     }
 
     /// Removes from `next` what the log start, the topic's mode or the leader's history rule out (T4).
-    fn reconcile(&self, next: &mut Manifest, present: Option<&BTreeSet<SegmentId>>) -> Result<(), TierError> {
+    fn reconcile(&self, next: &mut Manifest, present: Option<&Listing>) -> Result<(), TierError> {
         let (now, is_confirmed) = (self.tier.node.now().wall, self.partition.is_start_confirmed());
         let (start, local_start, agreed_end) = self.partition.look(|log, view| (view.log_start, log.start(), next.agreed_end(log)))?;
         let is_replaced = self.policy.mode == Mode::Deleting || self.policy.mode.kind().is_some_and(|kind| kind != next.kind);
@@ -118,10 +136,11 @@ impl Visit<'_> {
             next.advance_start(start);
         }
         next.expire_set_aside(now);
-        let is_lost = |id: &SegmentId| id.base >= local_start && present.is_some_and(|present| !present.contains(id));
-        if let Some(lost) = next.segments().iter().map(|segment| segment.id).find(is_lost).filter(|_| self.upload_rules().is_some()) {
+        let is_lost = |it: &&TierSegment| it.id.base.max(next.start()) >= local_start && present.is_some_and(|present| !present.has(it));
+        if let Some(lost) = next.segments().iter().find(is_lost).map(|segment| segment.id).filter(|_| self.upload_rules().is_some()) {
             tracing::warn!(object = self.tier.store.full_name(&names::segment(self.key, lost)), "tier_segment_uploaded_again");
-            next.remove_from(lost.base);
+            // A part of a backup would lack the tombstones that compaction has removed since.
+            next.remove_from(if next.kind == Kind::Backup { next.start() } else { lost.base });
         }
         let end = if next.segments().is_empty() { start } else { next.end() };
         if end < local_start && next.kind == Kind::Backup && start == local_start {
@@ -156,15 +175,17 @@ impl Visit<'_> {
     }
 
     /// Commits `next`, and deletes the segments that it does not list (T5). Returns it with the segments that the store has.
-    async fn commit(&self, mut next: Manifest, epoch: LeaderEpoch) -> Result<(Arc<Manifest>, BTreeSet<SegmentId>), TierError> {
+    async fn commit(&self, mut next: Manifest, epoch: LeaderEpoch) -> Result<(Arc<Manifest>, Listing), TierError> {
         self.tier.check_owner().await?;
         if !self.partition.is_leader() || self.partition.leader_epoch() != epoch || self.partition.is_out_of_service() {
             return Err(TierError::Changed);
         }
         next.writer_epoch = epoch;
         let (committed, present) = (self.tier.commit(self.key, next).await?, self.list_segments().await?);
-        let referenced: BTreeSet<SegmentId> = committed.referenced().collect();
-        let garbage: Vec<SegmentId> = present.difference(&referenced).copied().filter(|id| id.epoch <= epoch).collect();
+        let garbage = garbage(&committed, &present, epoch);
+        if !garbage.is_empty() {
+            self.tier.recheck_owner().await?;
+        }
         for id in garbage {
             self.tier.store.delete_directory(&names::segment(self.key, id)).await?;
         }
@@ -172,12 +193,18 @@ impl Visit<'_> {
     }
 
     /// A missing segment that the disk still has is uploaded again by the next visit. Any other is reported.
-    fn check_presence(&self, progress: &mut Progress, manifest: &Manifest, present: &BTreeSet<SegmentId>) {
-        let mut missing = manifest.segments().iter().map(|segment| segment.id).filter(|id| !present.contains(id));
+    fn check_presence(&self, progress: &mut Progress, manifest: &Manifest, present: &Listing) {
+        let mut missing = manifest.segments().iter().filter(|segment| !present.has(segment)).map(|segment| segment.id);
         let first = missing.next();
-        progress.loss = first.map(|id| StoreError::NotFound(self.tier.store.full_name(&names::segment(self.key, id))).into());
-        if missing.next_back().or(first).is_some_and(|id| id.base >= self.partition.local_start()) {
+        progress.loss = first.map(|id| TierError::Incomplete(self.tier.store.full_name(&names::segment(self.key, id))));
+        if missing.next_back().or(first).is_some_and(|id| id.base.max(manifest.start()) >= self.partition.local_start()) {
             progress.surveyed_in = None;
         }
     }
+}
+
+/// The segments that a writer in `epoch` may delete (T5).
+fn garbage(manifest: &Manifest, present: &Listing, epoch: LeaderEpoch) -> Vec<SegmentId> {
+    let referenced: BTreeSet<SegmentId> = manifest.referenced().collect();
+    present.ids().filter(|id| id.epoch <= epoch && !referenced.contains(id)).collect()
 }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use milena_engine::tier::{Kind, Manifest, TierSegment};
+use milena_engine::tier::{Kind, Manifest, TierSegment, names};
 use milena_engine::types::Offset;
 
 use super::visit::{Next, Visit};
@@ -36,11 +36,25 @@ impl Visit<'_> {
         if !is_complete {
             return Ok(Next::Soon);
         }
+        self.keep_unlisted(&manifest).await?;
         if manifest.number > 0 {
             tracing::info!(topic = %partition.topic, partition = self.key.partition.get(), log_end = end.get(), "partition_restored");
         }
         partition.on_tier_continued(self.replicas);
         Ok(Next::Soon)
+    }
+
+    /// Segments beyond the manifest's end come from an interrupted upload, or their manifest is missing (T6).
+    async fn keep_unlisted(&self, manifest: &Manifest) -> Result<(), TierError> {
+        let mut next = manifest.clone();
+        let Some(first) = next.set_aside_unlisted(self.tier.node.now().wall, self.list_segments().await?.ids()) else { return Ok(()) };
+        if manifest.number == 0 {
+            return Err(TierError::NoManifest(self.tier.store.full_name(&names::segments(self.key))));
+        }
+        let (topic, hint) = (&self.partition.topic, "no manifest lists these uploaded records; their objects are kept for seven days");
+        tracing::error!(%topic, partition = self.key.partition.get(), first_offset = first.base.get(), hint, "tier_set_aside");
+        next.writer_epoch = self.partition.leader_epoch();
+        self.tier.commit(self.key, next).await.map(drop)
     }
 
     /// A tiered log restarts at the end of the tier. A backup is copied part by part.

@@ -1,6 +1,5 @@
 //! One visit to a partition, and the steps that every replica takes: reading the manifest, evicting, and a follower's restart.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use milena_engine::journal::Key;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::log::{Log, Producers};
 use milena_engine::planted::Planted;
-use milena_engine::tier::{Kind, Manifest, Mode, SegmentId, TierSegment, names, plan};
+use milena_engine::tier::{Kind, Listing, Manifest, Mode, TierSegment, names, plan};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
 
 use super::Tiering;
@@ -24,6 +23,8 @@ pub(super) struct Progress {
     pub(super) backoff: Duration,
     /// The leader epoch in which this broker last compared the manifest with the store. Reset by any failure.
     pub(super) surveyed_in: Option<LeaderEpoch>,
+    /// When the next comparison is due, even if nothing is uploaded.
+    pub(super) survey_at: Monotonic,
     /// Since when stable records have not been uploaded.
     pub(super) unstored_since: Option<Monotonic>,
     /// Records that only the store had are gone from it.
@@ -85,7 +86,7 @@ impl Visit<'_> {
             }
             Next::NextRound
         };
-        self.evict().await.map(|()| next)
+        self.evict(progress).await.map(|()| next)
     }
 
     /// Reads the latest manifest, and takes the log start from it where the replica's own depends on the tier.
@@ -102,9 +103,9 @@ impl Visit<'_> {
     }
 
     /// The segments that have objects in the store.
-    pub(super) async fn list_segments(&self) -> Result<BTreeSet<SegmentId>, TierError> {
+    pub(super) async fn list_segments(&self) -> Result<Listing, TierError> {
         let _lookup = self.tiering.lookups.acquire().await;
-        Ok(self.tier.store.list(&names::segments(self.key)).await?.iter().filter_map(|entry| names::segment_of(entry)).collect())
+        Ok(Listing::new(&self.tier.store.list_all(&names::segments(self.key)).await?))
     }
 
     /// The topic's options, except that a full disk keeps nothing that the store has.
@@ -117,7 +118,7 @@ impl Visit<'_> {
     }
 
     /// Applies the local retention, after it has seen the records' objects in the store (T3).
-    async fn evict(&self) -> Result<(), TierError> {
+    async fn evict(&self, progress: &mut Progress) -> Result<(), TierError> {
         let (now, tiering) = (self.tier.node.now().wall, self.tiering());
         let damaged = self.partition.integrity(|integrity| integrity.next_segment(Offset::ZERO));
         let evictable = |log: &Log, stored_end: Offset| plan::evictable_to(now, log, &tiering, stored_end, damaged);
@@ -136,7 +137,8 @@ impl Visit<'_> {
         }
         let present = self.list_segments().await?;
         self.partition.evict(self.replicas, |log, view| {
-            let missing = manifest.segments().iter().find(|segment| segment.end > log.start() && !present.contains(&segment.id));
+            let missing = manifest.segments().iter().find(|segment| segment.end > log.start() && !present.has(segment));
+            progress.surveyed_in = progress.surveyed_in.filter(|_| missing.is_none());
             evictable(log, stored_end(log).min(view.high_watermark).min(missing.map_or(view.log_end, |segment| segment.id.base)))
         });
         Ok(())

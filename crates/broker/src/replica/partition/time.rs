@@ -72,7 +72,18 @@ impl Partition {
             return Ok(local);
         }
         let manifest = Box::pin(replicas.tier()?.covering(self.key(), tiered.clone())).await?;
-        let remote = manifest.segments().iter().filter_map(|segment| segment.largest).filter(|it| tiered.contains(&it.offset));
+        // The first segment's largest timestamp may belong to a deleted record.
+        let first =
+            manifest.segment_at(tiered.start).and_then(|first| Some((first.end, first.largest.filter(|it| it.offset < tiered.start)?)));
+        let first = match first {
+            Some((end, deleted)) => {
+                Box::pin(replicas.tier()?.find_largest_time(self.key(), tiered.start..end.min(tiered.end), deleted.timestamp)).await?
+            }
+            None => None,
+        };
+        let remote = first
+            .into_iter()
+            .chain(manifest.segments().iter().filter_map(|segment| segment.largest).filter(|it| tiered.contains(&it.offset)));
         Ok(remote.chain(local).reduce(|best, next| if next.timestamp > best.timestamp { next } else { best }))
     }
 

@@ -65,6 +65,12 @@ pub(crate) struct Policy {
 pub(crate) enum TierError {
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error("an object in {0} is missing or has the wrong size")]
+    Incomplete(String),
+    #[error(
+        "{0} has objects, but the partition has no manifest; restore its manifests, or remove that directory to start without its records"
+    )]
+    NoManifest(String),
     #[error("object {0} is corrupt")]
     Corrupt(String),
     #[error(
@@ -84,12 +90,24 @@ pub(crate) enum TierError {
     Changed,
 }
 
+impl TierError {
+    /// Whether the store has lost something, so that a retry does not help.
+    fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Store(StoreError::NotFound(_)) | Self::Corrupt(_) | Self::Incomplete(_) | Self::NoManifest(_) | Self::Unlisted(_)
+        )
+    }
+}
+
 impl From<TierError> for Refusal {
     /// Never OFFSET_OUT_OF_RANGE, which would make a consumer skip the records.
     fn from(error: TierError) -> Self {
         match error {
-            TierError::Store(StoreError::NotFound(_)) | TierError::Corrupt(_) => Self::because(ErrorCode::CorruptMessage, &error),
-            TierError::Store(_) | TierError::Foreign(_) | TierError::Unlisted(_) | TierError::Fenced(_) => {
+            TierError::Store(StoreError::NotFound(_)) | TierError::Corrupt(_) | TierError::Incomplete(_) => {
+                Self::because(ErrorCode::CorruptMessage, &error)
+            }
+            TierError::Store(_) | TierError::Foreign(_) | TierError::Unlisted(_) | TierError::NoManifest(_) | TierError::Fenced(_) => {
                 Self::because(ErrorCode::KafkaStorageError, &error)
             }
             TierError::Log(_) | TierError::Backup(_) | TierError::Changed => Self::storage(),
@@ -193,6 +211,12 @@ impl Tier {
             Err(error) => Err(error),
         };
         checked.insert((self.node.monotonic(), result)).1.clone()
+    }
+
+    /// As [`Tier::check_owner`], without relying on an earlier result. Another cluster may have taken over since.
+    pub(crate) async fn recheck_owner(&self) -> Result<(), TierError> {
+        self.owner_checked.lock().await.take();
+        self.check_owner().await
     }
 
     /// The number of the latest claim, and its cluster.

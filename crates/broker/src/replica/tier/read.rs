@@ -102,6 +102,24 @@ impl Tier {
         search.await
     }
 
+    /// The first record with the largest timestamp in `offsets`, which is at most `limit`. It bisects, so it suits a single segment.
+    pub(crate) async fn find_largest_time(
+        self: &Arc<Self>,
+        key: Key,
+        offsets: Range<Offset>,
+        limit: Timestamp,
+    ) -> Result<Option<TimeOffset>, TierError> {
+        let (mut best, mut candidates) = (None, 0..=limit.get());
+        while !candidates.is_empty() {
+            let middle = candidates.start().midpoint(*candidates.end());
+            candidates = match self.find_time(key, offsets.clone(), Timestamp(middle)).await? {
+                Some(found) => best.insert(found).timestamp.get().saturating_add(1)..=*candidates.end(),
+                None => *candidates.start()..=middle - 1,
+            };
+        }
+        Ok(best)
+    }
+
     /// A manifest that lists all of `offsets`, which may be empty.
     pub(crate) async fn covering(self: &Arc<Self>, key: Key, offsets: Range<Offset>) -> Result<Arc<Manifest>, TierError> {
         self.with_manifest(key, offsets, |manifest| async move { Ok(manifest) }).await
@@ -168,7 +186,9 @@ impl Tier {
         let (tier, name) = (Arc::clone(self), names::index(key, id));
         async move {
             let index = SegmentIndex::parse(id, &tier.store.get(&name, None).await?);
-            Ok(Content::Index(Arc::new(index.ok_or_else(|| TierError::Corrupt(tier.store.full_name(&name)))?)))
+            let index = index.ok_or_else(|| TierError::Corrupt(tier.store.full_name(&name)))?;
+            tier.status.on_downloaded(key, &name);
+            Ok(Content::Index(Arc::new(index)))
         }
     }
 
@@ -178,7 +198,11 @@ impl Tier {
             tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
             let bytes = tier.store.get(&name, Some(part.range())).await?;
             tier.node.metrics.tier_downloaded_bytes.add(bytes.len() as u64);
-            if part.matches(&bytes) { Ok(Content::Part(bytes)) } else { Err(TierError::Corrupt(tier.store.full_name(&name))) }
+            if !part.matches(&bytes) {
+                return Err(TierError::Corrupt(tier.store.full_name(&name)));
+            }
+            tier.status.on_downloaded(key, &name);
+            Ok(Content::Part(bytes))
         }
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use milena_admin::storage::{TierPartition, TierReport};
 use milena_config::tiering;
 use milena_engine::journal::Key;
-use milena_engine::tier::Mode;
+use milena_engine::tier::{Mode, names};
 use milena_engine::types::Monotonic;
 
-use super::{Policy, TierError, lock};
+use super::{Policy, Tier, TierError, lock};
 use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 
@@ -27,6 +27,8 @@ pub(crate) enum Subject {
     Cluster,
     Upkeep(Key),
     Reads(Key),
+    /// A read that found an object missing or corrupt.
+    Loss(Key),
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +51,10 @@ impl Status {
             return;
         }
         node.metrics.tier_errors.increment();
+        let subject = match subject {
+            Subject::Reads(key) if error.is_loss() => Subject::Loss(key),
+            subject => subject,
+        };
         let (now, mut problems) = (node.monotonic(), lock(&self.problems));
         let logged = problems.get(&subject).map(|known| known.last_logged).filter(|at| now < *at + LOG_INTERVAL);
         problems.insert(subject, Problem { error: error.clone(), last_seen: now, last_logged: logged.unwrap_or(now) });
@@ -60,6 +66,14 @@ impl Status {
 
     pub(crate) fn on_success(&self, subject: Subject) {
         lock(&self.problems).remove(&subject);
+    }
+
+    /// The object `name` is intact.
+    pub(super) fn on_downloaded(&self, key: Key, name: &str) {
+        let mut problems = lock(&self.problems);
+        if problems.get(&Subject::Loss(key)).is_some_and(|problem| problem.error.to_string().contains(name)) {
+            problems.remove(&Subject::Loss(key));
+        }
     }
 
     /// An upload is due from `since` on, or none is.
@@ -75,7 +89,7 @@ impl Status {
         lock(&self.pending).retain(|key, _| is_hosted(*key));
         lock(&self.problems).retain(|subject, _| match subject {
             Subject::Cluster => true,
-            Subject::Upkeep(key) | Subject::Reads(key) => is_hosted(*key),
+            Subject::Upkeep(key) | Subject::Reads(key) | Subject::Loss(key) => is_hosted(*key),
         });
     }
 }
@@ -86,7 +100,21 @@ fn describe(node: &NodeContext, subject: Subject) -> String {
     match subject {
         Subject::Cluster => "the cluster".to_owned(),
         Subject::Upkeep(key) => name(key),
-        Subject::Reads(key) => format!("reading {}", name(key)),
+        Subject::Reads(key) | Subject::Loss(key) => format!("reading {}", name(key)),
+    }
+}
+
+impl Tier {
+    /// The loss of a segment's object lasts until the manifest drops that segment.
+    fn is_current(&self, now: Monotonic, subject: Subject, problem: &Problem) -> bool {
+        let message = problem.error.to_string();
+        match subject {
+            Subject::Cluster | Subject::Upkeep(_) => true,
+            Subject::Loss(key) if message.contains(&names::segments(key)) => self
+                .known_manifest(key)
+                .is_some_and(|manifest| manifest.segments().iter().any(|segment| message.contains(&names::segment(key, segment.id)))),
+            Subject::Reads(_) | Subject::Loss(_) => now < problem.last_seen + READ_PROBLEM_LASTS,
+        }
     }
 }
 
@@ -103,7 +131,9 @@ impl Replicas {
             return Some(report);
         };
         let mut problems = lock(&tier.status.problems);
-        problems.retain(|subject, problem| !matches!(subject, Subject::Reads(_)) || now < problem.last_seen + READ_PROBLEM_LASTS);
+        problems.retain(|subject, problem| tier.is_current(now, *subject, problem));
+        let loss = problems.iter().find(|(_, problem)| problem.error.is_loss());
+        report.loss = loss.map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
         let named = problems.iter().take(PROBLEMS_NAMED).map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
         (report.problems, report.problem_count) = (named.collect(), problems.len() as u64);
         drop(problems);
@@ -116,13 +146,15 @@ impl Replicas {
                 let manifest = tier.known_manifest(partition.key());
                 let bytes = manifest.as_ref().map(|manifest| manifest.bytes());
                 let is_restoring = partition.awaits_store();
+                // A log that is being restarted in the tier is out of service, and its ends are unknown.
+                let Ok(ends) = partition.look(|log, _| (log.end().get(), log.size())) else { continue };
                 (report.bytes, report.restoring) = (report.bytes + bytes.unwrap_or(0), report.restoring + u64::from(is_restoring));
                 let Some(mode) = mode else { continue };
                 let mut listed = TierPartition::default();
                 (listed.topic, listed.partition) = (topic.name.to_string(), partition.index.get());
                 (listed.is_tiered, listed.is_backed_up, listed.is_restoring) = (mode == Mode::Tiered, mode == Mode::Backup, is_restoring);
                 (listed.log_start, listed.local_start) = (partition.log_start().get(), partition.local_start().get());
-                (listed.log_end, listed.local_bytes) = partition.look(|log, _| (log.end().get(), log.size())).unwrap_or_default();
+                (listed.log_end, listed.local_bytes) = ends;
                 listed.stored_end = manifest.filter(|it| !it.segments().is_empty()).map(|it| it.end().get());
                 (listed.stored_bytes, listed.upload_delay_ms) = (bytes, pending.get(&partition.key()).map_or(0, delay_ms));
                 report.partitions.push(listed);

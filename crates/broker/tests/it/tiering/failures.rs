@@ -60,6 +60,10 @@ fn a_missing_or_corrupt_object_is_named_and_never_skipped() {
             cluster.restart(1).await;
             assert_eq!(read(&cluster, 1, 0).await, Err(ErrorCode::CorruptMessage));
             assert!(problems(&cluster, 1).await.contains(&name));
+            sleep(&cluster, if seed == 4 { 310 } else { 0 }).await;
+            assert!(cluster.storage(1, &StorageRequest::Describe).await.unwrap().tier.unwrap().loss.is_some());
+            delete_records(&cluster, 15).await;
+            cluster.wait_for("the end of the problem", async || problems(&cluster, 1).await.is_empty().then_some(())).await;
             assert_serves(&cluster, 15..20).await;
         });
     }
@@ -67,7 +71,7 @@ fn a_missing_or_corrupt_object_is_named_and_never_skipped() {
 
 #[test]
 fn a_store_that_loses_objects_makes_no_replica_evict_them() {
-    for (seed, lost) in [(7, "/segments/"), (8, "topics/")] {
+    for (seed, lost) in [(7, "/segments/"), (8, "topics/"), (17, ".log"), (18, "/index")] {
         simulate(seed, async move {
             let cluster = builder().combined(3).start().await;
             cluster.create_topic(TOPIC, 1, 3, &TIERED[..3]).await;

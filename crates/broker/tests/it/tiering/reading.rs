@@ -37,6 +37,21 @@ fn evicted_records_are_read_by_offset_and_time_also_after_a_restart() {
 }
 
 #[test]
+fn the_largest_timestamp_is_not_that_of_a_deleted_record() {
+    simulate(9, async {
+        let cluster = builder().combined(1).start().await;
+        cluster.create_topic(TOPIC, 1, 1, &[TIERED[0], TIERED[3]]).await;
+        let now = cluster.os().clock.now().0;
+        for age in [0, 30, 10, 20, 10] {
+            call_leader(&cluster, &requests::produce(TOPIC, batches::of_values(now - age, &[b"x"])), 9).await;
+        }
+        wait_for_eviction(&cluster).await;
+        delete_records(&cluster, 1).await;
+        assert_eq!(list_offset(&cluster, -3).await, Ok(2));
+    });
+}
+
+#[test]
 fn an_idle_cluster_sends_almost_no_requests() {
     simulate(2, async {
         let cluster = evicted(1, &[], 10).await;

@@ -1,6 +1,7 @@
 //! A new cluster that is built from the object store alone.
 
 use milena_os::disk::{Disk, OpenOptions};
+use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
@@ -107,6 +108,78 @@ fn one_topic_is_restored_first_and_the_others_later() {
         assert!(problems(&cluster, 11).await.contains("the last backup has topic other"));
         assert_eq!(restore(&cluster).await, None);
         assert_eq!(state(&cluster, "other").await.log_end, 0);
+    });
+}
+
+#[test]
+fn the_defaults_of_the_new_brokers_delete_nothing_and_no_report_shows_a_false_end() {
+    simulate(6, async {
+        let mut lost = evicted(1, &[], 10).await;
+        lost.kill(1).await;
+        let cluster = builder().second_cluster().combined(1).options(&[("log.retention.ms", "1000")]).start().await;
+        assert_eq!(restore(&cluster).await, None);
+        let mut client = cluster.client(11).await;
+        for _ in 0..200 {
+            let report = cluster.storage(11, &StorageRequest::DescribeTier).await.unwrap().tier.unwrap();
+            assert!(report.partitions.iter().all(|it| it.is_restoring || it.log_end == 10), "{report:?}");
+            client.call(&requests::fetch(TOPIC, 0, 1), 12).await.unwrap();
+        }
+        sleep(&cluster, 5).await;
+        assert_serves(&cluster, 0..10).await;
+    });
+}
+
+#[test]
+fn segments_whose_manifest_is_missing_are_kept() {
+    for (seed, keeps_older) in [(7, false), (8, true)] {
+        simulate(seed, async move {
+            let mut lost = evicted(1, &[], 10).await;
+            let is_manifest = |name: &String| name.contains("/manifests/");
+            let mut older = lost.network().store().with_objects(|all| all.clone());
+            older.retain(|name, _| is_manifest(name) && keeps_older);
+            write(&lost, 10..20).await;
+            wait_for_eviction(&lost).await;
+            lost.kill(1).await;
+            lost.network().store().with_objects(|all| all.retain(|name, _| !is_manifest(name)));
+            lost.network().store().with_objects(|all| all.extend(older));
+            let cluster = builder().second_cluster().combined(1).start().await;
+            assert_eq!(restore(&cluster).await, None);
+            sleep(&cluster, 5).await;
+            assert_eq!((stored_bytes(&cluster), problems(&cluster, 11).await.contains("no manifest")), (20 * 170, !keeps_older));
+        });
+    }
+}
+
+#[test]
+fn the_former_owner_deletes_nothing_after_a_takeover() {
+    simulate(9, async {
+        let former = evicted(1, &[], 10).await;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert_eq!(restore(&cluster).await, None);
+        let request = DeleteTopicsRequest { topic_names: vec![TOPIC.to_owned()], ..Default::default() };
+        call_leader(&former, &request, 4).await;
+        sleep(&cluster, 3).await;
+        assert_serves(&cluster, 0..10).await;
+    });
+}
+
+#[test]
+fn a_backup_is_uploaded_again_if_an_object_is_lost_and_keeps_its_log_start() {
+    simulate(10, async {
+        let mut lost = builder().combined(3).options(&PROMPT).start().await;
+        lost.create_topic(TOPIC, 1, 3, &[("cleanup.policy", "compact,delete")]).await;
+        let keys = [&b"a"[..], b"b", b"c", b"d"].map(|key| (key, Some(&b"1"[..])));
+        for round in 0..2 {
+            call_leader(&lost, &requests::produce(TOPIC, batches::of_keys(lost.os().clock.now().0, &keys)), 9).await;
+            delete_records(&lost, 2).await;
+            sleep(&lost, 3).await;
+            lost.network().store().with_objects(|all| all.retain(|name, _| round == 1 || !name.ends_with(".log")));
+        }
+        lost.power_off(&[1, 2, 3]).await;
+        let cluster = builder().second_cluster().combined(3).start().await;
+        assert_eq!(restore(&cluster).await, None);
+        cluster.wait_for("the log start", async || (list_offset(&cluster, -2).await == Ok(2)).then_some(())).await;
+        assert_eq!(state(&cluster, TOPIC).await.log_end, 8);
     });
 }
 

@@ -331,7 +331,7 @@ mod tests {
             thing * 2
         };
         assert_eq!(in_parallel("two", 2, &things, job), things.iter().map(|thing| thing * 2).collect::<Vec<_>>());
-        assert_eq!(in_parallel("none", 2, &[], |thing: &usize| *thing), []);
+        assert_eq!(in_parallel("none", 2, &[], |thing: &usize| *thing), [0_usize; 0]);
     }
 
     #[tokio::test]

@@ -885,6 +885,7 @@ mod tests {
             hosted: None,
             parked: false,
             cold: Some(Searching(tokio::sync::oneshot::channel().1)),
+            download: None,
             preferred: None,
             throttled: false,
         };

@@ -42,7 +42,9 @@ pub(super) async fn run(mut session: Session) -> bool {
         // A request that is still on its way to the source could arrive after the promotion, which only a fence prevents.
         shared.until_delivered().await;
     }
-    let request = if is_failover { LinkRequest::Failover { name: name(), dry_run: false } } else { links::promote(NAME) };
+    // The producers that got those first IDs are gone.
+    let promote = LinkRequest::Promote { name: name(), dry_run: false, fence_source: false, accepted: [FindingKind::Producers].into() };
+    let request = if is_failover { LinkRequest::Failover { name: name(), dry_run: false } } else { promote };
     loop {
         let Some(link) = command(&mut session, &request).await else { continue };
         tracing::info!(link.state, ?link.findings, "cutover_attempted");

@@ -12,6 +12,8 @@ use super::{Ending, PARTITIONS, PLAIN};
 
 const NAME: &str = "source";
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// An attempt takes over a second, so these outlast the timeout of any transaction.
+const ATTEMPTS_WHILE_OPEN_MAX: u32 = 25;
 
 /// Returns whether the link has ended.
 pub(super) async fn run(mut session: Session) -> bool {
@@ -45,6 +47,7 @@ pub(super) async fn run(mut session: Session) -> bool {
     // The producers that got those first IDs are gone.
     let promote = LinkRequest::Promote { name: name(), dry_run: false, fence_source: false, accepted: [FindingKind::Producers].into() };
     let request = if is_failover { LinkRequest::Failover { name: name(), dry_run: false } } else { promote };
+    let mut attempts_while_open = 0;
     loop {
         let Some(link) = command(&mut session, &request).await else { continue };
         tracing::info!(link.state, ?link.findings, "cutover_attempted");
@@ -52,6 +55,11 @@ pub(super) async fn run(mut session: Session) -> bool {
             let ends = link.partitions.iter().map(|it| ((it.topic.clone(), it.partition), it.copy_end.unwrap_or(-1)));
             shared.history.borrow_mut().copied_ends = ends.collect();
             return true;
+        }
+        // A source that has lost its coordinator's log has a hanging transaction, which rightly prevents the promotion.
+        attempts_while_open += u32::from(link.findings.iter().any(|finding| finding.message.contains("transaction open in the source")));
+        if shared.ending == Ending::PromotionOfLossySource && attempts_while_open > ATTEMPTS_WHILE_OPEN_MAX {
+            return false;
         }
         if let Some(stopped) = link.findings.iter().find(|finding| finding.kind == FindingKind::Stopped) {
             if shared.ending != Ending::PromotionOfLossySource {

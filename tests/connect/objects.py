@@ -9,7 +9,6 @@ import urllib.parse
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Protocol
 from xml.etree import ElementTree
 

@@ -25,7 +25,7 @@ ENV KRB5RCACHEDIR=/dev/shm
 USER 10001:10001
 WORKDIR /var/lib/milena
 VOLUME /var/lib/milena
-EXPOSE 9092 9404
+EXPOSE 8081 9092 9404
 HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["milena-healthcheck"]
 ENTRYPOINT ["milena-entrypoint"]
 CMD ["server"]

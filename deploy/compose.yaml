@@ -1,5 +1,6 @@
 # Three nodes for development: `docker compose --file deploy/compose.yaml up`.
 # Clients on the host use localhost:19092, and other containers node1:9092. The console is at http://localhost:8080.
+# The schema registry is at http://localhost:8081 on the host, and at http://node1:8081 for other containers.
 name: milena
 
 x-node: &node
@@ -18,6 +19,7 @@ x-options: &options
   MILENA_CONTROLLER_QUORUM_VOTERS: 1@node1:9093,2@node2:9093,3@node3:9093
   MILENA_DEFAULT_REPLICATION_FACTOR: 3
   MILENA_MIN_INSYNC_REPLICAS: 2
+  MILENA_REGISTRY_LISTENER: ":8081"
 
 services:
   node1:
@@ -28,7 +30,7 @@ services:
       <<: *options
       MILENA_NODE_ID: 1
       MILENA_ADVERTISED_LISTENERS: PLAINTEXT://node1:9092,CONTROLLER://node1:9093,HOST://localhost:19092
-    ports: ["127.0.0.1:19092:9094"]
+    ports: ["127.0.0.1:19092:9094", "127.0.0.1:8081:8081"]
     volumes: ["node1:/var/lib/milena"]
   node2:
     <<: *node
@@ -49,7 +51,7 @@ services:
   console:
     image: milena
     pull_policy: never
-    command: [console, --bootstrap-server, "node1:9092,node2:9092,node3:9092", --listen, "0.0.0.0:8080"]
+    command: [console, --bootstrap-server, "node1:9092,node2:9092,node3:9092", --listen, "0.0.0.0:8080", --registry-url, "http://node1:8081,http://node2:8081,http://node3:8081"]
     ports: ["127.0.0.1:8080:8080"]
 
 volumes:

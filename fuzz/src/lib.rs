@@ -18,6 +18,7 @@
 //! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
 //! | `token` | a key set and a JSON Web Token | read or refused; an accepted token has a subject and has not expired |
 //! | `kerberos_rules` | a principal and `sasl.kerberos.principal.to.local.rules` | read or refused; a user name has no realm or instance |
+//! | `schemas` | an Avro, Protobuf or JSON schema, and a payload | read or refused; the stored text is stable, and reads its own data |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
 //! Not here: network timing, and what needs a disk that fails (`crates/sim`).
@@ -32,6 +33,7 @@ pub mod group_machine;
 pub mod journal;
 pub mod log_folder;
 pub mod messages;
+pub mod schemas;
 pub mod security;
 pub mod stored_records;
 
@@ -39,7 +41,7 @@ pub mod stored_records;
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 16] = [
+pub const TARGETS: [(&str, Target); 17] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),
@@ -55,5 +57,6 @@ pub const TARGETS: [(&str, Target); 16] = [
     ("mapping_rules", security::mapping_rules),
     ("token", security::token),
     ("kerberos_rules", security::kerberos_rules),
+    ("schemas", schemas::schemas),
     ("group_machine", group_machine::group_machine),
 ];

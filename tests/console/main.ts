@@ -13,6 +13,7 @@ import { links } from "./suites/links";
 import { outage } from "./suites/outage";
 import { prefix } from "./suites/prefix";
 import { records } from "./suites/records";
+import { schemas } from "./suites/schemas";
 import { secured } from "./suites/secured";
 import { speed } from "./suites/speed";
 import { topics } from "./suites/topics";
@@ -22,7 +23,23 @@ import { stopAll } from "./support/process";
 
 const suites = options.speed
   ? { speed }
-  : { empty, topics, records, groups, decoding, clients, connectors, deadLetters, brokers, links, guards, prefix, secured, outage };
+  : {
+      empty,
+      topics,
+      records,
+      groups,
+      decoding,
+      clients,
+      connectors,
+      deadLetters,
+      brokers,
+      links,
+      schemas,
+      guards,
+      prefix,
+      secured,
+      outage,
+    };
 const chosen = Object.entries(suites).filter(([name]) => new RegExp(options.only ?? "").test(name));
 if (chosen.length === 0) throw new Error(`--only matches none of ${Object.keys(suites).join(", ")}`);
 

@@ -49,6 +49,8 @@ const SHORT_PARTS: &[Part] = &[
     ("debezium", |root| with_plain(root, "tests/connect/run", &["postgres_takeover", "postgres_incremental", "postgres_slot"])),
     ("mysql", |root| with_plain(root, "tests/connect/run", &["mysql_cases", "mysql_records", "mysql_takeover", "mysql_incremental"])),
     ("connect-limits", |root| with_plain(root, "tests/connect/run", &["objects_avro", "postgres_timeouts", "mysql_shutdown"])),
+    ("registry", |root| with_plain(root, "tests/registry/run", &["commands", "python", "javascript", "kills", "kafka", "load"])),
+    ("converters", |root| with_plain(root, "tests/connect/run", &["postgres_schemas"])),
     ("link", |root| with_plain(root, "tests/link/run", &["migrate_single", "secured"])),
     ("simulation", |root| simulate::single_node_seeds(root, "0..200")),
 ];

@@ -16,9 +16,11 @@ mod cluster;
 mod configuration;
 mod connect;
 mod console;
+mod embedded;
 mod log_queue;
 mod logging;
 mod recover_quorum;
+mod registry;
 mod server;
 mod storage;
 mod systemd;
@@ -46,6 +48,7 @@ enum Command {
     Storage(storage::Arguments),
     Cluster(cluster::Arguments),
     Console(console::Arguments),
+    Registry(registry::Arguments),
     ConnectStandalone(connect::Standalone),
     ConnectDistributed(connect::Distributed),
     ConnectMirrorMaker(connect::Mirror),
@@ -63,6 +66,7 @@ fn main() -> ExitCode {
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
+        Command::Registry(arguments) => registry::run(&arguments),
         Command::ConnectStandalone(arguments) => connect::standalone(&arguments),
         Command::ConnectDistributed(arguments) => connect::distributed(&arguments),
         Command::ConnectMirrorMaker(arguments) => connect::mirror(&arguments),
@@ -81,7 +85,7 @@ fn main() -> ExitCode {
 }
 
 /// The error of a command or flag that this build omits.
-#[cfg(not(all(feature = "console", feature = "mirror")))]
+#[cfg(not(all(feature = "console", feature = "mirror", feature = "registry")))]
 fn missing_feature(feature: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "this build lacks the Cargo feature `{feature}`; build milena with `--features {feature}`, or with its default features"

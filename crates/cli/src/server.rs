@@ -22,7 +22,7 @@ use milena_tools::StopSignals;
 use crate::log_queue::QUEUE;
 use crate::logging::Reload;
 use crate::systemd::{self, misconfigured};
-use crate::{configuration, console};
+use crate::{configuration, console, embedded, registry};
 
 /// Start a broker.
 ///
@@ -72,9 +72,11 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.check {
         return check(arguments, &config, &warnings, &notices);
     }
-    // A taken port may become free, so only the console's options count as a configuration error.
-    let is_invalid = || arguments.console.check(|| console::properties_for(&config)).is_err();
-    let console = arguments.console.bind(|| console::properties_for(&config));
+    // A taken port may become free, so only the options of the registry and the console count as a configuration error.
+    registry::check(&config).map_err(misconfigured)?;
+    let registry = registry::bind(&config)?;
+    let is_invalid = || arguments.console.check(|| embedded::properties_for(&config)).is_err();
+    let console = arguments.console.bind(|| console_defaults(&config, registry.as_ref()));
     let console = console.map_err(|error| if is_invalid() { misconfigured(error) } else { error })?;
     take_signals_apart().context("cannot start a thread")?;
     let logging = crate::logging::start(&config, log_filter)?;
@@ -99,9 +101,18 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         crate::storage::format_standalone(&config, &credentials)?;
     }
     let deadline = config.shutdown_timeout;
-    let done = runtime.block_on(serve(config, logging, console));
+    let done = runtime.block_on(serve(config, logging, console, registry));
     runtime.shutdown_timeout(deadline);
     done
+}
+
+/// A registry with TLS is left out, because its certificate is unlikely to name the loopback address.
+fn console_defaults(config: &BrokerConfig, registry: Option<&registry::Pending>) -> anyhow::Result<milena_config::properties::Properties> {
+    let mut properties = embedded::properties_for(config)?;
+    if let Some(url) = registry.map(registry::Pending::url).filter(|url| url.starts_with("http:")) {
+        properties.set("console.registry.url", url);
+    }
+    Ok(properties)
 }
 
 /// Loads the options, and applies `--port` to the listener that they define.
@@ -146,7 +157,8 @@ async fn start(config: BrokerConfig) -> anyhow::Result<Server> {
 fn check(arguments: &Arguments, config: &BrokerConfig, warnings: &[Warning], notices: &[Notice]) -> anyhow::Result<()> {
     let os = Os::real();
     let checked = || {
-        arguments.console.check(|| console::properties_for(config))?;
+        arguments.console.check(|| embedded::properties_for(config))?;
+        registry::check(config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
         runtime.block_on(server::check(config, &os)).context("cannot start")?;
         anyhow::Ok(adoption::preview(&os, config).transpose()?)
@@ -211,17 +223,27 @@ fn workers(config: &BrokerConfig) -> usize {
     processors.clamp(*WORKERS.start(), *WORKERS.end())
 }
 
-async fn serve(config: BrokerConfig, logging: Reload, console: Option<console::Pending>) -> anyhow::Result<()> {
+async fn serve(
+    config: BrokerConfig,
+    logging: Reload,
+    console: Option<console::Pending>,
+    registry: Option<registry::Pending>,
+) -> anyhow::Result<()> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     let deadline = config.shutdown_timeout;
     let stall_timeout = config.log.disk_stall_timeout;
     let console = console.map(|console| (console, config.clone()));
+    let registry = registry.map(|registry| (registry, config.clone()));
     let during_start = tokio::spawn(end_at_signal(StopSignals::listen().context("cannot listen for signals")?));
     let started = Box::pin(start(config)).await;
     // What comes before this is done has reached `signals` too.
     during_start.abort();
     let server: Server = started?;
     server.broker().loggers.connect(logging);
+    // As for the console, the port and the options have been checked. Topics with schema validation refuse records after a failure.
+    if let Some(Err(error)) = registry.map(|(registry, config)| registry.start(&config, &server)) {
+        tracing::error!(error = format!("{error:#}"), "registry_start_failed");
+    }
     if let Some((console, config)) = console {
         start_console(console, &config, &server);
     }
@@ -267,7 +289,7 @@ async fn serve(config: BrokerConfig, logging: Reload, console: Option<console::P
 
 /// The console's port and options were checked before the broker started, so a failure here does not stop the broker.
 fn start_console(console: console::Pending, config: &BrokerConfig, server: &Server) {
-    match console.start(&console::bootstrap_for(config, server.addresses()).unwrap_or_default()) {
+    match console.start(&embedded::bootstrap_for(config, server.addresses()).unwrap_or_default()) {
         Ok((url, warnings)) => {
             warnings.iter().for_each(|warning| tracing::warn!(warning, "console_warning"));
             tracing::info!(%url, "console_started");

@@ -65,8 +65,7 @@ impl From<Level> for Source {
 /// Every listed option of a topic with these overrides, by name.
 pub fn topic(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let effective = levels.effective();
-    let is_hidden =
-        |row: &OptionRow| row.internal || row.name == topic::DEAD_LETTER_GROUP_ENABLE.row.name || row.name.starts_with("remote.copy.lag.");
+    let is_hidden = |row: &OptionRow| row.internal || row.own && row.name != topic::DURABILITY.row.name;
     let listed = topic::rows().filter(|row| !is_hidden(row) || overrides.contains_key(row.name));
     listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).collect()
 }

@@ -35,6 +35,7 @@ pub mod properties;
 pub mod property;
 pub mod providers;
 mod reasons;
+pub mod registry;
 pub mod releases;
 pub mod retired;
 pub mod security;

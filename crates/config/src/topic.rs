@@ -1,7 +1,10 @@
 //! Options of a topic. Each falls back to the broker options named behind `=>`, the first that is set.
 
+use std::sync::LazyLock;
+
 use crate::broker;
 use crate::option::{OptionRow, options};
+use crate::registry::STRATEGIES;
 
 options! { KAFKA:
     /// Cleanup policy: `delete` removes records by age and size, and `compact` keeps the last record of each key. Both may be listed; empty
@@ -85,6 +88,18 @@ options! { OWN:
         => [broker::DURABILITY.times(1)];
     /// Whether share groups may write their dead letters to this topic.
     DEAD_LETTER_GROUP_ENABLE: boolean "errors.deadletterqueue.group.enable" = "false", Any, Medium, OnResource, Works, own;
+    /// Whether the broker refuses a record unless its key is null or has the ID of a schema that is registered under its subject.
+    KEY_SCHEMA_VALIDATION: boolean "confluent.key.schema.validation" = "false", Any, Medium, OnResource, Works, own;
+    /// How schema validation names the subject of a key.
+    KEY_SUBJECT_NAME_STRATEGY: string "confluent.key.subject.name.strategy" = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, OnResource, Works, own;
+    /// As `confluent.key.schema.validation`, and the key must also match its schema.
+    KEY_PAYLOAD_VALIDATION: boolean "milena.key.payload.validation" = "false", Any, Medium, OnResource, Works, own;
+    /// Whether the broker refuses a record unless its value is null or has the ID of a schema that is registered under its subject.
+    VALUE_SCHEMA_VALIDATION: boolean "confluent.value.schema.validation" = "false", Any, Medium, OnResource, Works, own;
+    /// How schema validation names the subject of a value.
+    VALUE_SUBJECT_NAME_STRATEGY: string "confluent.value.subject.name.strategy" = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, OnResource, Works, own;
+    /// As `confluent.value.schema.validation`, and the value must also match its schema.
+    VALUE_PAYLOAD_VALIDATION: boolean "milena.value.payload.validation" = "false", Any, Medium, OnResource, Works, own;
 }
 
 /// The row of that name, ours or Kafka's.
@@ -94,7 +109,10 @@ pub fn row(name: &str) -> Option<&'static OptionRow> {
 
 /// Every row, by name.
 pub fn rows() -> impl Iterator<Item = &'static OptionRow> {
-    // Ours fall between the same two of Kafka's names.
-    let (before, after) = KAFKA.split_at(KAFKA.iter().position(|row| row.name > OWN[0].name).unwrap_or(KAFKA.len()));
-    before.iter().chain(OWN).chain(after).copied()
+    static SORTED: LazyLock<Vec<&OptionRow>> = LazyLock::new(|| {
+        let mut rows = [KAFKA, OWN].concat();
+        rows.sort_by_key(|row| row.name);
+        rows
+    });
+    SORTED.iter().copied()
 }

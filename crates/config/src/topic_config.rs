@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::option::{Key, OptionRow};
+use crate::registry::SchemaValidation;
 use crate::settings::{BadValue, Settings};
 use crate::topic;
 use crate::value::{Typed, Value};
@@ -50,6 +51,7 @@ pub struct TopicConfig {
     pub retention_bytes: Option<i64>,
     /// `None`: for ever.
     pub retention_ms: Option<i64>,
+    pub schema_validation: SchemaValidation,
     /// Size at which a segment is closed.
     pub segment_bytes: i32,
     /// Size of an index file.
@@ -110,6 +112,8 @@ pub enum TopicConfigError {
     NoTieredStorage,
     #[error(transparent)]
     Tiering(#[from] crate::tiering::TieringError),
+    #[error("schema validation needs registry.listener in the options of all brokers and controllers")]
+    NoRegistry,
 }
 
 fn hint(nearest: Option<&str>) -> String {
@@ -136,6 +140,9 @@ pub fn check<'a>(asked: impl IntoIterator<Item = (&'a str, Option<&'a str>)>, br
     let (min, max) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
     if min > max {
         faults.push(TopicConfigError::CompactionLags { min, max });
+    }
+    if topic.schema_validation.is_enabled() && !crate::registry::is_enabled(broker) {
+        faults.push(TopicConfigError::NoRegistry);
     }
     if crate::tiering::is_enabled(&good) {
         faults.extend((!broker.get(crate::broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)).then_some(TopicConfigError::NoTieredStorage));
@@ -212,6 +219,7 @@ impl Values<'_> {
             preallocate: self.get(topic::PREALLOCATE),
             retention_bytes: unlimited(self.get(topic::RETENTION_BYTES)),
             retention_ms: unlimited(self.get(topic::RETENTION_MS)),
+            schema_validation: SchemaValidation::effective(self.overrides, self.broker),
             segment_bytes: segment_bytes.unwrap_or_else(|| self.get(topic::SEGMENT_BYTES)),
             segment_index_bytes: self.get(topic::SEGMENT_INDEX_BYTES),
             segment_jitter_ms: self.get(topic::SEGMENT_JITTER_MS),

@@ -11,6 +11,33 @@ pub trait Converter: Send + 'static {
 
     /// `None` is a null key or value.
     fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data>;
+
+    /// Tells the converter what it converts, before any other call. An error refuses the configuration.
+    fn assign(&mut self, _role: Role) -> Result<()> {
+        Ok(())
+    }
+
+    /// Decodes a key or value, with the names and values of its record's headers. By default it calls [`decode`](Self::decode).
+    fn decode_with_headers<'a>(
+        &mut self,
+        topic: &str,
+        bytes: Option<Bytes>,
+        _headers: &mut dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) -> Result<Data> {
+        self.decode(topic, bytes)
+    }
+}
+
+/// The part of a record that a [`Converter`] converts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// Keys.
+    Key,
+    /// Values.
+    Value,
+    /// The values of headers.
+    Header,
 }
 
 /// Distinguishes null from zero bytes.

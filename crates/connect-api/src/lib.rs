@@ -27,7 +27,7 @@ pub use serde_json::{Value as Json, json};
 
 pub use self::config::{Config, Key, Kind, Problem, Properties};
 pub use self::connector::{Connector, Planner, TaskContext};
-pub use self::converter::{Converter, Encoded};
+pub use self::converter::{Converter, Encoded, Role};
 pub use self::data::{Data, Decimal, Field, Header, Record, Schema, Struct, Type, Value};
 pub use self::error::{Error, ErrorKind, Result};
 pub use self::sink::{Feedback, FlushReason, Sink, SinkConnector, SinkOffsets, SinkRecord};

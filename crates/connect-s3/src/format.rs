@@ -10,8 +10,9 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
+use milena_connect_api::support::avro::{check_precision, precision};
 use milena_connect_api::support::json_value;
-use milena_connect_api::{Config, Data, Decimal, Error, Key, Kind, Result, Schema, Value};
+use milena_connect_api::{Config, Data, Error, Key, Kind, Result, Value};
 
 use super::{Dialect, Rule, class, is_safe_in_name};
 
@@ -239,21 +240,6 @@ impl Lines {
         }
         let count = self.starts[first..].iter().position(|start| *start == self.starts[first] + stored.len())?;
         (count > 0 && own.starts_with(stored)).then(|| (count, Bytes::new()))
-    }
-}
-
-/// The digits of a decimal's schema.
-fn precision(schema: &Schema, default: i32) -> i32 {
-    let declared = schema.parameters().get("connect.decimal.precision").and_then(|text| text.parse().ok());
-    declared.unwrap_or(default).max(schema.scale().unwrap_or(0))
-}
-
-/// Fails if the unscaled value has more than `precision` digits.
-fn check_precision(decimal: &Decimal, precision: i32) -> Result<()> {
-    let unscaled = Decimal::from_bytes(&decimal.to_bytes(), 0).map(|unscaled| unscaled.to_string());
-    match unscaled.is_ok_and(|text| text.trim_start_matches('-').len() <= precision.unsigned_abs() as usize) {
-        true => Ok(()),
-        false => Err(Error::data(format_args!("a decimal has more than {precision} digits; set connect.decimal.precision"))),
     }
 }
 

@@ -35,8 +35,9 @@ mod worker;
 use milena_connect_api::support::{OwnedTask, lossy_text, stable_hash, wall_clock_ms};
 pub use milena_connect_api::{
     Bytes, Config, Connector, Converter, Data, Decimal, Encoded, Error, ErrorKind, Feedback, Field, FlushReason, Header, Json, Key, Kind,
-    Planner, Predicate, Problem, Properties, Record, RecordMetadata, Result, Schema, Sink, SinkConnector, SinkOffsets, SinkRecord, Source,
-    SourceBatch, SourceConnector, SourceOffsets, Struct, TaskContext, TopicPartition, Transform, Type, Uuid, Value, async_trait, json,
+    Planner, Predicate, Problem, Properties, Record, RecordMetadata, Result, Role, Schema, Sink, SinkConnector, SinkOffsets, SinkRecord,
+    Source, SourceBatch, SourceConnector, SourceOffsets, Struct, TaskContext, TopicPartition, Transform, Type, Uuid, Value, async_trait,
+    json,
 };
 
 pub use self::config::read_properties;

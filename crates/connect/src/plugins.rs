@@ -8,9 +8,6 @@ use milena_connect_api::support::simple_name;
 use crate::{Config, Connector, Converter, Error, Key, Predicate, Result, SinkConnector, SourceConnector, Transform};
 use crate::{convert, transform};
 
-const REGISTRY_ALTERNATIVE: &str = "JsonConverter for change capture and the SQL sink, which need structured records and whose \
-    topics then hold JSON; or ByteArrayConverter to copy the bytes unchanged, as a mirror or the S3 sink's ByteArrayFormat does";
-
 /// What replaces a well-known Java plugin, by a part of its class name.
 const ALTERNATIVES: &[(&str, &str)] = &[
     ("spooldir", "LogFileSourceConnector"),
@@ -23,9 +20,9 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("tologicaltopicrouter", "ByLogicalTableRouter with key.field.name=__dbz__sourceIdentifier"),
     ("hdfs", "S3SinkConnector, whose store.url may be a directory"),
     ("s3sink", "S3SinkConnector"),
-    ("avro", REGISTRY_ALTERNATIVE),
-    ("protobuf", REGISTRY_ALTERNATIVE),
-    ("jsonschema", "JsonConverter"),
+    ("avro", "AvroConverter"),
+    ("protobuf", "ProtobufConverter"),
+    ("jsonschema", "JsonSchemaConverter"),
 ];
 
 /// The built-in classes that need a Cargo feature, by their shortest name, with that feature and whether this build has it.
@@ -44,6 +41,9 @@ const OPTIONAL: &[(&str, &str, bool)] = &[
     ("EventRouter", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
     ("ByLogicalTableRouter", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
     ("S3Sink", "s3", cfg!(feature = "s3")),
+    ("AvroConverter", "schemas", cfg!(feature = "schemas")),
+    ("ProtobufConverter", "schemas", cfg!(feature = "schemas")),
+    ("JsonSchemaConverter", "schemas", cfg!(feature = "schemas")),
 ];
 
 /// The plugins of a worker. Java plugins cannot be loaded; add your own here and build a custom worker.
@@ -237,7 +237,9 @@ mod tests {
     #[test]
     fn every_built_in_connector_has_a_feature() {
         let plugins = Plugins::builtin();
-        let built = OPTIONAL.iter().filter(|(class, _, is_built)| *is_built && plugins.transform(class).is_err());
+        let built = OPTIONAL
+            .iter()
+            .filter(|(class, _, is_built)| *is_built && plugins.transform(class).is_err() && plugins.converter(class).is_err());
         let connectors = plugins.connectors.iter().map(|plugin| simple_name(&plugin.class).trim_end_matches("Connector"));
         assert_eq!(std::collections::BTreeSet::from_iter(built.map(|(class, ..)| *class)), connectors.collect());
     }
@@ -251,8 +253,8 @@ mod tests {
         let error = plugins.connector("com.github.jcustenborder.kafka.connect.spooldir.SpoolDirCsvSourceConnector").err().unwrap();
         assert!(error.to_string().contains("Use LogFileSourceConnector."), "{error}");
         assert!(plugins.transform("io.confluent.connect.transforms.Filter").err().unwrap().to_string().contains("Use Filter."));
-        let error = plugins.converter("io.confluent.connect.avro.AvroConverter").err().unwrap();
-        assert!(error.to_string().contains("Use JsonConverter for change capture"), "{error}");
+        let error = plugins.converter("io.apicurio.registry.utils.converter.AvroKafkaConverter").err().unwrap();
+        assert!(error.to_string().contains("Use AvroConverter."), "{error}");
         assert!(plugins.converter("").is_err());
     }
 }

@@ -22,6 +22,7 @@ mod listener;
 mod monitor;
 mod prefix;
 mod records;
+mod registry;
 mod session;
 mod settings;
 mod survey;

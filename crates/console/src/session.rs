@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use milena_client::admin::{Admin, TopicDescription};
 use milena_client::{ClientConfig, ErrorKind};
+use milena_schema::client::RegistryClient;
 use subtle::ConstantTimeEq;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -38,6 +39,7 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     pub(crate) client: ClientConfig,
     pub(crate) admin: Admin,
+    pub(crate) registry: Option<RegistryClient>,
     /// Has a short timeout, to report an unreachable cluster quickly.
     pub(crate) probe: Admin,
     pub(crate) monitor: Monitor,
@@ -67,9 +69,10 @@ struct Login {
 }
 
 impl Session {
-    fn new(user: Option<String>, client: ClientConfig) -> milena_client::Result<Arc<Self>> {
+    fn new(user: Option<String>, client: ClientConfig, registry: Option<RegistryClient>) -> milena_client::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             user,
+            registry,
             admin: Admin::new(client.clone())?,
             probe: Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?,
             monitor: Monitor::new(Admin::new(client.clone())?),
@@ -99,7 +102,7 @@ impl Sessions {
         let anonymous = match settings.mechanisms.first() {
             // Only validates the bootstrap addresses.
             Some(mechanism) => Admin::new(settings.client_of(*mechanism, "user", "password")?).map(|_| None)?,
-            None => Some(Session::new(None, settings.client.clone())?),
+            None => Some(Session::new(None, settings.client.clone(), settings.registry_of(None))?),
         };
         let attempts = Arc::new(Semaphore::new(MAX_CONCURRENT_LOGINS));
         Ok(Self { anonymous, logins: Mutex::default(), attempts, cookie: format!("milena-console-{port}") })
@@ -119,10 +122,10 @@ impl Sessions {
     }
 
     /// Logs in to the cluster with `client`, and returns the token of the new session.
-    pub(crate) async fn log_in(&self, user: String, client: ClientConfig) -> Result<String> {
+    pub(crate) async fn log_in(&self, user: String, client: ClientConfig, registry: Option<RegistryClient>) -> Result<String> {
         let busy = |_| Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many login attempts; try again in a moment");
         let permit = self.attempts.clone().try_acquire_owned().map_err(busy)?;
-        let session = Session::new(Some(user), client)?;
+        let session = Session::new(Some(user), client, registry)?;
         // A task of its own keeps the permit even if the browser disconnects.
         let attempt = tokio::spawn(async move {
             let _permit = permit;
@@ -216,7 +219,7 @@ mod tests {
     }
 
     fn log_in(sessions: &Sessions, user: &str, now: Instant) -> HeaderMap {
-        let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0")).unwrap(), now).unwrap();
+        let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0"), None).unwrap(), now).unwrap();
         HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").into_bytes().try_into().unwrap())])
     }
 

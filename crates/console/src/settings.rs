@@ -17,6 +17,7 @@ use milena_security::{Options, jaas, read_file};
 use crate::StartError;
 use crate::connect::Connect;
 use crate::prefix::Prefix;
+use crate::registry::{self, Registry};
 
 const READ_ONLY: &str = "console.read.only";
 const PREFIX: &str = "console.path.prefix";
@@ -47,6 +48,7 @@ pub(crate) struct Settings {
     pub(crate) prefix: Prefix,
     pub(crate) tls: Option<Tls>,
     pub(crate) connect: Option<Connect>,
+    pub(crate) registry: Option<Registry>,
     /// Replaces the embedded front end.
     pub(crate) assets: Option<PathBuf>,
     pub(crate) warnings: Vec<String>,
@@ -61,9 +63,14 @@ impl Settings {
         for (name, value) in properties.iter() {
             match name.strip_prefix("console.") {
                 Some(option) if option.starts_with("ssl.") => tls.set(option, value),
-                Some(_) if OPTIONS.contains(&name) => {}
+                Some(_) if OPTIONS.contains(&name) || name.starts_with(registry::PREFIX) => {}
                 // A misspelled console.read.only must not leave the console writable.
-                Some(_) => return Err(invalid(name, format_args!("unknown option; use console.ssl.* or {}", OPTIONS.join(", ")))),
+                Some(_) => {
+                    return Err(invalid(
+                        name,
+                        format_args!("unknown option; use console.ssl.*, console.registry.* or {}", OPTIONS.join(", ")),
+                    ));
+                }
                 // The client would resolve a placeholder that a user types as a password.
                 None if is_declaration(name) => return Err(invalid(name, "placeholders must be resolved before the console starts")),
                 None if CREDENTIALS.contains(&name) => warnings.push(format!("ignoring {name}: users log in with their own credentials")),
@@ -83,6 +90,7 @@ impl Settings {
             prefix: Prefix::parse(options.get(PREFIX).unwrap_or_default()).map_err(|reason| invalid(PREFIX, reason))?,
             tls: tls.map_err(|error| invalid("console.ssl.*", error))?.map(|tls| tls.config()),
             connect: Connect::load(&options)?,
+            registry: Registry::load(properties)?,
             assets: options.get("console.assets.dir").map(PathBuf::from),
             warnings,
         };
@@ -93,6 +101,12 @@ impl Settings {
         };
         Admin::new(client.bootstrap_servers("localhost:0"))?;
         Ok(settings)
+    }
+
+    /// The registry client of one user. Its options were checked by `load`.
+    pub(crate) fn registry_of(&self, login: Option<(&str, &str)>) -> Option<milena_schema::client::RegistryClient> {
+        let client = self.registry.as_ref()?.client(login);
+        client.inspect_err(|error| tracing::warn!(%error, "console_registry_unusable")).ok()
     }
 
     pub(crate) fn needs_login(&self) -> bool {

@@ -82,6 +82,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(get_offsets, "offsets", Some("kafka-get-offsets"), Fails),
     tool!(delete_records, "delete-records", Some("kafka-delete-records"), Fails),
     tool!(trim_prefix, "trim-prefix", None, Succeeds),
+    #[cfg(feature = "schemas")]
+    tool!(schemas, "schemas", None, Succeeds),
     tool!(user, "user", None, Succeeds),
     tool!(reassign, "reassign", Some("kafka-reassign-partitions"), Fails, stdout("Error: ", 1)),
     tool!(leader_election, "elect", Some("kafka-leader-election"), Fails),

@@ -202,6 +202,11 @@ impl Settings {
         self.0.get(name).map(|value| value.trim())
     }
 
+    #[cfg(feature = "schemas")]
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     /// Overrides an option if `value` is present.
     pub(crate) fn set(&mut self, name: &str, value: Option<impl ToString>) {
         self.0.extend(value.map(|value| (name.to_owned(), value.to_string())));
@@ -279,6 +284,7 @@ impl Settings {
         let mut settings = self.clone();
         // A tool has finished with a record when it polls again, so it stores offsets as a librdkafka application would.
         settings.0.remove("enable.auto.offset.store");
+        settings.0.retain(|name, _| mode == Mode::Kafka || !crate::schemas::is_option(name));
         if self.get(CONTROLLERS).is_none() {
             settings.set_default(SERVERS, self.bootstrap(mode)?);
         }

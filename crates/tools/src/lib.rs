@@ -28,6 +28,7 @@ mod pace;
 mod probe;
 mod profile;
 mod progress;
+mod schemas;
 mod signals;
 mod syntax;
 mod table;

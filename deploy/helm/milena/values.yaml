@@ -89,6 +89,11 @@ rollingRestart:
   # such as a trust store, are files in /etc/milena-client too.
   clientSecret: ""
 
+# The schema registry, on port 8081 of every pod and of the clients' Service. Its `registry.*` options go in `config`.
+# Without SASL on the client listener, it has no login, and every pod can change schemas.
+registry:
+  enabled: false
+
 # Without SASL on the client listener, the console has no login, and every pod can reach its Service.
 console:
   enabled: false

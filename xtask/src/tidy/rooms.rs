@@ -29,15 +29,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "milena-config",
         ],
     ),
+    ("milena-schema", &["milena-security", "milena-http", "milena-config"]),
+    ("milena-registry", &["milena-schema", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-config"]),
     ("milena-admin", &["milena-client", "milena-protocol"]),
-    ("milena-tools", &["milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-config"]),
+    ("milena-tools", &["milena-schema", "milena-admin", "milena-client", "milena-security", "milena-protocol", "milena-config"]),
     ("milena-streams", LIBRARIES),
     ("milena-connect-api", &["milena-client", "milena-config"]),
     ("milena-connect-database", &["milena-client", "milena-connect-api", "milena-security"]),
     ("milena-connect-s3", &["milena-connect-api"]),
+    ("milena-connect-schema", &["milena-connect-api", "milena-schema"]),
     (
         "milena-connect",
         &[
+            "milena-connect-schema",
             "milena-connect-api",
             "milena-connect-database",
             "milena-connect-s3",
@@ -49,7 +53,16 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "milena-console",
-        &["milena-admin", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"],
+        &[
+            "milena-schema",
+            "milena-admin",
+            "milena-client",
+            "milena-security",
+            "milena-http",
+            "milena-protocol",
+            "milena-os",
+            "milena-config",
+        ],
     ),
     ("milena", EVERYTHING),
     ("milena-testkit", EVERYTHING),
@@ -57,7 +70,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-const LIBRARIES: &[&str] = &["milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
+const LIBRARIES: &[&str] =
+    &["milena-schema", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
 const EVERYTHING: &[&str] = &[
     "milena-config",
     "milena-os",
@@ -71,6 +85,7 @@ const EVERYTHING: &[&str] = &[
     "milena-streams",
     "milena-connect",
     "milena-console",
+    "milena-registry",
     "milena-testkit",
 ];
 

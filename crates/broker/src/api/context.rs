@@ -35,6 +35,7 @@ pub struct Broker {
     pub fetch_sessions: Mutex<FetchSessions>,
     pub telemetry: Telemetry,
     pub(crate) refused_batches: RefusedBatches,
+    pub(crate) schema_validator: super::produce::InstalledValidator,
     pub(crate) access: Access,
     pub(crate) quotas: Quotas,
     pub(crate) links: Arc<Links>,

@@ -159,7 +159,8 @@ impl View<'_> {
             None if check_topic_name(name).is_err() => error(ErrorCode::InvalidTopicException, Some(name.clone())),
             None => {
                 let code = refused.get(name).map_or(ErrorCode::UnknownTopicOrPartition, |refusal| refusal.error);
-                error(code, Some(name.clone()))
+                let topic_authorized_operations = operations::of_topic(self.context, self.operations, name);
+                MetadataResponseTopic { topic_authorized_operations, ..error(code, Some(name.clone())) }
             }
         }
     }

@@ -6,6 +6,7 @@
 //!   anything else: INVALID_REQUIRED_ACKS for every partition.
 //! - One whole batch of magic 2 a partition; bytes behind it that are less than a batch are dropped. What may be wrong with a
 //!   batch and how it is called: `refusal`.
+//! - A topic with schema validation refuses invalid records with INVALID_RECORD (`schemas`).
 //! - A repeat of one of the last five batches of a producer is answered like the first time and not stored again.
 //! - The wait for acknowledgement ends with REQUEST_TIMED_OUT, and the data stays. It lasts `timeout_ms` if it is for other replicas,
 //!   and at least `WRITE_PATIENCE` otherwise.
@@ -25,6 +26,7 @@
 //!
 //! Source: semantics rules 6, 10-18, 76-80, 128, 141; observed 6-11.
 
+mod schemas;
 mod verify;
 
 use std::net::SocketAddr;
@@ -47,6 +49,8 @@ use milena_protocol::messages::produce_response::{
 };
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
+pub(crate) use self::schemas::Installed as InstalledValidator;
+pub use self::schemas::{SchemaRefusal, SchemaValidator};
 pub(crate) use self::verify::{Plan, Verified, Verifier};
 use super::access::{Caller, Operation, Resource};
 use super::leader_hint::LeaderHint;
@@ -312,6 +316,7 @@ pub(crate) fn begin(
                 metrics: &broker.node.metrics,
                 peer,
                 refused: &broker.refused_batches,
+                schemas: &broker.schema_validator,
             };
             let allowed = denied.map_or(Ok(()), |error| Err(Refusal::of(error)));
             item.outcome = match allowed.and_then(|()| append(there, item.index, bytes, &ask, &mut scratch.validation, turns)) {
@@ -394,6 +399,7 @@ struct Ask<'a> {
     metrics: &'a Metrics,
     peer: &'a SocketAddr,
     refused: &'a RefusedBatches,
+    schemas: &'a InstalledValidator,
 }
 
 /// Refusals come in Kafka's order: acks, topic, partition, then what is wrong with the batch, then what the log says.
@@ -425,6 +431,10 @@ fn append(
         scratch.misdescribed = true;
         ask.refused.log(ask.now.monotonic, ask.peer, &hosted.name, index, refusal);
     })?;
+    if config.schema_validation.is_enabled() {
+        let verdict = ask.schemas.check(&hosted.name, config.schema_validation, &checked, batch, &scratch.inflated);
+        verdict.inspect_err(|refusal| ask.refused.log(ask.now.monotonic, ask.peer, &hosted.name, index, refusal))?;
+    }
     let origin = Origin::Client(match ask.verified {
         _ if !checked.header.is_transactional() => Verification::None,
         Some(verified) => verified.of(partition, &checked.header)?,
@@ -473,7 +483,9 @@ fn checks(config: &TopicConfig, ask: &Ask<'_>, left: usize) -> Checks {
         after_max_ms: config.message_timestamp_after_max_ms,
         compacted: config.cleanup_policy.compact,
         // What is packed anew has to be looked at anyway.
-        check_compressed_records: ask.check_compressed_records || config.compression_type != CompressionType::Producer,
+        check_compressed_records: ask.check_compressed_records
+            || config.compression_type != CompressionType::Producer
+            || config.schema_validation.is_enabled(),
         inflated_limit: max_message_bytes.saturating_mul(INFLATED_FOLD).clamp(INFLATED_MAX / 4, INFLATED_MAX).min(left),
     }
 }

@@ -454,6 +454,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),
+        schema_validator: crate::api::produce::InstalledValidator::default(),
         access: Access::new(&config),
         quotas: Quotas::new(&config),
         links: Arc::default(),

@@ -17,6 +17,7 @@ mod maintenance;
 mod moves;
 mod permissions;
 mod rebalance;
+mod registries;
 mod replace_voter;
 mod restart;
 mod restore;

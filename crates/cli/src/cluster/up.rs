@@ -1,5 +1,6 @@
 //! `milena cluster up`: starts the nodes of a local cluster as child processes and stops them again.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use milena_os::disk::OpenOptions;
 use milena_tools::StopSignals;
 
 use super::local::{LocalCluster, PROPERTIES_FILE, Shape};
+use super::registries::Registries;
 use super::{count, detach, down, join};
 use crate::console;
 
@@ -52,6 +54,8 @@ pub(super) struct Arguments {
     in_background: bool,
     #[command(flatten)]
     console: console::Embedded,
+    #[command(flatten)]
+    registries: Registries,
 }
 
 struct Node {
@@ -60,6 +64,7 @@ struct Node {
     log: PathBuf,
     /// The length of the log before this run.
     log_start: u64,
+    registry: Option<SocketAddr>,
 }
 
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
@@ -70,15 +75,18 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         drop(LocalCluster::prepare(&os, directory, shape)?);
         return detach::run(&os, directory, &mut signals).await;
     }
-    let console = arguments.console.bind(|| Ok(Default::default()))?;
+    arguments.console.check(|| Ok(Default::default()))?;
     let cluster = LocalCluster::prepare(&os, directory, shape)?;
+    let registries = arguments.registries.addresses(&os, cluster.node_ids().count())?;
+    let urls = (!registries.is_empty()).then(|| join(registries.iter().map(|address| format!("http://{address}"))));
+    let console = arguments.console.bind(|| Ok(urls.iter().map(|urls| ("console.registry.url", urls.as_str())).collect()))?;
     down::clear(&os, directory)?;
     let how_to_stop = match arguments.in_background {
         true => format!("Run `milena cluster down {}`", directory.display()),
         false => "Press Ctrl-C".to_owned(),
     };
-    let mut nodes =
-        cluster.node_ids().map(|id| Node::spawn(&os, &cluster, id, &arguments.overrides)).collect::<anyhow::Result<Vec<_>>>()?;
+    let spawn = |id: usize| Node::spawn(&os, &cluster, id, &arguments.overrides, registries.get(id - 1).copied());
+    let mut nodes = cluster.node_ids().map(spawn).collect::<anyhow::Result<Vec<_>>>()?;
     let result = tokio::select! {
         biased;
         _ = signals.next() => Ok(()),
@@ -116,6 +124,9 @@ async fn supervise(
         eprintln!("Node {}: {}, process {}, log {}", node.id, cluster.address(node.id), node.child.id(), node.log.display());
     }
     let bootstrap = join(cluster.node_ids().map(|id| cluster.address(id)));
+    if nodes.iter().any(|node| node.registry.is_some()) {
+        eprintln!("Schema registry: {}", join(nodes.iter().filter_map(|node| node.registry).map(|address| format!("http://{address}"))));
+    }
     if let Some(console) = console {
         let (url, warnings) = console.start(&bootstrap)?;
         warnings.iter().for_each(|warning| eprintln!("milena: {warning}"));
@@ -124,9 +135,10 @@ async fn supervise(
     eprintln!("The cluster is ready. {how_to_stop} to stop it.");
     println!("{bootstrap}");
     while !nodes.is_empty() {
-        let (Node { id, .. }, status) = next_exit(os, nodes, SUPERVISION_INTERVAL).await?;
+        let (Node { id, registry, .. }, status) = next_exit(os, nodes, SUPERVISION_INTERVAL).await?;
+        let flags = registry.map(|address| format!(" --override registry.listener={address}")).unwrap_or_default();
         eprintln!(
-            "Node {id} exited ({status}). To restart it, run `milena server {PROPERTIES_FILE}` in {}",
+            "Node {id} exited ({status}). To restart it, run `milena server {PROPERTIES_FILE}{flags}` in {}",
             cluster.node_directory(id).display()
         );
     }
@@ -176,14 +188,15 @@ async fn stop(os: &Os, nodes: &mut Vec<Node>) -> anyhow::Result<()> {
 }
 
 impl Node {
-    fn spawn(os: &Os, cluster: &LocalCluster, id: usize, overrides: &[String]) -> anyhow::Result<Self> {
+    fn spawn(os: &Os, cluster: &LocalCluster, id: usize, overrides: &[String], registry: Option<SocketAddr>) -> anyhow::Result<Self> {
         let directory = cluster.node_directory(id);
         let log = directory.join("server.log");
         let log_start = os.disk.open(&log, OpenOptions::READ).and_then(|file| file.len()).unwrap_or(0);
-        let overrides = overrides.iter().flat_map(|option| ["--override", option]);
+        let listener = registry.map(|address| format!("registry.listener={address}"));
+        let overrides = listener.iter().chain(overrides).flat_map(|option| ["--override", option]);
         let arguments: Vec<&str> = ["server", PROPERTIES_FILE].into_iter().chain(overrides).collect();
         let child = Child::spawn(&arguments, &directory, &log).with_context(|| format!("cannot start node {id}"))?;
-        Ok(Self { id, child, log, log_start })
+        Ok(Self { id, child, log, log_start, registry })
     }
 
     fn log_tail(&self, os: &Os) -> anyhow::Result<String> {

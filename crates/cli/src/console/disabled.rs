@@ -1,8 +1,5 @@
 //! Replaces `serve` in a build without the feature `console`.
 
-use std::net::SocketAddr;
-
-use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
 
 use super::{Arguments, Embedded};
@@ -29,12 +26,4 @@ impl Pending {
     pub(crate) fn start(self, _: &str) -> anyhow::Result<(String, Vec<String>)> {
         match self {}
     }
-}
-
-pub(crate) fn properties_for(_: &BrokerConfig) -> anyhow::Result<Properties> {
-    Err(missing_feature("console"))
-}
-
-pub(crate) fn bootstrap_for(_: &BrokerConfig, _: &[SocketAddr]) -> Option<String> {
-    None
 }

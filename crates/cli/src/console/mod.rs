@@ -5,7 +5,7 @@ mod serve;
 
 use std::path::PathBuf;
 
-pub(crate) use self::serve::{Pending, bootstrap_for, properties_for, run};
+pub(crate) use self::serve::{Pending, run};
 use crate::logging::Log;
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:8080";
@@ -32,6 +32,9 @@ pub(crate) struct Arguments {
     /// The REST API of a Connect worker, for the Connectors page.
     #[arg(long, value_name = "URL")]
     connect_url: Option<String>,
+    /// A schema registry, for the Schemas page and to decode records.
+    #[arg(long, value_name = "URL")]
+    registry_url: Option<String>,
     /// A host name under which browsers may reach the console, besides localhost and IP addresses. May be repeated.
     #[arg(long, value_name = "NAME")]
     allow_host: Vec<String>,

@@ -1,13 +1,10 @@
 //! Starts the console, alone or inside a broker's process.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use anyhow::Context;
-use milena_config::dynamic::Levels;
 use milena_config::properties::Properties;
 use milena_config::providers::Secrets;
-use milena_config::{BrokerConfig, Listener};
 use milena_console::Console;
 use milena_os::process::TerminationSignals;
 use milena_os::thread::spawn_named;
@@ -15,6 +12,7 @@ use tokio::runtime::Runtime;
 
 use super::{Arguments, DEFAULT_LISTEN, Embedded};
 use crate::configuration::{read_client_file, redacted};
+use crate::embedded::with_host;
 
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
@@ -33,6 +31,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     if let Some(url) = &arguments.connect_url {
         properties.set("console.connect.url", url);
+    }
+    if let Some(url) = &arguments.registry_url {
+        properties.set("console.registry.url", url);
     }
     if let Some(prefix) = &arguments.path_prefix {
         properties.set("console.path.prefix", prefix);
@@ -101,55 +102,6 @@ impl Pending {
             }
         }
         Ok((url, warnings))
-    }
-}
-
-/// The client properties with which a broker's own console reaches it. They include the broker's trust store, but never its key or
-/// its credentials.
-pub(crate) fn properties_for(config: &BrokerConfig) -> anyhow::Result<Properties> {
-    let (_, listener) = listener_for(config).context("the console needs a broker listener, and this node is only a controller")?;
-    let mut properties = Properties::default();
-    properties.set("security.protocol", listener.protocol.name());
-    for (name, value) in Levels::of_file(config.settings.clone()).security_options(&listener.name, None) {
-        if listener.protocol.has_tls() && name.starts_with("ssl.truststore.") {
-            properties.set(name, value);
-        } else if listener.protocol.has_sasl() && name == "sasl.enabled.mechanisms" {
-            properties.set("sasl.mechanism", value);
-        }
-    }
-    Ok(properties)
-}
-
-/// The address at which a broker's own console reaches it. `bound` has the addresses of the broker listeners.
-pub(crate) fn bootstrap_for(config: &BrokerConfig, bound: &[SocketAddr]) -> Option<String> {
-    let (index, listener) = listener_for(config)?;
-    let mut address = *bound.get(index)?;
-    // A certificate is issued for the advertised name.
-    let name = listener.advertised.as_ref().map(|advertised| &advertised.host).or(listener.host.as_ref());
-    if let Some(name) = name.filter(|name| listener.protocol.has_tls() && !name.is_empty() && name.parse::<std::net::IpAddr>().is_err()) {
-        let port = listener.advertised.as_ref().map(|advertised| advertised.port).filter(|port| *port != 0);
-        return Some(format!("{name}:{}", port.unwrap_or(address.port())));
-    }
-    if address.ip().is_unspecified() {
-        let is_explicit_v6 = listener.host.as_ref().is_some_and(|host| host.contains(':'));
-        address.set_ip(if is_explicit_v6 { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() });
-    }
-    Some(address.to_string())
-}
-
-/// Prefers a SASL listener, so that users log in even if another listener is open, and then one that is meant for clients.
-fn listener_for(config: &BrokerConfig) -> Option<(usize, &Listener)> {
-    let listeners = config.listeners.iter().filter(|listener| !listener.controller).enumerate();
-    listeners.min_by_key(|(_, listener)| (!listener.protocol.has_sasl(), listener.name == config.inter_broker_listener))
-}
-
-/// As in a broker's listeners, `:PORT` means every interface, with IPv6 too if the host has it.
-#[expect(clippy::disallowed_types, reason = "the console serves on real sockets")]
-fn with_host(listen: &str) -> String {
-    match listen.strip_prefix(':').and_then(|port| port.parse::<u16>().ok()) {
-        Some(port) if std::net::TcpListener::bind("[::]:0").is_ok() => format!("[::]:{port}"),
-        Some(port) => format!("0.0.0.0:{port}"),
-        None => listen.to_owned(),
     }
 }
 

@@ -204,6 +204,21 @@ impl Admin {
         }
     }
 
+    /// The operations that this client's principal may perform on each topic, which need not exist. A topic that the principal may not
+    /// describe has none.
+    pub async fn topic_operations(&self, names: &[String]) -> Result<BTreeMap<String, Vec<super::AclOperation>>> {
+        use super::AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+        let topics = Some(names.iter().map(|name| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }).collect());
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations: true, ..Default::default() };
+        let topics = self.call(&Target::Any, request, |response| Error::check(response.error_code, None).map(|()| response.topics)).await?;
+        let operations = |bits: i32| {
+            let all = [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
+            all.into_iter().filter(|operation| bits & (1 << *operation as i8) != 0).collect()
+        };
+        Ok(topics.into_iter().filter_map(|topic| Some((topic.name?, operations(topic.topic_authorized_operations)))).collect())
+    }
+
     async fn topic_metadata(&self, names: Option<&[String]>) -> Result<Vec<MetadataResponseTopic>> {
         let topic = |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = names.map(|names| names.iter().map(topic).collect());

@@ -34,6 +34,11 @@ impl<'a> ProducerRecord<'a> {
         Self { topic, partition: None, timestamp: None, key: None, value: None, headers: Vec::new() }
     }
 
+    /// The key and the value that have been set.
+    pub fn key_and_value(&self) -> (Option<&'a [u8]>, Option<&'a [u8]>) {
+        (self.key, self.value)
+    }
+
     /// Records with the same key go to the same partition, the one that the Java client chooses.
     pub fn key(mut self, key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         self.key = Some(key.as_ref());

@@ -17,6 +17,7 @@ mod metrics;
 mod milena;
 mod quorum;
 mod quotas;
+mod registry;
 mod security;
 mod share;
 mod tiering;
@@ -33,6 +34,7 @@ pub use metrics::*;
 pub use milena::*;
 pub use quorum::*;
 pub use quotas::*;
+pub use registry::*;
 pub use security::*;
 pub use share::*;
 pub use tiering::*;
@@ -54,6 +56,7 @@ pub const SUBJECTS: &[(&str, &[&OptionRow])] = &[
     ("Quotas", quotas::QUOTAS_ROWS),
     ("Metrics and telemetry", metrics::METRICS_ROWS),
     ("Tiered storage", tiering::TIERING_ROWS),
+    ("Schema registry", registry::REGISTRY_ROWS),
     ("Access control and tokens", access::ACCESS_ROWS),
     ("TLS and SASL", security::SECURITY_ROWS),
 ];

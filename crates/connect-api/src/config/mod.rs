@@ -97,7 +97,9 @@ impl Config {
     #[doc(hidden)]
     pub fn with_secrets(values: Properties, mut secrets: Vec<String>) -> Self {
         let sensitive = |name: &str| {
-            ["password", "secret", "jaas.config", "keystore.key", "passphrase", "proxy.url"].iter().any(|word| name.contains(word))
+            ["password", "secret", "jaas.config", "keystore.key", "passphrase", "proxy.url", "auth.user.info", "auth.token"]
+                .iter()
+                .any(|word| name.contains(word))
         };
         secrets.extend(values.iter().filter(|(name, _)| sensitive(name)).map(|(_, value)| value.clone()));
         Self { values, secrets: Arc::new(secrets) }

@@ -1,5 +1,6 @@
 //! Code that the runtime shares with the built-in connectors. It is not part of the API, and may change in any release.
 
+pub mod avro;
 mod foreign;
 pub mod json_value;
 mod partitions;

@@ -16,6 +16,14 @@ pub(crate) fn register(plugins: &mut Plugins) {
     plugins.add_converter(&format!("{PACKAGE}.storage.StringConverter"), StringConverter::OPTIONS, StringConverter::new);
     plugins.add_converter(&format!("{PACKAGE}.storage.SimpleHeaderConverter"), &[], |_| Ok(header::SimpleHeaderConverter));
     plugins.add_converter(&format!("{PACKAGE}.converters.ByteArrayConverter"), &[], |_| Ok(ByteArrayConverter::new()));
+    #[cfg(feature = "schemas")]
+    for (class, format) in {
+        use milena_connect_schema::Format::{Avro, Json, Protobuf};
+        [("avro.AvroConverter", Avro), ("protobuf.ProtobufConverter", Protobuf), ("json.JsonSchemaConverter", Json)]
+    } {
+        let build = move |config: &crate::Config| milena_connect_schema::RegistryConverter::new(format, config);
+        plugins.add_converter(&format!("io.confluent.connect.{class}"), milena_connect_schema::OPTIONS, build);
+    }
     let fixed = [
         ("Boolean", Type::Boolean),
         ("Short", Type::Int16),

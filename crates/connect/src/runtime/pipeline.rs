@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Shared;
 use super::metrics::JobMetrics;
 use crate::transform::Chain;
-use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Header, Record, Result};
+use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Header, Record, Result, Role};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(300);
 
@@ -63,12 +63,13 @@ impl Pipeline {
     pub(super) fn converter(shared: &Shared, connector: &Config, option: &str) -> Result<Stage> {
         let config = if connector.get(option).is_some() { connector } else { &shared.settings.config };
         let factory = shared.plugins.converter(config.string(option)?).map_err(|error| error.context(option))?;
-        let converter = factory.build(config.section(&format!("{option}."))).map_err(|error| error.context(option))?;
-        let name = match option {
-            "key.converter" => "KEY_CONVERTER",
-            "value.converter" => "VALUE_CONVERTER",
-            _ => "HEADER_CONVERTER",
+        let mut converter = factory.build(config.section(&format!("{option}."))).map_err(|error| error.context(option))?;
+        let (name, role) = match option {
+            "key.converter" => ("KEY_CONVERTER", Role::Key),
+            "value.converter" => ("VALUE_CONVERTER", Role::Value),
+            _ => ("HEADER_CONVERTER", Role::Header),
         };
+        converter.assign(role).map_err(|error| error.context(option))?;
         Ok(Stage { name, class: factory.class.clone(), converter })
     }
 
@@ -89,8 +90,8 @@ impl Pipeline {
         let header = |(name, value): (&[u8], Option<&[u8]>)| {
             Ok(Header { name: crate::lossy_text(name), value: self.header.decode(topic, value.map(Bytes::copy_from_slice))? })
         };
-        let key = self.key.decode(topic, consumed.key_bytes())?;
-        let mut record = Record::new(self.topic.clone(), self.value.decode(topic, consumed.value_bytes())?).with_key(key);
+        let key = self.key.decode_part(consumed, consumed.key_bytes())?;
+        let mut record = Record::new(self.topic.clone(), self.value.decode_part(consumed, consumed.value_bytes())?).with_key(key);
         record.partition = Some(consumed.partition());
         record.offset = Some(consumed.offset());
         record.timestamp = Some(consumed.timestamp()).filter(|millis| *millis >= 0);
@@ -112,6 +113,10 @@ impl Stage {
 
     fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data, Rejection> {
         self.converter.decode(topic, bytes).map_err(|error| self.reject(error))
+    }
+
+    fn decode_part(&mut self, record: &ConsumerRecord, bytes: Option<Bytes>) -> Result<Data, Rejection> {
+        self.converter.decode_with_headers(record.topic(), bytes, &mut record.headers()).map_err(|error| self.reject(error))
     }
 
     fn reject(&self, error: Error) -> Rejection {

@@ -20,7 +20,7 @@ async fn invalid_connectors_are_refused_with_the_reason() {
         (format!("{sink} tasks.max=1001"), "from 1 to 1000"),
         (format!("{sink} topics.regex=.*"), "exactly one"),
         (format!("{sink} errors.deadletterqueue.topic.name=t"), "does not consume"),
-        (format!("{sink} value.converter=io.confluent.connect.avro.AvroConverter"), "Use JsonConverter"),
+        (format!("{sink} value.converter=io.confluent.connect.avro.AvroConverter"), "schema.registry.url"),
         (format!("{sink} consumer.override.group.id=g"), "override.policy"),
         (format!("{sink} source.cluster.sasl.oauthbearer.token.endpoint.url=file://{{dir}}/token"), "connector.client.allowed.locations"),
         (format!("{sink} source.cluster.java.security.krb5.conf={{dir}}/krb5.conf"), "connector.client.allowed.locations"),

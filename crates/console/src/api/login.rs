@@ -31,6 +31,7 @@ pub(super) async fn describe(State(app): State<Arc<App>>, headers: HeaderMap) ->
         "mechanisms": app.settings.mechanisms.iter().map(|mechanism| mechanism.name()).collect::<Value>(),
         "readOnly": app.settings.read_only,
         "hasConnect": app.settings.connect.is_some(),
+        "hasRegistry": app.settings.registry.is_some(),
         "version": env!("CARGO_PKG_VERSION"),
     }))
 }
@@ -44,7 +45,8 @@ pub(super) async fn log_in(State(app): State<Arc<App>>, headers: HeaderMap, Json
         )));
     }
     let client = app.settings.client_of(mechanism, &given.user, &given.password)?;
-    let token = app.sessions.log_in(given.user, client).await?;
+    let registry = app.settings.registry_of(Some((&given.user, &given.password)));
+    let token = app.sessions.log_in(given.user, client, registry).await?;
     app.sessions.log_out(&headers);
     // Behind a TLS proxy, only the origin shows that the browser uses HTTPS.
     let is_https = app.settings.tls.is_some() || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));

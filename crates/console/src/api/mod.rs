@@ -15,6 +15,7 @@ mod offset_reset;
 mod quotas;
 mod reassignments;
 mod records;
+mod schemas;
 mod topics;
 mod transactions;
 mod users;
@@ -81,6 +82,9 @@ fn reads() -> Router<Arc<App>> {
         .route("/api/connector", get(connectors::describe))
         .route("/api/connector-plugins", get(connectors::plugins))
         .route("/api/connector-options", get(connectors::options))
+        .route("/api/schemas", get(schemas::list))
+        .route("/api/schema", get(schemas::describe))
+        .route("/api/schema/version", get(schemas::version))
         .route("/api/acls", get(acls::list))
         .route("/api/users", get(users::list))
         .route("/api/quotas", get(quotas::list))

@@ -24,6 +24,7 @@ use crate::records::export::{self, Selection};
 use crate::records::outcome::{Outcomes, Unmarked};
 use crate::records::scan::{Request, Scan};
 use crate::records::view::{DETAIL, record_json};
+use crate::registry::Schemas;
 use crate::session::{Session, User};
 use crate::{App, records};
 
@@ -93,7 +94,9 @@ pub(super) async fn describe(
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
     let record = address.read(&session).await?;
-    let unmarked = vec![Unmarked::new(&record, record_json(&record, decoders, &DETAIL))];
+    let schemas = Schemas::new(session.registry.as_ref());
+    schemas.look_up(std::slice::from_ref(&record)).await;
+    let unmarked = vec![Unmarked::new(&record, record_json(&record, decoders, &schemas, &DETAIL))];
     Ok(Json(Outcomes::new(&session.client).mark(unmarked).await?.pop().expect("marking keeps every record")))
 }
 

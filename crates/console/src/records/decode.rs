@@ -4,12 +4,15 @@ use std::borrow::Cow;
 
 use milena_admin::records::{self, Family, Primitive};
 use milena_client::ConsumerRecord;
+use milena_schema::wire::Part;
 use serde::Deserialize;
+
+use crate::registry::Schemas;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Decoder {
-    /// JSON for Kafka's internal topics. Otherwise text if it is printable, or else hexadecimal digits.
+    /// JSON for Kafka's internal topics and for records with a schema ID. Otherwise text if it is printable, or else hexadecimal digits.
     #[default]
     Auto,
     Text,
@@ -48,14 +51,16 @@ pub(crate) enum Form {
 
 impl Decoders {
     /// The key and the value.
-    pub(crate) fn decode(self, record: &ConsumerRecord) -> [Option<Decoded<'_>>; 2] {
+    pub(crate) fn decode<'a>(self, record: &'a ConsumerRecord, schemas: &Schemas) -> [Option<Decoded<'a>>; 2] {
         let (family, key) = (family(record.topic()), record.key().unwrap_or_default());
         let key_form = |bytes| match family {
             Some(family) if self.key == Decoder::Auto => internal_key(family, bytes).into(),
+            None if self.key == Decoder::Auto => schemas.decode(Part::Key, record).map_or(Form::Raw, Form::from),
             _ => self.key.form(bytes),
         };
         let value_form = |bytes| match family {
             Some(family) if self.value == Decoder::Auto => internal_value(family, key, bytes).into(),
+            None if self.value == Decoder::Auto => schemas.decode(Part::Value, record).map_or(Form::Raw, Form::from),
             _ => self.value.form(bytes),
         };
         [

@@ -11,6 +11,7 @@ use super::decode::{Decoded, Decoders};
 use super::outcome::{Outcomes, Unmarked};
 use super::scan::MAX_PAGE_RECORDS;
 use crate::failure::{Failure, Result};
+use crate::registry::Schemas;
 use crate::session::Session;
 
 const MAX_EXPORT_BYTES: usize = 32 << 20;
@@ -32,12 +33,14 @@ pub(crate) async fn export(session: &Session, topic: &str, selection: Selection)
     let partitions: BTreeMap<i32, TopicPartition> =
         session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect();
     let (mut addresses, mut reader, mut lines, mut bytes) = (selection.records, super::reader(&session.client)?, Vec::new(), 0);
+    let schemas = Schemas::new(session.registry.as_ref());
     addresses.sort_unstable();
     for (index, offset) in addresses {
         let partition = partitions.get(&index).ok_or_else(|| Failure::not_found(format_args!("topic {topic} has no partition {index}")))?;
         let absent = || Failure::not_found(format_args!("{partition} no longer has a record at offset {offset}; reload and export again"));
         let record = reader.read(partition, offset).await?.ok_or_else(absent)?;
-        let (mut line, decoded) = (document(&record), selection.decoders.decode(&record));
+        schemas.look_up(std::slice::from_ref(&record)).await;
+        let (mut line, decoded) = (document(&record), selection.decoders.decode(&record, &schemas));
         let [key, value] = decoded.each_ref().map(|part| part.as_ref().and_then(Decoded::text));
         if key.or(value).is_some() {
             line["decoded"] = json!({ "key": key, "value": value });

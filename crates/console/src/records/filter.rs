@@ -12,6 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::decode::{Decoded, Decoders};
 use super::fields::FieldFilter;
 use crate::failure::{Failure, Result};
+use crate::registry::Schemas;
 
 const MAX_PATTERN_BYTES: usize = 1000;
 const MAX_COMPILED_BYTES: usize = 1 << 20;
@@ -42,11 +43,12 @@ pub(super) struct Filter {
     scope: Scope,
     fields: Option<FieldFilter>,
     decoders: Decoders,
+    pub(super) schemas: Schemas,
 }
 
 impl Filter {
     /// Plain text ignores case; a regular expression does not.
-    pub(super) fn new(search: &Search, decoders: Decoders) -> Result<Self> {
+    pub(super) fn new(search: &Search, decoders: Decoders, schemas: Schemas) -> Result<Self> {
         if search.text.len().max(search.fields.len()) > MAX_PATTERN_BYTES {
             return Err(Failure::invalid(format_args!("the search text or field filter is longer than {MAX_PATTERN_BYTES} bytes")));
         }
@@ -56,7 +58,7 @@ impl Filter {
         let mut builder = RegexBuilder::new(&source);
         builder.case_insensitive(!search.regex).size_limit(MAX_COMPILED_BYTES).dfa_size_limit(MAX_COMPILED_BYTES);
         let pattern = (!source.is_empty()).then(|| builder.build()).transpose().map_err(Failure::invalid)?;
-        Ok(Self { pattern, scope: search.scope, fields, decoders })
+        Ok(Self { pattern, scope: search.scope, fields, decoders, schemas })
     }
 
     /// Keeps the matching records. A pattern can take seconds for a large record, so it runs on another thread. That thread shares the
@@ -66,6 +68,7 @@ impl Filter {
         mut records: Vec<ConsumerRecord>,
         permit: &Arc<OwnedSemaphorePermit>,
     ) -> Result<Vec<ConsumerRecord>> {
+        self.schemas.look_up(&records).await;
         if (self.pattern.is_none() && self.fields.is_none()) || records.is_empty() {
             return Ok(records);
         }
@@ -78,7 +81,7 @@ impl Filter {
     }
 
     fn matches(&self, record: &ConsumerRecord) -> bool {
-        let decoded = self.decoders.decode(record);
+        let decoded = self.decoders.decode(record, &self.schemas);
         let contents = decoded.each_ref().map(|part| part.as_ref().map(Decoded::content));
         let [key, value] = contents.each_ref().map(Option::as_deref);
         let has_text = self.pattern.as_ref().is_none_or(|pattern| {
@@ -106,7 +109,7 @@ mod tests {
     use super::*;
 
     fn pattern(text: &str, regex: bool) -> Result<Regex> {
-        Filter::new(&Search { text: text.to_owned(), regex, ..Search::default() }, Decoders::default())
+        Filter::new(&Search { text: text.to_owned(), regex, ..Search::default() }, Decoders::default(), Schemas::default())
             .map(|filter| filter.pattern.unwrap())
     }
 

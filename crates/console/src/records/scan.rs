@@ -19,6 +19,7 @@ use super::page::{Direction, Page, Ranges};
 use super::view::{SUMMARY, record_json};
 use super::{FETCH_WAIT, POLL_TIMEOUT, consumer};
 use crate::failure::{Failure, Result};
+use crate::registry::Schemas;
 use crate::session::Session;
 use crate::survey::online;
 
@@ -107,7 +108,8 @@ impl Scan {
         if !(1..=MAX_PAGE_RECORDS).contains(&request.limit) {
             return Err(Failure::invalid(format_args!("the limit must be from 1 to {MAX_PAGE_RECORDS}")));
         }
-        let (filter, permit) = (Arc::new(Filter::new(&request.search, request.decoders)?), Arc::new(permit));
+        let (filter, permit) =
+            (Arc::new(Filter::new(&request.search, request.decoders, Schemas::new(session.registry.as_ref()))?), Arc::new(permit));
         let mut described = session.topic(&topic).await?;
         if let Some(index) = request.partition {
             described.partitions.retain(|partition| partition.index == index);
@@ -239,7 +241,7 @@ impl Scan {
     }
 
     fn summary(&self, record: &ConsumerRecord) -> Unmarked {
-        let json = record_json(record, self.request.decoders, &SUMMARY);
+        let json = record_json(record, self.request.decoders, &self.filter.schemas, &SUMMARY);
         if self.request.committed_only { Unmarked::committed(json) } else { Unmarked::new(record, json) }
     }
 

@@ -5,6 +5,7 @@ use milena_client::ConsumerRecord;
 use serde_json::{Value, json};
 
 use super::decode::{Decoded, Decoders, Form};
+use crate::registry::Schemas;
 
 const MAX_CAUSE_BYTES: usize = 500;
 
@@ -19,8 +20,8 @@ pub(crate) struct Limits {
 pub(crate) const SUMMARY: Limits = Limits { field_bytes: 240, headers: 0, header_bytes: 0 };
 pub(crate) const DETAIL: Limits = Limits { field_bytes: 64 << 10, headers: 100, header_bytes: 2 << 10 };
 
-pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, limits: &Limits) -> Value {
-    let [key, value] = decoders.decode(record).map(|part| part.map(|part| decoded_field(&part, limits.field_bytes)));
+pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, schemas: &Schemas, limits: &Limits) -> Value {
+    let [key, value] = decoders.decode(record, schemas).map(|part| part.map(|part| decoded_field(&part, limits.field_bytes)));
     let header = |(name, value)| json!({ "name": field(Some(name), limits.header_bytes), "value": field(value, limits.header_bytes) });
     json!({
         "partition": record.partition(),

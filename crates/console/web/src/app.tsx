@@ -19,6 +19,8 @@ import { NotFound } from "./pages/not-found";
 import { Overview } from "./pages/overview";
 import { Quotas } from "./pages/quotas";
 import { Reassignments } from "./pages/reassignments";
+import { Schema } from "./pages/schema";
+import { Schemas } from "./pages/schemas";
 import { Topic } from "./pages/topic";
 import { Topics } from "./pages/topics";
 import { Transactions } from "./pages/transactions";
@@ -67,6 +69,8 @@ function Page({ section, name, tab }: Route) {
       return name === undefined ? <DeadLetters /> : <DeadLetterTopic name={name} />;
     case "connectors":
       return name === undefined ? <Connectors /> : <Connector name={name} />;
+    case "schemas":
+      return name === undefined ? <Schemas /> : <Schema name={name} />;
     case "acls":
       return <Acls />;
     case "users":

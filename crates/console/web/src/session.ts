@@ -10,6 +10,7 @@ export interface Session {
   mechanisms: string[];
   readOnly: boolean;
   hasConnect: boolean;
+  hasRegistry: boolean;
   version: string;
 }
 

@@ -2,6 +2,8 @@
 #![expect(missing_docs, reason = "this file predates the lint")]
 
 mod finite;
+#[cfg(feature = "schemas")]
+mod registry;
 mod topic;
 
 use std::cell::Cell;

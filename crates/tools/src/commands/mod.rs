@@ -32,6 +32,8 @@ pub(crate) mod producer_perf;
 pub(crate) mod profile;
 pub(crate) mod reassign;
 pub(crate) mod replica_verification;
+#[cfg(feature = "schemas")]
+pub(crate) mod schemas;
 pub(crate) mod server_start;
 pub(crate) mod server_stop;
 pub(crate) mod share_consumer_perf;

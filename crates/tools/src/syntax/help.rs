@@ -9,6 +9,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         ("server-stop", "Stop the brokers on this machine"),
         ("cluster", "Start or stop a local cluster; inspect, rebalance or restart any cluster"),
         ("console", "Serve the web console"),
+        ("registry", "Serve a schema registry"),
         ("storage", "Format and inspect data directories"),
     ]),
     ("Topics and records", &[
@@ -16,6 +17,8 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         ("produce", "Send lines of standard input as records"),
         ("consume", "Print the records of a topic"),
         ("share-consume", "Print and acknowledge records as a member of a share group"),
+        #[cfg(feature = "schemas")]
+        ("schemas", "Register, inspect, delete and import schemas"),
         ("offsets", "Look up offsets by position or time"),
         ("delete-records", "Delete the records before an offset"),
         ("trim-prefix", "Delete the first records of a topic"),

@@ -28,6 +28,9 @@ spec:
   selector: {{- include "milena.labels" . | nindent 4 }}
   ports:
     - { name: client, port: 9092 }
+    {{- if .Values.registry.enabled }}
+    - { name: registry, port: 8081 }
+    {{- end }}
 {{- $external := .Values.external }}
 {{- if $external.enabled }}
 {{- range $id := until (int .Values.replicas) }}

@@ -97,6 +97,9 @@ spec:
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: 9095 }
             {{- end }}
+            {{- if .Values.registry.enabled }}
+            - { name: registry, containerPort: 8081 }
+            {{- end }}
             - { name: metrics, containerPort: 9404 }
           readinessProbe:
             httpGet: { path: /ready, port: metrics, scheme: {{ include "milena.metricsScheme" . | upper }} }

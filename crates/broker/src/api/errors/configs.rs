@@ -92,7 +92,8 @@ pub(super) fn of_topic_config(error: &TopicConfigError) -> Refusal {
         | TopicConfigError::NoValue { .. }
         | TopicConfigError::CompactionLags { .. }
         | TopicConfigError::Tiering(_)
-        | TopicConfigError::NoTieredStorage => Refusal::because(ErrorCode::InvalidConfig, error),
+        | TopicConfigError::NoTieredStorage
+        | TopicConfigError::NoRegistry => Refusal::because(ErrorCode::InvalidConfig, error),
     }
 }
 

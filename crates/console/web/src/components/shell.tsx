@@ -2,6 +2,7 @@
 
 import {
   ArrowLeftRight,
+  Braces,
   Gauge,
   GitCommitHorizontal,
   KeyRound,
@@ -35,6 +36,7 @@ const SECTIONS = [
   { section: "groups", label: "Groups", key: "g", Icon: Users },
   { section: "transactions", label: "Transactions", key: "x", Icon: GitCommitHorizontal },
   { section: "dead-letters", label: "Dead letters", key: "d", Icon: MailWarning },
+  { section: "schemas", label: "Schemas", key: "s", Icon: Braces },
   { section: "connectors", label: "Connectors", key: "c", Icon: Plug },
   { section: "brokers", label: "Brokers", key: "b", Icon: Server },
   { section: "reassignments", label: "Reassignments", key: "r", Icon: ArrowLeftRight },

@@ -33,7 +33,7 @@ function isJson(text: string): boolean {
 }
 
 /** Works on the text, because parsing would round large numbers and drop repeated keys. */
-function indented(json: string): ComponentChildren[] {
+function layout<T>(json: string, literal: (token: string, kind: string, index: number) => T): (string | T)[] {
   const tokens = json.match(JSON_TOKEN) ?? [];
   let depth = 0;
   const newline = (change: number) => {
@@ -46,12 +46,21 @@ function indented(json: string): ComponentChildren[] {
     if (token === ",") return token + newline(0);
     if (token === ":") return ": ";
     const kind = tokens[index + 1] === ":" ? "name" : token.startsWith('"') ? "string" : "literal";
-    return (
-      <span key={index} class={`json-${kind}`}>
-        {token}
-      </span>
-    );
+    return literal(token, kind, index);
   });
+}
+
+function indented(json: string): ComponentChildren[] {
+  return layout(json, (token, kind, index) => (
+    <span key={index} class={`json-${kind}`}>
+      {token}
+    </span>
+  ));
+}
+
+/** Indents JSON, and returns other text unchanged. */
+export function indentedText(text: string): string {
+  return isJson(text) ? layout(text, (token) => token).join("") : text;
 }
 
 function hexDump(hex: string): string {

@@ -9,6 +9,7 @@ use milena_client::ConsumerRecord;
 use super::template::Template;
 use crate::arguments::take_flag;
 use crate::failure::{Result, usage};
+use crate::schemas::{Converted, ID_HEADERS};
 
 type Formatted = std::result::Result<(), String>;
 
@@ -75,10 +76,22 @@ impl Formatter {
 
     /// Only a record of a share group has a `delivery_count`.
     pub(crate) fn format(&self, record: &ConsumerRecord, delivery_count: Option<u16>, out: &mut Vec<u8>) -> Formatted {
+        self.format_decoded(record, &Converted::default(), delivery_count, out)
+    }
+
+    /// `decoded` replaces the record's key and value.
+    pub(super) fn format_decoded(
+        &self,
+        record: &ConsumerRecord,
+        decoded: &Converted,
+        delivery_count: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> Formatted {
+        let parts = [decoded[0].as_deref().or(record.key()), decoded[1].as_deref().or(record.value())];
         match self {
-            Self::Columns(columns) => return columns.format(record, delivery_count, out),
+            Self::Columns(columns) => return columns.format(record, parts, delivery_count, out),
             Self::Nothing => {}
-            Self::Template(template) => template.format(record, out),
+            Self::Template(template) => template.format(record, parts, out),
             Self::Coordinator(family, types) => {
                 let Some(key) = record.key() else { return Ok(()) };
                 let (id, Some(key)) = family.key(key)? else { return Ok(()) };
@@ -91,6 +104,13 @@ impl Formatter {
             }
             Self::Json => {
                 let mut document = document(record);
+                for ((name, header), json) in
+                    ["key", "value"].into_iter().zip(ID_HEADERS).zip(decoded).filter_map(|(it, json)| Some((it, json.as_ref()?)))
+                {
+                    document[name] = String::from_utf8_lossy(json).into();
+                    // The header describes the encoded form, and would corrupt a copy that is encoded again.
+                    document["headers"].as_array_mut().into_iter().for_each(|headers| headers.retain(|it| it["name"] != header));
+                }
                 delivery_count.into_iter().for_each(|count| document["delivery_count"] = count.into());
                 put(out, format_args!("{document}\n"));
             }
@@ -118,7 +138,13 @@ impl Columns {
         })
     }
 
-    fn format(&self, record: &ConsumerRecord, delivery_count: Option<u16>, out: &mut Vec<u8>) -> Formatted {
+    fn format(
+        &self,
+        record: &ConsumerRecord,
+        [key, value]: [Option<&[u8]>; 2],
+        delivery_count: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> Formatted {
         for (index, column) in self.shown.iter().enumerate() {
             match column {
                 Column::Timestamp if record.timestamp() < 0 => out.extend_from_slice(b"NO_TIMESTAMP"),
@@ -134,8 +160,8 @@ impl Columns {
                     None => out.extend_from_slice(b"Epoch:NOT_PRESENT"),
                 },
                 Column::Headers => self.headers(record, out)?,
-                Column::Key => self.field(record.key(), self.key, out)?,
-                Column::Value => self.field(record.value(), self.value, out)?,
+                Column::Key => self.field(key, self.key, out)?,
+                Column::Value => self.field(value, self.value, out)?,
             }
             out.extend_from_slice(if index + 1 < self.shown.len() { &self.separator } else { &self.line_separator }.as_bytes());
         }

@@ -24,6 +24,7 @@ use crate::connect::{Connection, Settings, setup};
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, usage};
 use crate::files;
+use crate::schemas::{Converted, Decoder};
 use crate::signals::Signals;
 
 /// After this long without a record, the tool checks that the cluster is still there. The consumer itself retries silently.
@@ -139,13 +140,14 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     };
     let mut settings = settings(&mut arguments, context)?;
     bounds.configure(&arguments, &mut settings, context.mode)?;
+    let decoder = Decoder::new(&bounds.decoding, &settings, context)?;
     let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;
     let is_missing = source::check_topic(&consumer, &arguments, &bounds, context).await?;
     // JSON is the input of copies, which cannot tell an aborted record from a committed one.
     let watches_transactions =
         context.mode == Mode::Milena && matches!(formatter, Formatter::Json) && settings.get("isolation.level").is_none();
     let skips = arguments.skip_message_on_error;
-    let mut printer = Printer { settings: &settings, formatter, skips, watches_transactions, processed: 0, line: Vec::new() };
+    let mut printer = Printer { settings: &settings, formatter, decoder, skips, watches_transactions, processed: 0, line: Vec::new() };
     let consume = async {
         if is_missing && !context.unless_unread(source::await_topic(&mut consumer, &mut arguments, &settings, context.mode)).await?? {
             return Ok(());
@@ -209,6 +211,7 @@ fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings
 struct Printer<'a> {
     settings: &'a Settings,
     formatter: Formatter,
+    decoder: Option<Decoder>,
     /// Whether a record that cannot be formatted is skipped.
     skips: bool,
     /// Whether the next record of a transaction causes a warning.
@@ -273,9 +276,16 @@ impl Printer<'_> {
             if record.is_transactional() && std::mem::take(&mut self.watches_transactions) {
                 context.warn("the output may include records of aborted transactions; --isolation-level read_committed hides them");
             }
+            let decoded = match self.decoder.as_ref().map_or_else(|| Ok(Ok(Converted::default())), |decoder| decoder.decode(record)) {
+                Ok(decoded) => decoded,
+                Err(failure) => {
+                    outcome = (index, Err(failure));
+                    break;
+                }
+            };
             self.processed += 1;
             self.line.clear();
-            let Err(problem) = self.formatter.format(record, None, &mut self.line) else {
+            let Err(problem) = decoded.and_then(|decoded| self.formatter.format_decoded(record, &decoded, None, &mut self.line)) else {
                 context.write(&self.line);
                 continue;
             };

@@ -40,6 +40,8 @@ pub(super) struct Bounds {
     /// Print each record by this format, such as '%p %o %k %v\n'. It also has %t (topic), %T (timestamp), %h (headers), %K and %V (lengths).
     #[arg(short = 'f', long = "format-string", value_name = "FORMAT", value_parser = Template::parse, conflicts_with_all = FORMATTING)]
     pub(super) template: Option<Template>,
+    #[command(flatten, next_help_heading = "Schemas")]
+    pub(super) decoding: crate::schemas::Decoding,
 }
 
 pub(crate) fn extend(command: Command) -> Command {

@@ -49,7 +49,7 @@ impl Template {
     }
 
     /// A null prints as nothing, and its length as -1.
-    pub(super) fn format(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
+    pub(super) fn format(&self, record: &ConsumerRecord, [key, value]: [Option<&[u8]>; 2], out: &mut Vec<u8>) {
         let length = |bytes: Option<&[u8]>| bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.len().to_string());
         for part in &self.0 {
             match part {
@@ -62,10 +62,10 @@ impl Template {
                     let pairs: Vec<_> = record.headers().map(|(name, value)| [name, b"=", value.unwrap_or_default()].concat()).collect();
                     out.extend(pairs.join(&b','));
                 }
-                Part::Key => out.extend_from_slice(record.key().unwrap_or_default()),
-                Part::KeyLength => out.extend(length(record.key()).bytes()),
-                Part::Value => out.extend_from_slice(record.value().unwrap_or_default()),
-                Part::ValueLength => out.extend(length(record.value()).bytes()),
+                Part::Key => out.extend_from_slice(key.unwrap_or_default()),
+                Part::KeyLength => out.extend(length(key).bytes()),
+                Part::Value => out.extend_from_slice(value.unwrap_or_default()),
+                Part::ValueLength => out.extend(length(value).bytes()),
             }
         }
     }

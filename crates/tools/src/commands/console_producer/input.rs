@@ -39,6 +39,8 @@ pub(super) struct Input {
     /// Add a header to every record. NAME:VALUE works too. May be repeated.
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
     header: Vec<(String, String)>,
+    #[command(flatten, next_help_heading = "Schemas")]
+    pub(super) encoding: crate::schemas::Encoding,
 }
 
 pub(crate) fn extend(command: Command) -> Command {

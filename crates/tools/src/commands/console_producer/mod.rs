@@ -11,7 +11,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use milena_client::{Delivery, ErrorKind, Producer, ProducerConfig};
+use milena_client::{Delivery, ErrorKind, Producer, ProducerConfig, ProducerRecord};
 
 use self::encoding::Decoder;
 use self::format::LineFormat;
@@ -23,6 +23,7 @@ use crate::arguments::{pair, part_was, renamed};
 use crate::connect::{Connection, Settings, setup};
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, rejected, usage};
+use crate::schemas::Encoder;
 use crate::signals::Signals;
 use crate::{files, records};
 
@@ -150,9 +151,19 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let producer = Producer::new(settings.configure::<ProducerConfig>(context).await?).map_err(setup)?;
     let limit = settings.get("max.request.size").and_then(|size| size.parse().ok()).unwrap_or(DEFAULT_MAX_RECORD_BYTES);
     let splitter = Splitter::new(if input.format == Format::Json { json::line_limit(limit) } else { limit });
+    let encoder = Encoder::new(&input.encoding, &arguments.topic, &settings, context)?;
 
-    let mut sender =
-        Sender { producer, topic: arguments.topic, format, input, sync: arguments.sync, pending: VecDeque::new(), lines: 0, failed: 0 };
+    let mut sender = Sender {
+        producer,
+        topic: arguments.topic,
+        format,
+        input,
+        encoder,
+        sync: arguments.sync,
+        pending: VecDeque::new(),
+        lines: 0,
+        failed: 0,
+    };
     let result = Signals::install()?.unless_stopped(sender.send_input(splitter, context)).await.flatten();
     if matches!(result, Err(Failure::Signal(_))) && !io::stdin().is_terminal() {
         context.error(sender.stopped());
@@ -165,6 +176,7 @@ struct Sender {
     topic: String,
     format: LineFormat,
     input: Input,
+    encoder: Option<Encoder>,
     sync: bool,
     /// Unacknowledged records with their line numbers. The producer's buffer limits their number.
     pending: VecDeque<(u64, Delivery)>,
@@ -227,7 +239,10 @@ impl Sender {
             Some(Err(problem)) => Err(problem.clone()),
             None => self.format.record(&self.topic, text),
         };
-        let record = match record {
+        let encoded = record
+            .map(|record| self.input.complete(record))
+            .and_then(|record| Ok((self.encoder.as_ref().map(|encoder| encoder.encode(&record)).transpose()?.unwrap_or_default(), record)));
+        let ([key, value], record) = match encoded {
             // Editors leave blank lines, and one cannot be a record where a key or JSON is required.
             Err(_) if context.mode == Mode::Milena && text.trim_ascii().is_empty() => return Ok(()),
             record => record.map_err(|problem| Failure::Rejected(format!("line {}: {problem}", self.lines)))?,
@@ -241,7 +256,7 @@ impl Sender {
             },
             None => i32::MAX,
         };
-        let sending = producer.send(self.input.complete(record));
+        let sending = producer.send(value.iter().fold(key.iter().fold(record, ProducerRecord::key), ProducerRecord::value));
         let sent = match partition.filter(|partition| *partition >= count) {
             None => sending.await,
             // The count is cached, and `send` refreshes it. Without a limit, it would wait `max.block.ms` for the partition.

@@ -1,0 +1,63 @@
+//! How the console and the schema registry inside a broker's process reach that broker.
+
+#![cfg_attr(not(all(feature = "console", feature = "registry")), allow(dead_code, reason = "each feature uses a part"))]
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use anyhow::Context;
+use milena_config::dynamic::Levels;
+use milena_config::properties::Properties;
+use milena_config::{BrokerConfig, Listener};
+
+pub(crate) fn is_broker(config: &BrokerConfig) -> bool {
+    listener_for(config).is_some()
+}
+
+/// The client properties with which a broker's own console or registry reaches it. They include the broker's trust store, but never its key or
+/// its credentials.
+pub(crate) fn properties_for(config: &BrokerConfig) -> anyhow::Result<Properties> {
+    let (_, listener) = listener_for(config).context("the console needs a broker listener, and this node is only a controller")?;
+    let mut properties = Properties::default();
+    properties.set("security.protocol", listener.protocol.name());
+    for (name, value) in Levels::of_file(config.settings.clone()).security_options(&listener.name, None) {
+        if listener.protocol.has_tls() && name.starts_with("ssl.truststore.") {
+            properties.set(name, value);
+        } else if listener.protocol.has_sasl() && name == "sasl.enabled.mechanisms" {
+            properties.set("sasl.mechanism", value);
+        }
+    }
+    Ok(properties)
+}
+
+/// The address at which a broker's own console or registry reaches it. `bound` has the addresses of the broker listeners.
+pub(crate) fn bootstrap_for(config: &BrokerConfig, bound: &[SocketAddr]) -> Option<String> {
+    let (index, listener) = listener_for(config)?;
+    let mut address = *bound.get(index)?;
+    // A certificate is issued for the advertised name.
+    let name = listener.advertised.as_ref().map(|advertised| &advertised.host).or(listener.host.as_ref());
+    if let Some(name) = name.filter(|name| listener.protocol.has_tls() && !name.is_empty() && name.parse::<std::net::IpAddr>().is_err()) {
+        let port = listener.advertised.as_ref().map(|advertised| advertised.port).filter(|port| *port != 0);
+        return Some(format!("{name}:{}", port.unwrap_or(address.port())));
+    }
+    if address.ip().is_unspecified() {
+        let is_explicit_v6 = listener.host.as_ref().is_some_and(|host| host.contains(':'));
+        address.set_ip(if is_explicit_v6 { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() });
+    }
+    Some(address.to_string())
+}
+
+/// Prefers a SASL listener, so that users log in even if another listener is open, and then one that is meant for clients.
+fn listener_for(config: &BrokerConfig) -> Option<(usize, &Listener)> {
+    let listeners = config.listeners.iter().filter(|listener| !listener.controller).enumerate();
+    listeners.min_by_key(|(_, listener)| (!listener.protocol.has_sasl(), listener.name == config.inter_broker_listener))
+}
+
+/// As in a broker's listeners, `:PORT` means every interface, with IPv6 too if the host has it.
+#[expect(clippy::disallowed_types, reason = "they serve on real sockets")]
+pub(crate) fn with_host(listen: &str) -> String {
+    match listen.strip_prefix(':').and_then(|port| port.parse::<u16>().ok()) {
+        Some(port) if std::net::TcpListener::bind("[::]:0").is_ok() => format!("[::]:{port}"),
+        Some(port) => format!("0.0.0.0:{port}"),
+        None => listen.to_owned(),
+    }
+}

@@ -1,0 +1,310 @@
+//! The options, subjects, registration and caches of the converters.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use milena_connect_api::support::ForeignOption;
+use milena_connect_api::{Bytes, Config, Converter, Data, Encoded, Error, Key, Kind, Result, Role, Schema, Struct, Type, Value};
+use milena_schema::client::{Payload, RegistryClient};
+use milena_schema::wire::{Part, SchemaId};
+use milena_schema::{Definition, ErrorKind, Format, SubjectNameStrategy};
+
+use crate::{avro, json, protobuf};
+
+/// A full cache is emptied.
+const MAX_CACHED: usize = 1000;
+/// The deepest nesting of a Connect schema that is derived from a registered one.
+pub(crate) const MAX_DEPTH: usize = 64;
+/// The most types in it. Shared types are expanded at each use, which could otherwise take exponential time.
+const MAX_TYPES: usize = 100_000;
+
+/// The options of all three converters.
+pub const OPTIONS: &[Key] = &[
+    Key::required("schema.registry.url", Kind::String, "The registry's URLs, separated by commas."),
+    Key::optional("basic.auth.user.info", Kind::Password, "USER:PASSWORD for the registry."),
+    Key::optional("basic.auth.credentials.source", Kind::Choice(&["URL", "USER_INFO"]), "Credentials are read from either place."),
+    Key::optional("bearer.auth.token", Kind::Password, "A bearer token for the registry."),
+    Key::optional("bearer.auth.credentials.source", Kind::Choice(&["STATIC_TOKEN"]), "Only a static token is supported."),
+    Key::optional("schema.registry.*", Kind::String, "TLS options for the registry, such as schema.registry.ssl.truststore.location."),
+    Key::with_default("auto.register.schemas", Kind::Boolean, "true", "Whether a schema that its subject lacks is registered."),
+    Key::with_default(
+        "use.latest.version",
+        Kind::Boolean,
+        "false",
+        "Write with the subject's latest version. Needs auto.register.schemas=false.",
+    ),
+    Key::with_default(
+        "use.schema.id",
+        Kind::Integer(-1, i32::MAX as i64),
+        "-1",
+        "Write with this schema. Needs auto.register.schemas=false.",
+    ),
+    Key::with_default("normalize.schemas", Kind::Boolean, "false", "Whether schemas are normalized when they are registered or looked up."),
+    Key::with_default("key.subject.name.strategy", Kind::String, "TopicNameStrategy", "Or RecordNameStrategy or TopicRecordNameStrategy."),
+    Key::with_default("value.subject.name.strategy", Kind::String, "TopicNameStrategy", "The same for values."),
+    Key::with_default("connect.meta.data", Kind::Boolean, "true", "Whether Avro schemas keep Connect's names and parameters."),
+    Key::with_default(
+        "scrub.invalid.names",
+        Kind::Boolean,
+        "false",
+        "Whether characters that Avro and Protobuf forbid in names are replaced.",
+    ),
+    Key::with_default(
+        "ignore.default.for.nullables",
+        Kind::Boolean,
+        "false",
+        "Whether a null in an optional field stays null although it has a default.",
+    ),
+    Key::with_default("decimal.format", Kind::Choice(&["BASE64", "NUMERIC"]), "NUMERIC", "How JSON Schema writes decimals."),
+    Key::with_default("object.additional.properties", Kind::Boolean, "true", "Whether JSON Schemas leave objects open."),
+];
+
+/// Confluent's options that would change the records.
+const FOREIGN: &[ForeignOption] = &[
+    ForeignOption::only("enhanced.avro.schema.support", &["false"], "enums are read as strings"),
+    ForeignOption::only("enhanced.protobuf.schema.support", &["false"], "enums are read as strings"),
+    ForeignOption::only("generalized.sum.type.support", &["false"], "remove it"),
+    ForeignOption::only("int.for.enums", &["false"], "enums are read as strings"),
+    ForeignOption::only("wrapper.for.nullables", &["false"], "nullable fields are `optional`"),
+    ForeignOption::only("wrapper.for.raw.primitives", &["false"], "use the transform HoistField"),
+    ForeignOption::only("use.optional.for.nonrequired", &["true"], "properties that are not required are always optional"),
+    ForeignOption::only("replace.null.with.default", &["true"], "use ignore.default.for.nullables=true"),
+    ForeignOption::refused("use.latest.with.metadata", "use use.schema.id"),
+    ForeignOption::refused("use.schema.guid", "use use.schema.id"),
+    ForeignOption::refused("context.name.strategy", "add /contexts/.NAME to schema.registry.url"),
+    ForeignOption::refused("key.schema.id.serializer", "IDs are written in front of the payload"),
+    ForeignOption::refused("value.schema.id.serializer", "IDs are written in front of the payload"),
+    ForeignOption::refused("rule.*", "rules, including field encryption, are not run"),
+];
+
+/// `AvroConverter`, `ProtobufConverter` or `JsonSchemaConverter`. A registry call blocks the task's thread.
+pub struct RegistryConverter {
+    format: Format,
+    client: RegistryClient,
+    part: Part,
+    /// For keys and for values.
+    strategies: [SubjectNameStrategy; 2],
+    choice: Choice,
+    normalizes: bool,
+    style: Style,
+    /// By topic. Most recently added last.
+    writers: HashMap<String, Vec<Writer>>,
+    readers: HashMap<(SchemaId, Vec<usize>), Schema>,
+}
+
+#[derive(Clone, Copy)]
+enum Choice {
+    Register,
+    LookUp,
+    Latest,
+    Id(i32),
+}
+
+/// The options that shape schemas and values.
+#[derive(Clone, Copy)]
+pub(crate) struct Style {
+    pub(crate) has_connect_properties: bool,
+    pub(crate) scrubs_names: bool,
+    keeps_nulls: bool,
+    pub(crate) has_numeric_decimals: bool,
+    pub(crate) has_open_objects: bool,
+}
+
+struct Writer {
+    source: Schema,
+    id: i32,
+    target: Arc<milena_schema::Schema>,
+}
+
+/// Bounds the Connect schema that is derived from a registered one.
+#[derive(Default)]
+pub(crate) struct Budget(usize);
+
+impl Budget {
+    pub(crate) fn spend(&mut self, depth: usize) -> Result<()> {
+        self.0 += 1;
+        match self.0 > MAX_TYPES || depth > MAX_DEPTH {
+            true => Err(Error::data("the schema is recursive or too large for Connect's data model")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Style {
+    /// The value to write for `value`, which may be its schema's default.
+    pub(crate) fn or_default<'a>(self, value: &'a Value, schema: &'a Schema) -> &'a Value {
+        let is_replaced = *value == Value::Null && !(self.keeps_nulls && schema.is_optional());
+        schema.default_value().filter(|_| is_replaced).unwrap_or(value)
+    }
+
+    /// The fields of `row`, under the names that the written schema has.
+    pub(crate) fn members(self, row: &Struct) -> impl Iterator<Item = (std::borrow::Cow<'_, str>, &Value)> {
+        let name = move |name| milena_connect_api::support::avro::field_name(name, self.scrubs_names);
+        row.schema().fields().iter().zip(row.values()).map(move |(field, value)| (name(&field.name), self.or_default(value, &field.schema)))
+    }
+}
+
+pub(crate) fn in_field(name: &str) -> impl Fn(Error) -> Error {
+    move |error| error.context(format_args!("field {name}"))
+}
+
+/// Only a fault of the record is a data error, because `errors.tolerance=all` skips those.
+fn classified(error: milena_schema::Error) -> Error {
+    match error.kind() {
+        ErrorKind::Unavailable => Error::retriable(error),
+        ErrorKind::Data => Error::data(error),
+        ErrorKind::Config => Error::config(error),
+        _ => Error::failed(error),
+    }
+}
+
+impl RegistryConverter {
+    /// `config` has been checked against [`OPTIONS`].
+    pub fn new(format: Format, config: &Config) -> Result<Self> {
+        if let Some(problem) = ForeignOption::problems(config, &[FOREIGN]).into_iter().next() {
+            return Err(Error::config(problem.message));
+        }
+        let strategy = |name| {
+            SubjectNameStrategy::parse(config.string(name)?).ok_or_else(|| config.invalid(name, "one of Confluent's three strategies"))
+        };
+        let choice = match (config.flag("auto.register.schemas"), config.number("use.schema.id")?, config.flag("use.latest.version")) {
+            (true, -1, false) => Choice::Register,
+            (true, ..) => return Err(Error::config("use.latest.version and use.schema.id need auto.register.schemas=false")),
+            (false, -1, false) => Choice::LookUp,
+            (false, -1, true) => Choice::Latest,
+            (false, id, _) => Choice::Id(id),
+        };
+        Ok(Self {
+            format,
+            client: RegistryClient::from_properties(config.iter()).map_err(classified)?,
+            part: Part::Value,
+            strategies: [strategy("key.subject.name.strategy")?, strategy("value.subject.name.strategy")?],
+            choice,
+            normalizes: config.flag("normalize.schemas"),
+            style: Style {
+                has_connect_properties: config.flag("connect.meta.data"),
+                scrubs_names: config.flag("scrub.invalid.names"),
+                keeps_nulls: config.flag("ignore.default.for.nullables"),
+                has_numeric_decimals: config.is("decimal.format", "NUMERIC"),
+                has_open_objects: config.flag("object.additional.properties"),
+            },
+            writers: HashMap::new(),
+            readers: HashMap::new(),
+        })
+    }
+
+    fn writer(&mut self, topic: &str, source: &Schema) -> Result<(i32, Arc<milena_schema::Schema>)> {
+        if let Some(writer) = self.writers.get(topic).and_then(|writers| writers.iter().rfind(|writer| writer.source == *source)) {
+            return Ok((writer.id, Arc::clone(&writer.target)));
+        }
+        let derived = || {
+            let text = match self.format {
+                Format::Avro => avro::derive(source, self.style),
+                Format::Protobuf => protobuf::derive(source, self.style),
+                Format::Json => Ok(json::derive(source, self.style)),
+            };
+            text.map(|text| Definition::new(self.format, text))
+        };
+        let subject = match self.strategies[usize::from(self.part == Part::Value)] {
+            strategy @ SubjectNameStrategy::TopicName => self.part.subject(strategy, topic, || Ok(String::new())),
+            strategy => {
+                let name = self.client.parse(&derived()?).and_then(|schema| schema.record_name(&[]));
+                // An optional struct is a union in Avro, which has no name.
+                self.part.subject(strategy, topic, || name.or_else(|error| source.name().map(str::to_owned).ok_or(error)))
+            }
+        };
+        let subject = subject.map_err(classified)?;
+        let id = match self.choice {
+            Choice::Register => self.client.register(&subject, &derived()?, self.normalizes),
+            Choice::LookUp => self.client.look_up(&subject, &derived()?, self.normalizes),
+            Choice::Latest => self.client.version(&subject, None).map(|latest| latest.id),
+            Choice::Id(id) => Ok(id),
+        };
+        let id = id.map_err(|error| classified(error).context(format_args!("subject {subject}")))?;
+        let target = self.client.schema(SchemaId::Id(id)).map_err(classified)?;
+        self.check_format(&target, SchemaId::Id(id)).map_err(Error::failed)?;
+        if self.writers.values().map(Vec::len).sum::<usize>() >= MAX_CACHED {
+            self.writers.clear();
+        }
+        self.writers.entry(topic.to_owned()).or_default().push(Writer { source: source.clone(), id, target: Arc::clone(&target) });
+        Ok((id, target))
+    }
+
+    fn check_format(&self, schema: &milena_schema::Schema, id: SchemaId) -> Result<()> {
+        let (found, wanted) = (schema.format().name(), self.format.name());
+        if found == wanted { Ok(()) } else { Err(Error::data(format_args!("{id} is {found}, and this converter is for {wanted}"))) }
+    }
+
+    fn read(&mut self, bytes: Option<Bytes>, header: Option<&[u8]>) -> Result<Data> {
+        let Some(bytes) = bytes else { return Ok(Data::default()) };
+        let Payload { id, schema: written, indexes, bytes, .. } = self.client.read(&bytes, header).map_err(|error| match error.kind() {
+            ErrorKind::Registry(40403) | ErrorKind::Schema => Error::data(error),
+            _ => classified(error),
+        })?;
+        self.check_format(&written, id)?;
+        let key = (id, indexes);
+        if !self.readers.contains_key(&key) {
+            let schema = match self.format {
+                Format::Avro => avro::connect_schema(&written),
+                Format::Protobuf => protobuf::connect_schema(&written, &key.1),
+                Format::Json => json::connect_schema(&written),
+            };
+            if self.readers.len() >= MAX_CACHED {
+                self.readers.clear();
+            }
+            self.readers.insert(key.clone(), schema.map_err(|error| error.context(id))?);
+        }
+        let schema = &self.readers[&key];
+        let value = match self.format {
+            Format::Avro => avro::read(&written, bytes, schema),
+            Format::Protobuf => protobuf::read(&written, &key.1, bytes, schema),
+            Format::Json => json::read(bytes, schema),
+        };
+        Ok(Data::new(schema.clone(), value.map_err(|error| error.context(id))?))
+    }
+}
+
+/// The schema of a primitive value that has none.
+fn inferred(value: &Value) -> Result<Schema> {
+    let unknown = || Error::data("the record has no schema; use a source that gives one, or JsonConverter");
+    Type::primitive(value.type_name()).map(Schema::new).ok_or_else(unknown)
+}
+
+impl Converter for RegistryConverter {
+    fn assign(&mut self, role: Role) -> Result<()> {
+        self.part = match role {
+            Role::Key => Part::Key,
+            Role::Value => Part::Value,
+            _ => return Err(Error::config("a schema registry converter cannot convert headers")),
+        };
+        Ok(())
+    }
+
+    fn encode(&mut self, topic: &str, data: &Data, out: &mut Vec<u8>) -> Result<Encoded> {
+        if data.value == Value::Null {
+            return Ok(Encoded::Null);
+        }
+        let schema = data.schema.clone().map_or_else(|| inferred(&data.value), Ok)?;
+        let (id, target) = self.writer(topic, &schema)?;
+        SchemaId::Id(id).write(self.format, &[0], out);
+        let written = match self.format {
+            Format::Avro => avro::write(&target, &data.value, self.style, out),
+            Format::Protobuf => protobuf::write(&target, &data.value, self.style, out),
+            Format::Json => json::write(&target, &data.value, &schema, self.style, out),
+        };
+        written.map(|()| Encoded::Written).map_err(|error| error.context(SchemaId::Id(id)))
+    }
+
+    fn decode(&mut self, _: &str, bytes: Option<Bytes>) -> Result<Data> {
+        self.read(bytes, None)
+    }
+
+    fn decode_with_headers<'a>(
+        &mut self,
+        _: &str,
+        bytes: Option<Bytes>,
+        headers: &mut dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) -> Result<Data> {
+        self.read(bytes, self.part.find_header(headers))
+    }
+}

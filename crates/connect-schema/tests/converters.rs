@@ -1,0 +1,157 @@
+//! The converters against a registry and a broker in the test process.
+
+use std::sync::LazyLock;
+
+use milena_config::properties::Properties;
+use milena_connect_api::support::properties;
+use milena_connect_api::{Bytes, Config, Converter, Data, Encoded, ErrorKind, Result, Role, Schema, Struct, Type, Value};
+use milena_connect_schema::{Format, OPTIONS, RegistryConverter};
+use milena_registry::Registry;
+use milena_schema::Definition;
+use milena_schema::client::{RegistryClient, SchemaCodec};
+use milena_schema::wire::Part;
+
+const FORMATS: [Format; 3] = [Format::Avro, Format::Protobuf, Format::Json];
+
+static URL: LazyLock<String> = LazyLock::new(|| {
+    let (registry, bootstrap) = (Registry::bind("127.0.0.1:0", &Properties::default()).unwrap(), milena_testkit::loopback_broker());
+    let url = registry.url();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::thread::spawn(move || runtime.block_on(async { Box::pin(registry.serve(bootstrap).unwrap().1).await }));
+    url
+});
+
+fn converter(format: Format, options: &[(&str, &str)]) -> Result<RegistryConverter> {
+    let options = [&[("schema.registry.url", URL.as_str())], options].concat();
+    RegistryConverter::new(format, &Config::new(properties(&options), &[]).checked(OPTIONS)?)
+}
+
+fn encode(converter: &mut RegistryConverter, topic: &str, data: &Data) -> Result<Bytes> {
+    let mut out = Vec::new();
+    converter.encode(topic, data, &mut out).map(|_| out.into())
+}
+
+fn row(name: &str, fields: Vec<(&str, Schema, Value)>) -> Data {
+    let schema = Schema::structure(fields.iter().map(|(name, schema, _)| (*name, schema.clone()))).with_name(name);
+    Data::new(schema.clone(), Value::Struct(Struct::new(schema, fields.into_iter().map(|(.., value)| value).collect()).unwrap()))
+}
+
+fn members(data: &Data) -> &Struct {
+    let Value::Struct(row) = &data.value else { panic!("{data:?}") };
+    row
+}
+
+fn json_of(bytes: &[u8]) -> String {
+    RegistryClient::new(&URL).unwrap().decode_json(bytes, None).unwrap()
+}
+
+#[test]
+fn every_type_survives_a_round_trip() {
+    let (of, text) = (Schema::new, || Value::String("é\"".to_owned()));
+    let inner = row("shop.Inner", vec![("x", of(Type::Int32), Value::Int32(0))]);
+    let optional_inner = inner.schema.clone().unwrap().optional();
+    let micros = of(Type::Int64).with_name("io.debezium.time.MicroTimestamp").with_version(1).with_parameter("note", "a \"é\"\n");
+    let fields = vec![
+        ("flag", of(Type::Boolean), Value::Boolean(true)),
+        ("tiny", of(Type::Int8), Value::Int8(-128)),
+        ("small", of(Type::Int16).optional(), Value::Int16(0)),
+        ("big", of(Type::Int64), Value::Int64(i64::MIN)),
+        ("ratio", of(Type::Float32), Value::Float32(0.1)),
+        ("exact", of(Type::Float64), Value::Float64(-1e300)),
+        ("text", of(Type::String), text()),
+        ("absent", of(Type::String).optional(), Value::Null),
+        ("blob", of(Type::Bytes), Value::Bytes(Bytes::from_static(b"\0\xff"))),
+        ("price", Schema::decimal(2), Value::Decimal("-12345678901234567890.50".parse().unwrap())),
+        ("day", Schema::date(), Value::Date(-1)),
+        ("time", Schema::time(), Value::Time(86_399_999)),
+        ("at", Schema::timestamp(), Value::Timestamp(-1)),
+        ("micros", micros.clone(), Value::Int64(7)),
+        ("list", of(Type::Array(of(Type::String))), Value::Array(vec![text()])),
+        ("by_name", of(Type::Map(of(Type::String), of(Type::Int32))), Value::Map(vec![(text(), Value::Int32(1))])),
+        ("by_number", of(Type::Map(of(Type::Int32), of(Type::String).optional())), Value::Map(vec![(Value::Int32(1), Value::Null)])),
+        ("before", optional_inner.clone(), Value::Null),
+        ("after", optional_inner, inner.value),
+    ];
+    let data = row("shop.Row", fields);
+    for format in FORMATS {
+        let mut converter = converter(format, &[]).unwrap();
+        let bytes = encode(&mut converter, &format!("all-{}", format.name()), &data).unwrap();
+        let decoded = converter.decode("any", Some(bytes)).unwrap();
+        let (read, written) = (members(&decoded), members(&data));
+        assert_eq!(read.values()[..18], written.values()[..18], "{format:?}");
+        assert!(
+            matches!(read.get("after"), Some(Value::Struct(it)) if it.values() == [Value::Int32(0)] && it.schema().name() == Some("shop.Inner"))
+        );
+        assert_eq!((read.schema().name(), &read.schema().fields()[13].schema), (Some("shop.Row"), &micros), "{format:?}");
+        assert_eq!(converter.encode("t", &Data::default(), &mut Vec::new()).unwrap(), Encoded::Null);
+        assert_eq!(converter.decode("t", None).unwrap(), Data::default());
+    }
+}
+
+#[test]
+fn names_defaults_and_subjects_follow_the_options() {
+    let data = row("my-db.Row", vec![("1 col", Schema::new(Type::Int32).optional().with_default(Value::Int32(5)), Value::Null)]);
+    assert_eq!(encode(&mut converter(Format::Avro, &[]).unwrap(), "names", &data).unwrap_err().kind(), ErrorKind::Data);
+    let mut keys = converter(Format::Avro, &[("scrub.invalid.names", "true")]).unwrap();
+    keys.assign(Role::Key).unwrap();
+    assert_eq!(json_of(&encode(&mut keys, "names", &data).unwrap()), r#"{"x1_col":5}"#);
+    let strategy = ("value.subject.name.strategy", "io.confluent.kafka.serializers.subject.RecordNameStrategy");
+    let mut values =
+        converter(Format::Avro, &[("scrub.invalid.names", "true"), ("ignore.default.for.nullables", "true"), strategy]).unwrap();
+    assert_eq!(json_of(&encode(&mut values, "names", &data).unwrap()), r#"{"x1_col":null}"#);
+    let client = RegistryClient::new(&URL).unwrap();
+    assert_eq!(client.version("names-key", None).unwrap().id, client.version("my_db.Row", None).unwrap().id);
+    assert!(keys.assign(Role::Header).is_err());
+    for option in [("use.latest.version", "true"), ("rule.executors", "encrypt"), ("basic.auth.credentials.source", "SASL_INHERIT")] {
+        assert_eq!(converter(Format::Avro, &[option]).err().map(|error| error.kind()), Some(ErrorKind::Config), "{option:?}");
+    }
+}
+
+#[test]
+fn a_registered_schema_is_written_by_field_name_and_drops_nothing() {
+    let text = r#"{"type":"record","name":"R","fields":[{"name":"d","type":"int","default":3},{"name":"e","type":{"type":"enum","name":"E","symbols":["A"]}}]}"#;
+    RegistryClient::new(&URL).unwrap().register("latest-value", &Definition::new(Format::Avro, text), false).unwrap();
+    let mut converter = converter(Format::Avro, &[("auto.register.schemas", "false"), ("use.latest.version", "true")]).unwrap();
+    let field = |name| (name, Schema::new(Type::String), Value::String("A".to_owned()));
+    assert_eq!(json_of(&encode(&mut converter, "latest", &row("Any", vec![field("e")])).unwrap()), r#"{"d":3,"e":"A"}"#);
+    assert!(encode(&mut converter, "latest", &row("Any", vec![field("e"), field("f")])).unwrap_err().to_string().contains("no field f"));
+}
+
+#[test]
+fn only_faults_of_the_record_can_be_skipped() {
+    let data = |kind, value| row("R", vec![("a", Schema::new(kind), value)]);
+    let mut avro = converter(Format::Avro, &[]).unwrap();
+    let bytes = encode(&mut avro, "faults", &data(Type::Int32, Value::Int32(1))).unwrap();
+    assert_eq!(encode(&mut avro, "faults", &data(Type::Boolean, Value::Boolean(true))).unwrap_err().kind(), ErrorKind::Failed);
+    for bad in [bytes.slice(..5), Bytes::from_static(b"text"), Bytes::from_static(b"\0\x7f\0\0\0")] {
+        assert_eq!(avro.decode("t", Some(bad)).unwrap_err().kind(), ErrorKind::Data);
+    }
+    let headers = [(&b"__value_schema_id"[..], Some(&bytes[..5]))];
+    assert_eq!(
+        members(&avro.decode_with_headers("t", Some(bytes.slice(5..)), &mut headers.into_iter()).unwrap()).values(),
+        [Value::Int32(1)]
+    );
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).unwrap();
+    let mut unreachable = converter(Format::Avro, &[("schema.registry.url", &format!("http://{closed}"))]).unwrap();
+    assert_eq!(unreachable.decode("t", Some(bytes)).unwrap_err().kind(), ErrorKind::Retriable);
+}
+
+#[test]
+fn schemas_of_other_producers_are_read() {
+    let read = |format, topic: &str, schema: &str, json: &str| {
+        let codec = SchemaCodec::new(RegistryClient::new(&URL).unwrap()).schema(Definition::new(format, schema));
+        converter(format, &[]).unwrap().decode(topic, Some(codec.encode_json(topic, Part::Value, json).unwrap().into()))
+    };
+    let text = |text: &str| Value::String(text.to_owned());
+    let union = read(Format::Avro, "union", r#"["null","int",{"type":"enum","name":"E","symbols":["A"]}]"#, r#""A""#).unwrap();
+    assert_eq!((members(&union).get("int"), members(&union).get("E")), (Some(&Value::Null), Some(&text("A"))));
+    let proto = r#"syntax = "proto3"; import "google/protobuf/wrappers.proto";
+        message M { oneof o { string a = 1; uint32 b = 2; } map<string, E> m = 3; google.protobuf.BoolValue w = 4; enum E { Z = 0; } }"#;
+    let message = read(Format::Protobuf, "oneof", proto, r#"{"b":0,"m":{"k":"Z"},"w":false}"#).unwrap();
+    assert_eq!(members(&message).values(), [Value::Null, Value::Int64(0), Value::Map(vec![(text("k"), text("Z"))]), Value::Boolean(false)]);
+    let json = r##"{"type":"object","properties":{"n":{"type":"integer"},"any":{},"next":{"$ref":"#"}}}"##;
+    let object = read(Format::Json, "object", json, r#"{"any":[1.50],"next":{"n":1}}"#).unwrap();
+    assert_eq!(members(&object).values(), [Value::Null, text("[1.50]"), text(r#"{"n":1}"#)]);
+    let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
+    assert!(read(Format::Avro, "list", list, r#"{"n":null}"#).unwrap_err().to_string().contains("recursive"));
+}

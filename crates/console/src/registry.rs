@@ -1,0 +1,113 @@
+//! Calls a schema registry, and looks up the schemas of records.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use axum::http::StatusCode;
+use milena_client::ConsumerRecord;
+use milena_config::properties::Properties;
+use milena_schema::client::{Method, RegistryClient};
+use milena_schema::wire::{Framed, Part, SchemaId};
+use milena_schema::{ErrorKind, Schema};
+use serde_json::Value;
+
+use crate::failure::{Failure, Result};
+use crate::settings::invalid;
+use crate::{StartError, lock};
+
+pub(crate) const PREFIX: &str = "console.registry.";
+const USER_INFO: &str = "basic.auth.user.info";
+/// Binary values that only look like schema IDs must not cause a request each.
+const MAX_LOOKUPS: usize = 200;
+
+/// The options of the registry's client.
+pub(crate) struct Registry(Vec<(String, String)>);
+
+/// The schemas that one request has looked up. Decoding reads only these, so it never waits for the registry.
+#[derive(Clone, Default)]
+pub(crate) struct Schemas {
+    client: Option<RegistryClient>,
+    found: Arc<Mutex<HashMap<SchemaId, milena_schema::Result<Arc<Schema>>>>>,
+}
+
+impl Registry {
+    pub(crate) fn load(properties: &Properties) -> std::result::Result<Option<Self>, StartError> {
+        let options = properties
+            .iter()
+            .filter_map(|(name, value)| Some((format!("schema.registry.{}", name.strip_prefix(PREFIX)?), value.to_owned())));
+        let registry = Some(Self(options.collect())).filter(|registry| !registry.0.is_empty());
+        let checked = registry.as_ref().map(|registry| registry.client(None)).transpose();
+        checked.map_err(|error| invalid("console.registry.*", error.to_string().replace("schema.registry.", PREFIX)))?;
+        Ok(registry)
+    }
+
+    /// Uses the user's `login`, unless the options have credentials.
+    pub(crate) fn client(&self, login: Option<(&str, &str)>) -> milena_schema::Result<RegistryClient> {
+        let user_info = login.map(|(user, password)| format!("{user}:{password}"));
+        let options = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        RegistryClient::from_properties(user_info.as_deref().map(|info| (USER_INFO, info)).into_iter().chain(options))
+    }
+}
+
+/// `None` if the registry has no such subject, version or config.
+pub(crate) async fn get(client: Option<&RegistryClient>, path: &[&str], query: &'static [(&str, &str)]) -> Result<Option<Value>> {
+    let client = client.ok_or_else(|| Failure::not_found("no schema registry is configured"))?.clone();
+    let path: Vec<String> = path.iter().map(|segment| (*segment).to_owned()).collect();
+    let call =
+        tokio::task::spawn_blocking(move || client.request(Method::GET, &path.iter().map(String::as_str).collect::<Vec<_>>(), query, None));
+    match call.await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))? {
+        Ok(value) => Ok(Some(value)),
+        Err(error) => match error.kind() {
+            ErrorKind::Registry(40400..40500) => Ok(None),
+            ErrorKind::Registry(403 | 40300..40400) => Err(Failure::forbidden(error)),
+            ErrorKind::Config | ErrorKind::Registry(42200..42300) => Err(Failure::invalid(error)),
+            // Passing a 401 on would end the user's console session.
+            _ => Err(Failure::new(StatusCode::BAD_GATEWAY, error)),
+        },
+    }
+}
+
+/// Binary numbers start with zero bytes too, so only a positive ID counts. A GUID counts only in a header.
+fn framed(part: Part, record: &ConsumerRecord) -> Option<Framed<'_>> {
+    let (bytes, header) = (if part == Part::Key { record.key() } else { record.value() }?, part.find_header(record.headers()));
+    Framed::read(bytes, header).ok().filter(|framed| header.is_some() || matches!(framed.id, SchemaId::Id(1..)))
+}
+
+impl Schemas {
+    pub(crate) fn new(client: Option<&RegistryClient>) -> Self {
+        Self { client: client.cloned(), found: Arc::default() }
+    }
+
+    /// Looks up the schemas that `records` name.
+    pub(crate) async fn look_up(&self, records: &[ConsumerRecord]) {
+        let Some(client) = &self.client else { return };
+        let parts = records.iter().flat_map(|record| [Part::Key, Part::Value].map(|part| framed(part, record)));
+        let ids: Vec<SchemaId> = parts.flatten().map(|it| it.id).collect();
+        for id in ids {
+            let outage = {
+                let found = lock(&self.found);
+                if found.contains_key(&id) || found.len() >= MAX_LOOKUPS {
+                    continue;
+                }
+                found.values().find(|it| it.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable)).cloned()
+            };
+            let client = client.clone();
+            if let Ok(schema) = tokio::task::spawn_blocking(move || outage.unwrap_or_else(|| client.schema(id))).await {
+                lock(&self.found).insert(id, schema);
+            }
+        }
+    }
+
+    /// The JSON form of a key or value, or why there is none. `None` if it does not name a registered schema.
+    pub(crate) fn decode(&self, part: Part, record: &ConsumerRecord) -> Option<std::result::Result<String, String>> {
+        let framed = self.client.as_ref().and_then(|_| framed(part, record))?;
+        let found = lock(&self.found).get(&framed.id).cloned();
+        let decoded = match found {
+            None => return Some(Err(format!("the records name more than {MAX_LOOKUPS} schema IDs; this one was not looked up"))),
+            Some(Err(error)) if error.kind() == ErrorKind::Registry(40403) => return None,
+            Some(Err(error)) => return Some(Err(error.to_string())),
+            Some(Ok(schema)) => framed.split(schema.format()).and_then(|(indexes, payload)| schema.decode_json(payload, &indexes)),
+        };
+        Some(decoded.map_err(|error| format!("{}: {error}", framed.id)))
+    }
+}

@@ -1,0 +1,133 @@
+//! The REST API: reads a request, checks the user's permission, and runs its route against the current state.
+
+mod http;
+mod route;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_client::admin::AclOperation;
+use serde_json::{Value, json};
+
+pub(crate) use self::http::serve;
+use self::route::{Mutation, Read, Route};
+use crate::App;
+use crate::access::Session;
+use crate::failure::{Code, Result};
+use crate::rules::{Change, Query, Rules};
+use crate::state::State;
+use crate::subject;
+
+/// How long a request waits for the state to be confirmed as current.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a request that can be served from memory instead.
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
+const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
+
+struct Call {
+    route: Route,
+    query: Query,
+}
+
+impl App {
+    async fn respond(self: &Arc<Self>, mut call: Call, session: Option<&Session>) -> Result<Value> {
+        match call.route {
+            Route::Constant(value) => return Ok(value),
+            Route::ClusterId => return Ok(cluster_scope(&self.store.cluster_id().await?)),
+            Route::Read(_) | Route::Mutate(_) => {}
+        }
+        let may_fall_back = call.route.is_immutable() && self.store.confirmed_at().is_some();
+        let (state, outage) = match self.store.catch_up(if may_fall_back { FALLBACK_TIMEOUT } else { READ_TIMEOUT }).await {
+            Ok(state) => (state, None),
+            Err(failure) if may_fall_back => (self.store.state(), Some(failure)),
+            Err(failure) => return Err(failure),
+        };
+        call.route.follow_alias(&state);
+        let visible = match session {
+            Some(session) => Some(authorize(session, &call.route, &state).await?),
+            None => None,
+        };
+        let Call { route, query } = call;
+        match route {
+            Route::Mutate(mutation) => self.mutate(mutation, query, state, session).await,
+            Route::Read(read) => {
+                let response = self
+                    .work(state, move |rules| read.run(rules, &query, &|subject| visible.as_ref().is_none_or(|it| it.contains(subject))));
+                // A state that may be stale cannot tell that something does not exist (R4).
+                response.await.map_err(|failure| outage.filter(|_| failure.code.status() == 404).unwrap_or(failure))
+            }
+            Route::Constant(_) | Route::ClusterId => unreachable!("these have returned above"),
+        }
+    }
+
+    async fn mutate(self: &Arc<Self>, mutation: Mutation, query: Query, state: Arc<State>, session: Option<&Session>) -> Result<Value> {
+        let (request, app) = (Arc::new((mutation, query)), Arc::clone(self));
+        let decide = move |app: &Arc<Self>, request: &Arc<(Mutation, Query)>, state| {
+            let (app, request) = (Arc::clone(app), Arc::clone(request));
+            async move {
+                let decided = app.work(state, move |rules| {
+                    let mut change = request.0.decide(rules, &request.1)?;
+                    if !change.records.is_empty() {
+                        change.records.extend(rules.unrecorded_ids());
+                    }
+                    Ok(change)
+                });
+                decided.await
+            }
+        };
+        // Most registrations are of a known schema. They, and requests that are refused, must not fence the writer.
+        let Change { records, response } = decide(&app, &request, state).await?;
+        if records.is_empty() {
+            return Ok(response);
+        }
+        let user = session.map(|session| session.user.clone());
+        // A task of its own finishes the transaction even if the client disconnects.
+        let committing = tokio::spawn(async move {
+            let response = app.store.change(|state| decide(&app, &request, state)).await?;
+            let (action, scope) = request.0.describe();
+            tracing::info!(action, subject = ?scope, id = response["id"].as_i64(), user = user.as_ref().map(tracing::field::debug), "registry_changed");
+            Ok(response)
+        });
+        committing.await.map_err(|error| Code::Internal.because(error))?
+    }
+
+    /// Runs `work` on a thread for blocking work, because parsing and comparing schemas can take seconds.
+    async fn work<T: Send + 'static>(
+        self: &Arc<Self>,
+        state: Arc<State>,
+        work: impl FnOnce(&Rules<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let permit = tokio::time::timeout(WORKER_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
+        let (permit, app) =
+            (permit.map_err(|_| Code::TooManyRequests.because("The registry is busy; try again in a moment"))?, Arc::clone(self));
+        let worked = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work(&Rules { state: &state, parsed: &app.parsed, default_level: app.default_level })
+        });
+        worked.await.map_err(|error| Code::Internal.because(error))?
+    }
+}
+
+/// Checks what the route requires, and returns those of the subjects that it may list which the user may see.
+async fn authorize(session: &Session, route: &Route, state: &State) -> Result<HashSet<String>> {
+    if let Some((operation, scope)) = route.requirement() {
+        session.require(operation, scope).await?;
+        for reference in route.schema().and_then(|request| request.references.as_ref()).into_iter().flatten() {
+            session.require(AclOperation::Describe, &subject::qualify(subject::context_of(scope), &reference.subject)).await?;
+        }
+    }
+    let listed: Vec<String> = match route {
+        Route::Read(Read::Subjects | Read::Schemas) => state.subjects().map(str::to_owned).collect(),
+        Route::Read(Read::ById(id, _)) => {
+            state.contexts.keys().flat_map(|it| state.with_id(it, *id)).map(|it| it.subject.to_string()).collect()
+        }
+        Route::Read(Read::ByGuid(guid)) => state.with_guid(*guid).map(|version| version.subject.to_string()).collect(),
+        _ => Vec::new(),
+    };
+    session.allowed(AclOperation::Describe, &listed).await
+}
+
+fn cluster_scope(id: &str) -> Value {
+    json!({ "id": "", "scope": { "path": [], "clusters": { "kafka-cluster": id, "schema-registry-cluster": "schema-registry" } } })
+}

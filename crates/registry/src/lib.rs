@@ -1,0 +1,126 @@
+//! A schema registry with Confluent's REST API, whose state is a compacted topic in Confluent's record format.
+//!
+//! Every node follows the topic and serves reads from memory. Any node writes, after fencing the previous writer, so there is no
+//! election and no forwarding.
+//!
+//! Invariants
+//! - R1: a change commits only if it was decided on a state that includes every earlier record (`store/writer`).
+//! - R2: an ID is never given to another schema. An erased ID leaves a record that compaction keeps (`rules/delete`).
+//! - R3: a stored version is never replaced by another schema (`rules/register`).
+//! - R4: a response includes every change that was acknowledged before its request. The exception is a schema that is served from
+//!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
+//!
+//! Reading order: `record`, `state`, `rules`, `store`, `api`, `access`, `validation`.
+
+mod access;
+mod api;
+mod failure;
+mod parsed;
+mod record;
+mod rules;
+mod settings;
+mod state;
+mod store;
+mod subject;
+mod validation;
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use milena_config::properties::Properties;
+use tokio::sync::Semaphore;
+
+use self::access::Logins;
+use self::parsed::ParsedCache;
+use self::settings::Settings;
+use self::store::Store;
+pub use self::validation::{Refusal, Validator};
+
+/// How many requests may parse and compare schemas at the same time.
+const MAX_WORKERS: usize = 4;
+
+/// Why the registry cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    #[error("{option}: {reason}")]
+    Option { option: String, reason: String },
+    #[error(transparent)]
+    Client(#[from] milena_client::Error),
+    #[error("cannot listen on {address}: {source}")]
+    Listen { address: String, source: std::io::Error },
+}
+
+/// A registry that has bound its port, but does not serve yet.
+pub struct Registry {
+    socket: TcpListener,
+    address: SocketAddr,
+    settings: Settings,
+}
+
+/// What all requests share.
+struct App {
+    store: Store,
+    parsed: ParsedCache,
+    default_level: rules::Level,
+    /// `None` if everyone may do everything.
+    logins: Option<Logins>,
+    workers: Arc<Semaphore>,
+}
+
+impl Registry {
+    /// Validates `properties` and binds `listen` (`host:port`). Properties that start with `registry.` configure the registry; those
+    /// that start with `registry.client.`, and all others, configure its clients.
+    pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
+        let settings = Settings::load(properties)?;
+        let bound = TcpListener::bind(listen).and_then(|socket| Ok((socket.set_nonblocking(true).and(socket.local_addr())?, socket)));
+        let (address, socket) = bound.map_err(|source| StartError::Listen { address: listen.to_owned(), source })?;
+        Ok(Self { socket, address, settings })
+    }
+
+    /// Checks `properties` as [`Registry::bind`] does, without binding a port.
+    pub fn check(properties: &Properties) -> Result<(), StartError> {
+        Settings::load(properties).map(drop)
+    }
+
+    /// The URL for clients on this machine.
+    pub fn url(&self) -> String {
+        let mut address = self.address;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        format!("{}://{address}", if self.settings.tls.is_some() { "https" } else { "http" })
+    }
+
+    /// Properties that are ignored, and risks of this configuration.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.settings.client.warnings().to_vec();
+        let (address, is_exposed) = (self.address, !self.address.ip().is_loopback());
+        if is_exposed && self.settings.login.is_none() {
+            warnings.push(format!("the schema registry has no login: anyone who can reach {address} can change and delete schemas"));
+        } else if is_exposed && self.settings.tls.is_none() {
+            warnings.push(format!("passwords reach {address} unencrypted; set registry.ssl.keystore.location or use a TLS proxy"));
+        }
+        warnings
+    }
+
+    /// Returns a validator for a broker, and the future that serves until it is dropped. Call this on the runtime that will poll it.
+    pub fn serve(self, bootstrap_servers: &str) -> Result<(Validator, impl Future<Output = ()> + Send + use<>), StartError> {
+        let Self { socket, address, mut settings } = self;
+        let socket =
+            tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+        settings.client = settings.client.bootstrap_servers(bootstrap_servers);
+        let (store, readers) = Store::new(&settings)?;
+        let logins = settings.login.map(|login| Logins::new(login, bootstrap_servers, &settings.topic));
+        let workers = Arc::new(Semaphore::new(MAX_WORKERS));
+        let app = Arc::new(App { store, parsed: ParsedCache::default(), default_level: settings.default_level, logins, workers });
+        Ok((Validator::new(Arc::clone(&app)), async move {
+            tokio::join!(Box::pin(app.store.run(readers)), api::serve(socket, settings.tls, Arc::clone(&app)));
+        }))
+    }
+}
+
+/// The guarded values are caches, which stay usable after a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,71 @@
+//! Checks a new schema against a subject's versions.
+
+use std::time::{Duration, Instant};
+
+use milena_schema::Schema;
+use serde_json::{Value, json};
+
+use super::{Deleted, Query, Rules, SchemaRequest, Selector};
+use crate::failure::{Code, Result};
+use crate::state::Version;
+
+/// How long one request may compare versions.
+const TIME_LIMIT: Duration = Duration::from_secs(20);
+
+impl Rules<'_> {
+    /// Tests against one version, or as registration would.
+    pub(crate) fn test(&self, subject: &str, selector: Option<Selector>, request: &SchemaRequest, query: &Query) -> Result<Value> {
+        let against = match selector {
+            Some(Selector::Latest) => self.state.live_versions(subject).next_back(),
+            Some(number) => Some(self.select(subject, number, Deleted::Excluded).map_err(|it| Code::VersionNotFound.because(it.message))?),
+            None => None,
+        };
+        let candidate = self.candidate(subject, request, query, false)?;
+        let messages = match against {
+            Some(version) => self.problems_with(subject, &candidate.schema, [&**version])?,
+            None => self.problems(subject, &candidate.schema)?,
+        };
+        let is_compatible = messages.is_empty();
+        Ok(if query.flag("verbose") {
+            json!({ "is_compatible": is_compatible, "messages": messages })
+        } else {
+            json!({ "is_compatible": is_compatible })
+        })
+    }
+
+    /// Why `schema` cannot be the next version of `subject`.
+    pub(super) fn problems(&self, subject: &str, schema: &Schema) -> Result<Vec<String>> {
+        let count = if self.level(subject)?.is_transitive() { usize::MAX } else { 1 };
+        self.problems_with(subject, schema, self.state.live_versions(subject).rev().take(count).map(|version| &**version))
+    }
+
+    /// Stops at the first version that is incompatible.
+    fn problems_with<'v>(&self, subject: &str, schema: &Schema, versions: impl IntoIterator<Item = &'v Version>) -> Result<Vec<String>> {
+        let (level, policy, started) = (self.level(subject)?, self.policy(subject), Instant::now());
+        let mut problems = Vec::new();
+        for version in versions.into_iter().filter(|_| level.is_backward() || level.is_forward()) {
+            if started.elapsed() > TIME_LIMIT {
+                return Err(Code::Timeout.because(format_args!("Comparing with the versions of {subject} took more than {TIME_LIMIT:?}")));
+            }
+            let number = version.number;
+            let old = match self.parsed.get(self.state, version) {
+                Ok(old) => old,
+                Err(failure) => {
+                    return Ok(vec![format!("Version {number} cannot be compared; delete it, or use the level NONE. {}", failure.message)]);
+                }
+            };
+            if level.is_backward() {
+                let findings = schema.incompatibilities(&old, policy).into_iter();
+                problems.extend(findings.map(|it| format!("The new schema (reader) cannot read data of version {number} (writer) {it}")));
+            }
+            if level.is_forward() {
+                let findings = old.incompatibilities(schema, policy).into_iter();
+                problems.extend(findings.map(|it| format!("Version {number} (reader) cannot read data of the new schema (writer) {it}")));
+            }
+            if !problems.is_empty() {
+                break;
+            }
+        }
+        Ok(problems)
+    }
+}

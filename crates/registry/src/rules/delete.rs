@@ -1,0 +1,92 @@
+//! Soft and permanent deletion.
+//!
+//! A subject is soft-deleted with one record for each version. A `DELETE_SUBJECT` record is not used, because compaction lets a
+//! later one with a lower version replace it.
+
+use std::collections::{BTreeMap, HashSet};
+
+use serde_json::Value;
+
+use super::{Change, Deleted, Rules, Selector};
+use crate::failure::{Code, Result};
+use crate::record::{Key, Record, SchemaValue};
+use crate::state::Version;
+use crate::subject::context_of;
+
+impl Rules<'_> {
+    pub(crate) fn delete_subject(&self, subject: &str, is_permanent: bool) -> Result<Change> {
+        self.select(subject, Selector::Latest, Deleted::Included)?;
+        match (is_permanent, self.state.live_versions(subject).next().is_some()) {
+            (true, true) => {
+                let reason = format_args!("Subject '{subject}' was not deleted first before being permanently deleted");
+                return Err(Code::SubjectNotSoftDeleted.because(reason));
+            }
+            (false, false) => {
+                let reason = format_args!("Subject '{subject}' was soft deleted. Set permanent=true to delete permanently");
+                return Err(Code::SubjectSoftDeleted.because(reason));
+            }
+            _ => {}
+        }
+        let versions: Vec<&Version> = self.state.versions(subject).filter(|it| it.is_deleted == is_permanent).map(|it| &**it).collect();
+        self.delete(subject, &versions, is_permanent, versions.iter().map(|version| version.number).collect())
+    }
+
+    pub(crate) fn delete_version(&self, subject: &str, selector: Selector, is_permanent: bool) -> Result<Change> {
+        let deleted = if is_permanent || selector != Selector::Latest { Deleted::Included } else { Deleted::Excluded };
+        let version = self.select(subject, selector, deleted)?;
+        let name = format!("Subject '{subject}' Version {}", version.number);
+        match (is_permanent, version.is_deleted) {
+            (true, false) => {
+                Err(Code::VersionNotSoftDeleted.because(format_args!("{name} was not deleted first before being permanently deleted")))
+            }
+            (false, true) => {
+                Err(Code::VersionSoftDeleted.because(format_args!("{name} was soft deleted. Set permanent=true to delete permanently")))
+            }
+            _ => self.delete(subject, &[version], is_permanent, version.number.into()),
+        }
+    }
+
+    fn delete(&self, subject: &str, versions: &[&Version], is_permanent: bool, response: Value) -> Result<Change> {
+        self.check_writable(subject)?;
+        let numbers: HashSet<i32> = versions.iter().map(|version| version.number).collect();
+        let stays = |version: &Version| *version.subject != *subject || !numbers.contains(&version.number);
+        for version in versions {
+            if let Some(referrer) = self.state.referrers(version).find(|it| stays(it) && (is_permanent || !it.is_deleted)) {
+                let (number, id) = (version.number, referrer.id);
+                let reason =
+                    format_args!("One or more references exist to version {number} of {subject}, such as from the schema with id {id}");
+                return Err(Code::Referenced.because(reason));
+            }
+        }
+        if !is_permanent {
+            return Ok(Change {
+                records: versions.iter().map(|it| SchemaValue { deleted: true, ..it.value() }.record()).collect(),
+                response,
+            });
+        }
+        let context = context_of(subject);
+        let unused = versions.iter().filter(|version| !self.state.with_id(context, version.id).any(|user| stays(user)));
+        let erased: BTreeMap<_, _> = unused.map(|version| (version.id, version.stored.guid)).collect();
+        let mut records: Vec<Record> = erased.into_iter().map(|(id, guid)| Record::erased(context, id, guid)).collect();
+        records.extend(versions.iter().flat_map(|version| self.state.tombstones(&Key::of_version(subject, version.number))));
+        if !self.state.versions(subject).any(|version| stays(version)) {
+            let settings =
+                [("CONFIG", &self.state.configs), ("MODE", &self.state.modes)].into_iter().filter(|(_, it)| it.contains_key(subject));
+            records.extend(settings.flat_map(|(keytype, _)| self.state.tombstones(&Key::of_scope(keytype, subject))));
+        }
+        Ok(Change { records, response })
+    }
+
+    /// Records for the IDs that another registry has erased, highest first, while their traces are still in the topic.
+    pub(crate) fn unrecorded_ids(&self) -> impl Iterator<Item = Record> {
+        const MAX_PER_CONTEXT: usize = 1000;
+        self.state.contexts.iter().flat_map(|(prefix, context)| {
+            context
+                .unrecorded
+                .iter()
+                .rev()
+                .take(MAX_PER_CONTEXT)
+                .filter_map(|id| Some(Record::erased(prefix, *id, *context.erased.get(id)?)))
+        })
+    }
+}

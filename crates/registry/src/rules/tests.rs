@@ -1,0 +1,145 @@
+//! The rules against a log in memory, including compaction and restarts.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::json;
+
+use super::*;
+use crate::record::SchemaValue;
+
+#[derive(Default)]
+struct Log {
+    records: Vec<Record>,
+    state: State,
+}
+
+impl Log {
+    fn append(&mut self, records: impl IntoIterator<Item = Record>) {
+        for record in records {
+            self.state.replay(self.records.len().try_into().unwrap(), 0, &record.key, record.value.as_deref()).unwrap();
+            self.records.push(record);
+        }
+    }
+
+    fn raw(&mut self, key: &str, value: Option<&str>) {
+        self.append([Record { key: key.into(), value: value.map(Into::into) }]);
+    }
+
+    fn apply(&mut self, decide: impl FnOnce(&Rules<'_>) -> Result<Change>) -> Result<Value> {
+        let (state, parsed) = (self.state.clone(), ParsedCache::default());
+        let rules = Rules { state: &state, parsed: &parsed, default_level: Level::parse("NONE").unwrap() };
+        let change = decide(&rules)?;
+        self.append(change.records.into_iter().chain(rules.unrecorded_ids()));
+        Ok(change.response)
+    }
+
+    fn register(&mut self, subject: &str, request: Value) -> Result<Value> {
+        self.apply(|rules| rules.register(subject, &serde_json::from_value(request).unwrap(), &Query::default()))
+    }
+
+    /// Keeps the last record of each key, drops the tombstones, and replays the rest.
+    fn compact_and_restart(&mut self) {
+        let records = std::mem::take(self).records;
+        let last: HashMap<&[u8], usize> = records.iter().enumerate().map(|(index, record)| (&record.key[..], index)).collect();
+        self.append(
+            records.iter().enumerate().filter(|(index, it)| last[&it.key[..]] == *index && it.value.is_some()).map(|(_, it)| it.clone()),
+        );
+    }
+
+    fn contents(&self) -> Vec<String> {
+        self.state.subjects().flat_map(|subject| self.state.versions(subject)).map(|version| format!("{:?}", version.value())).collect()
+    }
+}
+
+fn fixed(size: u32) -> String {
+    format!(r#"{{"type":"fixed","name":"F","size":{size}}}"#)
+}
+
+#[test]
+fn no_id_or_version_gets_a_second_schema_under_random_changes_and_compaction() {
+    for seed in 0..40 {
+        let (mut log, mut random, mut ids) = (Log::default(), fastrand::Rng::with_seed(seed), BTreeMap::new());
+        for _ in 0..200 {
+            let (subject, text, is_permanent) = (["a", "b", ":.c:a"][random.usize(..3)], fixed(random.u32(1..8)), random.bool());
+            let (before, mode) = (log.state.clone(), json!({ "mode": if random.u8(..3) == 0 { "IMPORT" } else { "READWRITE" } }));
+            let _ = match random.u8(..9) {
+                0..3 => log.register(subject, json!({ "schema": text })),
+                3 => log.register(subject, json!({ "schema": text, "id": random.i32(1..20), "version": random.i32(1..5) })),
+                4 => log.apply(|rules| rules.update_mode(subject, mode.as_object().unwrap(), true)),
+                5 => log.apply(|rules| rules.delete_subject(subject, is_permanent)),
+                6 | 7 => log.apply(|rules| rules.delete_version(subject, Selector::Number(random.i32(1..5)), is_permanent)),
+                _ => {
+                    let contents = log.contents();
+                    log.compact_and_restart();
+                    assert_eq!(log.contents(), contents, "seed {seed}");
+                    continue;
+                }
+            };
+            for version in log.state.versions(subject) {
+                let first = *ids.entry((crate::subject::context_of(subject), version.id)).or_insert(version.stored.guid);
+                assert_eq!(first, version.stored.guid, "seed {seed}: ID {}", version.id);
+                assert!(before.version(subject, version.number).is_none_or(|earlier| earlier.id == version.id), "seed {seed}");
+            }
+        }
+        assert!(ids.len() > 5);
+    }
+}
+
+#[test]
+fn an_id_that_another_registry_erased_is_recorded_with_the_next_change() {
+    let mut log = Log::default();
+    let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+    log.raw(key, Some(r#"{"subject":"a","version":1,"id":9,"schema":"\"int\""}"#));
+    log.raw(key, None);
+    log.apply(|rules| rules.update_mode("", json!({ "mode": "READWRITE" }).as_object().unwrap(), false)).unwrap();
+    log.compact_and_restart();
+    assert_eq!(log.register("b", json!({ "schema": "\"long\"" })).unwrap()["id"], 10);
+}
+
+#[test]
+fn a_version_is_erased_under_every_spelling_of_its_key() {
+    let mut log = Log::default();
+    let value = r#"{"subject":"a","version":1,"id":1,"schema":"\"int\"","deleted":false}"#;
+    log.raw(r#"{"subject":"a","version":1,"magic":0,"keytype":"SCHEMA"}"#, Some(value));
+    log.raw(r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1,"seq":1,"node":0}"#, Some(value));
+    for is_permanent in [false, true] {
+        log.apply(|rules| rules.delete_subject("a", is_permanent)).unwrap();
+    }
+    log.compact_and_restart();
+    assert_eq!(log.state.subjects().count(), 0);
+}
+
+#[test]
+fn a_skipped_record_keeps_its_id() {
+    let mut log = Log::default();
+    let lost = br#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1,"seq":7,"node":0}"#;
+    assert!(log.state.replay(0, 0, lost, Some(br#"{"subject":"a","version":1,"id":4,"schema":"\"int\""}"#)).is_err());
+    let key = br#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+    assert!(log.state.replay(1, 0, key, Some(br#"{"subject":"a","version":1,"id":5,"schemaType":"XML","schema":""}"#)).is_err());
+    assert!(log.state.replay(2, 0, b"\xff", None).is_err());
+    assert_eq!(log.register("a", json!({ "schema": "\"int\"" })).unwrap()["id"], 6);
+}
+
+#[test]
+fn a_stored_schema_is_found_although_it_is_invalid_or_spelled_differently() {
+    let mut log = Log::default();
+    let invalid = r#"{ "type": "record", "name": "R", "fields": [{"name": "a-b", "type": {"type": "int"}}] }"#;
+    for (number, text) in [(1, "not a schema"), (2, invalid)] {
+        log.append([SchemaValue::new("a", number, number, &milena_schema::Definition::new(milena_schema::Format::Avro, text)).record()]);
+    }
+    assert_eq!(log.register("a", json!({ "schema": invalid.replace(' ', "") })).unwrap()["id"], 2);
+    assert_eq!(log.register("b", json!({ "schema": invalid })).unwrap_err().code, Code::InvalidSchema);
+}
+
+#[test]
+fn written_records_have_confluents_bytes() {
+    let mut log = Log::default();
+    log.register(":.eu:orders-value", json!({ "schema": "\"string\"" })).unwrap();
+    let golden: Vec<Value> =
+        include_str!("../../tests/golden/takeover.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(log.records[0].key, golden[15]["key"].as_str().unwrap().as_bytes());
+    assert_eq!(
+        log.records[1],
+        Record { key: golden[16]["key"].as_str().unwrap().into(), value: golden[16]["value"].as_str().map(Into::into) }
+    );
+}

@@ -1,0 +1,139 @@
+//! The registry's properties.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
+use milena_config::properties::Properties;
+use milena_config::providers::is_declaration;
+use milena_http::server::Tls;
+use milena_security::sasl::Mechanism;
+use milena_security::tls::ServerTls;
+use milena_security::{Options, jaas, read_file};
+
+use crate::StartError;
+use crate::rules::Level;
+
+const AUTHENTICATION: &str = "registry.authentication";
+const LEVEL: &str = "registry.compatibility.level";
+const TOPIC: &str = "registry.topic";
+const REPLICATION_FACTOR: &str = "registry.topic.replication.factor";
+const OPTIONS: [&str; 5] = ["registry.listener", AUTHENTICATION, LEVEL, TOPIC, REPLICATION_FACTOR];
+/// These belong to the registry's own identity, and must not reach a user's client.
+const CREDENTIALS: [&str; 4] = ["sasl.jaas.config", "sasl.username", "sasl.password", jaas::FILE_OPTION];
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Settings {
+    pub(crate) client: ClientConfig,
+    pub(crate) login: Option<Login>,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) topic: String,
+    pub(crate) replication_factor: Option<i16>,
+    pub(crate) default_level: Level,
+}
+
+/// How users log in to the cluster.
+pub(crate) struct Login {
+    /// Without credentials.
+    pub(crate) client: ClientConfig,
+    pub(crate) mechanism: Mechanism,
+}
+
+impl Settings {
+    pub(crate) fn load(properties: &Properties) -> Result<Self, StartError> {
+        let options: Options = properties.iter().collect();
+        options.require_resolved().map_err(|error| invalid(error.option(), error.reason()))?;
+        let (mut tls, mut connection) = (Options::default(), Properties::default());
+        properties.iter().filter(|(name, _)| !name.starts_with("registry.")).for_each(|(name, value)| connection.set(name, value));
+        for (name, value) in properties.iter().filter(|(name, _)| name.starts_with("registry.") && !OPTIONS.contains(name)) {
+            match (name.strip_prefix("registry.client."), name.strip_prefix("registry.ssl.")) {
+                (Some(option), _) => connection.set(option, value),
+                (_, Some(option)) => tls.set(format!("ssl.{option}"), value),
+                _ => {
+                    return Err(invalid(
+                        name,
+                        format_args!("unknown option; use registry.client.*, registry.ssl.* or {}", OPTIONS.join(", ")),
+                    ));
+                }
+            }
+        }
+        // The client would resolve a placeholder that a user sends as a password.
+        if let Some((name, _)) = connection.iter().find(|(name, _)| is_declaration(name)) {
+            return Err(invalid(name, "placeholders must be resolved before the registry starts"));
+        }
+        let tls = (tls != Options::default()).then(|| ServerTls::load(&tls, &read_file)).transpose();
+        let factor =
+            |text: &str| text.parse().ok().filter(|factor| *factor > 0).ok_or_else(|| invalid(REPLICATION_FACTOR, "expected 1 or more"));
+        let settings = Self {
+            client: client(connection.iter())?,
+            login: login(options.get(AUTHENTICATION), &connection)?,
+            tls: tls.map_err(|error| invalid("registry.ssl.*", error))?.map(|tls| tls.config()),
+            topic: options.get(TOPIC).unwrap_or("_schemas").to_owned(),
+            replication_factor: options.get(REPLICATION_FACTOR).map(factor).transpose()?,
+            default_level: options
+                .get(LEVEL)
+                .map_or(Ok(Level::BACKWARD), |name| Level::parse(name).map_err(|error| invalid(LEVEL, error.message)))?,
+        };
+        // Creating a client reads its stores and credentials, so that a mistake in them fails now. It does not connect.
+        Admin::new(settings.client.clone().bootstrap_servers("localhost:0")).map_err(|error| {
+            invalid("registry.client.*", format_args!("the registry's own connection to the cluster is invalid: {error}"))
+        })?;
+        Ok(settings)
+    }
+}
+
+fn client<'a>(mut properties: impl Iterator<Item = (&'a str, &'a str)>) -> milena_client::Result<ClientConfig> {
+    let defaults = ClientConfig::default().client_id("milena-registry").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT);
+    properties.try_fold(defaults, |client, (name, value)| client.set(name, value))
+}
+
+fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option<Login>, StartError> {
+    let protocol = connection.get("security.protocol").unwrap_or_default().trim().to_ascii_uppercase();
+    let (has_sasl, has_certificate) = (protocol.starts_with("SASL_"), connection.iter().any(|(name, _)| name.starts_with("ssl.key")));
+    match authentication.map(str::to_ascii_lowercase).as_deref() {
+        Some("none") => return Ok(None),
+        Some("basic") | None if has_sasl => {}
+        Some("basic") => {
+            return Err(invalid(AUTHENTICATION, "basic needs a connection to the cluster with SASL, which checks the passwords"));
+        }
+        None if has_certificate => {
+            return Err(invalid(
+                AUTHENTICATION,
+                "without SASL, everyone would act with the registry's certificate; set it to none to allow that",
+            ));
+        }
+        None => return Ok(None),
+        Some(other) => return Err(invalid(AUTHENTICATION, format_args!("`{other}` is neither basic nor none"))),
+    }
+    let name = connection.get("sasl.mechanism").or(connection.get("sasl.mechanisms")).unwrap_or("GSSAPI").trim().to_ascii_uppercase();
+    let mechanism = name.parse::<Mechanism>().ok().filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer));
+    let mechanism =
+        mechanism.ok_or_else(|| invalid(AUTHENTICATION, format_args!("basic needs sasl.mechanism PLAIN or SCRAM, not {name}")))?;
+    Ok(Some(Login { client: client(connection.iter().filter(|(name, _)| !CREDENTIALS.contains(name)))?.connection_only(), mechanism }))
+}
+
+fn invalid(option: &str, reason: impl Display) -> StartError {
+    StartError::Option { option: option.to_owned(), reason: reason.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_that_cannot_be_honoured_are_refused() {
+        for (text, start) in [
+            ("registry.authentcation=basic", "registry.authentcation: unknown option"),
+            ("registry.authentication=basic", "registry.authentication: basic needs a connection"),
+            ("security.protocol=SSL\nssl.keystore.location=k", "registry.authentication: without SASL"),
+            ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN", "registry.client.*"),
+            ("registry.ssl.keystore.location=/nonexistent", "registry.ssl.*"),
+            ("registry.compatibility.level=ALL", "registry.compatibility.level"),
+        ] {
+            let error = Settings::load(&Properties::parse(text.as_bytes()).unwrap()).err().unwrap().to_string();
+            assert!(error.starts_with(start), "{error}");
+        }
+    }
+}

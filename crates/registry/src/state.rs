@@ -1,0 +1,290 @@
+//! What the topic's records add up to. The maps are persistent, so a clone is a cheap snapshot, and a slow request holds no lock.
+
+use std::ops::Bound;
+use std::sync::{Arc, OnceLock};
+
+use milena_schema::{Definition, Guid};
+use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::parsed::Fingerprints;
+use crate::record::{ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue};
+use crate::subject::{self, context_of};
+
+/// A config or mode, with the members that its record has.
+pub(crate) type Members = serde_json::Map<String, Value>;
+/// A subject and a version number.
+type Place = (Arc<str>, i32);
+
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    subjects: Map<Arc<str>, Map<i32, Arc<Version>>>,
+    /// By prefix.
+    pub(crate) contexts: Map<String, Context>,
+    by_guid: Map<Guid, Set<Place>>,
+    /// The versions that refer to a version.
+    referrers: Map<Place, Set<Place>>,
+    /// By scope.
+    pub(crate) configs: Map<String, Members>,
+    pub(crate) modes: Map<String, Members>,
+    /// The other byte forms in which a key is in the topic.
+    spellings: Map<Vec<u8>, Set<Vec<u8>>>,
+    /// The offset of the last record; `None` for an empty topic.
+    pub(crate) last_offset: Option<i64>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Context {
+    /// The highest ID that has ever been used.
+    pub(crate) max_id: i32,
+    by_id: Map<i32, Set<Place>>,
+    /// The IDs that lost their last version.
+    pub(crate) erased: Map<i32, Guid>,
+    /// Those of them that have no record of their own yet, because another registry erased them.
+    pub(crate) unrecorded: Set<i32>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Version {
+    pub(crate) subject: Arc<str>,
+    pub(crate) number: i32,
+    pub(crate) id: i32,
+    pub(crate) stored: Arc<Stored>,
+    pub(crate) is_deleted: bool,
+    pub(crate) timestamp: i64,
+}
+
+/// Shared by the versions that have the same schema.
+pub(crate) struct Stored {
+    pub(crate) definition: Definition,
+    pub(crate) guid: Guid,
+    pub(crate) rule_set: Option<Box<Value>>,
+    /// `None` inside if the text cannot be parsed.
+    pub(crate) fingerprints: OnceLock<Option<Box<Fingerprints>>>,
+}
+
+/// Why a record is skipped.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the record is incomplete")]
+    Incomplete,
+    #[error("Redpanda wrote it for offset {0}: it lost a race, or the topic was copied with other offsets")]
+    Misplaced(i64),
+}
+
+impl Version {
+    fn place(&self) -> Place {
+        (Arc::clone(&self.subject), self.number)
+    }
+
+    /// The versions that this one refers to.
+    fn targets(&self) -> impl Iterator<Item = Place> {
+        self.stored.definition.references.iter().map(|it| (subject::qualify(context_of(&self.subject), &it.subject).into(), it.version))
+    }
+
+    pub(crate) fn value(&self) -> SchemaValue {
+        let value = SchemaValue::new(&self.subject, self.number, self.id, &self.stored.definition);
+        SchemaValue { rule_set: self.stored.rule_set.clone(), deleted: self.is_deleted, ..value }
+    }
+}
+
+impl State {
+    /// In order, including those that have only soft-deleted versions.
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
+        self.subjects.keys().map(|subject| &**subject)
+    }
+
+    /// Oldest first, including soft-deleted ones.
+    pub(crate) fn versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = &'a Arc<Version>> + use<'a> {
+        self.subjects.get(subject).into_iter().flat_map(Map::values)
+    }
+
+    pub(crate) fn live_versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = &'a Arc<Version>> + use<'a> {
+        self.versions(subject).filter(|version| !version.is_deleted)
+    }
+
+    pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Arc<Version>> {
+        self.subjects.get(subject)?.get(&number)
+    }
+
+    pub(crate) fn with_id<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Arc<Version>> + use<'a> {
+        self.at(self.contexts.get(context).and_then(|context| context.by_id.get(&id)))
+    }
+
+    pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Arc<Version>> {
+        self.at(self.by_guid.get(&guid))
+    }
+
+    /// The versions of `subject` with this ID, without visiting the ID's other subjects.
+    pub(crate) fn with_id_in(&self, subject: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> {
+        let places = self.contexts.get(context_of(subject)).and_then(|context| context.by_id.get(&id));
+        let name = self.subjects.get_key_value(subject).map(|(name, _)| name);
+        let range = |name: &Arc<str>| (Bound::Included((Arc::clone(name), i32::MIN)), Bound::Included((Arc::clone(name), i32::MAX)));
+        places
+            .zip(name)
+            .into_iter()
+            .flat_map(move |(places, name)| places.range(range(name)))
+            .filter_map(|(name, at)| self.version(name, *at))
+    }
+
+    pub(crate) fn referrers<'a>(&'a self, version: &Version) -> impl Iterator<Item = &'a Arc<Version>> + use<'a> {
+        self.at(self.referrers.get(&version.place()))
+    }
+
+    fn at<'a>(&'a self, places: Option<&'a Set<Place>>) -> impl Iterator<Item = &'a Arc<Version>> + use<'a> {
+        places.into_iter().flatten().filter_map(|(subject, number)| self.version(subject, *number))
+    }
+
+    /// Tombstones for `key` in every byte form that it has had. Otherwise compaction would bring an older value back.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let key = key.bytes();
+        let others = self.spellings.get(&key).into_iter().flatten().cloned();
+        others.chain([key]).map(|key| Record { key, value: None }).collect()
+    }
+
+    pub(crate) fn replay(&mut self, offset: i64, timestamp: i64, key_bytes: &[u8], value: Option<&[u8]>) -> Result<(), ReplayError> {
+        self.last_offset = Some(offset);
+        let key: Key = serde_json::from_slice(key_bytes)?;
+        let (scope, misplaced) = (key.subject.as_deref().unwrap_or_default(), key.seq.filter(|seq| *seq != offset));
+        match (key.keytype.as_str(), value) {
+            ("SCHEMA", _) => {
+                let number = key.version.ok_or(ReplayError::Incomplete)?;
+                self.note_spelling(&Key::of_version(scope, number), key_bytes, value.is_some());
+                return self.replay_version((scope, number), value, misplaced, timestamp);
+            }
+            (_, Some(_)) if let Some(seq) = misplaced => return Err(ReplayError::Misplaced(seq)),
+            ("CONFIG" | "MODE", _) => {
+                self.note_spelling(&Key::of_scope(&key.keytype, scope), key_bytes, value.is_some());
+                let settings = if key.keytype == "MODE" { &mut self.modes } else { &mut self.configs };
+                match value.map(serde_json::from_slice::<Members>).transpose()? {
+                    Some(members) => {
+                        let members = members.into_iter().filter(|(name, value)| name != "subject" && !value.is_null());
+                        settings.insert_mut(scope.to_owned(), members.collect());
+                    }
+                    None => drop(settings.remove_mut(scope)),
+                }
+            }
+            ("DELETE_SUBJECT", Some(value)) => {
+                let last = serde_json::from_slice::<Value>(value)?["version"].as_i64().ok_or(ReplayError::Incomplete)?;
+                for version in self.clone().live_versions(scope).filter(|version| i64::from(version.number) <= last) {
+                    self.insert(Version { is_deleted: true, ..Version::clone(version) });
+                }
+            }
+            ("CLEAR_SUBJECT", Some(_)) => {
+                let before = self.clone();
+                let is_cleared = |subject: &&str| *subject == scope || context_of(subject) == scope;
+                for version in before.subjects().filter(is_cleared).flat_map(|subject| before.versions(subject)).filter(|it| it.is_deleted)
+                {
+                    self.erase(version);
+                }
+            }
+            ("CONTEXT", Some(_)) => drop(self.context(&subject::prefix_of(key.context.as_deref().unwrap_or_default()))),
+            ("NOOP", Some(value)) if scope.starts_with(ERASED_PREFIX) => {
+                let erased: ErasedValue = serde_json::from_slice(value)?;
+                let context = self.context(&subject::prefix_of(&erased.context));
+                context.max_id = context.max_id.max(erased.id);
+                context.erased.insert_mut(erased.id, erased.guid.parse().map_err(|_| ReplayError::Incomplete)?);
+                context.unrecorded.remove_mut(&erased.id);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn replay_version(
+        &mut self,
+        place: (&str, i32),
+        value: Option<&[u8]>,
+        misplaced: Option<i64>,
+        timestamp: i64,
+    ) -> Result<(), ReplayError> {
+        #[derive(Deserialize)]
+        struct Id {
+            id: i32,
+        }
+        let (subject, number) = place;
+        let Some(bytes) = value else {
+            self.version(subject, number).cloned().inspect(|version| self.erase(version));
+            return Ok(());
+        };
+        let parsed = serde_json::from_slice::<SchemaValue>(bytes);
+        // A record that is skipped may still have given its ID to a client (R2).
+        let id = parsed.as_ref().map_or_else(|_| serde_json::from_slice(bytes).map_or(0, |Id { id }| id), |value| value.id);
+        let context = self.context(context_of(subject));
+        context.max_id = context.max_id.max(id);
+        let value = misplaced.map_or(Ok(parsed?), |seq| Err(ReplayError::Misplaced(seq)))?;
+        let mut definition = Definition::new(value.schema_type.unwrap_or_default(), value.schema);
+        (definition.references, definition.metadata) = (value.references.unwrap_or_default(), value.metadata);
+        let guid = definition.guid();
+        // References are resolved in a context, so a schema is shared only within one.
+        let known = self.with_id(context_of(subject), id).next().map(|version| &version.stored);
+        if known.is_some_and(|known| known.guid != guid) {
+            tracing::warn!(id, subject = ?subject, version = number, "registry_id_has_two_schemas");
+        }
+        let known = known.filter(|known| known.definition == definition && known.rule_set == value.rule_set).cloned();
+        let stored =
+            known.unwrap_or_else(|| Arc::new(Stored { definition, guid, rule_set: value.rule_set, fingerprints: OnceLock::new() }));
+        let earlier = self.version(subject, number).cloned();
+        if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.id != id || earlier.stored.guid != guid) {
+            self.erase(earlier);
+        }
+        let subject = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| Arc::clone(name));
+        self.insert(Version { subject, number, id, stored, is_deleted: value.deleted, timestamp });
+        Ok(())
+    }
+
+    fn note_spelling(&mut self, canonical: &Key, bytes: &[u8], has_value: bool) {
+        match canonical.bytes() {
+            canonical if canonical == bytes => {}
+            canonical if has_value => link(&mut self.spellings, canonical, bytes.to_vec()),
+            canonical => unlink(&mut self.spellings, &canonical, &bytes.to_vec()),
+        }
+    }
+
+    fn context(&mut self, prefix: &str) -> &mut Context {
+        if !self.contexts.contains_key(prefix) {
+            self.contexts.insert_mut(prefix.to_owned(), Context::default());
+        }
+        self.contexts.get_mut(prefix).expect("it was just inserted")
+    }
+
+    fn insert(&mut self, version: Version) {
+        link(&mut self.context(context_of(&version.subject)).by_id, version.id, version.place());
+        link(&mut self.by_guid, version.stored.guid, version.place());
+        version.targets().for_each(|target| link(&mut self.referrers, target, version.place()));
+        match self.subjects.get_mut(&version.subject) {
+            Some(versions) => versions.insert_mut(version.number, Arc::new(version)),
+            None => self.subjects.insert_mut(Arc::clone(&version.subject), Map::new_sync().insert(version.number, Arc::new(version))),
+        }
+    }
+
+    fn erase(&mut self, version: &Version) {
+        let context = self.context(context_of(&version.subject));
+        unlink(&mut context.by_id, &version.id, &version.place());
+        if !context.by_id.contains_key(&version.id) && !context.erased.contains_key(&version.id) {
+            context.erased.insert_mut(version.id, version.stored.guid);
+            context.unrecorded.insert_mut(version.id);
+        }
+        unlink(&mut self.by_guid, &version.stored.guid, &version.place());
+        version.targets().for_each(|target| unlink(&mut self.referrers, &target, &version.place()));
+        if self.subjects.get_mut(&version.subject).is_some_and(|versions| versions.remove_mut(&version.number) && versions.is_empty()) {
+            self.subjects.remove_mut(&version.subject);
+        }
+    }
+}
+
+fn link<K: Ord + Clone, V: Ord + Clone>(index: &mut Map<K, Set<V>>, key: K, value: V) {
+    match index.get_mut(&key) {
+        Some(values) => values.insert_mut(value),
+        None => index.insert_mut(key, Set::new_sync().insert(value)),
+    }
+}
+
+fn unlink<K: Ord + Clone, V: Ord + Clone>(index: &mut Map<K, Set<V>>, key: &K, value: &V) {
+    if index.get_mut(key).is_some_and(|values| values.remove_mut(value) && values.is_empty()) {
+        index.remove_mut(key);
+    }
+}

@@ -1,0 +1,96 @@
+//! Creates the registry's topic, and checks that it can hold the schemas safely.
+
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use milena_client::admin::{Admin, ConfigResource, NewTopic};
+use milena_client::{ClientConfig, Consumer, ConsumerRecord, ErrorCode, SeekTo, TopicPartition, Uuid};
+
+use crate::failure::{Code, Failure, Result};
+use crate::lock;
+use crate::settings::Settings;
+
+const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
+const DEFAULT_REPLICATION_FACTOR: i16 = 3;
+
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) admin: Admin,
+    replication_factor: Option<i16>,
+    id: OnceLock<Uuid>,
+    checked_at: Mutex<Option<Instant>>,
+}
+
+impl Topic {
+    pub(super) fn new(settings: &Settings, client: ClientConfig) -> milena_client::Result<Self> {
+        let (name, replication_factor) = (settings.topic.clone(), settings.replication_factor);
+        Ok(Self { name, admin: Admin::new(client)?, replication_factor, id: OnceLock::new(), checked_at: Mutex::default() })
+    }
+
+    pub(super) fn partition(&self) -> TopicPartition {
+        TopicPartition::new(&self.name, 0)
+    }
+
+    /// Creates the topic if necessary, and moves `consumer` to its beginning.
+    pub(super) async fn prepare(&self, consumer: &mut Consumer) -> Result<()> {
+        let described = match self.admin.describe_topic(&self.name).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                self.create().await?;
+                self.admin.describe_topic(&self.name).await
+            }
+            described => described,
+        }?;
+        if described.partitions.len() != 1 {
+            return Err(Code::Store.because(format_args!("the topic has {} partitions, and must have 1", described.partitions.len())));
+        }
+        self.check_compaction().await?;
+        consumer.assign([self.partition()])?;
+        consumer.seek(&self.partition(), SeekTo::Beginning)?;
+        self.id.get_or_init(|| described.id);
+        Ok(())
+    }
+
+    async fn create(&self) -> Result<()> {
+        let factor = match self.replication_factor {
+            Some(factor) => factor,
+            None => DEFAULT_REPLICATION_FACTOR.min(self.admin.describe_cluster().await?.nodes.len().try_into().unwrap_or(i16::MAX)),
+        };
+        let topic = NewTopic::new(&self.name).partitions(1).replication_factor(factor).config("cleanup.policy", "compact");
+        let topic = topic.config("unclean.leader.election.enable", "false").config("max.message.bytes", "1048588");
+        let topic = if factor >= 3 { topic.config("min.insync.replicas", "2") } else { topic };
+        match self.admin.try_create_topics(&[topic]).await?.into_values().find_map(std::result::Result::err) {
+            Some(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) async fn check_compaction(&self) -> Result<()> {
+        let entries = self.admin.describe_configs(&[ConfigResource::topic(&self.name)]).await?.into_values().next().transpose()?;
+        match entries.into_iter().flatten().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value) {
+            Some(policy) if !policy.contains("delete") => Ok(()),
+            _ => Err(Code::Store.because("retention would delete schemas; set the topic's cleanup.policy to compact")),
+        }
+    }
+
+    /// Fails if the topic was deleted and created again. The schemas in memory are then the only copy, and are still served.
+    pub(super) async fn check_identity(&self, is_forced: bool) -> Result<()> {
+        if !is_forced && lock(&self.checked_at).is_some_and(|at| at.elapsed() < IDENTITY_INTERVAL) {
+            return Ok(());
+        }
+        *lock(&self.checked_at) = None;
+        if Some(&self.admin.describe_topic(&self.name).await?.id) != self.id.get() {
+            return Err(replaced());
+        }
+        *lock(&self.checked_at) = Some(Instant::now());
+        Ok(())
+    }
+
+    pub(super) fn check_records(&self, records: &[ConsumerRecord]) -> Result<()> {
+        let id = records.last().and_then(ConsumerRecord::topic_id);
+        if id.is_some_and(|id| !id.is_zero() && Some(&id) != self.id.get()) { Err(replaced()) } else { Ok(()) }
+    }
+}
+
+fn replaced() -> Failure {
+    Code::Store.because("the topic was deleted and created again; restore its records, and restart the registry")
+}

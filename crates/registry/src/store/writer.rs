@@ -1,0 +1,151 @@
+//! Commits changes.
+//!
+//! All nodes use one transactional ID, so a node that starts to write fences the previous writer and aborts its open transaction.
+//! That alone would trust the end offset that a broker reports, and could not see a writer without transactions. So the writer also
+//! reads up to its own first record before it commits, and aborts if any record came after the state that it decided on (R1).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use milena_client::{ClientConfig, ErrorCode, ErrorKind, Producer, ProducerConfig, ProducerRecord};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::Store;
+use crate::failure::{Code, Failure, Result};
+use crate::record::Record;
+use crate::rules::Change;
+use crate::state::State;
+
+/// How long a change is retried.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// After a writer's crash, the coordinator aborts its transaction after this time, unless another node writes first.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Nodes that fence each other wait a random time, which doubles up to this limit.
+const MAX_BACKOFF_MS: u64 = 1000;
+
+/// Why an attempt failed.
+enum Setback {
+    Final(Failure),
+    Transient(Failure),
+}
+
+/// A commit whose outcome is not known yet.
+struct Pending {
+    offset: i64,
+    response: Value,
+}
+
+pub(super) fn config(client: ClientConfig, topic: &str) -> ProducerConfig {
+    let config = ProducerConfig::from(client).transactional_id(format!("milena-registry-{topic}")).transaction_timeout(TRANSACTION_TIMEOUT);
+    config.linger(Duration::ZERO).max_block(SEND_TIMEOUT).delivery_timeout(SEND_TIMEOUT)
+}
+
+impl Store {
+    /// Commits what `decide` returns for the current state. It may be called several times. Do not cancel this future.
+    pub(crate) async fn change<F: Future<Output = Result<Change>>>(&self, decide: impl Fn(Arc<State>) -> F) -> Result<Value> {
+        let started = Instant::now();
+        let busy =
+            |_| Code::Timeout.because(format_args!("Earlier changes have not finished within {WRITE_TIMEOUT:?}; nothing was changed"));
+        let mut producer = timeout(WRITE_TIMEOUT, self.producer.lock()).await.map_err(busy)?;
+        let (mut pending, mut backoff_ms) = (None, 0);
+        loop {
+            let failure = match Box::pin(self.attempt(&mut producer, &mut pending, &decide)).await {
+                Ok(response) => return Ok(response),
+                Err(Setback::Final(failure)) => return Err(failure),
+                Err(Setback::Transient(failure)) => failure,
+            };
+            tracing::debug!(error = failure.message, "registry_write_retried");
+            // The next producer's initialization ends this one's transaction.
+            *producer = None;
+            if started.elapsed() > WRITE_TIMEOUT {
+                let outcome = if pending.is_some() { "may or may not have been stored" } else { "was not stored" };
+                tracing::warn!(error = failure.message, "registry_write_failed");
+                return Err(failure.code.because(format_args!("The change {outcome}: {}", failure.message)));
+            }
+            sleep(Duration::from_millis(fastrand::u64(backoff_ms / 2..=backoff_ms))).await;
+            backoff_ms = (backoff_ms * 2).clamp(100, MAX_BACKOFF_MS);
+        }
+    }
+
+    async fn attempt<F: Future<Output = Result<Change>>>(
+        &self,
+        slot: &mut Option<Producer>,
+        pending: &mut Option<Pending>,
+        decide: &impl Fn(Arc<State>) -> F,
+    ) -> std::result::Result<Value, Setback> {
+        self.topic.check_identity(true).await?;
+        let producer = match slot.take() {
+            Some(producer) => producer,
+            None => self.become_writer().await?,
+        };
+        let state = self.catch_up(SEND_TIMEOUT).await?;
+        // An earlier attempt's transaction has ended by now, so it has either been replayed or never will be.
+        if let Some(committed) = pending.take().filter(|pending| self.replayed.load(Ordering::SeqCst) == pending.offset) {
+            *slot = Some(producer);
+            return Ok(committed.response);
+        }
+        let Change { records, response } = match decide(Arc::clone(&state)).await {
+            Ok(change) if !change.records.is_empty() => change,
+            decided => {
+                *slot = Some(producer);
+                return decided.map(|change| change.response).map_err(Setback::Final);
+            }
+        };
+        let (first, last) = self.send(&producer, &records).await?;
+        self.reach(first).await?;
+        if self.state().last_offset != state.last_offset {
+            return Err(Code::Store.because("another registry wrote to the topic at the same time").into());
+        }
+        self.awaited.store(last, Ordering::SeqCst);
+        *pending = Some(Pending { offset: last, response: response.clone() });
+        producer.commit_transaction().await?;
+        self.reach(last + 1).await?;
+        *slot = Some(producer);
+        Ok(response)
+    }
+
+    async fn become_writer(&self) -> std::result::Result<Producer, Setback> {
+        self.topic.check_compaction().await?;
+        let producer = Producer::new(self.producer_config.clone())?;
+        producer.init_transactions().await?;
+        tracing::debug!("registry_became_writer");
+        Ok(producer)
+    }
+
+    /// Opens a transaction with `records`, and returns the offsets of the first and the last.
+    async fn send(&self, producer: &Producer, records: &[Record]) -> std::result::Result<(i64, i64), Setback> {
+        producer.begin_transaction()?;
+        let (mut deliveries, mut offsets) = (Vec::new(), Vec::new());
+        for Record { key, value } in records {
+            let record = ProducerRecord::new(&self.topic.name).partition(0).key(key);
+            deliveries.push(producer.send(value.iter().fold(record, ProducerRecord::value)).await?);
+        }
+        for delivery in deliveries {
+            offsets.push(delivery.await?.offset.ok_or_else(|| Code::Store.because("the broker did not report an offset"))?);
+        }
+        Ok((offsets[0], offsets[offsets.len() - 1]))
+    }
+}
+
+impl From<Failure> for Setback {
+    fn from(failure: Failure) -> Self {
+        Self::Transient(failure)
+    }
+}
+
+impl From<milena_client::Error> for Setback {
+    fn from(error: milena_client::Error) -> Self {
+        use ErrorCode::{ClusterAuthorizationFailed, MessageTooLarge, TopicAuthorizationFailed, TransactionalIdAuthorizationFailed};
+        match (error.kind(), error.code()) {
+            (ErrorKind::RecordTooLarge, _) | (_, Some(MessageTooLarge)) => Self::Final(Code::TooLarge.because(error)),
+            (ErrorKind::Authentication | ErrorKind::Config, _)
+            | (_, Some(ClusterAuthorizationFailed | TopicAuthorizationFailed | TransactionalIdAuthorizationFailed)) => {
+                Self::Final(Code::Store.because(format_args!("The registry's own principal cannot write: {error}")))
+            }
+            _ => Self::Transient(error.into()),
+        }
+    }
+}

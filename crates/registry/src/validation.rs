@@ -1,0 +1,173 @@
+//! Validates produced records for a broker in the same process, from the state in memory and without waiting.
+//!
+//! An ID that this node does not know may have been registered on another node a moment ago. The batch is then undecided, and the
+//! producer retries. The ID counts as invalid once the state has been confirmed as current after the ID was first seen.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use milena_config::registry::{SchemaCheck, SchemaValidation};
+use milena_protocol::batch::{Record, RecordIter};
+use milena_schema::wire::{Framed, Part, SchemaId};
+use milena_schema::{Format, Schema, SubjectNameStrategy};
+
+use crate::rules::alias_target;
+use crate::state::State;
+use crate::subject::context_of;
+use crate::{App, lock};
+
+/// Validation of a batch stops after this many invalid records.
+const MAX_FAULTS: usize = 100;
+/// A full table of misses is emptied.
+const MAX_MISSES: usize = 10_000;
+/// After this time a miss needs a new confirmation. It exceeds the retry back-off of producers.
+const MISS_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Checks records against the registry.
+pub struct Validator {
+    app: Arc<App>,
+    /// When each reason for a miss was first seen.
+    misses: Mutex<HashMap<String, Instant>>,
+}
+
+/// Why a batch is not accepted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// The invalid records by their index in the batch, each with the reason.
+    Invalid(Vec<(i32, String)>),
+    /// A retry will be decided.
+    Undecided(String),
+}
+
+enum Fault {
+    Invalid(String),
+    /// A newer state may accept the record.
+    Miss(String),
+}
+
+/// Checks the keys or the values of one batch.
+struct Checker<'a> {
+    app: &'a App,
+    state: &'a State,
+    topic: &'a str,
+    part: Part,
+    check: SchemaCheck,
+    /// The last ID that was accepted, because most batches have only one.
+    last: Option<Accepted>,
+}
+
+struct Accepted {
+    id: SchemaId,
+    format: Format,
+    /// `None` if only the ID is checked.
+    schema: Option<Arc<Schema>>,
+    /// The message whose subject was checked, under a record name strategy.
+    indexes: Option<Vec<usize>>,
+}
+
+impl Validator {
+    pub(crate) fn new(app: Arc<App>) -> Self {
+        Self { app, misses: Mutex::default() }
+    }
+
+    /// Checks the records of one batch. Null keys and values are valid.
+    pub fn validate(&self, topic: &str, validation: SchemaValidation, records: RecordIter<'_>) -> Result<(), Refusal> {
+        let confirmed_at =
+            self.app.store.confirmed_at().ok_or_else(|| Refusal::Undecided("the schema registry is still loading".to_owned()))?;
+        let state = self.app.store.state();
+        let checker = |part, check| Checker { app: &self.app, state: &state, topic, part, check, last: None };
+        let mut checkers = [validation.key.map(|it| checker(Part::Key, it)), validation.value.map(|it| checker(Part::Value, it))];
+        let (mut faults, mut undecided, mut count) = (Vec::new(), None, 0);
+        for (index, record) in (0..).zip(records) {
+            let record = record.map_err(|error| Refusal::Invalid(vec![(index, error.to_string())]))?;
+            let Err(fault) = checkers.iter_mut().flatten().try_for_each(|checker| checker.record(&record)) else { continue };
+            match fault {
+                Fault::Miss(reason) if !self.is_confirmed(&reason, confirmed_at) => undecided = Some(reason),
+                Fault::Miss(reason) | Fault::Invalid(reason) => faults.push((index, reason)),
+            }
+            count += 1;
+            if count == MAX_FAULTS {
+                break;
+            }
+        }
+        match undecided {
+            _ if !faults.is_empty() => Err(Refusal::Invalid(faults)),
+            Some(reason) => Err(Refusal::Undecided(format!("{reason}, as far as this broker has read the schemas; retry"))),
+            None => Ok(()),
+        }
+    }
+
+    fn is_confirmed(&self, reason: &str, confirmed_at: Instant) -> bool {
+        let mut misses = lock(&self.misses);
+        let first_seen = misses.get(reason).copied().filter(|at| at.elapsed() < MISS_LIFETIME);
+        if first_seen.is_some_and(|at| confirmed_at >= at) {
+            return true;
+        }
+        if misses.len() >= MAX_MISSES {
+            misses.clear();
+        }
+        misses.insert(reason.to_owned(), first_seen.unwrap_or_else(Instant::now));
+        self.app.store.request_refresh();
+        false
+    }
+}
+
+impl Checker<'_> {
+    #[inline]
+    fn record(&mut self, record: &Record<'_>) -> Result<(), Fault> {
+        let Some(bytes) = (if self.part == Part::Key { record.key } else { record.value }) else { return Ok(()) };
+        let part = self.part;
+        let invalid = |error| Fault::Invalid(format!("{}: {error}", part.name()));
+        let framed = Framed::read(bytes, part.find_header(record.headers.iter())).map_err(invalid)?;
+        if self.last.as_ref().is_none_or(|last| last.id != framed.id) {
+            self.last = Some(self.accept(framed)?);
+        }
+        let Some(Accepted { format, schema: Some(schema), indexes: checked, .. }) = &self.last else { return Ok(()) };
+        let (indexes, payload) = framed.split(*format).map_err(invalid)?;
+        if self.check.payload {
+            schema
+                .validate(payload, &indexes)
+                .map_err(|error| Fault::Invalid(format!("{} does not match {}: {error}", part.name(), framed.id)))?;
+        }
+        if checked.as_ref().is_some_and(|checked| *checked != indexes) {
+            self.last = Some(self.accept(framed)?);
+        }
+        Ok(())
+    }
+
+    fn accept(&self, framed: Framed<'_>) -> Result<Accepted, Fault> {
+        let (id, part) = (framed.id, self.part.name());
+        let invalid = |reason: String| Fault::Invalid(format!("{part}: {id}: {reason}"));
+        let by_topic = self.check.strategy == SubjectNameStrategy::TopicName;
+        let topic_subject = format!("{}-{part}", self.topic);
+        let context = if by_topic { context_of(&alias_target(self.state, &topic_subject)).to_owned() } else { String::new() };
+        let any = match id {
+            SchemaId::Id(id) => self.state.with_id(&context, id).next(),
+            SchemaId::Guid(guid) => self.state.with_guid(guid).find(|version| context_of(&version.subject) == context),
+        };
+        let any = any.ok_or_else(|| Fault::Miss(format!("{part}: {id} is not registered")))?;
+        let format = any.stored.definition.format;
+        let schema = (self.check.payload || !by_topic)
+            .then(|| self.app.parsed.get(self.state, any))
+            .transpose()
+            .map_err(|it| invalid(it.message))?;
+        let (subject, indexes) = match schema.as_ref().filter(|_| !by_topic) {
+            None => (topic_subject, None),
+            Some(schema) => {
+                let (indexes, _) = framed.split(format).map_err(|error| invalid(error.to_string()))?;
+                let subject = self.part.subject(self.check.strategy, self.topic, || schema.record_name(&indexes));
+                (subject.map_err(|error| invalid(error.to_string()))?, Some(indexes))
+            }
+        };
+        let subject = alias_target(self.state, &subject);
+        let is_registered = match id {
+            SchemaId::Id(id) => self.state.with_id_in(&subject, id).any(|version| !version.is_deleted),
+            SchemaId::Guid(guid) => self.state.live_versions(&subject).rev().any(|version| version.stored.guid == guid),
+        };
+        match is_registered {
+            true => Ok(Accepted { id, format, schema, indexes }),
+            false => Err(Fault::Miss(format!("{part}: {id} is not a version of the subject {subject:?}"))),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The routes of the REST API.
+
+use std::io::{Read, Write};
+
+use milena_client::ProducerRecord;
+use milena_schema::client::SchemaCodec;
+use milena_schema::wire::Part;
+use milena_schema::{Definition, Format};
+use milena_streams::{CodecContext, Headers, TopicCodec};
+use serde_json::{Value, json};
+
+use crate::fixture::{Cluster, Node, record};
+
+const NONE: Value = Value::Null;
+
+/// Runs requests in order. An expected object need only be a part of the response, and an expected number above 399 is an error code.
+fn script(steps: &[(&str, Value, Value)]) {
+    let cluster = Cluster::start(&[]);
+    let nodes = [Node::start(&cluster.bootstrap, ""), Node::start(&cluster.bootstrap, "")];
+    // The nodes take turns, so each response also shows that the other node's change is visible at once.
+    for ((request, body, expected), node) in steps.iter().zip(nodes.iter().cycle()) {
+        let response = node.call(request, body.clone());
+        match expected {
+            Value::Number(code) if code.as_i64() > Some(399) => assert_eq!(response, json!({ "error_code": code }), "{request}"),
+            Value::Object(members) => members.iter().for_each(|(name, value)| assert_eq!(&response[name], value, "{request}: {response}")),
+            _ => assert_eq!(&response, expected, "{request}"),
+        }
+    }
+}
+
+#[test]
+fn confluents_topic_is_taken_over() {
+    let cluster = Cluster::start(&[]);
+    cluster.create_topic("_schemas", &[("cleanup.policy", "compact")]);
+    let lines: Vec<Value> = include_str!("../golden/takeover.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    for line in lines.iter().filter(|line| line["key"].is_string()) {
+        let record = ProducerRecord::new("_schemas").key(line["key"].as_str().unwrap());
+        cluster.produce(line["value"].as_str().into_iter().fold(record, ProducerRecord::value)).unwrap();
+    }
+    let node = Node::start(&cluster.bootstrap, "");
+    for line in lines.iter().filter(|line| line["get"].is_string()) {
+        let mut response = node.get(line["get"].as_str().unwrap());
+        response.as_object_mut().and_then(|members| members.remove("ts"));
+        assert_eq!(response, line["answer"], "{}", line["get"]);
+    }
+    assert_eq!(node.call("POST /subjects/new/versions", record(&["z"]))["id"], 101);
+}
+
+#[test]
+fn versions_follow_the_compatibility_level() {
+    script(&[
+        ("POST /compatibility/subjects/s/versions/latest", record(&["a"]), json!({ "is_compatible": true })),
+        ("POST /subjects/s/versions", record(&["a"]), json!({ "id": 1, "version": 1 })),
+        ("POST /subjects/m%2Ft/versions", record(&["a"]), json!({ "id": 1 })),
+        ("POST /subjects/s/versions", record(&["a", "b"]), json!(40901)),
+        ("POST /subjects/s/versions", record(&["a", "b?"]), json!({ "id": 2, "version": 2 })),
+        ("POST /subjects/s/versions", record(&["a"]), json!({ "id": 1, "version": 1 })),
+        ("POST /compatibility/subjects/s/versions?verbose=True", record(&["a", "b"]), json!({ "is_compatible": true, "messages": [] })),
+        ("PUT /config", json!({ "compatibility": "backward_transitive" }), json!({ "compatibility": "BACKWARD_TRANSITIVE" })),
+        ("PUT /config/s", json!({ "normalize": true, "unknown": 1 }), json!({ "normalize": true })),
+        ("GET /config/s", NONE, json!({ "compatibilityLevel": "BACKWARD_TRANSITIVE" })),
+        ("POST /subjects/s/versions", record(&["a", "b"]), json!(40901)),
+        ("POST /compatibility/subjects/s/versions/2", record(&["a", "b"]), json!({ "is_compatible": true })),
+        ("PUT /config/s", json!({ "compatibility": "FORWARD" }), json!({})),
+        ("POST /subjects/s/versions", record(&["b"]), json!(40901)),
+        ("POST /subjects/s/versions", json!({ "schemaType": "JSON", "schema": "{}" }), json!(40901)),
+        ("PUT /config/s", json!({ "compatibility": "SOME" }), json!(42203)),
+        ("PUT /config/s", json!({ "compatibilityGroup": "major" }), json!(42203)),
+        ("GET /config/other", NONE, json!(40408)),
+        ("DELETE /config/s", NONE, json!({ "compatibilityLevel": "FORWARD" })),
+        ("POST /subjects/s", record(&["a", "b?"]), json!({ "subject": "s", "version": 2 })),
+        ("POST /subjects/s", record(&["x"]), json!(40403)),
+        ("POST /subjects/none", record(&["x"]), json!(40401)),
+        ("GET /subjects/s/versions/3", NONE, json!(40402)),
+        ("GET /subjects/s/versions/0", NONE, json!(42202)),
+        ("GET /subjects?offset=1&limit=-1", NONE, json!(["s"])),
+        ("GET /schemas/ids/1/subjects", NONE, json!(["m/t", "s"])),
+        ("PUT /config/nickname", json!({ "alias": "s" }), json!({ "alias": "s" })),
+        ("GET /subjects/nickname/versions/-1", NONE, json!({ "id": 2 })),
+        ("GET /associations/resources/-/t", NONE, json!([])),
+        ("GET /nothing", NONE, json!(404)),
+        ("DELETE /subjects", NONE, json!(405)),
+    ]);
+}
+
+#[test]
+fn deletion_respects_references_and_never_frees_an_id() {
+    let outer = json!({ "schema": "[\"null\",\"R\"]", "references": [{ "name": "R", "subject": "r", "version": -1 }] });
+    let inline = json!({ "schema": format!("[\"null\",{}]", record(&["a"])["schema"].as_str().unwrap()) });
+    script(&[
+        ("POST /subjects/o/versions", outer.clone(), json!(42201)),
+        ("POST /subjects/r/versions", record(&["a"]), json!({ "id": 1 })),
+        ("POST /subjects/o/versions", outer.clone(), json!({ "id": 2, "references": [{ "name": "R", "subject": "r", "version": 1 }] })),
+        ("POST /subjects/o", inline, json!({ "id": 2 })),
+        ("DELETE /subjects/r", NONE, json!(42206)),
+        ("DELETE /subjects/o?permanent=true", NONE, json!(40405)),
+        ("DELETE /subjects/o/versions/1?permanent=true", NONE, json!(40407)),
+        ("DELETE /subjects/o", NONE, json!([1])),
+        ("DELETE /subjects/o", NONE, json!(40404)),
+        ("DELETE /subjects/o/versions/1", NONE, json!(40406)),
+        ("GET /subjects?deletedOnly=true", NONE, json!(["o"])),
+        ("GET /schemas/ids/2", NONE, json!({ "deleted": true })),
+        ("POST /subjects/o/versions", outer.clone(), json!({ "id": 2, "version": 2 })),
+        ("DELETE /subjects/o/versions/latest", NONE, json!(2)),
+        ("DELETE /subjects/r", NONE, json!([1])),
+        ("DELETE /subjects/r?permanent=true", NONE, json!(42206)),
+        ("PUT /config/o", json!({ "compatibility": "NONE" }), json!({})),
+        ("DELETE /subjects/o?permanent=true", NONE, json!([1, 2])),
+        ("GET /config/o", NONE, json!(40408)),
+        ("GET /schemas/ids/2", NONE, json!(40403)),
+        ("POST /subjects/o/versions", record(&["b"]), json!({ "id": 3, "version": 1 })),
+    ]);
+}
+
+#[test]
+fn modes_and_contexts_guard_ids() {
+    let import = |text: &str, id: i32, version: i32| json!({ "schema": text, "id": id, "version": version });
+    script(&[
+        ("POST /subjects/s/versions", import("\"int\"", 5, 1), json!(42205)),
+        ("POST /subjects/s/versions", json!({ "schema": "\"int\"", "metadata": { "properties": { "k": "v" } } }), json!({ "id": 1 })),
+        ("POST /subjects/s/versions", json!({ "schema": "\"long\"" }), json!({ "metadata": { "properties": { "k": "v" } } })),
+        ("GET /subjects/s/metadata?key=k&value=v", NONE, json!({ "version": 2 })),
+        ("PUT /mode", json!({ "mode": "READONLY" }), json!({ "mode": "READONLY" })),
+        ("POST /subjects/s/versions", json!({ "schema": "\"long\"" }), json!({ "id": 2 })),
+        ("POST /subjects/s/versions", json!({ "schema": "\"double\"" }), json!(42205)),
+        ("DELETE /subjects/s", NONE, json!(42205)),
+        ("POST /contexts/.eu/subjects/s/versions", json!({ "schema": "\"bytes\"" }), json!({ "id": 1 })),
+        ("GET /contexts/.eu/schemas/ids/1", NONE, json!({ "subject": ":.eu:s", "schema": "\"bytes\"" })),
+        ("GET /subjects?subjectPrefix=:.eu:", NONE, json!([":.eu:s"])),
+        ("GET /mode/s", NONE, json!(40409)),
+        ("PUT /mode", json!({ "mode": "WRITE" }), json!(42204)),
+        ("PUT /mode", json!({ "mode": "IMPORT" }), json!(42205)),
+        ("PUT /mode?force=true", json!({ "mode": "IMPORT" }), json!({ "mode": "IMPORT" })),
+        ("POST /subjects/i/versions", json!({ "schema": "\"null\"" }), json!(42205)),
+        ("POST /subjects/i/versions", import("\"null\"", 1, 1), json!(42205)),
+        (
+            "POST /subjects/i/versions",
+            import("{\"type\": \"null\"}", 50, 7),
+            json!({ "id": 50, "version": 7, "schema": "{\"type\": \"null\"}" }),
+        ),
+        ("POST /subjects/i/versions", import("\"float\"", 51, 7), json!(42205)),
+        ("DELETE /mode", NONE, json!({ "mode": "IMPORT" })),
+        ("POST /subjects/i/versions", json!({ "schema": "\"null\"" }), json!({ "id": 50 })),
+        ("POST /subjects/j/versions", json!({ "schema": "\"float\"" }), json!({ "id": 51 })),
+    ]);
+}
+
+#[test]
+fn bad_requests_get_confluents_codes() {
+    let large = format!(r#"{{"type":"int","note":"{}"}}"#, "x".repeat(1_000_000));
+    script(&[
+        ("POST /subjects/s/versions", json!({}), json!(42201)),
+        ("POST /subjects/s/versions", json!([]), json!(400)),
+        ("POST /subjects/s/versions", json!({ "schema": "[".repeat(100_000) }), json!(42201)),
+        ("POST /subjects/s/versions", json!({ "schema": large }), json!(42209)),
+        ("POST /subjects/s/versions", json!({ "schema": "{}", "schemaType": "XML" }), json!(42201)),
+        ("POST /subjects/s/versions", json!({ "schema": "\"int\"", "ruleSet": { "domainRules": [{ "type": "ENCRYPT" }] } }), json!(42201)),
+        ("POST /subjects/a\nb/versions", record(&["a"]), json!(42208)),
+        ("GET /subjects", NONE, json!([])),
+        ("POST /subjects/s/versions", json!({ "schema": "\"int\"", "references": null, "ruleSet": {}, "new": 1 }), json!({ "id": 1 })),
+    ]);
+}
+
+#[test]
+fn forms_and_web_pages_cannot_change_anything() {
+    let cluster = Cluster::start(&[]);
+    let node = Node::start(&cluster.bootstrap, "");
+    for (header, status) in [("Content-Type: text/plain", "415"), ("Origin: http://example.com", "403"), ("Accept: */*", "200")] {
+        let (mut stream, mut response) = (std::net::TcpStream::connect(&node.url["http://".len()..]).unwrap(), String::new());
+        let request = format!("PUT /mode HTTP/1.1\r\nHost: x\r\n{header}\r\nContent-Length: 19\r\n\r\n{{\"mode\":\"READONLY\"}}");
+        stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response)).unwrap();
+        assert_eq!(&response[9..12], status, "{response}");
+    }
+}
+
+#[test]
+fn the_codec_round_trips_in_every_format() {
+    let cluster = Cluster::start(&[]);
+    let node = Node::start(&cluster.bootstrap, "");
+    let avro = record(&["a"]);
+    for (format, text) in [
+        (Format::Avro, avro["schema"].as_str().unwrap()),
+        (Format::Protobuf, "syntax = \"proto3\"; message M { int32 a = 1; }"),
+        (Format::Json, r#"{"properties":{"a":{"type":"integer"}}}"#),
+    ] {
+        let (latest, value) = (SchemaCodec::new(node.client.clone()), json!({ "a": 7 }));
+        let given = || SchemaCodec::new(node.client.clone()).schema(Definition::new(format, text));
+        assert!(latest.encode(format.name(), Part::Value, &value).is_err());
+        assert!(given().auto_register(false).encode(format.name(), Part::Value, &value).is_err());
+        let bytes = given().encode(format.name(), Part::Value, &value).unwrap();
+        assert_eq!(latest.encode(format.name(), Part::Value, &value).unwrap(), bytes);
+        assert_eq!(latest.decode::<Value>(&bytes, None).unwrap(), value);
+        assert!(latest.encode(format.name(), Part::Value, &json!({ "a": "text" })).is_err());
+
+        let (context, mut headers) = (CodecContext::value(format.name()), Headers::default());
+        headers.push("__value_schema_id", Some(&bytes[..if format == Format::Protobuf { 6 } else { 5 }]));
+        let bare = &bytes[headers.get("__value_schema_id").unwrap().len()..];
+        assert_eq!(TopicCodec::<Value>::decode(&latest, context, &headers, Some(bare)).unwrap(), value);
+        assert_eq!(TopicCodec::encode(&latest, context, &mut headers, &value).unwrap(), Some(bytes));
+        assert_eq!(headers.get("__value_schema_id"), None);
+        assert_eq!(TopicCodec::encode(&latest, context, &mut headers, &NONE).unwrap(), None);
+    }
+}

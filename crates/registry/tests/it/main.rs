@@ -1,0 +1,7 @@
+//! The registry over HTTP, against brokers in the test process.
+
+mod access;
+mod api;
+mod failover;
+mod fixture;
+mod validation;

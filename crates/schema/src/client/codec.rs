@@ -1,0 +1,132 @@
+//! Encodes and decodes keys and values as Confluent's serializers do.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{RegistryClient, lock};
+use crate::avro::JsonStyle;
+use crate::wire::{Part, SchemaId};
+use crate::{Definition, Error, ErrorKind, Result, Schema, SubjectNameStrategy};
+
+/// Converts between Rust values and records with a schema ID, through the values' JSON form.
+///
+/// It writes with the latest version of the subject, which it looks up once, unless it is given a schema or an ID. It reads with
+/// the writer's schema, so a field that older records lack needs `#[serde(default)]`.
+#[derive(Debug)]
+pub struct SchemaCodec {
+    client: RegistryClient,
+    choice: Choice,
+    registers: bool,
+    strategy: SubjectNameStrategy,
+    message: Option<String>,
+    /// For keys and for values, by topic.
+    writers: Mutex<[HashMap<String, Arc<Writer>>; 2]>,
+}
+
+#[derive(Debug)]
+enum Choice {
+    Latest,
+    Id(i32),
+    Given(Definition),
+}
+
+#[derive(Debug)]
+struct Writer {
+    prefix: Vec<u8>,
+    schema: Arc<Schema>,
+    indexes: Vec<usize>,
+}
+
+impl SchemaCodec {
+    /// A codec that writes with the latest version of `TOPIC-key` or `TOPIC-value`.
+    pub fn new(client: RegistryClient) -> Self {
+        Self {
+            client,
+            choice: Choice::Latest,
+            registers: true,
+            strategy: SubjectNameStrategy::TopicName,
+            message: None,
+            writers: Mutex::default(),
+        }
+    }
+
+    /// Writes with this schema.
+    #[must_use]
+    pub fn schema(self, definition: Definition) -> Self {
+        Self { choice: Choice::Given(definition), ..self }
+    }
+
+    /// Writes with the schema that has this ID.
+    #[must_use]
+    pub fn schema_id(self, id: i32) -> Self {
+        Self { choice: Choice::Id(id), ..self }
+    }
+
+    /// Whether a given schema is registered if the subject lacks it. The default is true.
+    #[must_use]
+    pub fn auto_register(self, registers: bool) -> Self {
+        Self { registers, ..self }
+    }
+
+    /// How subjects are named. The record name strategies need a given schema.
+    #[must_use]
+    pub fn subject_name_strategy(self, strategy: SubjectNameStrategy) -> Self {
+        Self { strategy, ..self }
+    }
+
+    /// The Protobuf message to write. The default is the first in the file.
+    #[must_use]
+    pub fn message(self, name: impl Into<String>) -> Self {
+        Self { message: Some(name.into()), ..self }
+    }
+
+    /// Encodes a key or value for `topic`. As in `serde_json`, NaN and infinity count as null.
+    pub fn encode<T: Serialize + ?Sized>(&self, topic: &str, part: Part, value: &T) -> Result<Vec<u8>> {
+        self.encode_json(topic, part, &serde_json::to_string(value).map_err(Error::data)?)
+    }
+
+    /// Encodes a key or value that is given as JSON.
+    pub fn encode_json(&self, topic: &str, part: Part, json: &str) -> Result<Vec<u8>> {
+        let writer = self.writer(topic, part)?;
+        Ok([&writer.prefix[..], &writer.schema.encode_json(json, &writer.indexes)?].concat())
+    }
+
+    /// Looks up or registers the schema for `topic` now, instead of at its first record.
+    pub fn prepare(&self, topic: &str, part: Part) -> Result<()> {
+        self.writer(topic, part).map(drop)
+    }
+
+    /// Decodes a key or value. `header` is the value of its [schema ID header](Part::find_header).
+    pub fn decode<T: DeserializeOwned>(&self, bytes: &[u8], header: Option<&[u8]>) -> Result<T> {
+        let payload = self.client.read(bytes, header)?;
+        let json = payload.schema.decode_in(JsonStyle::Serde, payload.bytes, &payload.indexes);
+        json.and_then(|json| serde_json::from_str(&json).map_err(Error::data)).map_err(|error| error.context(payload.id))
+    }
+
+    fn writer(&self, topic: &str, part: Part) -> Result<Arc<Writer>> {
+        let slot = usize::from(part == Part::Value);
+        if let Some(writer) = lock(&self.writers)[slot].get(topic) {
+            return Ok(Arc::clone(writer));
+        }
+        let indexes = |schema: &Schema| self.message.as_ref().map_or(Ok(Vec::new()), |name| schema.message_indexes(name));
+        let id = match &self.choice {
+            Choice::Id(id) => *id,
+            Choice::Latest => {
+                let unnamed = || Err(Error::new(ErrorKind::Config, "a record name strategy needs a schema to take the name from"));
+                self.client.version(&part.subject(self.strategy, topic, unnamed)?, None)?.id
+            }
+            Choice::Given(definition) => {
+                let name = || self.client.parse(definition).and_then(|schema| schema.record_name(&indexes(&schema)?));
+                let find = if self.registers { RegistryClient::register } else { RegistryClient::look_up };
+                find(&self.client, &part.subject(self.strategy, topic, name)?, definition, false)?
+            }
+        };
+        let schema = self.client.schema(SchemaId::Id(id))?;
+        let mut writer = Writer { prefix: Vec::new(), indexes: indexes(&schema)?, schema };
+        SchemaId::Id(id).write(writer.schema.format(), &writer.indexes, &mut writer.prefix);
+        Ok(Arc::clone(lock(&self.writers)[slot].entry(topic.to_owned()).or_insert_with(|| Arc::new(writer))))
+    }
+}

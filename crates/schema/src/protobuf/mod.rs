@@ -1,0 +1,92 @@
+//! Protobuf schemas. `protox-parse` reads the text, and `prost-reflect` resolves and checks it.
+//!
+//! A schema that arrives as a descriptor is printed as text first, so that only text is stored.
+
+mod compat;
+mod descriptor;
+mod imports;
+mod options;
+mod payload;
+mod print;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+use prost_types::FileDescriptorProto;
+
+use self::imports::Imports;
+use self::print::Style;
+use crate::schema::Origin;
+use crate::{Error, ErrorKind, Result, Source};
+
+/// The file name of the schema itself, as in Confluent's descriptors.
+const FILE_NAME: &str = "default";
+
+pub(crate) struct Protobuf {
+    /// With names and options as they were written.
+    written: FileDescriptorProto,
+    resolved: FileDescriptor,
+}
+
+impl Protobuf {
+    pub(crate) fn parse(origin: Origin, text: &str, references: &[Source<'_>]) -> Result<Self> {
+        let written = match BASE64_STANDARD.decode(text.trim()) {
+            Ok(bytes) if !bytes.is_empty() => read_text(FILE_NAME, &descriptor::to_text(&bytes, Imports::new(origin, references)?)?)?,
+            _ => read_text(FILE_NAME, text)?,
+        };
+        let resolved = Imports::new(origin, references)?.resolve(&written, origin)?;
+        Ok(Self { written, resolved })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        print::file(&self.written, Style::Written)
+    }
+
+    pub(crate) fn qualified_text(&self) -> String {
+        print::file(&self.written, Style::Qualified(self.resolved.parent_pool()))
+    }
+
+    pub(crate) fn normalized_text(&self) -> String {
+        print::file(&self.written, Style::Normalized(self.resolved.parent_pool()))
+    }
+
+    pub(crate) fn serialized(&self) -> String {
+        BASE64_STANDARD.encode(self.resolved.encode_to_vec())
+    }
+
+    pub(crate) fn message(&self, indexes: &[usize]) -> Result<MessageDescriptor> {
+        let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
+        let outer = self.resolved.messages().nth(*first);
+        let found = nested.iter().fold(outer, |message, index| message?.child_messages().nth(*index));
+        found.ok_or_else(|| Error::data(format_args!("the schema has no message with the indexes {indexes:?}")))
+    }
+
+    pub(crate) fn indexes_of(&self, name: &str) -> Result<Vec<usize>> {
+        let pool = self.resolved.parent_pool();
+        let found = pool.get_message_by_name(&join(self.resolved.package_name(), name)).or_else(|| pool.get_message_by_name(name));
+        let found = found.filter(|message| message.parent_file() == self.resolved);
+        let message = found.ok_or_else(|| Error::new(ErrorKind::Config, format_args!("the schema has no message {name}")))?;
+        // A path alternates between a field number of the descriptor and an index.
+        Ok(message.path().iter().skip(1).step_by(2).filter_map(|index| usize::try_from(*index).ok()).collect())
+    }
+}
+
+fn read_text(name: &str, text: &str) -> Result<FileDescriptorProto> {
+    let text = text.trim_start_matches('\u{feff}');
+    let mut file = protox_parse::parse(name, text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or(text);
+        // The parser reports an absolute import path, or one with `..`, as an invalid group name.
+        if before.trim_end().ends_with("import") && error.to_string().contains("group name") {
+            return Error::schema("an import path must be relative, without `.` or `..`");
+        }
+        let hint = if text.lines().any(|line| line.trim_start().starts_with("edition")) { "; editions are not supported" } else { "" };
+        Error::schema(format_args!("line {}: {error}{hint}", before.matches('\n').count() + 1))
+    })?;
+    print::keep_needed_locations(&mut file);
+    imports::check_supported(&mut file)?;
+    Ok(file)
+}
+
+fn join(scope: &str, name: &str) -> String {
+    if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
+}

@@ -1,0 +1,98 @@
+//! Checks Protobuf payloads, and converts them to and from JSON.
+//!
+//! The check walks the bytes itself, because the library's decoder allocates every value and does not name the field at fault.
+//! Unknown fields are valid, since Protobuf requires programs to pass them on.
+
+use prost::Message;
+use prost::encoding::WireType;
+use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
+
+use super::Protobuf;
+use crate::avro::read_varint;
+use crate::{Error, Result};
+
+/// The limit of Protobuf's own libraries.
+const MAX_MESSAGE_DEPTH: usize = 100;
+
+impl Protobuf {
+    pub(crate) fn validate(&self, payload: &[u8], indexes: &[usize]) -> Result<()> {
+        check_message(&self.message(indexes)?, payload, 0)
+    }
+
+    pub(crate) fn decode_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
+        self.validate(payload, indexes)?;
+        let message = DynamicMessage::decode(self.message(indexes)?, payload).map_err(Error::data)?;
+        let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false).stringify_64_bit_integers(false);
+        let mut serializer = serde_json::Serializer::new(Vec::new());
+        message.serialize_with_options(&mut serializer, &options).map_err(Error::data)?;
+        String::from_utf8(serializer.into_inner()).map_err(Error::data)
+    }
+
+    pub(crate) fn encode_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
+        let mut deserializer = serde_json::Deserializer::from_str(text);
+        let message = DynamicMessage::deserialize(self.message(indexes)?, &mut deserializer).map_err(Error::data)?;
+        deserializer.end().map_err(Error::data)?;
+        let payload = message.encode_to_vec();
+        self.validate(&payload, indexes).map(|()| payload)
+    }
+}
+
+fn check_message(message: &MessageDescriptor, mut input: &[u8], depth: usize) -> Result<()> {
+    if depth >= MAX_MESSAGE_DEPTH {
+        return Err(Error::data(format_args!("the payload is nested more than {MAX_MESSAGE_DEPTH} levels deep")));
+    }
+    let is_proto2 = message.parent_file().syntax() == prost_reflect::Syntax::Proto2;
+    let (mut required, mut any) = (std::collections::BTreeSet::new(), [&[][..]; 2]);
+    while !input.is_empty() {
+        let (number, wire_type) = prost::encoding::decode_key(&mut input).map_err(Error::data)?;
+        let Some(field) = message.get_field(number) else {
+            take(wire_type, &mut input).map_err(|error| error.within(format_args!("#{number}")))?;
+            continue;
+        };
+        let bytes = take(wire_type, &mut input).map_err(|error| error.within(field.name()))?;
+        check_field(&field, wire_type, bytes, depth).map_err(|error| error.within(field.name()))?;
+        if field.cardinality() == Cardinality::Required {
+            required.insert(number);
+        } else if let 1 | 2 = number {
+            any[usize::from(number == 2)] = bytes;
+        }
+    }
+    let is_missing = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required && !required.contains(&field.number());
+    if is_proto2 && let Some(field) = message.fields().find(is_missing) {
+        return Err(Error::data("it is required, and missing").within(field.name()));
+    }
+    // The JSON form expands an Any, so its content counts towards the depth.
+    let packed = str::from_utf8(any[0]).ok().filter(|_| message.full_name() == "google.protobuf.Any");
+    match packed.and_then(|url| message.parent_pool().get_message_by_name(url.rsplit('/').next()?)) {
+        Some(packed) => check_message(&packed, any[1], depth + 1),
+        None => Ok(()),
+    }
+}
+
+fn check_field(field: &FieldDescriptor, wire_type: WireType, mut bytes: &[u8], depth: usize) -> Result<()> {
+    let kind = field.kind();
+    if wire_type == WireType::LengthDelimited && kind.wire_type() != wire_type && field.is_list() {
+        while !bytes.is_empty() {
+            take(kind.wire_type(), &mut bytes)?;
+        }
+        return Ok(());
+    }
+    match kind {
+        _ if kind.wire_type() != wire_type => Err(Error::data(format_args!("expected {kind:?}, found the wire type {wire_type:?}"))),
+        Kind::Message(message) => check_message(&message, bytes, depth + 1),
+        Kind::String => str::from_utf8(bytes).map(drop).map_err(|_| Error::data("the string is not UTF-8")),
+        _ => Ok(()),
+    }
+}
+
+/// Removes one value from `input`. Returns its bytes, except for a varint.
+fn take<'a>(wire_type: WireType, input: &mut &'a [u8]) -> Result<&'a [u8]> {
+    let length = match wire_type {
+        WireType::Varint => read_varint(input).map(|_| 0)?,
+        WireType::ThirtyTwoBit => 4,
+        WireType::SixtyFourBit => 8,
+        WireType::LengthDelimited => usize::try_from(read_varint(input)?).unwrap_or(usize::MAX),
+        WireType::StartGroup | WireType::EndGroup => return Err(Error::data("groups are not supported")),
+    };
+    input.split_off(..length).ok_or_else(|| Error::data("the payload ends inside the value"))
+}

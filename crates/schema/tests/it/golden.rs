@@ -1,0 +1,102 @@
+//! The recorded answers of Confluent's registry and of Apache Avro.
+
+use milena_schema::{Definition, Format, Policy, Schema};
+use serde_json::Value;
+
+/// Confluent's faults: a text in the new schema, and the correct verdicts for BACKWARD and FORWARD.
+const CORRECTED: [(&str, bool, bool); 8] = [
+    (r#""scale":3"#, false, false),
+    ("message M { oneof o { string a = 1; } }", false, false),
+    (r#"{"type":"object","patternProperties":{"^a":{"type":"integer"}}}"#, false, false),
+    ("propertyNames", false, true),
+    ("contains", false, true),
+    (r#""then""#, false, true),
+    (r#""exclusiveMaximum":5"#, false, true),
+    (r#""multipleOf":0.25"#, true, false),
+];
+
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap())
+}
+
+pub(crate) fn parse(format: Format, text: &str) -> Schema {
+    Schema::parse(format, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+fn reads(reader: &Schema, writer: &Schema) -> bool {
+    reader.incompatibilities(writer, Policy::Strict).is_empty()
+}
+
+#[test]
+fn stored_texts_and_guids_are_confluents() {
+    for case in lines(include_str!("../golden/texts.jsonl")) {
+        let [format, sent, stored, guid, normalized] =
+            ["type", "sent", "stored", "guid", "normalized"].map(|name| case[name].as_str().unwrap());
+        let format = format.parse().unwrap();
+        let schema = parse(format, sent);
+        assert_eq!(schema.text(), stored);
+        assert_eq!(schema.normalized_text(), normalized);
+        assert_eq!(Definition::new(format, stored).guid().to_string(), guid);
+        assert_eq!(parse(format, stored).text(), stored);
+        assert_eq!(parse(format, normalized).normalized_text(), normalized);
+        if let Some(descriptor) = schema.serialized() {
+            assert!(reads(&parse(format, &descriptor), &schema));
+        }
+    }
+}
+
+#[test]
+fn a_protobuf_text_and_its_descriptor_resolve_alike() {
+    let cases: Vec<Value> = lines(include_str!("../golden/texts.jsonl")).collect();
+    let [text, descriptor] = [5, 8].map(|index| parse(Format::Protobuf, cases[index]["sent"].as_str().unwrap()));
+    assert_eq!(text.resolved_text(), descriptor.resolved_text());
+    assert_eq!(parse(Format::Protobuf, &text.serialized().unwrap()).resolved_text(), text.resolved_text());
+}
+
+#[test]
+fn verdicts_are_confluents_except_for_its_faults() {
+    let mut wrong = Vec::new();
+    for case in lines(include_str!("../golden/verdicts.jsonl")) {
+        let [format, old, new] = ["type", "old", "new"].map(|name| case[name].as_str().unwrap());
+        let corrected = CORRECTED.iter().find(|(text, ..)| new.contains(text)).map(|(_, backward, forward)| (*backward, *forward));
+        let expected = corrected.unwrap_or_else(|| (case["backward"].as_bool().unwrap(), case["forward"].as_bool().unwrap()));
+        let [old, new] = [old, new].map(|text| parse(format.parse().unwrap(), text));
+        if (reads(&new, &old), reads(&old, &new)) != expected {
+            wrong.push(format!(
+                "{case}: {:?} {:?}",
+                new.incompatibilities(&old, Policy::Strict),
+                old.incompatibilities(&new, Policy::Strict)
+            ));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn avro_verdicts_are_apache_avros() {
+    let mut compatible = 0;
+    for case in lines(include_str!("../golden/avro_pairs.jsonl")) {
+        let [old, new] = [0, 1].map(|index| parse(Format::Avro, &case[index].to_string()));
+        assert_eq!((reads(&new, &old), reads(&old, &new)), (case[2] == true, case[3] == true), "{case}");
+        compatible += usize::from(case[2] == true);
+    }
+    assert!((250..750).contains(&compatible));
+}
+
+#[test]
+fn a_finding_names_the_path_and_the_rule() {
+    let record = |fields: &str| parse(Format::Avro, &format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#));
+    let nested = |fields: &str| record(&format!(r#"{{"name":"a","type":["null",{{"type":"record","name":"I","fields":[{fields}]}}]}}"#));
+    let findings = nested(r#"{"name":"b","type":"int"}"#).incompatibilities(&nested(""), Policy::Strict);
+    let expected = "at R.a.b: the writer has no field b, so the reader's field needs a default (READER_FIELD_MISSING_DEFAULT_VALUE)";
+    assert_eq!(findings.iter().map(ToString::to_string).collect::<Vec<_>>(), [expected]);
+}
+
+#[test]
+fn the_lenient_policy_allows_optional_properties_only() {
+    let object = |rest: &str| parse(Format::Json, &format!(r#"{{"type":"object"{rest}}}"#));
+    let (open, optional) = (object(""), object(r#","properties":{"a":{"type":"string"}}"#));
+    assert_eq!(optional.incompatibilities(&open, Policy::Strict)[0].path, "#/properties/a");
+    assert_eq!(optional.incompatibilities(&open, Policy::Lenient), []);
+    assert_ne!(object(r#","properties":{"a":{"type":"string"}},"required":["a"]"#).incompatibilities(&open, Policy::Lenient), []);
+}

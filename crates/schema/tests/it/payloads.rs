@@ -1,0 +1,89 @@
+//! Payloads, their JSON form and their framing.
+
+use milena_schema::wire::{Framed, SchemaId};
+use milena_schema::{Format, Guid};
+
+use crate::golden::parse;
+
+pub(crate) const AVRO: &str = r#"{"type":"record","name":"R","fields":[
+    {"name":"id","type":"long"},
+    {"name":"note","type":["null","string"],"default":null},
+    {"name":"either","type":["null","int","long"],"default":null},
+    {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":6,"scale":2},"default":"\u0000"},
+    {"name":"tags","type":{"type":"map","values":{"type":"array","items":{"type":"enum","name":"E","symbols":["A","B"]}}},"default":{}},
+    {"name":"ratio","type":"float","default":0},
+    {"name":"next","type":["null","R"],"default":null}]}"#;
+pub(crate) const AVRO_VALUE: &str =
+    r#"{"id":-1,"note":"é","either":{"long":2},"price":"-0.05","tags":{"k":["B"]},"ratio":"NaN","next":null}"#;
+pub(crate) const PROTOBUF: &str = r#"syntax = "proto3"; package p; import "google/protobuf/any.proto";
+    message M { map<string, int32> m = 1; message N { string s = 1; } repeated N n = 2; google.protobuf.Any any = 3; repeated sint64 z = 4; }"#;
+
+#[test]
+fn avro_has_the_specified_bytes_and_round_trips() {
+    let schema = parse(Format::Avro, AVRO);
+    let payload = schema.encode_json(AVRO_VALUE, &[]).unwrap();
+    assert_eq!(payload, b"\x01\x02\x04\xc3\xa9\x04\x04\x02\xfb\x02\x02k\x02\x02\x00\x00\x00\x00\xc0\x7f\x00");
+    assert_eq!(schema.decode_json(&payload, &[]).unwrap(), AVRO_VALUE);
+    assert_eq!(schema.encode_json(r#"{"id":1,"note":{"string":"a"}}"#, &[]), schema.encode_json(r#"{"id":1,"note":"a"}"#, &[]));
+    assert_eq!(parse(Format::Avro, "\"bytes\"").encode_json("\"ab\"", &[]).unwrap(), b"ab");
+}
+
+#[test]
+fn a_value_that_would_lose_data_is_refused_with_its_field() {
+    let schema = parse(Format::Avro, AVRO);
+    for (value, start) in [
+        ("{}", "field id: it is missing"),
+        (r#"{"id":1.5}"#, "field id: expected long, found 1.5"),
+        (r#"{"id":9223372036854775808}"#, "field id: expected long"),
+        (r#"{"id":1,"typo":1}"#, "field typo: the schema has no such field"),
+        (r#"{"id":1,"price":1.234}"#, "field price: expected a decimal"),
+        (r#"{"id":1,"price":"1e999999999"}"#, "field price: expected a decimal"),
+        (r#"{"id":1,"ratio":1e300}"#, "field ratio: expected float"),
+        (r#"{"id":1,"next":{"id":2,"tags":{"k":["C"]}}}"#, "field next.tags.k.0: expected a symbol of E"),
+    ] {
+        let error = schema.encode_json(value, &[]).unwrap_err().to_string();
+        assert!(error.starts_with(start), "{error}");
+    }
+}
+
+#[test]
+fn an_invalid_payload_is_refused_with_its_field() {
+    let json = r#"{"properties":{"a":{"items":{"type":"integer"}}},"required":["a"]}"#;
+    for (format, schema, payload, start) in [
+        (Format::Avro, AVRO, &b"\x01\x02\x02\xff"[..], "field note: the string is not UTF-8"),
+        (Format::Avro, AVRO, b"\x01\x08", "field note: there is no union branch 4"),
+        (Format::Avro, "\"int\"", b"\x01\x01", "the payload has 1 bytes more"),
+        (Format::Protobuf, PROTOBUF, b"\x12\x03\x0a\x01\xff", "field n.s: the string is not UTF-8"),
+        (Format::Protobuf, PROTOBUF, b"\x10\x01", "field n: expected p.M.N"),
+        (Format::Protobuf, "message M { required int32 a = 1; }", b"", "field a: it is required"),
+        (Format::Json, json, br#"{"a":[1,"secret"]}"#, "field a.1: value is not of type"),
+    ] {
+        let error = parse(format, schema).validate(payload, &[]).unwrap_err().to_string();
+        assert!(error.starts_with(start), "{error}");
+    }
+}
+
+#[test]
+fn message_indexes_skip_generated_map_entries() {
+    let schema = parse(Format::Protobuf, PROTOBUF);
+    assert_eq!(schema.message_indexes("M.N").unwrap(), [0, 0]);
+    assert_eq!(schema.record_name(&[0, 0]).unwrap(), "p.M.N");
+    assert_eq!(schema.decode_json(b"\x0a\x01x", &[0, 0]).unwrap(), r#"{"s":"x"}"#);
+    assert!(schema.validate(b"", &[1]).is_err());
+}
+
+#[test]
+fn ids_are_framed_as_confluents_serializers_do() {
+    let written = |id: SchemaId, indexes: &[usize]| {
+        let mut out = Vec::new();
+        id.write(Format::Protobuf, indexes, &mut out);
+        out
+    };
+    assert_eq!(written(SchemaId::Id(258), &[0]), [0, 0, 0, 1, 2, 0]);
+    assert_eq!(written(SchemaId::Id(1), &[1, 0]), [0, 0, 0, 0, 1, 4, 2, 0]);
+    let header = written(SchemaId::Guid(Guid([7; 16])), &[1, 0]);
+    let framed = Framed::read(b"\0bare", Some(&header)).unwrap();
+    assert_eq!((framed.id, framed.split(Format::Protobuf).unwrap()), (SchemaId::Guid(Guid([7; 16])), (vec![1, 0], &b"\0bare"[..])));
+    assert!(Framed::read(b"\0\0\0\0", None).is_err() && Framed::read(b"text!", None).is_err());
+    assert!(Framed::read(b"\0\0\0\0\x01\xfe\xff\xff\x7f", None).unwrap().split(Format::Protobuf).is_err());
+}

@@ -1,0 +1,183 @@
+//! `milena schemas import`: copies another registry over HTTP. It can be repeated, and then copies only what is missing.
+//!
+//! While it runs, the target's contexts are in IMPORT mode, so that no client takes an ID that is still to be copied. They stay in
+//! that mode if a version could not be copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use milena_config::providers;
+use milena_schema::client::{Method, RegistryClient};
+use milena_schema::{Definition, ErrorKind};
+use milena_security::SystemHost;
+use serde_json::{Value, json};
+
+use super::{get, items, text};
+use crate::arguments::plural;
+use crate::context::Context;
+use crate::failure::{Failure, Result, rejected};
+use crate::files;
+use crate::schemas::failure;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Arguments {
+    /// The registry to copy from. It is only read.
+    #[arg(long, value_name = "URL")]
+    from: String,
+    /// A properties file with its basic.auth.user.info, bearer.auth.token or schema.registry.ssl.* options.
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+    /// Only report what would be copied, and any conflict.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A subject and a version number.
+type Place = (String, i64);
+
+struct Version {
+    id: i64,
+    definition: Definition,
+    rule_set: Value,
+    is_deleted: bool,
+}
+
+type Versions = BTreeMap<Place, Version>;
+
+pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut Context) -> Result<()> {
+    let mut options = arguments.from_config.as_ref().map(|path| files::properties(context, path)).transpose()?.unwrap_or_default();
+    providers::resolve_all(&mut options, &SystemHost).map_err(|error| Failure::Setup(error.to_string()))?;
+    options.insert("schema.registry.url".to_owned(), arguments.from.clone());
+    let source = RegistryClient::from_properties(options.iter().map(|(name, value)| (&**name, &**value))).map_err(failure)?;
+    let (wanted, present) = (read_all(&source)?, read_all(target)?);
+    let conflicts = conflicts(&wanted, &present);
+    if !conflicts.is_empty() {
+        conflicts.iter().for_each(|conflict| context.error(conflict));
+        return rejected("nothing was imported, because the target has other schemas under these IDs or versions");
+    }
+    let order = references_first(&wanted);
+    let missing: Vec<&Place> = order.iter().copied().filter(|place| !present.contains_key(*place)).collect();
+    let summary = format!("{} version{}; {} already present", missing.len(), plural(missing.len()), wanted.len() - missing.len());
+    if arguments.dry_run {
+        outln!(context, "Would import {summary}.");
+        return Ok(());
+    }
+    let contexts: BTreeSet<&str> = wanted.keys().map(|(subject, _)| context_of(subject)).collect();
+    for scope in &contexts {
+        target.request(Method::PUT, &scoped("mode", scope), &[("force", "true")], Some(&json!({ "mode": "IMPORT" }))).map_err(failure)?;
+    }
+    let mut failed = 0;
+    for place @ (subject, number) in missing {
+        let Version { id, definition, rule_set, .. } = &wanted[place];
+        let mut body = serde_json::to_value(definition).map_err(|error| Failure::Rejected(error.to_string()))?;
+        (body["id"], body["version"], body["ruleSet"]) = ((*id).into(), (*number).into(), rule_set.clone());
+        let posted = target.request(Method::POST, &["subjects", subject, "versions"], &[], Some(&body));
+        failed += report(posted, &format!("version {number} of {subject:?}, with ID {id}"), context)?;
+    }
+    if failed > 0 {
+        let remedy = "the target stays in IMPORT mode, so that their IDs are not given away; fix the causes and import again";
+        return rejected(format!("{failed} version{} could not be imported; {remedy}", plural(failed)));
+    }
+    for place @ (subject, number) in order.into_iter().rev().filter(|place| wanted[*place].is_deleted) {
+        if !present.get(place).is_some_and(|version| version.is_deleted) {
+            let deleted = target.request(Method::DELETE, &["subjects", subject, "versions", &number.to_string()], &[], None);
+            failed += report(deleted, &format!("the soft deletion of version {number} of {subject:?}"), context)?;
+        }
+    }
+    let scopes = contexts.iter().copied().chain([""]).chain(wanted.keys().map(|(subject, _)| subject.as_str())).collect::<BTreeSet<_>>();
+    failed += scopes.into_iter().map(|scope| copy_config(&source, target, scope, context)).sum::<Result<usize>>()?;
+    for scope in &contexts {
+        target.request(Method::DELETE, &scoped("mode", scope), &[], None).map_err(failure)?;
+    }
+    outln!(context, "Imported {summary}.");
+    if failed > 0 { rejected(format!("{failed} config{} or deletion{0} could not be copied", plural(failed))) } else { Ok(()) }
+}
+
+/// Reports a refusal and counts it as 1. Any other failure ends the import.
+fn report(result: milena_schema::Result<Value>, what: &str, context: &mut Context) -> Result<usize> {
+    match result {
+        Ok(_) => Ok(0),
+        Err(error) if matches!(error.kind(), ErrorKind::Registry(40400..)) => {
+            context.error(format!("{what}: {error}"));
+            Ok(1)
+        }
+        Err(error) => rejected(format!("{what}: {error}; the target stays in IMPORT mode until an import completes")),
+    }
+}
+
+fn context_of(subject: &str) -> &str {
+    &subject[..subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or(0, |end| end + 3)]
+}
+
+fn scoped<'a>(route: &'a str, scope: &'a str) -> Vec<&'a str> {
+    [route, scope].into_iter().filter(|segment| !segment.is_empty()).collect()
+}
+
+fn read_all(client: &RegistryClient) -> Result<Versions> {
+    let mut versions = Versions::new();
+    for subject in items(&get(client, &["subjects"], true)?).iter().map(text) {
+        let live = match client.request(Method::GET, &["subjects", subject, "versions"], &[], None) {
+            Err(error) if error.kind() == ErrorKind::Registry(40401) => Value::Null,
+            live => live.map_err(failure)?,
+        };
+        for number in items(&get(client, &["subjects", subject, "versions"], true)?) {
+            let entry = get(client, &["subjects", subject, "versions", &number.to_string()], true)?;
+            let malformed = || Failure::Rejected(format!("the response for version {number} of {subject:?} is not a schema"));
+            let (id, place) = entry["id"].as_i64().zip(number.as_i64()).ok_or_else(malformed)?;
+            let (rule_set, is_deleted) = (entry["ruleSet"].clone(), !items(&live).contains(number));
+            let definition = serde_json::from_value(entry).map_err(|_| malformed())?;
+            versions.insert((subject.to_owned(), place), Version { id, definition, rule_set, is_deleted });
+        }
+    }
+    Ok(versions)
+}
+
+fn conflicts(wanted: &Versions, present: &Versions) -> Vec<String> {
+    let by_id: BTreeMap<_, _> = present.iter().map(|((subject, _), version)| ((context_of(subject), version.id), version)).collect();
+    let conflict = |(place @ (subject, number), version): (&Place, &Version)| {
+        let id = version.id;
+        match (present.get(place), by_id.get(&(context_of(subject), id))) {
+            (Some(other), _) if other.id != id => {
+                Some(format!("version {number} of {subject:?} has ID {id} in the source, and {} in the target", other.id))
+            }
+            (_, Some(other)) if other.definition.guid() != version.definition.guid() => {
+                Some(format!("ID {id} of {subject:?} is another schema in the target"))
+            }
+            _ => None,
+        }
+    };
+    wanted.iter().filter_map(conflict).collect()
+}
+
+/// Every version comes after those that it refers to.
+fn references_first(versions: &Versions) -> Vec<&Place> {
+    let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut pending: Vec<(&Place, bool)> = versions.keys().rev().map(|place| (place, false)).collect();
+    while let Some((place, is_ready)) = pending.pop() {
+        if is_ready {
+            order.push(place);
+        } else if seen.insert(place) {
+            pending.push((place, true));
+            for reference in &versions[place].definition.references {
+                let prefix = if context_of(&reference.subject).is_empty() { context_of(&place.0) } else { "" };
+                let target = (format!("{prefix}{}", reference.subject), reference.version.into());
+                pending.extend(versions.get_key_value(&target).map(|(target, _)| (target, false)));
+            }
+        }
+    }
+    order
+}
+
+fn copy_config(source: &RegistryClient, target: &RegistryClient, scope: &str, context: &mut Context) -> Result<usize> {
+    let path = scoped("config", scope);
+    let mut config = match source.request(Method::GET, &path, &[], None) {
+        Err(error) if matches!(error.kind(), ErrorKind::Registry(40401 | 40408)) => return Ok(0),
+        config => config.map_err(failure)?,
+    };
+    if let Some(members) = config.as_object_mut()
+        && let Some(level) = members.remove("compatibilityLevel")
+    {
+        members.insert("compatibility".to_owned(), level);
+    }
+    report(target.request(Method::PUT, &path, &[], Some(&config)), &format!("the config of {scope:?}"), context)
+}

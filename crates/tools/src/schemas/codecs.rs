@@ -1,0 +1,126 @@
+//! Finds the schema registry, and encodes and decodes records with it.
+
+use std::path::Path;
+
+use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_schema::client::{RegistryClient, SchemaCodec};
+use milena_schema::wire::Part;
+use milena_schema::{Definition, ErrorKind, Format};
+
+use super::{Address, Converted, Decoding, Encoding, is_option};
+use crate::connect::Settings;
+use crate::context::Context;
+use crate::failure::{Failure, Result, usage};
+use crate::files;
+
+const URL: &str = "schema.registry.url";
+const DEFAULT_URL: &str = "http://127.0.0.1:8081";
+const PARTS: [Part; 2] = [Part::Key, Part::Value];
+
+pub(crate) struct Decoder {
+    client: RegistryClient,
+    /// For the key and for the value.
+    decodes: [bool; 2],
+}
+
+pub(crate) struct Encoder {
+    topic: String,
+    /// For the key and for the value.
+    codecs: [Option<SchemaCodec>; 2],
+}
+
+/// The client for the flag, or else for the client options.
+pub(crate) fn client(address: &Address, settings: &Settings, context: &mut Context) -> Result<RegistryClient> {
+    let mut options: Vec<(&str, &str)> = settings.iter().filter(|(name, _)| is_option(name) && *name != URL).collect();
+    let is_local = |server: &str| ["localhost:", "127.", "[::1]:"].iter().any(|start| server.trim().starts_with(start));
+    let url = match (address.registry.as_deref(), settings.get(URL)) {
+        (Some(flag), Some(option)) if flag != option => {
+            if !std::mem::take(&mut options).is_empty() {
+                context.warn(format!("ignoring the registry's credentials and TLS options, which are for another {URL} than --registry"));
+            }
+            flag
+        }
+        (Some(url), _) | (None, Some(url)) => url,
+        (None, None) if settings.bootstrap(context.mode)?.split(',').all(is_local) => DEFAULT_URL,
+        (None, None) => return usage(format!("name the cluster's schema registry with --registry, or with the client option {URL}")),
+    };
+    RegistryClient::from_properties(options.into_iter().chain([(URL, url)])).map_err(|error| Failure::Setup(error.to_string()))
+}
+
+/// Reads a schema file. Without `format`, its extension decides.
+pub(crate) fn definition(path: &Path, format: Option<Format>) -> Result<Definition> {
+    let format = match (format, path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref()) {
+        (Some(format), _) => format,
+        (None, Some("avsc")) => Format::Avro,
+        (None, Some("proto")) => Format::Protobuf,
+        (None, Some("json")) => Format::Json,
+        (None, _) => return usage(format!("cannot tell the type of the schema {}: expected .avsc, .proto or .json", path.display())),
+    };
+    Ok(Definition::new(format, files::text(path)?))
+}
+
+pub(crate) fn failure(error: milena_schema::Error) -> Failure {
+    Failure::Rejected(error.to_string())
+}
+
+impl Decoder {
+    pub(crate) fn new(flags: &Decoding, settings: &Settings, context: &mut Context) -> Result<Option<Self>> {
+        if flags.decode.is_empty() {
+            return if flags.address.registry.is_some() { usage("--registry requires --decode") } else { Ok(None) };
+        }
+        let decodes = [super::Part::Key, super::Part::Value].map(|part| flags.decode.contains(&part));
+        Ok(Some(Self { client: client(&flags.address, settings, context)?, decodes }))
+    }
+
+    /// The inner error is a fault of the record. The outer one is the registry's, so the record must not be skipped.
+    pub(crate) fn decode(&self, record: &ConsumerRecord) -> Result<std::result::Result<Converted, String>> {
+        let mut decoded = Converted::default();
+        for (index, bytes) in [record.key(), record.value()].into_iter().enumerate().filter(|(index, _)| self.decodes[*index]) {
+            let part = PARTS[index];
+            decoded[index] = match bytes.map(|bytes| self.client.decode_json(bytes, part.find_header(record.headers()))).transpose() {
+                Ok(json) => json.map(String::into_bytes),
+                Err(error) if matches!(error.kind(), ErrorKind::Data | ErrorKind::Schema | ErrorKind::Registry(40403)) => {
+                    return Ok(Err(format!("{}: {error}", part.name())));
+                }
+                Err(error) => return Err(failure(error)),
+            };
+        }
+        Ok(Ok(decoded))
+    }
+}
+
+impl Encoder {
+    /// Looks up or registers the schemas, so that a mistake in them is reported before any input is read.
+    pub(crate) fn new(flags: &Encoding, topic: &str, settings: &Settings, context: &mut Context) -> Result<Option<Self>> {
+        if flags.key_schema.is_none() && flags.value_schema.is_none() {
+            return if flags.address.registry.is_some() { usage("--registry requires --value-schema or --key-schema") } else { Ok(None) };
+        }
+        let client = client(&flags.address, settings, context)?;
+        let codec = |part: Part, schema: &Option<String>, message: &Option<String>| {
+            let codec = message.iter().fold(SchemaCodec::new(client.clone()), SchemaCodec::message);
+            let codec = match schema.as_deref().map(|schema| (schema, schema.parse())) {
+                None => return Ok(None),
+                Some(("latest", _)) => codec,
+                Some((_, Ok(id))) => codec.schema_id(id),
+                Some((path, Err(_))) => codec.schema(definition(path.as_ref(), None)?),
+            };
+            codec
+                .prepare(topic, part)
+                .map(|()| Some(codec))
+                .map_err(|error| Failure::Rejected(format!("--{}-schema: {error}", part.name())))
+        };
+        let codecs =
+            [codec(Part::Key, &flags.key_schema, &flags.key_message)?, codec(Part::Value, &flags.value_schema, &flags.value_message)?];
+        Ok(Some(Self { topic: topic.to_owned(), codecs }))
+    }
+
+    pub(crate) fn encode(&self, record: &ProducerRecord<'_>) -> std::result::Result<Converted, String> {
+        let encode = |index: usize, bytes: Option<&[u8]>| {
+            let (Some(codec), Some(bytes), part) = (&self.codecs[index], bytes, PARTS[index]) else { return Ok(None) };
+            let json = str::from_utf8(bytes).map_err(|error| format!("{}: {error}", part.name()))?;
+            codec.encode_json(&self.topic, part, json).map(Some).map_err(|error| format!("{}: {error}", part.name()))
+        };
+        let (key, value) = record.key_and_value();
+        Ok([encode(0, key)?, encode(1, value)?])
+    }
+}

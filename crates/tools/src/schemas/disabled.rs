@@ -1,0 +1,39 @@
+//! Replaces `codecs` in a build without the feature `schemas`.
+
+use milena_client::{ConsumerRecord, ProducerRecord};
+
+use super::{Converted, Decoding, Encoding};
+use crate::connect::Settings;
+use crate::context::Context;
+use crate::failure::{Result, usage};
+
+/// Has no values in this build.
+pub(crate) enum Decoder {}
+
+/// Has no values in this build.
+pub(crate) enum Encoder {}
+
+fn refuse_if<T>(is_requested: bool) -> Result<Option<T>> {
+    if is_requested { usage("this build lacks the Cargo feature `registry`, which schemas need") } else { Ok(None) }
+}
+
+impl Decoder {
+    pub(crate) fn new(flags: &Decoding, _: &Settings, _: &mut Context) -> Result<Option<Self>> {
+        refuse_if(!flags.decode.is_empty() || flags.address.registry.is_some())
+    }
+
+    pub(crate) fn decode(&self, _: &ConsumerRecord) -> Result<std::result::Result<Converted, String>> {
+        match *self {}
+    }
+}
+
+impl Encoder {
+    pub(crate) fn new(flags: &Encoding, _: &str, _: &Settings, _: &mut Context) -> Result<Option<Self>> {
+        let given = [&flags.key_schema, &flags.value_schema, &flags.key_message, &flags.value_message, &flags.address.registry];
+        refuse_if(given.iter().any(|flag| flag.is_some()))
+    }
+
+    pub(crate) fn encode(&self, _: &ProducerRecord<'_>) -> std::result::Result<Converted, String> {
+        match *self {}
+    }
+}

@@ -1,0 +1,63 @@
+//! What `produce` and `consume` need of a schema registry. A build without the feature `schemas` parses the flags, and then refuses.
+
+#[cfg_attr(not(feature = "schemas"), path = "disabled.rs")]
+mod codecs;
+
+pub(crate) use self::codecs::{Decoder, Encoder};
+#[cfg(feature = "schemas")]
+pub(crate) use self::codecs::{client, definition, failure};
+
+/// The names of the headers that may hold the schema ID of a key and of a value.
+pub(crate) const ID_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
+
+/// A new key and value. `None` leaves that part of the record as it is.
+pub(crate) type Converted = [Option<Vec<u8>>; 2];
+
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+pub(crate) struct Address {
+    /// The schema registry [default: the client option schema.registry.url, or with local brokers http://127.0.0.1:8081]
+    #[arg(long, value_name = "URL", global = true)]
+    registry: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Key,
+    Value,
+}
+
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+pub(crate) struct Decoding {
+    /// Print Avro, Protobuf and JSON Schema values as JSON. --decode=key,value decodes keys too.
+    #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',', num_args = 0..=1, require_equals = true, default_missing_value = "value")]
+    #[arg(conflicts_with_all = ["formatter", "key_deserializer", "value_deserializer"])]
+    decode: Vec<Part>,
+    #[command(flatten)]
+    address: Address,
+}
+
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+pub(crate) struct Encoding {
+    /// Encode each value from JSON with this schema: `latest` of the subject TOPIC-value, an ID, or an .avsc, .proto or .json file to register.
+    #[arg(long, value_name = "SCHEMA")]
+    value_schema: Option<String>,
+    /// The same for keys and the subject TOPIC-key.
+    #[arg(long, value_name = "SCHEMA")]
+    key_schema: Option<String>,
+    /// The Protobuf message of the values [default: the first]
+    #[arg(long, value_name = "NAME", requires = "value_schema")]
+    value_message: Option<String>,
+    /// The same for keys.
+    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    key_message: Option<String>,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// Whether a client option is for the registry, so that the Kafka clients must not get it.
+pub(crate) fn is_option(name: &str) -> bool {
+    ["schema.registry.", "basic.auth.", "bearer.auth."].iter().any(|prefix| name.starts_with(prefix))
+}

@@ -44,9 +44,29 @@ impl Topic {
             return Err(Code::Store.because(format_args!("the topic has {} partitions, and must have 1", described.partitions.len())));
         }
         self.check_compaction().await?;
+        self.check_start(consumer).await?;
         consumer.assign([self.partition()])?;
         consumer.seek(&self.partition(), SeekTo::Beginning)?;
         self.id.get_or_init(|| described.id);
+        Ok(())
+    }
+
+    /// Retention and DeleteRecords move the log's start. The IDs of the removed records are unknown, and could be given out again.
+    async fn check_start(&self, consumer: &mut Consumer) -> Result<()> {
+        let partitions = [self.partition()];
+        let start = consumer.beginning_offsets(&partitions).await?.into_values().next().unwrap_or(0);
+        if start == 0 {
+            return Ok(());
+        }
+        if consumer.end_offsets(&partitions).await?.into_values().all(|end| end <= start) {
+            return Err(Code::Store.because("its records were deleted; restore them, or delete the topic to start with no schemas"));
+        }
+        tracing::warn!(
+            topic = self.name,
+            start,
+            hint = "schemas before this offset may be lost, and their IDs reused",
+            "registry_topic_truncated"
+        );
         Ok(())
     }
 
@@ -64,7 +84,7 @@ impl Topic {
         }
     }
 
-    pub(super) async fn check_compaction(&self) -> Result<()> {
+    async fn check_compaction(&self) -> Result<()> {
         let entries = self.admin.describe_configs(&[ConfigResource::topic(&self.name)]).await?.into_values().next().transpose()?;
         match entries.into_iter().flatten().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value) {
             Some(policy) if !policy.contains("delete") => Ok(()),
@@ -72,7 +92,7 @@ impl Topic {
         }
     }
 
-    /// Fails if the topic was deleted and created again. The schemas in memory are then the only copy, and are still served.
+    /// Fails if the topic has got a retention, or was deleted and created again. The schemas in memory are still served.
     pub(super) async fn check_identity(&self, is_forced: bool) -> Result<()> {
         if !is_forced && lock(&self.checked_at).is_some_and(|at| at.elapsed() < IDENTITY_INTERVAL) {
             return Ok(());
@@ -81,6 +101,7 @@ impl Topic {
         if Some(&self.admin.describe_topic(&self.name).await?.id) != self.id.get() {
             return Err(replaced());
         }
+        self.check_compaction().await?;
         *lock(&self.checked_at) = Some(Instant::now());
         Ok(())
     }

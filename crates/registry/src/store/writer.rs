@@ -108,7 +108,6 @@ impl Store {
     }
 
     async fn become_writer(&self) -> std::result::Result<Producer, Setback> {
-        self.topic.check_compaction().await?;
         let producer = Producer::new(self.producer_config.clone())?;
         producer.init_transactions().await?;
         tracing::debug!("registry_became_writer");

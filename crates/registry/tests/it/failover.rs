@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use milena_client::admin::Admin;
+use milena_client::admin::{Admin, ConfigChange, ConfigResource};
 use milena_client::{ClientConfig, Producer, ProducerConfig, ProducerRecord};
 use milena_testkit::TestCluster;
 use serde_json::{Value, json};
@@ -123,4 +123,18 @@ fn a_topic_with_retention_or_a_new_identity_is_not_used() {
         problem(node.call("POST /subjects/b/versions", record(&["b"])));
     });
     assert_eq!(node.get("/schemas/ids/1")["subject"], "a");
+}
+
+#[test]
+fn a_topic_whose_records_were_deleted_is_not_served_as_empty() {
+    let cluster = Cluster::start(&[]);
+    cluster.create_topic("_schemas", &[]);
+    cluster.produce(ProducerRecord::new("_schemas").key("lost")).unwrap();
+    let admin = Admin::new(ClientConfig::new(&cluster.bootstrap)).unwrap();
+    let (before, compact) =
+        (BTreeMap::from([(milena_client::TopicPartition::new("_schemas", 0), 1)]), [ConfigChange::set("cleanup.policy", "compact")]);
+    cluster.runtime.block_on(admin.try_delete_records(&before)).unwrap().all().unwrap();
+    cluster.runtime.block_on(admin.alter_configs(&ConfigResource::topic("_schemas"), &compact)).unwrap();
+    let response = Node::start(&cluster.bootstrap, "").call("POST /subjects/a/versions", record(&["a"]));
+    assert!(response["unavailable"].as_str().is_some_and(|problem| problem.contains("records were deleted")), "{response}");
 }

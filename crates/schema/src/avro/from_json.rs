@@ -82,7 +82,13 @@ impl Reader<'_> {
             }
             _ => None,
         };
-        let bare = (0..branches.len()).map(|index| (index, json));
+        // A floating-point branch may round a number that another branch holds exactly.
+        let rounds = |index: &usize| match avro.node(branches[*index]).kind {
+            Kind::Float if dialect == Dialect::Record => 2,
+            Kind::Double if dialect == Dialect::Record => 1,
+            _ => 0,
+        };
+        let bare = (0..3).flat_map(|rank| (0..branches.len()).filter(move |index| rounds(index) == rank)).map(|index| (index, json));
         // A nullable value is decoded without a wrapper, so that form must win where both fit.
         let (first, last) = if avro.is_plain_union(branches) { (None, wrapped) } else { (wrapped, None) };
         let mut deepest: Option<Error> = None;

@@ -46,6 +46,10 @@ impl Comparison {
             return refuse(path, "TYPE_NARROWED", format_args!("the writer allows {name}, and the reader only {}", read.join(" or ")));
         }
         let writer = writer.node;
+        let is_activated = |keyword: &str| reader.knows(keyword) && !writer.knows(keyword) && writer.json.get(keyword).is_some();
+        if let Some((keyword, _)) = reader.json.members().iter().find(|(keyword, _)| is_activated(keyword)) {
+            return refuse(&below(path, keyword), "DRAFT_CHANGED", "the writer's draft ignores this keyword, and the reader's applies it");
+        }
         self.values(reader.json, writer.json, path)?;
         if written.contains(&"string") {
             counts(reader.json, writer.json, ["minLength", "maxLength"], path)?;
@@ -93,6 +97,10 @@ impl Comparison {
         let Some(contains) = reader.get("contains") else { return Ok(()) };
         let Some(written) = writer.get("contains") else { return refuse(path, "CONTAINS_ADDED", "only the reader has `contains`") };
         counts(reader.json, writer.json, ["minContains", "maxContains"], path)?;
+        if reader.json.get("maxContains").is_some() {
+            // More items would match a wider schema, and count against the limit.
+            self.accepts(written, contains, &below(path, "contains"))?;
+        }
         self.accepts(contains, written, &below(path, "contains"))
     }
 
@@ -114,6 +122,12 @@ impl Comparison {
         for (name, _) in reader.named("properties").into_iter().chain(removed) {
             self.steps += 1 + read.patterns.len() + written.patterns.len();
             let (ours, theirs, path) = (read.schema_of(name), written.schema_of(name), below(path, format_args!("properties/{name}")));
+            // A pattern applies to declared properties too. One that the writer has as well is compared below.
+            for (pattern, _, node) in read.patterns.iter().filter(|(_, regex, _)| regex.as_ref().is_some_and(|it| it.is_match(name))) {
+                if written.patterns.iter().all(|(other, ..)| other != pattern) {
+                    self.accepts(*node, theirs, &path)?;
+                }
+            }
             let is_lenient = self.policy == Policy::Lenient;
             if !written.named.contains_key(name) && is_open(theirs) {
                 let has_default = ours.json.get("default").is_some();
@@ -249,7 +263,8 @@ fn narrowed(reader: &Json, writer: &Json, keyword: &str, path: &str) -> Verdict 
 
 fn counts(reader: &Json, writer: &Json, [least, most]: [&str; 2], path: &str) -> Verdict {
     let bound = |json: &Json, keyword, default| json.get(keyword).and_then(Json::as_number).unwrap_or(default);
-    if bound(reader, least, 0.0) > bound(writer, least, 0.0) {
+    let unset = if least == "minContains" { 1.0 } else { 0.0 };
+    if bound(reader, least, unset) > bound(writer, least, unset) {
         return narrowed(reader, writer, least, path);
     }
     if bound(reader, most, f64::INFINITY) < bound(writer, most, f64::INFINITY) { narrowed(reader, writer, most, path) } else { Ok(()) }
@@ -263,7 +278,11 @@ fn numbers(reader: &Json, writer: &Json, path: &str) -> Verdict {
             let (closed, open) = ((number(inclusive), json.get(exclusive) == Some(&Json::Boolean(true))), number(exclusive));
             if open > f64::NEG_INFINITY && open >= closed.0 { ((open, true), exclusive) } else { (closed, inclusive) }
         };
-        if bound(reader).0 > bound(writer).0 {
+        // A double cannot tell large integers apart.
+        let exact = |json: &Json| json.get(bound(json).1)?.as_number::<i128>();
+        let is_tighter =
+            exact(reader).zip(exact(writer)).is_some_and(|(ours, theirs)| if sign > 0.0 { ours > theirs } else { ours < theirs });
+        if bound(reader).0 > bound(writer).0 || bound(reader).0 == bound(writer).0 && is_tighter {
             return narrowed(reader, writer, bound(reader).1, path);
         }
     }

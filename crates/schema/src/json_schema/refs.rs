@@ -159,6 +159,19 @@ impl<'a> Node<'a> {
         path.iter().try_fold(Self { json: root, base: root, ..self }, |node, index| Some(node.child(nth(node.json, *index)?)))
     }
 
+    /// Whether the subschema's draft has `keyword`. An older draft ignores it.
+    pub(super) fn knows(self, keyword: &str) -> bool {
+        let drafts = [Draft::Draft4, Draft::Draft6, Draft::Draft7, Draft::Draft201909, Draft::Draft202012];
+        let since = match keyword {
+            "const" | "contains" | "propertyNames" => 1,
+            "if" => 2,
+            "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => 3,
+            "prefixItems" => 4,
+            _ => 0,
+        };
+        drafts[since..].contains(&self.documents.0[self.document].draft)
+    }
+
     pub(super) fn address(self) -> usize {
         std::ptr::from_ref(self.json).addr()
     }

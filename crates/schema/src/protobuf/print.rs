@@ -140,20 +140,23 @@ impl Printer<'_> {
     }
 
     fn types(&self, messages: &[DescriptorProto], enums: &[EnumDescriptorProto], scope: &Scope, tags: [i32; 2]) -> String {
-        let shown = messages.iter().enumerate().filter(|(_, message)| !self.is_folded(message));
+        let shown = self.folding(messages).enumerate().filter(|(_, (_, is_folded))| !is_folded).map(|(index, (it, _))| (index, it));
         let messages = shown.map(|(index, message)| self.message(message, &scope.child(message.name(), tags[0], index)));
         messages
             .chain(enums.iter().enumerate().map(|(index, item)| self.enumeration(item, &scope.child(item.name(), tags[1], index))))
             .collect()
     }
 
-    fn is_folded(&self, message: &DescriptorProto) -> bool {
-        if self.pool.is_some() { is_map_entry(message) } else { is_generated(message) }
+    /// Tells of each message whether it is printed as a `map<..>` field instead. A declared entry type stays if another message
+    /// follows it, because records name that message by its index.
+    fn folding<'m>(&self, messages: &'m [DescriptorProto]) -> impl Iterator<Item = (&'m DescriptorProto, bool)> + use<'m> {
+        let first_foldable = self.pool.map_or(usize::MAX, |_| messages.iter().rposition(|it| !is_map_entry(it)).map_or(0, |last| last + 1));
+        messages.iter().enumerate().map(move |(index, message)| (message, is_generated(message) || index >= first_foldable))
     }
 
     fn message(&self, message: &DescriptorProto, scope: &Scope) -> String {
         let entries: HashMap<&str, &DescriptorProto> =
-            message.nested_type.iter().filter(|it| self.is_folded(it)).map(|it| (it.name(), it)).collect();
+            self.folding(&message.nested_type).filter(|(_, is_folded)| *is_folded).map(|(it, _)| (it.name(), it)).collect();
         let mut fields: Vec<&FieldDescriptorProto> = message.field.iter().collect();
         fields.sort_by_key(|field| self.sorts.then(|| field.number()));
         let (mut plain, mut oneofs) = (String::new(), vec![String::new(); message.oneof_decl.len()]);
@@ -262,8 +265,8 @@ impl Printer<'_> {
 
     fn enumeration(&self, item: &EnumDescriptorProto, scope: &Scope) -> String {
         let mut values: Vec<_> = item.value.iter().collect();
-        // proto3 requires zero first, also before negative numbers.
-        values.sort_by_key(|value| self.sorts.then(|| (self.is_proto3 && value.number() != 0, value.number())));
+        // The first value is the default, so it stays first.
+        values.get_mut(1..).unwrap_or_default().sort_by_key(|value| self.sorts.then(|| value.number()));
         let reserved = item.reserved_range.iter().map(|it| (it.start(), range(it.start(), it.end(), i32::MAX)));
         let mut body =
             self.reservations(reserved.collect(), &item.reserved_name, scope, ENUM_RESERVED) + &self.option_statements(listed!(item));

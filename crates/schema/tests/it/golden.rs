@@ -100,3 +100,18 @@ fn the_lenient_policy_allows_optional_properties_only() {
     assert_eq!(optional.incompatibilities(&open, Policy::Lenient), []);
     assert_ne!(object(r#","properties":{"a":{"type":"string"}},"required":["a"]"#).incompatibilities(&open, Policy::Lenient), []);
 }
+
+#[test]
+fn narrowings_that_confluent_misses_are_refused() {
+    let latest = |keywords: &str| format!(r#"{{"$schema":"https://json-schema.org/draft/2020-12/schema",{keywords}}}"#);
+    let closed = r#""additionalProperties":false,"properties":{"ab":{"type":"string"}}"#;
+    for (old, new) in [
+        (latest(closed), latest(&format!(r#"{closed},"patternProperties":{{"^a":{{"type":"integer"}}}}"#))),
+        (latest(r#""contains":{"type":"integer"},"minContains":0"#), latest(r#""contains":{"type":"integer"}"#)),
+        (latest(r#""contains":{"type":"integer"},"maxContains":1"#), latest(r#""contains":{"type":"number"},"maxContains":1"#)),
+        (latest(r#""maximum":9007199254740993"#), latest(r#""maximum":9007199254740992"#)),
+        (r#"{"dependentRequired":{"a":["b"]}}"#.to_owned(), latest(r#""dependentRequired":{"a":["b"]}"#)),
+    ] {
+        assert!(!reads(&parse(Format::Json, &new), &parse(Format::Json, &old)), "{new}");
+    }
+}

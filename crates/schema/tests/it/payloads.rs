@@ -87,3 +87,22 @@ fn ids_are_framed_as_confluents_serializers_do() {
     assert!(Framed::read(b"\0\0\0\0", None).is_err() && Framed::read(b"text!", None).is_err());
     assert!(Framed::read(b"\0\0\0\0\x01\xfe\xff\xff\x7f", None).unwrap().split(Format::Protobuf).is_err());
 }
+
+#[test]
+fn forms_that_number_their_messages_differently_stay_different() {
+    let entry = "message MEntry { option map_entry = true; string key = 1; int32 value = 2; }";
+    let file =
+        |field: &str| parse(Format::Protobuf, &format!("syntax = \"proto3\"; message M {{ {field} message A {{}} message B {{}} }}"));
+    let (text, descriptor) = (file("map<string, int32> m = 1;"), file(&format!("repeated MEntry m = 1; {entry}")));
+    assert_ne!(text.resolved_text(), descriptor.resolved_text());
+    assert_eq!(parse(Format::Protobuf, &descriptor.normalized_text()).record_name(&[0, 1]).unwrap(), "M.A");
+    assert_eq!(parse(Format::Protobuf, &text.normalized_text()).record_name(&[0, 1]).unwrap(), "M.B");
+}
+
+#[test]
+fn a_bare_number_takes_the_branch_that_holds_it_exactly() {
+    let schema = parse(Format::Avro, r#"["float","double","long"]"#);
+    for (number, decoded) in [("9007199254740993", r#"{"long":9007199254740993}"#), ("0.1234567890123", r#"{"double":0.1234567890123}"#)] {
+        assert_eq!(schema.decode_json(&schema.encode_json(number, &[]).unwrap(), &[]).unwrap(), decoded);
+    }
+}

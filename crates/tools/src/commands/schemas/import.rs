@@ -32,6 +32,9 @@ pub(super) struct Arguments {
     dry_run: bool,
 }
 
+/// The scope whose config applies to every context.
+const GLOBAL: &str = ":.__GLOBAL:";
+
 /// A subject and a version number.
 type Place = (String, i64);
 
@@ -84,12 +87,14 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
             failed += report(deleted, &format!("the soft deletion of version {number} of {subject:?}"), context)?;
         }
     }
-    let scopes = contexts.iter().copied().chain([""]).chain(wanted.keys().map(|(subject, _)| subject.as_str())).collect::<BTreeSet<_>>();
+    let scopes =
+        contexts.iter().copied().chain(["", GLOBAL]).chain(wanted.keys().map(|(subject, _)| subject.as_str())).collect::<BTreeSet<_>>();
     failed += scopes.into_iter().map(|scope| copy_config(&source, target, scope, context)).sum::<Result<usize>>()?;
     for scope in &contexts {
         target.request(Method::DELETE, &scoped("mode", scope), &[], None).map_err(failure)?;
     }
     outln!(context, "Imported {summary}.");
+    context.note("Modes are not copied, nor the configs and aliases of subjects without versions, which a registry does not list.");
     if failed > 0 { rejected(format!("{failed} config{} or deletion{0} could not be copied", plural(failed))) } else { Ok(()) }
 }
 
@@ -116,20 +121,42 @@ fn scoped<'a>(route: &'a str, scope: &'a str) -> Vec<&'a str> {
 fn read_all(client: &RegistryClient) -> Result<Versions> {
     let mut versions = Versions::new();
     for subject in items(&get(client, &["subjects"], true)?).iter().map(text) {
-        let live = match client.request(Method::GET, &["subjects", subject, "versions"], &[], None) {
-            Err(error) if error.kind() == ErrorKind::Registry(40401) => Value::Null,
-            live => live.map_err(failure)?,
-        };
-        for number in items(&get(client, &["subjects", subject, "versions"], true)?) {
-            let entry = get(client, &["subjects", subject, "versions", &number.to_string()], true)?;
-            let malformed = || Failure::Rejected(format!("the response for version {number} of {subject:?} is not a schema"));
-            let (id, place) = entry["id"].as_i64().zip(number.as_i64()).ok_or_else(malformed)?;
-            let (rule_set, is_deleted) = (entry["ruleSet"].clone(), !items(&live).contains(number));
+        let (entries, live) = entries_of(client, subject)?;
+        for entry in entries {
+            let malformed = || Failure::Rejected(format!("a response for {subject:?} is not a version of that subject"));
+            let (id, number) =
+                entry["id"].as_i64().zip(entry["version"].as_i64()).filter(|_| entry["subject"] == subject).ok_or_else(malformed)?;
+            let (rule_set, is_deleted) = (entry["ruleSet"].clone(), !live.contains(&entry["version"]));
             let definition = serde_json::from_value(entry).map_err(|_| malformed())?;
-            versions.insert((subject.to_owned(), place), Version { id, definition, rule_set, is_deleted });
+            versions.insert((subject.to_owned(), number), Version { id, definition, rule_set, is_deleted });
         }
     }
     Ok(versions)
+}
+
+/// All versions of `subject`, and the numbers of those that are not deleted.
+fn entries_of(client: &RegistryClient, subject: &str) -> Result<(Vec<Value>, Vec<Value>)> {
+    // The routes of a subject with an alias return another subject's versions.
+    if optional(client, &["config", subject])?.is_some_and(|config| !text(&config["alias"]).is_empty()) {
+        let listed = |deleted| {
+            let all =
+                client.request(Method::GET, &["schemas"], &[("subjectPrefix", subject), ("deleted", deleted)], None).map_err(failure)?;
+            Ok::<Vec<Value>, Failure>(items(&all).iter().filter(|entry| entry["subject"] == subject).cloned().collect())
+        };
+        return Ok((listed("true")?, listed("false")?.iter().map(|entry| entry["version"].clone()).collect()));
+    }
+    let live = optional(client, &["subjects", subject, "versions"])?.unwrap_or_default();
+    let numbers = get(client, &["subjects", subject, "versions"], true)?;
+    let entries = items(&numbers).iter().map(|number| get(client, &["subjects", subject, "versions", &number.to_string()], true));
+    Ok((entries.collect::<Result<_>>()?, items(&live).to_vec()))
+}
+
+/// `None` if the registry has no such subject or config.
+fn optional(client: &RegistryClient, path: &[&str]) -> Result<Option<Value>> {
+    match client.request(Method::GET, path, &[], None) {
+        Err(error) if matches!(error.kind(), ErrorKind::Registry(40401 | 40408)) => Ok(None),
+        found => found.map(Some).map_err(failure),
+    }
 }
 
 fn conflicts(wanted: &Versions, present: &Versions) -> Vec<String> {
@@ -170,9 +197,11 @@ fn references_first(versions: &Versions) -> Vec<&Place> {
 
 fn copy_config(source: &RegistryClient, target: &RegistryClient, scope: &str, context: &mut Context) -> Result<usize> {
     let path = scoped("config", scope);
-    let mut config = match source.request(Method::GET, &path, &[], None) {
-        Err(error) if matches!(error.kind(), ErrorKind::Registry(40401 | 40408)) => return Ok(0),
-        config => config.map_err(failure)?,
+    let Some(mut config) = optional(source, &path)? else {
+        if scope != GLOBAL && optional(target, &path)?.is_some() {
+            context.warn(format!("{scope:?} has a config in the target and none in the source; it is kept"));
+        }
+        return Ok(0);
     };
     if let Some(members) = config.as_object_mut()
         && let Some(level) = members.remove("compatibilityLevel")

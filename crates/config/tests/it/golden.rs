@@ -174,7 +174,7 @@ fn every_default_is_valid_by_its_own_row() {
 }
 
 #[test]
-fn eleven_of_kafkas_broker_options_are_secret() {
-    assert_eq!(broker::rows().filter(|row| row.sensitive() && !row.own).count(), 11);
+fn fourteen_broker_options_are_secret() {
+    assert_eq!(broker::rows().filter(|row| row.sensitive()).count(), 14);
     assert_eq!(broker::rows().filter(|row| row.internal).count(), 20);
 }

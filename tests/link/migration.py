@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from clusters import HERE, JVM, TIMEOUT_SECONDS, Cluster, Site, Switch, packages, until
 
+REPARTITION = "counter-KSTREAM-AGGREGATE-STATE-STORE-0000000002-repartition"
 TOPICS = {"events": 3, "profiles": 1, "words": 2, "counts": 1, "orders": 2}
 COMPACTION = ["cleanup.policy=compact", "segment.ms=3000", "min.cleanable.dirty.ratio=0.1"]
 GROUPS = [f"{client}-{protocol}" for client in ("java", "rd") for protocol in ("classic", "consumer")]
@@ -96,7 +97,7 @@ def migrate(site: Site, nodes: int) -> None:
         print("  restarted:", *words)
         assert "MAPPING" not in "".join(words).upper(), "the target did not know a transactional ID"
     compare_topics(site, kafka, milena)
-    check_clients(clients, milena.bootstrap)
+    check_clients(clients, milena.bootstrap, repeated_in_source(kafka))
 
 
 def compare_topics(site: Site, kafka: Cluster, milena: Cluster) -> None:
@@ -115,7 +116,15 @@ def compare_topics(site: Site, kafka: Cluster, milena: Cluster) -> None:
     assert theirs[2:4] == ours[2:4] and "cleanup.policy=compact" in "".join(ours), f"{theirs}\n{ours}"
 
 
-def check_clients(clients: Clients, address: str) -> None:
+def repeated_in_source(kafka: Cluster) -> collections.Counter[str]:
+    """By key, the words that Streams committed twice in the source. It can do so when a broker is killed during a commit."""
+    records = collections.Counter((key, value) for key, value, _ in read(kafka.bootstrap, REPARTITION, "read_committed").values())
+    repeated = collections.Counter(key for (key, _), count in records.items() for _ in range(count - 1))
+    print(f"  Streams repeated {repeated.total()} words in the source")
+    return repeated
+
+
+def check_clients(clients: Clients, address: str, repeated: collections.Counter[str]) -> None:
     logs = {topic: read(address, topic) for topic in ("events", "words", "profiles")}
     values = {topic: collections.Counter(value for _, value, _ in log.values()) for topic, log in logs.items()}
     newest = {}
@@ -137,12 +146,13 @@ def check_clients(clients: Clients, address: str) -> None:
         return [(int(partition), int(offset)) for name, partition, offset in clients.events["consumed"] if name == group]
 
     until("the consumers to read every record", lambda: all(set(consumed(group)) == logs["events"].keys() for group in GROUPS))
-    expected = {key: str(count) for key, count in collections.Counter(key for key, _, _ in logs["words"].values()).items()}
+    words = collections.Counter(key for key, _, _ in logs["words"].values()) + repeated
+    expected = {key: str(count) for key, count in words.items()}
 
     def counts() -> dict[str, str]:
         return {key: value for _, (key, value, _) in sorted(read(address, "counts", "read_committed").items())}
 
-    until("the counts", lambda: sum(map(int, counts().values())) >= len(logs["words"]))
+    until("the counts", lambda: sum(map(int, counts().values())) >= words.total())
     time.sleep(5)
     assert counts() == expected, f"{counts()} instead of {expected}"
     repeats = {group: len(consumed(group)) - len(logs["events"]) for group in GROUPS}

@@ -46,8 +46,7 @@ impl Visit<'_> {
 
     /// Segments beyond the manifest's end come from an interrupted upload, or their manifest is missing (T6).
     async fn keep_unlisted(&self, manifest: &Manifest) -> Result<(), TierError> {
-        let mut next = manifest.clone();
-        let Some(first) = next.set_aside_unlisted(self.tier.node.now().wall, self.list_segments().await?.ids()) else { return Ok(()) };
+        let Some((mut next, first)) = self.set_aside_unlisted(manifest).await? else { return Ok(()) };
         if manifest.number == 0 {
             return Err(TierError::NoManifest(self.tier.store.full_name(&names::segments(self.key))));
         }

@@ -8,7 +8,7 @@ use milena_engine::journal::Key;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::log::{Log, Producers};
 use milena_engine::planted::Planted;
-use milena_engine::tier::{Kind, Listing, Manifest, Mode, TierSegment, names, plan};
+use milena_engine::tier::{Kind, Listing, Manifest, Mode, SegmentId, TierSegment, names, plan};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
 
 use super::Tiering;
@@ -72,7 +72,9 @@ impl Visit<'_> {
         let lacks_manifest = has_tiered && self.tier.known_manifest(self.key).is_none();
         if start.is_doubtful || start.is_unchecked || lacks_manifest {
             let manifest = self.load_manifest().await?;
-            if start.is_unchecked && partition.log_end() >= manifest.end() && !partition.is_leader() {
+            let has_listed = start.is_unchecked && partition.log_end() >= manifest.end() && !partition.is_leader();
+            // As a leader it would take unlisted segments for garbage, so it stays unchecked until one has set them aside (T6).
+            if has_listed && self.set_aside_unlisted(&manifest).await?.is_none() {
                 partition.on_tier_continued(self.replicas);
             }
         }
@@ -106,6 +108,12 @@ impl Visit<'_> {
     pub(super) async fn list_segments(&self) -> Result<Listing, TierError> {
         let _lookup = self.tiering.lookups.acquire().await;
         Ok(Listing::new(&self.tier.store.list_all(&names::segments(self.key)).await?))
+    }
+
+    /// `manifest` with the unlisted segments beyond its end set aside, and the first of them. `None` if the store has none.
+    pub(super) async fn set_aside_unlisted(&self, manifest: &Manifest) -> Result<Option<(Manifest, SegmentId)>, TierError> {
+        let (mut next, present) = (manifest.clone(), self.list_segments().await?);
+        Ok(next.set_aside_unlisted(self.tier.node.now().wall, present.ids()).map(|first| (next, first)))
     }
 
     /// The topic's options, except that a full disk keeps nothing that the store has.

@@ -131,21 +131,27 @@ fn the_defaults_of_the_new_brokers_delete_nothing_and_no_report_shows_a_false_en
 
 #[test]
 fn segments_whose_manifest_is_missing_are_kept() {
-    for (seed, keeps_older) in [(7, false), (8, true)] {
+    for (seed, nodes, keeps_older) in [(7, 1, false), (8, 1, true), (11, 3, false)] {
         simulate(seed, async move {
-            let mut lost = evicted(1, &[], 10).await;
+            let mut lost = evicted(nodes, &[], 10).await;
             let is_manifest = |name: &String| name.contains("/manifests/");
             let mut older = lost.network().store().with_objects(|all| all.clone());
             older.retain(|name, _| is_manifest(name) && keeps_older);
             write(&lost, 10..20).await;
             wait_for_eviction(&lost).await;
-            lost.kill(1).await;
+            lost.kill_all(&lost.ids()).await;
             lost.network().store().with_objects(|all| all.retain(|name, _| !is_manifest(name)));
             lost.network().store().with_objects(|all| all.extend(older));
-            let cluster = builder().second_cluster().combined(1).start().await;
+            let mut cluster = builder().second_cluster().combined(nodes).start().await;
             assert_eq!(restore(&cluster).await, None);
+            sleep(&cluster, 3).await;
+            // The next leader must keep them too.
+            let first = cluster.wait_for_leader(TOPIC, 0).await;
+            cluster.kill(first).await;
+            cluster.restart(first).await;
             sleep(&cluster, 5).await;
-            assert_eq!((stored_bytes(&cluster), problems(&cluster, 11).await.contains("no manifest")), (20 * 170, !keeps_older));
+            let leader = cluster.wait_for_leader(TOPIC, 0).await;
+            assert_eq!((stored_bytes(&cluster), problems(&cluster, leader).await.contains("no manifest")), (20 * 170, !keeps_older));
         });
     }
 }

@@ -27,7 +27,7 @@ WAREHOUSE |= {"value.converter": "io.confluent.connect.protobuf.ProtobufConverte
 REMEDIED = {"format.class": "JsonFormat", "timestamp.extractor": "RecordField", "timestamp.field": "occurred_on", "flush.size": "5"}
 REMEDIED |= JSON | {"schema.compatibility": "NONE"}
 
-REFUSED = [(MESH | {"avro.codec": "bzip2"}, ["null, deflate or snappy"]), (WAREHOUSE, ["set NONE", "ByteArrayConverter to copy"])]
+REFUSED = [(MESH | {"avro.codec": "bzip2"}, ["null, deflate or snappy"]), (WAREHOUSE, ["set NONE", "schema.registry.url is required"])]
 WORKING = {
     "backup": (BACKUP, "topics/backup/partition=0/backup+0+0000000000.bin"),
     "events": (EVENTS, "topics/events/partition=0/events+0+0000000000.json.gz"),

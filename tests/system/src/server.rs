@@ -173,6 +173,18 @@ impl Server {
         Ok(String::from_utf8_lossy(&text).lines().filter(|line| line.contains(word)).count())
     }
 
+    /// Waits until the log contains `event`. A response can arrive before the log line that explains it is written.
+    pub fn wait_for_event(&self, event: &str) -> Result<()> {
+        let began = Instant::now();
+        while self.count(event)? == 0 {
+            if began.elapsed() > START {
+                bail!("the server does not log {event}: {}", self.said());
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    }
+
     /// Every line of what the server wrote, since the first start in its directory, that tells of an error or a panic.
     pub fn complaints(&self) -> Result<Vec<String>> {
         let text = fs::read(&self.log)?;

@@ -60,8 +60,7 @@ pub(super) fn full_disk(setting: &Setting) -> Result<Outcome> {
         ensure!(acknowledged < 2000, "a disk of 64 MiB took {acknowledged} batches of 64 KiB");
     }
     ensure!(acknowledged > 100, "refused after {acknowledged} batches of 64 KiB on a disk of 64 MiB: {}", server.said());
-    let said = fs::read_to_string(&server.log)?;
-    ensure!(said.contains("log_directory_full"), "it does not say that the disk is full: {}", server.said());
+    server.wait_for_event("log_directory_full")?;
     server.kill()?;
     drop(server);
     // It starts on the full disk, and serves what it has.

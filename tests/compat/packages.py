@@ -5,6 +5,7 @@ import pathlib
 import shutil
 import subprocess
 import sys
+import tempfile
 
 HERE = pathlib.Path(__file__).resolve().parent
 CACHE = pathlib.Path(os.environ.get("TEST_CACHE", pathlib.Path.home() / ".cache" / "milena"))
@@ -31,6 +32,19 @@ def class_path(package, version, group="org.apache.kafka"):
         subprocess.run([*maven, f"-Dgroup={group}", f"-Dpackage={package}", f"-Dkafka={version}"], check=True, stdout=sys.stderr)
         pathlib.Path(f"{file}.new").rename(file)
     return file.read_text().strip()
+
+
+def test_jar(package: str, version: str) -> pathlib.Path:
+    """The jar with the test classes of one of Kafka's packages, without its dependencies."""
+    install("mvn", "maven", "openjdk-17-jdk-headless")
+    jar = CACHE / f"{package}-{version}-test.jar"
+    if not jar.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            maven = ["mvn", "-q", "-B", "-f", str(HERE / "java" / "pom.xml"), "dependency:copy", f"-DoutputDirectory={directory}"]
+            subprocess.run([*maven, f"-Dartifact=org.apache.kafka:{package}:{version}:jar:test"], check=True, stdout=sys.stderr)
+            pathlib.Path(directory, jar.name).rename(jar)
+    return jar
 
 
 def python_with_clients():

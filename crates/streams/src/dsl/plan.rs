@@ -43,6 +43,8 @@ pub(super) struct Table {
     stores: Vec<StoreId>,
     /// For a windowed aggregation, how long after its end a window closes.
     close_delay: Option<i64>,
+    /// The stores of those aggregations.
+    aggregations: Vec<StoreId>,
 }
 
 impl Builder {
@@ -243,7 +245,8 @@ impl Stream {
     /// Makes this node the one that forwards the updates of `store`.
     fn emitting(self, store: StoreId, close_delay: Option<i64>) -> Table {
         lock(&self.builder.0).stores[store].emitter = Some(self.node);
-        Table { changes: Self { values: None, ..self }, getter: table::store_getter(store), stores: vec![store], close_delay }
+        let aggregations = Vec::from_iter(close_delay.map(|_| store));
+        Table { changes: Self { values: None, ..self }, getter: table::store_getter(store), stores: vec![store], close_delay, aggregations }
     }
 }
 
@@ -277,7 +280,11 @@ impl Table {
     }
 
     pub(super) fn materialize(&self, options: &Materialized) -> Self {
-        Self { close_delay: self.close_delay, ..self.changes.materialize("KTABLE-MATERIALIZE", options) }
+        Self {
+            close_delay: self.close_delay,
+            aggregations: self.aggregations.clone(),
+            ..self.changes.materialize("KTABLE-MATERIALIZE", options)
+        }
     }
 
     /// Without a `delay`, until each window closes.
@@ -286,8 +293,9 @@ impl Table {
         let unknown = delay.or(self.close_delay).is_none();
         builder.report(unknown.then(|| format!("{} waits for windows to close, but follows no windowed aggregation", options.name)));
         let store = builder.add_store(&Materialized { values: None, ..options.clone() }, Layout::KeyValue);
-        let since = if delay.is_some() { Since::FirstUpdate } else { Since::WindowEnd };
-        let operator = Suppress::new(store, since, delay.or(self.close_delay).unwrap_or(0));
+        let (since, aggregations) =
+            if delay.is_some() { (Since::FirstUpdate, Vec::new()) } else { (Since::WindowEnd, self.aggregations.clone()) };
+        let operator = Suppress::new(store, since, delay.or(self.close_delay).unwrap_or(0), aggregations);
         let changes = self.changes.then("KTABLE-SUPPRESS", &[store], cloned(operator));
         // The delay counts from the first update, which a cache would replace.
         lock(&builder.0).order_sensitive.extend(delay.map(|_| changes.node));
@@ -296,6 +304,7 @@ impl Table {
             getter: suppress::getter(self.getter.clone(), store),
             stores: [&self.stores[..], &[store]].concat(),
             close_delay: self.close_delay,
+            aggregations: self.aggregations.clone(),
         }
     }
 
@@ -329,6 +338,7 @@ impl Table {
             getter: table::join_getter(kind, self.getter.clone(), right.getter.clone(), joiner),
             stores: [&self.stores[..], &right.stores].concat(),
             close_delay: self.close_delay.zip(right.close_delay).map(|(left, right)| left.max(right)),
+            aggregations: [&self.aggregations[..], &right.aggregations].concat(),
         }
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Suppress {
     store: StoreId,
     since: Since,
     delay: i64,
+    /// The stores of the aggregations whose windows it waits for.
+    aggregations: Vec<StoreId>,
     stream_time: i64,
     /// No key has been held since an earlier time. Most records therefore need no scan, and a scan skips the deleted entries.
     earliest: i64,
@@ -35,8 +37,8 @@ pub(crate) enum Since {
 }
 
 impl Suppress {
-    pub(crate) fn new(store: StoreId, since: Since, delay: i64) -> Self {
-        Self { store, since, delay, stream_time: 0, earliest: 0 }
+    pub(crate) fn new(store: StoreId, since: Since, delay: i64, aggregations: Vec<StoreId>) -> Self {
+        Self { store, since, delay, aggregations, stream_time: 0, earliest: 0 }
     }
 
     fn hold(&mut self, context: Context<'_>, change: &Change) -> Result<()> {
@@ -83,7 +85,10 @@ impl Suppress {
 
 impl Operator for Suppress {
     fn init(&mut self, context: Context<'_>) -> Result<()> {
-        self.stream_time = context.store(self.store).max_timestamp();
+        // Without transactions, a failed commit can leave this store ahead of the aggregation's (W7). The repeated input then updates
+        // windows that have closed by this store's time, and each of those updates would pass as a final result.
+        let upstream = self.aggregations.iter().map(|store| context.store(*store).max_timestamp()).max();
+        self.stream_time = context.store(self.store).max_timestamp().min(upstream.unwrap_or(i64::MAX));
         Ok(())
     }
 

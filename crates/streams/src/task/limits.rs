@@ -12,8 +12,9 @@ use crate::runtime::wall_clock;
 use crate::topology::TopicId;
 use crate::{Error, ErrorKind, Result, lock};
 
-/// The header of a batch, and the shortest framing of a record.
-const LEAST_OVERHEAD: usize = 68;
+const BATCH_HEADER_BYTES: usize = 61;
+/// The attributes, the timestamp delta and the offset delta of a batch's first record.
+const RECORD_PREFIX_BYTES: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct Limits {
@@ -45,12 +46,8 @@ impl Limits {
     /// Fails if the topic of `record`, which is called `name`, would refuse it.
     pub(crate) fn check(&self, name: &str, record: &Outgoing) -> Result<()> {
         let Some(limits) = self.of(record.topic) else { return Ok(()) };
-        let payload = [&record.key, &record.value].into_iter().flatten().map(|bytes| bytes.len()).sum::<usize>();
-        let headers = record.headers.iter().map(|(name, value)| 2 + name.len() + value.map_or(0, <[u8]>::len)).sum::<usize>();
         match limits.max_bytes {
-            Some(limit) if LEAST_OVERHEAD + payload + headers > limit => {
-                Err(refusal(name, format!("it exceeds max.message.bytes ({limit})")))
-            }
+            Some(limit) if batch_bytes(record) > limit => Err(refusal(name, format!("it exceeds max.message.bytes ({limit})"))),
             _ if limits.needs_key && record.key.is_none() => Err(refusal(name, "the topic is compacted, and the record has no key".into())),
             _ => self.check_time(record.topic, name, record.timestamp),
         }
@@ -69,6 +66,17 @@ impl Limits {
     fn of(&self, topic: TopicId) -> Option<TopicLimits> {
         self.are_known().then(|| lock(&self.topics).get(&topic).copied()).flatten()
     }
+}
+
+/// The size of an uncompressed batch that has only `record`.
+fn batch_bytes(record: &Outgoing) -> usize {
+    // A zigzag varint has 7 bits in each byte, one of which is the sign. The length of null, -1, takes one byte as 0 does.
+    let varint = |number: usize| (usize::BITS - number.leading_zeros()) as usize / 7 + 1;
+    let field = |length: usize| varint(length) + length;
+    let nullable = |bytes: Option<&[u8]>| field(bytes.map_or(0, <[u8]>::len));
+    let headers = record.headers.iter().map(|(name, value)| field(name.len()) + nullable(value)).sum::<usize>();
+    let payload = nullable(record.key.as_deref()) + nullable(record.value.as_deref()) + varint(record.headers.iter().count()) + headers;
+    BATCH_HEADER_BYTES + field(RECORD_PREFIX_BYTES + payload)
 }
 
 fn refusal(topic: &str, reason: String) -> Error {

@@ -38,6 +38,52 @@ async fn a_held_result_survives_its_refusal() {
 }
 
 #[tokio::test]
+async fn a_commit_that_fails_between_two_changelogs_gives_no_partial_final_result() {
+    let app = Application::new();
+    let (input, output, changelog) = (app.topic("in", 1).await, app.topic("out", 1).await, format!("{}-texts-changelog", app.id));
+    let builder = StreamsBuilder::new();
+    let windows = builder.stream::<String, String>(&input).group_by_key().windowed_by(Windows::tumbling(ms(1000)));
+    let finals = windows.reduce("texts", |a, b| a + &b).suppress_until_window_closes("open");
+    finals.to_stream().map(|window, text| (window.key, text)).to(&output);
+    let (topology, config) = (builder.build().unwrap(), || app.config("a").cache_bytes(0));
+    let start = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap() * 1000 - 60_000;
+    let event = |text, time| ProducerRecord::new(&input).key("k").value(text).timestamp(start + time);
+    close(Streams::start(&topology, config()).await.unwrap()).await;
+
+    set(&changelog, "max.message.bytes", "10").await;
+    app.send([event("a", 0), event("b", 1), event("c", 2), event("next", 5000)]).await;
+    let streams = Streams::start(&topology, config().commit_interval(ms(600_000))).await.unwrap();
+    until(|| streams.metrics().records_processed == 4).await;
+    within(streams.close()).await.unwrap_err();
+    drop(streams);
+
+    set(&changelog, "max.message.bytes", "100000").await;
+    app.send([event("last", 9000)]).await;
+    let streams = Streams::start(&topology, config()).await.unwrap();
+    assert_eq!(Output::new(&output, 1).texts(3).await, ["k=abc", "k=abc", "k=next"]);
+    close(streams).await;
+}
+
+#[tokio::test]
+async fn only_a_result_above_the_size_limit_becomes_a_dead_letter() {
+    let app = Application::new();
+    let (input, output, dead) = (app.topic("in", 1).await, app.topic("out", 1).await, app.topic("dead", 1).await);
+    set(&output, "max.message.bytes", "500").await;
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>(&input).to(&output);
+    // Their batches have 501 and 500 bytes.
+    let (above, fitting) = ("x".repeat(426), "x".repeat(425));
+    app.send([&above, &fitting].map(|value| ProducerRecord::new(&input).key("k").value(value).header("h", Some(b"v")))).await;
+    let config = app.config("a").exactly_once().on_processing_error(ErrorHandler::DeadLetter(dead.clone()));
+    let streams = Streams::start(&builder.build().unwrap(), config).await.unwrap();
+    until(|| streams.metrics().records_failed > 0 || streams.state() == State::Stopped).await;
+    assert_ne!(streams.state(), State::Stopped);
+    assert_eq!(Output::new(&dead, 1).texts(1).await, [format!("k={above}")]);
+    assert_eq!(Output::new(&output, 1).texts(1).await, [format!("k={fitting}")]);
+    close(streams).await;
+}
+
+#[tokio::test]
 async fn a_store_never_falls_behind_the_table_upstream() {
     let app = Application::new();
     let (input, changelog) = (app.topic("in", 1).await, format!("{}-active-changelog", app.id));

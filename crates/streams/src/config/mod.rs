@@ -208,14 +208,15 @@ impl StreamsConfig {
     }
 
     /// `milena.abandon.topics`: lets the instance start although the topology no longer uses the internal `topic`, which still holds
-    /// unprocessed records or state. It takes the full name, and does not delete the topic.
+    /// unprocessed records or state, or although `topic` is missing or was replaced. It takes the full name, and does not delete the topic.
     pub fn abandon_topic(mut self, topic: impl Into<String>) -> Self {
         self.abandoned_topics.push(topic.into());
         self
     }
 
     /// `milena.repartitioned.stores`: lets the instance start although an edit has added or removed the repartitioning before `store`.
-    /// That keeps the state only if the keys are unchanged, and the input's producers use Java's default partitioner.
+    /// That keeps the state only if the keys are unchanged, and the input's producers use Java's default partitioner. It also accepts added
+    /// partitions, which keep the state only if every existing key stays in its partition.
     pub fn accept_repartitioning(mut self, store: impl Into<String>) -> Self {
         self.repartitioned_stores.push(store.into());
         self

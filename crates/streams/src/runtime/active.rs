@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use milena_client::{CommittedOffset, Consumer, ConsumerRecord, TopicPartition};
 
-use super::usage;
+use super::{Instance, usage};
 use crate::store::Lease;
 use crate::task::{Incoming, Task};
 use crate::{Headers, Result};
@@ -14,15 +14,26 @@ use crate::{Headers, Result};
 const MAX_QUEUE_BYTES: usize = 4 << 20;
 /// What a queued record takes besides its key and value.
 const RECORD_OVERHEAD: usize = 64;
+/// How long merged tasks wait for the unfetched records of one of them, so that an offline partition does not stop the others.
+const MAX_MERGE_WAIT: Duration = Duration::from_secs(10);
+
+/// What a task would process next. The least value among merged tasks decides what they do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Next {
+    /// A record that has yet to be fetched, and so may have any event time.
+    Awaited,
+    At(i64),
+    Nothing,
+}
 
 pub(super) struct ActiveTask {
     pub(super) task: Task,
     queues: Vec<Queue>,
     /// Since when the task has had records in some queues but not in all.
     idle_since: Option<Instant>,
-    /// The list of its stores for the metadata of its offsets.
-    stores: String,
-    /// Whether the committed offsets have another list, so that they are committed again even without input.
+    /// Since when its next record has been awaited.
+    awaited_since: Option<Instant>,
+    /// Whether the committed offsets record another usage, so that they are committed again even without input.
     is_edited: bool,
     _lease: Lease,
 }
@@ -39,11 +50,14 @@ struct Queue {
     /// The offset after the last record that was queued, or else the one that the task started at.
     fetched: Option<i64>,
     committed: Option<i64>,
+    /// The constant part of the metadata of its offsets.
+    usage: String,
 }
 
 impl ActiveTask {
     /// Starts `task` on `partitions`, each with its committed offset if it has one.
     pub(super) fn start(
+        instance: &Instance,
         task: Task,
         lease: Lease,
         partitions: &BTreeMap<TopicPartition, Option<CommittedOffset>>,
@@ -54,11 +68,13 @@ impl ActiveTask {
         let queue = |(input, source): (usize, &crate::task::Input)| {
             let (partition, records) = (source.partition.clone(), VecDeque::new());
             let committed = partitions.get(&partition)?.as_ref().map(|committed| committed.offset);
-            Some(Queue { partition, input, records, bytes: 0, head_time: None, paused: true, fetched: committed, committed })
+            let usage = usage::of(instance, &partition);
+            Some(Queue { partition, input, records, bytes: 0, head_time: None, paused: true, fetched: committed, committed, usage })
         };
-        let (queues, stores) = (task.inputs.iter().enumerate().filter_map(queue).collect(), usage::stores_of(&task));
-        let is_edited = partitions.values().flatten().any(|committed| !committed.metadata.ends_with(&stores));
-        Ok(Self { queues, task, idle_since: None, stores, is_edited, _lease: lease })
+        let queues: Vec<Queue> = task.inputs.iter().enumerate().filter_map(queue).collect();
+        let is_edited =
+            queues.iter().any(|queue| partitions[&queue.partition].as_ref().is_some_and(|at| !at.metadata.ends_with(&queue.usage)));
+        Ok(Self { queues, task, idle_since: None, awaited_since: None, is_edited, _lease: lease })
     }
 
     /// Queues records of one partition.
@@ -106,6 +122,21 @@ impl ActiveTask {
         self.task.process(queue.input, &incoming(&record), timestamp).map(|()| true)
     }
 
+    pub(super) fn next(&mut self, consumer: &Consumer) -> Result<Next> {
+        self.queues.iter_mut().try_for_each(|queue| queue.decode_head(&self.task))?;
+        let earliest = self.queues.iter().filter_map(|queue| queue.head_time).min();
+        let next = match earliest {
+            Some(time) if self.queues.iter().all(|queue| queue.head_time.is_some()) || self.may_skip_empty(consumer) => Next::At(time),
+            None if self.task.environment.config.max_task_idle.is_none() || self.has_fetched_all(consumer) => Next::Nothing,
+            Some(_) | None => {
+                let waited = self.awaited_since.get_or_insert_with(Instant::now).elapsed();
+                return Ok(if waited < MAX_MERGE_WAIT { Next::Awaited } else { Next::Nothing });
+            }
+        };
+        self.awaited_since = None;
+        Ok(next)
+    }
+
     pub(super) fn has_queued_input(&self) -> bool {
         self.queues.iter().any(|queue| !queue.records.is_empty())
     }
@@ -132,7 +163,7 @@ impl ActiveTask {
             let queued = queue.records.front().map(|head| CommittedOffset::new(head.offset()));
             let next = queued.or_else(|| positions.get(&queue.partition).cloned()).or(queue.fetched.map(CommittedOffset::new))?;
             let is_new = self.is_edited || queue.committed != Some(next.offset);
-            Some((queue.partition.clone(), next.with_metadata(usage::metadata(self.task.stream_time.get(), &self.stores)), is_new))
+            Some((queue.partition.clone(), next.with_metadata(usage::metadata(self.task.stream_time.get(), &queue.usage)), is_new))
         })
     }
 
@@ -151,11 +182,15 @@ impl ActiveTask {
     /// Whether to go on although some queues are empty, at the risk of taking records out of order (KIP-695).
     fn may_skip_empty(&mut self, consumer: &Consumer) -> bool {
         let Some(max_idle) = self.task.environment.config.max_task_idle else { return true };
-        let mut empty = self.queues.iter().filter(|queue| queue.head_time.is_none());
-        if !empty.all(|queue| consumer.current_lag(&queue.partition) == Some(0)) {
+        if !self.has_fetched_all(consumer) {
             return false;
         }
         max_idle == Duration::ZERO || self.idle_since.get_or_insert_with(Instant::now).elapsed() >= max_idle
+    }
+
+    /// Whether the partitions of the empty queues have no further records.
+    fn has_fetched_all(&self, consumer: &Consumer) -> bool {
+        self.queues.iter().filter(|queue| queue.head_time.is_none()).all(|queue| consumer.current_lag(&queue.partition) == Some(0))
     }
 }
 

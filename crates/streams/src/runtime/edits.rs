@@ -7,13 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_client::admin::{Admin, GroupOffset, OffsetSpec};
-use milena_client::{Consumer, IsolationLevel, OffsetReset, SeekTo, TopicPartition};
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, GroupOffset};
 use tokio::time::Instant;
 
-use super::changelogs::offsets;
+use super::contents::has_records;
 use super::usage;
-use crate::config::ConsumerRole;
 use crate::store::StateDirectory;
 use crate::task::Environment;
 use crate::topology::TopicKind;
@@ -21,13 +20,11 @@ use crate::{Error, ErrorKind, Result};
 
 const CHANGELOG: &str = "-changelog";
 const REPARTITIONS: [&str; 3] = ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-/// How long the open transaction of a crashed instance may hide the end of a topic. After that, the topic counts as not empty.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long startup waits for a rebalance, such as the one that a rolling restart has just caused.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Adopts the topics of earlier releases, and fails if the topology abandons records or would lose the state of a store.
+/// Adopts the topics of earlier releases, and fails if the topology abandons records or state, or moves the keys of a store.
 pub(super) async fn check(admin: &Admin, environment: &mut Environment, directory: &StateDirectory) -> Result<()> {
     let existing: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
     let blocking = adopt_numbered_topics(admin, environment, &existing).await?;
@@ -38,11 +35,11 @@ pub(super) async fn check(admin: &Admin, environment: &mut Environment, director
     }
     let recorded = admin.list_group_offsets(application).await?;
     let committed: BTreeMap<_, _> = recorded.iter().map(|(key, at)| (key.clone(), at.offset)).collect();
-    // Without offsets, the input is processed as by a new application.
+    // Without offsets, the input is processed as by a new application. `losses` checks that it is one.
     if committed.is_empty() {
         return Ok(());
     }
-    check_stores(admin, environment, &existing, &recorded, directory).await?;
+    check_stores(admin, environment, &existing, &recorded).await?;
     if unused.is_empty() {
         return Ok(());
     }
@@ -54,8 +51,9 @@ pub(super) async fn check(admin: &Admin, environment: &mut Environment, director
     for topic in &unused {
         let was_read = committed.keys().any(|partition| partition.topic() == topic);
         let store = topic[application.len() + 1..].strip_suffix(CHANGELOG);
-        let was_logged = usage::inputs_of(topic, &recorded).iter().any(|input| is_read(environment, input));
-        let is_ours = was_read || was_logged || store.is_some_and(|store| local_stores.iter().any(|local| local == store));
+        let was_logged = usage::inputs_of(topic, &recorded).iter().any(|input| environment.reads(input));
+        let was_listed = recorded.iter().any(|(key, at)| environment.reads(key.topic()) && usage::recorded(topic, &at.metadata).is_some());
+        let is_ours = was_read || was_logged || was_listed || store.is_some_and(|store| local_stores.iter().any(|local| local == store));
         if !is_ours && groups.iter().any(|prefix| prefix.len() > application.len() + 1 && topic.starts_with(prefix)) {
             continue;
         }
@@ -87,13 +85,12 @@ pub(super) async fn check(admin: &Admin, environment: &mut Environment, director
     Err(Error::new(ErrorKind::Topology, message))
 }
 
-/// Fails if a store has lost its changelog, or if its keys would now arrive in other partitions.
+/// Fails if the keys of a store would now arrive in other partitions.
 async fn check_stores(
     admin: &Admin,
     environment: &Environment,
     existing: &BTreeSet<String>,
     recorded: &BTreeMap<TopicPartition, GroupOffset>,
-    directory: &StateDirectory,
 ) -> Result<()> {
     let (graph, config, names) = (&environment.graph, &environment.config, &environment.topics);
     let is_repartition = |topic: &str| topic.starts_with(&config.application_id) && REPARTITIONS.iter().any(|it| topic.ends_with(it));
@@ -105,18 +102,6 @@ async fn check_stores(
         let (previous, sources) =
             (usage::inputs_of(changelog, recorded), Vec::from_iter(part.sources.iter().map(|(it, _)| names[*it].as_str())));
         if !existing.contains(changelog) {
-            let has_run =
-                recorded.iter().any(|(partition, at)| sources.contains(&partition.topic()) && usage::stream_time(&at.metadata).is_some());
-            let is_on_disk = directory.contents().iter().any(|(id, _, backend)| *id == store && !backend.checkpoint().offsets.is_empty());
-            // The tool that resets an application deletes the changelogs too, but replaces the offsets.
-            let was_used = previous.iter().any(|input| is_read(environment, input)) || has_run && is_on_disk;
-            if was_used && !config.abandoned_topics.contains(changelog) {
-                let message = format!(
-                    "changelog {changelog} is missing, although the committed offsets rely on store {name}. Restore the topic, or reset the \
-                     application. To continue with an empty store, name the topic in StreamsConfig::abandon_topic or milena.abandon.topics"
-                );
-                return Err(Error::new(ErrorKind::Topic, message));
-            }
             continue;
         }
         // Repartition topics all place a key alike, but the producers of an input may use any partitioner.
@@ -135,11 +120,6 @@ async fn check_stores(
         }
     }
     Ok(())
-}
-
-/// Whether a task reads `topic`. The offsets of any other topic are never updated, so they may be from long ago.
-fn is_read(environment: &Environment, topic: &str) -> bool {
-    environment.graph.inputs().any(|input| environment.topics[input] == topic)
 }
 
 /// Keeps using the topics that release 0.1 named by position. It takes all or none: if a number is missing, or the group has read one
@@ -219,28 +199,4 @@ fn remedy(application: &str, topic: &str, store: Option<&str>) -> String {
     let name = topic[application.len() + 1..].strip_suffix(REPARTITIONS[0]);
     let keep = name.map(|name| format!(", or keep the topic by calling `repartition({name:?}, None)` where it was")).unwrap_or_default();
     format!("{topic} holds unprocessed records: run the previous topology until it has processed them{keep}")
-}
-
-/// Whether `topic` has a committed record after the `committed` offsets. Offsets alone cannot show that, because transaction markers
-/// and aborted records take some too.
-async fn has_records(admin: &Admin, environment: &Environment, topic: &str, committed: &BTreeMap<TopicPartition, i64>) -> Result<bool> {
-    let config = environment.config.consumer_config("edits", ConsumerRole::Restore)?;
-    let mut consumer = Consumer::new(config.isolation_level(IsolationLevel::ReadCommitted).auto_offset_reset(OffsetReset::Earliest))?;
-    let partitions: Vec<TopicPartition> =
-        (0..consumer.partition_count(topic).await?).map(|index| TopicPartition::new(topic, index)).collect();
-    let ends = offsets(admin, &partitions, OffsetSpec::Latest).await?;
-    consumer.assign(partitions)?;
-    for (partition, offset) in committed {
-        if partition.topic() == topic {
-            consumer.seek(partition, SeekTo::Offset(*offset))?;
-        }
-    }
-    let deadline = Instant::now() + READ_TIMEOUT;
-    while Instant::now() < deadline && consumer.poll(POLL_TIMEOUT).await?.is_empty() {
-        let positions = consumer.positions();
-        if ends.iter().all(|(partition, end)| positions.get(partition).is_some_and(|position| position.offset >= *end)) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

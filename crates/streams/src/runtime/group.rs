@@ -57,16 +57,11 @@ impl Membership {
 
     /// The partition counts to assign by. Inputs may have grown since startup, unless state depends on their count.
     fn current_counts(&self, current: &BTreeMap<String, i32>) -> Result<Vec<i32>, String> {
-        let (graph, names, initial) = (&self.instance.environment.graph, &self.instance.environment.topics, &self.instance.topics.counts);
+        let (names, initial) = (&self.instance.environment.topics, &self.instance.topics.counts);
         let counts: Vec<i32> = initial.iter().zip(names).map(|(count, name)| *current.get(name).unwrap_or(count).max(count)).collect();
-        let stateful = graph.subtopologies.iter().filter(|part| !part.stores.is_empty());
-        match stateful.flat_map(|part| &part.sources).find(|(topic, _)| counts[*topic] != initial[*topic]) {
+        match counts.iter().enumerate().find_map(|(topic, count)| self.instance.growth_problem(topic, *count)) {
             None => Ok(counts),
-            Some(&(topic, _)) => Err(format!(
-                "topic {} has grown from {} to {} partitions, which moves keys away from their state; reset the application with \
-                 kafka-streams-application-reset",
-                names[topic], initial[topic], counts[topic]
-            )),
+            Some(problem) => Err(problem),
         }
     }
 

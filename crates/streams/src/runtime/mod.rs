@@ -14,15 +14,21 @@
 //!   was emitted, after which processing the input again would not repeat it.
 //! - W7: without transactions, a store's changelog records are sent only after those of the stores downstream are acknowledged. A store
 //!   that is ahead sees no change in the repeated input, so it would never correct one downstream that is behind.
+//! - W8: no committed record is in an internal topic before the group has offsets. Records without offsets thus prove that offsets were lost.
+//! - W9: a commit first checks that the topics it has read are unchanged. Its offsets thus belong to the topic IDs in their metadata.
 //!
-//! Reading order: this file, `topics`, `edits`, `usage`, `worker`, `active`, `writer`, `changelogs`, `global`, `group`, `assignor`, `state`.
+//! Reading order: this file, `topics`, `usage`, `edits`, `losses`, `contents`, `worker`, `active`, `merge`, `writer`, `changelogs`, `global`,
+//! `group`, `assignor`, `state`.
 
 mod active;
 mod assignor;
 mod changelogs;
+mod contents;
 mod edits;
 mod global;
 mod group;
+mod losses;
+mod merge;
 mod state;
 mod topics;
 mod usage;
@@ -111,7 +117,8 @@ impl Streams {
     /// Checks the topics, creates the internal ones, opens the state directory and starts the threads. It does not wait for tasks.
     ///
     /// It fails with [`ErrorKind::Topology`], and changes nothing, if an edit of the topology would leave unprocessed records or state
-    /// behind in an internal topic. See [`StreamsConfig::abandon_topic`].
+    /// behind in an internal topic. It fails with [`ErrorKind::Topic`] if the application has lost its offsets or an internal topic, or if
+    /// added partitions would move keys away from their state. See [`StreamsConfig::abandon_topic`].
     pub async fn start(topology: &Topology, config: StreamsConfig) -> Result<Self> {
         let mut environment = Environment::new(topology, config.validated(topology)?, Vec::new())?;
         let (config, graph) = (&environment.config, &topology.graph);
@@ -123,7 +130,9 @@ impl Streams {
         let directory = opened.map_err(|error| Error::new(ErrorKind::Store, format!("cannot open the state directory: {error}")))??;
         environment.counters.stores_rebuilt.add(usize::from(directory.was_rebuilt));
         edits::check(&admin, &mut environment, &directory).await?;
-        let topics = topics::prepare(&admin, &environment).await?;
+        let cluster = admin.describe_cluster().await?.id;
+        losses::check(&admin, &environment, &directory, &cluster).await?;
+        let topics = topics::prepare(&admin, &environment, cluster).await?;
         directory.delete_unknown()?;
         let globals = directory.lease(&Vec::from_iter(graph.globals.iter().map(|global| global.store)), 0)?.expect("no thread has started");
         let states = Mutex::new(States::new(environment.config.threads));

@@ -1,4 +1,4 @@
-//! Checks a topology's topics at startup, creates the internal ones, and notices when one is deleted.
+//! Checks a topology's topics at startup, creates the internal ones, and notices when one is deleted or grows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,14 +29,16 @@ pub(super) struct Topics {
     pub(super) counts: Vec<i32>,
     /// The cluster's topic IDs.
     pub(super) ids: Vec<String>,
+    /// The cluster's ID.
+    pub(super) cluster: String,
 }
 
-pub(super) async fn prepare(admin: &Admin, environment: &Environment) -> Result<Topics> {
+pub(super) async fn prepare(admin: &Admin, environment: &Environment, cluster: String) -> Result<Topics> {
     let (graph, names) = (&environment.graph, &environment.topics);
-    let is_internal = |topic: &TopicId| graph.topics.get(*topic).is_some_and(|spec| spec.kind != TopicKind::External);
+    let is_internal = |topic: &TopicId| graph.is_internal(*topic);
     let inputs: Vec<TopicId> = graph.inputs().filter(|topic| !is_internal(topic)).collect();
     let internal: Vec<TopicId> = (0..names.len()).filter(is_internal).collect();
-    let mut topics = Topics { counts: vec![0; graph.topics.len()], ids: vec![String::new(); graph.topics.len()] };
+    let mut topics = Topics { counts: vec![0; graph.topics.len()], ids: vec![String::new(); graph.topics.len()], cluster };
     for (topic, found) in describe_all(admin, names, &inputs, INPUT_WAIT).await? {
         (topics.counts[topic], topics.ids[topic]) = (partition_count(&found), found.id.to_string());
     }
@@ -49,8 +51,8 @@ pub(super) async fn prepare(admin: &Admin, environment: &Environment) -> Result<
         let (name, actual, needed) = (&names[topic], partition_count(&found), topics.counts[topic]);
         if actual != needed {
             let message = format!(
-                "internal topic {name} has {actual} partitions, but the input topics now call for {needed}; reset the application \
-                 with kafka-streams-application-reset"
+                "internal topic {name} has {actual} partitions, but the input topics now call for {needed}; reset the application with {}",
+                reset_command(environment)
             );
             return Err(Error::new(ErrorKind::Topic, message));
         }
@@ -60,7 +62,7 @@ pub(super) async fn prepare(admin: &Admin, environment: &Environment) -> Result<
 }
 
 /// Stops the instance when an input or internal topic has been deleted, also if another has taken its name. A consumer only waits for
-/// a missing topic, and the offsets and state of the old one do not fit a new one.
+/// a missing topic, and the offsets and state of the old one do not fit a new one. It also stops it when the source of a store grows.
 pub(super) async fn watch(instance: Arc<Instance>, admin: Admin) {
     let (names, ids) = (&instance.environment.topics, &instance.topics.ids);
     let watched: Vec<TopicId> = (0..ids.len()).filter(|topic| !ids[*topic].is_empty()).collect();
@@ -76,19 +78,76 @@ pub(super) async fn watch(instance: Arc<Instance>, admin: Admin) {
         // The other clients report an unreachable cluster.
         let Ok(found) = describe(&admin, names, &watched).await else { continue };
         for &topic in &watched {
-            let id = found.get(&topic).map(|description| description.id.to_string());
-            misses[topic] = if id.as_ref() == Some(&ids[topic]) { 0 } else { misses[topic] + 1 };
-            if misses[topic] >= MISSES {
-                let role = if instance.environment.graph.topics[topic].kind == TopicKind::External { "input" } else { "internal" };
-                let fate = if id.is_some() { "deleted and created again" } else { "deleted" };
-                instance.fail(Error::new(
-                    ErrorKind::Topic,
-                    format!("{role} topic {} was {fate} while the application was running", names[topic]),
-                ));
+            let deletion = instance.deletion(topic, found.get(&topic));
+            misses[topic] = if deletion.is_some() { misses[topic] + 1 } else { 0 };
+            if let Some(error) = deletion.filter(|_| misses[topic] >= MISSES).or_else(|| instance.growth(topic, found.get(&topic)?)) {
+                instance.fail(error);
                 return instance.stop(Stop::WithoutCommit);
             }
         }
     }
+}
+
+/// Makes the checks of [`watch`] for `topics` now (W9).
+pub(super) async fn verify(instance: &Instance, admin: &Admin, topics: &[TopicId]) -> Result<()> {
+    let mut misses = 0;
+    loop {
+        let found = describe(admin, &instance.environment.topics, topics).await?;
+        let Some(deletion) = topics.iter().find_map(|topic| instance.deletion(*topic, found.get(topic))) else {
+            return found.iter().find_map(|(topic, description)| instance.growth(*topic, description)).map_or(Ok(()), Err);
+        };
+        misses += 1;
+        if misses >= MISSES {
+            return Err(deletion);
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+impl Instance {
+    /// The error to stop with if `found` is not the topic that the instance started with.
+    fn deletion(&self, topic: TopicId, found: Option<&TopicDescription>) -> Option<Error> {
+        let fate = match found {
+            Some(description) if description.id.to_string() == self.topics.ids[topic] => return None,
+            Some(_) => "deleted and created again",
+            None => "deleted",
+        };
+        let (role, name) = (if self.environment.graph.is_internal(topic) { "internal" } else { "input" }, &self.environment.topics[topic]);
+        Some(Error::new(ErrorKind::Topic, format!("{role} topic {name} was {fate} while the application was running")))
+    }
+
+    fn growth(&self, topic: TopicId, found: &TopicDescription) -> Option<Error> {
+        let problem = self.growth_problem(topic, partition_count(found)).filter(|_| found.id.to_string() == self.topics.ids[topic])?;
+        Some(Error::new(ErrorKind::Topic, problem))
+    }
+
+    /// Why the instance cannot go on now that `topic` has `count` partitions. An input may grow unless state depends on its count.
+    pub(super) fn growth_problem(&self, topic: TopicId, count: i32) -> Option<String> {
+        let (initial, stateful) =
+            (self.topics.counts[topic], self.environment.graph.subtopologies.iter().filter(|part| !part.stores.is_empty()));
+        (count > initial && stateful.flat_map(|part| &part.sources).any(|(source, _)| *source == topic)).then(|| {
+            format!(
+                "topic {} has grown from {initial} to {count} partitions, which moves keys away from their state; reset the application \
+                 with {}",
+                self.environment.topics[topic],
+                reset_command(&self.environment)
+            )
+        })
+    }
+}
+
+/// The command that resets the application, in backquotes.
+pub(super) fn reset_command(environment: &Environment) -> String {
+    let graph = &environment.graph;
+    let sources = graph.subtopologies.iter().flat_map(|part| &part.sources).map(|(topic, _)| *topic);
+    let is_written = |topic: &TopicId| graph.subtopologies.iter().any(|part| graph.written_by(part).any(|written| written == *topic));
+    let (intermediate, inputs): (Vec<_>, Vec<_>) = sources.filter(|topic| !graph.is_internal(*topic)).partition(is_written);
+    let mut command = format!("milena streams-reset --application-id {}", environment.config.application_id);
+    for (flag, topics) in [("input", inputs), ("intermediate", intermediate)].into_iter().filter(|(_, topics)| !topics.is_empty()) {
+        command +=
+            &format!(" --{flag}-topics {}", Vec::from_iter(topics.iter().map(|topic| environment.topics[*topic].as_str())).join(","));
+    }
+    format!("`{command}`")
 }
 
 /// Reads what the application's topics accept. It needs DescribeConfigs, but not on topics that are only read.

@@ -1,7 +1,13 @@
-//! The metadata of committed offsets: a task's stream time, and the changelogs that it uses.
+//! The metadata of committed offsets: a task's stream time, and the topics that the offset relies on.
 //!
-//! The format is `stream-time=TIME;stores=HASH,HASH`, with a hash of each changelog's name. Earlier releases wrote only the time. The
-//! list lets an instance on a new disk see what the previous topology used, and disappears when the offsets are reset.
+//! The format is `stream-time=TIME;cluster=HASH;topics=HASH:HASH:COUNT,...;stores=HASH,...`. Earlier releases wrote only the time.
+//!
+//! - `cluster` has a hash of the cluster's ID. A copy of the offsets in another cluster may rely on topics with other IDs.
+//! - `topics` has hashes of a topic's name and ID, and its partition count. It starts with the offset's own topic. Partition 0 of an
+//!   external input also lists every internal topic, because the broker deletes the offsets of an internal topic together with it.
+//! - `stores` has a hash of the name of each changelog of the task.
+//!
+//! An instance on a new disk thus sees what the previous run used. The record disappears when the offsets are reset.
 
 use std::collections::BTreeMap;
 
@@ -9,39 +15,88 @@ use milena_client::TopicPartition;
 use milena_client::admin::GroupOffset;
 use twox_hash::XxHash3_128;
 
-use crate::task::Task;
+use super::Instance;
+use crate::topology::TopicId;
 
-const STREAM_TIME: &str = "stream-time=";
-const STORES: &str = ";stores=";
-/// Their hashes fit the default `offset.metadata.max.bytes`. Further ones are not recorded.
+const STREAM_TIME: &str = "stream-time";
+const CLUSTER: &str = "cluster";
+const TOPICS: &str = "topics";
+const STORES: &str = "stores";
+/// These limits keep the metadata within the default `offset.metadata.max.bytes`. Further stores and topics are not recorded.
 const MAX_STORES: usize = 400;
+const MAX_LIST_BYTES: usize = 4000;
 
-/// The part of the metadata that stays the same while `task` runs.
-pub(super) fn stores_of(task: &Task) -> String {
-    let environment = &task.environment;
-    let changelogs = task.stores().filter_map(|(store, _)| environment.graph.stores[store].changelog).take(MAX_STORES);
-    format!("{STORES}{}", Vec::from_iter(changelogs.map(|topic| hash(&environment.topics[topic]))).join(","))
+/// A topic as it was when an offset was committed.
+pub(super) struct Recorded<'a> {
+    cluster: &'a str,
+    id: &'a str,
+    pub(super) partitions: i32,
 }
 
-pub(super) fn metadata(stream_time: i64, stores: &str) -> String {
-    format!("{STREAM_TIME}{stream_time}{stores}")
+impl Recorded<'_> {
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        self.id == hash(id)
+    }
+
+    /// Whether the topic that now has the name, with `id` in `cluster`, is a successor of this one.
+    pub(super) fn is_replaced_by(&self, cluster: &str, id: &str) -> bool {
+        self.cluster == hash(cluster) && !self.has_id(id)
+    }
+}
+
+/// The part of the metadata of `partition` that stays the same while its task runs.
+pub(super) fn of(instance: &Instance, partition: &TopicPartition) -> String {
+    let (graph, names, topics) = (&instance.environment.graph, &instance.environment.topics, &instance.topics);
+    let part = &graph.subtopologies[instance.task_of(partition).expect("a task reads the partition").subtopology];
+    let own = part.sources.iter().map(|(topic, _)| *topic).find(|topic| names[*topic] == partition.topic()).expect("found above");
+    let changelogs = part.stores.iter().filter_map(|store| graph.stores[*store].changelog).take(MAX_STORES);
+    let stores = Vec::from_iter(changelogs.map(|topic| hash(&names[topic]))).join(",");
+    let entry = |topic: TopicId| format!("{}:{}:{}", hash(&names[topic]), hash(&topics.ids[topic]), topics.counts[topic]);
+    let mut list = entry(own);
+    if partition.partition() == 0 && !graph.is_internal(own) {
+        for topic in graph.internal_topics() {
+            if list.len() + stores.len() + entry(topic).len() > MAX_LIST_BYTES {
+                tracing::warn!(input = partition.topic(), first_omitted = names[topic], "internal_topics_not_recorded");
+                break;
+            }
+            list = format!("{list},{}", entry(topic));
+        }
+    }
+    format!(";{CLUSTER}={};{TOPICS}={list};{STORES}={stores}", hash(&topics.cluster))
+}
+
+/// `usage` comes from [`of`].
+pub(super) fn metadata(stream_time: i64, usage: &str) -> String {
+    format!("{STREAM_TIME}={stream_time}{usage}")
 }
 
 /// `None` unless a task has committed the offset.
 pub(super) fn stream_time(metadata: &str) -> Option<i64> {
-    metadata.strip_prefix(STREAM_TIME)?.split(';').next()?.parse().ok()
+    field(metadata, STREAM_TIME)?.parse().ok()
+}
+
+/// What `metadata` records about `topic`.
+pub(super) fn recorded<'a>(topic: &str, metadata: &'a str) -> Option<Recorded<'a>> {
+    let name = hash(topic);
+    let entry = field(metadata, TOPICS)?.split(',').find_map(|entry| entry.strip_prefix(&name)?.strip_prefix(':'))?;
+    let (id, partitions) = entry.split_once(':')?;
+    Some(Recorded { cluster: field(metadata, CLUSTER)?, id, partitions: partitions.parse().ok()? })
 }
 
 /// The topics whose last committing task wrote to `changelog`.
 pub(super) fn inputs_of<'a>(changelog: &str, committed: &'a BTreeMap<TopicPartition, GroupOffset>) -> Vec<&'a str> {
     let hash = hash(changelog);
-    let names_it = |offset: &GroupOffset| offset.metadata.split_once(STORES).is_some_and(|(_, list)| list.split(',').any(|it| it == hash));
+    let names_it = |offset: &GroupOffset| field(&offset.metadata, STORES).is_some_and(|list| list.split(',').any(|it| it == hash));
     let mut topics = Vec::from_iter(committed.iter().filter(|(_, offset)| names_it(offset)).map(|(partition, _)| partition.topic()));
     topics.dedup();
     topics
 }
 
+fn field<'a>(metadata: &'a str, name: &str) -> Option<&'a str> {
+    metadata.split(';').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
+}
+
 /// The format must never change.
-fn hash(changelog: &str) -> String {
-    format!("{:08x}", XxHash3_128::oneshot(changelog.as_bytes()) as u32)
+fn hash(text: &str) -> String {
+    format!("{:08x}", XxHash3_128::oneshot(text.as_bytes()) as u32)
 }

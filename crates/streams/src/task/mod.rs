@@ -175,6 +175,11 @@ impl Environment {
         Topic { name: &self.topics[topic], spec: &self.graph.topics[topic] }
     }
 
+    /// Whether the topology reads `topic`. The offsets of any other topic are never updated, so they may be from long ago.
+    pub(crate) fn reads(&self, topic: &str) -> bool {
+        self.graph.inputs().any(|input| self.topics[input] == topic)
+    }
+
     /// Writes `records` of a partition of `changelog` to `backend`. The partition has then been read up to `next_offset`.
     pub(crate) fn restore<'a>(
         &self,
@@ -414,7 +419,10 @@ impl Task {
         let origin = self.origin.get();
         let cause = self.pipeline.as_ref().map(|pipeline| (pipeline, pipeline.cause.borrow().clone()));
         self.begin(None, &record);
-        let result = caught(emit).or_else(|error| self.handle(error.context("a record that was held for its window or delay"), &record));
+        let describe = |error: Error| {
+            error.context(format_args!("a record that was held for its window or delay, with event time {timestamp} in task {}", self.id))
+        };
+        let result = caught(emit).or_else(|error| self.handle(describe(error), &record));
         self.origin.set(origin);
         if let Some((pipeline, cause)) = cause {
             pipeline.cause.replace(cause);

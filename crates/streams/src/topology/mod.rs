@@ -4,10 +4,11 @@
 //! - T1: a node's parents have smaller IDs, so ID order is a topological order.
 //! - T2: nodes that are connected, or share a store that is not global, are in the same sub-topology.
 //!
-//! Reading order: this file, `internal`, `stages`, `caching`, `partitions`, `describe`.
+//! Reading order: this file, `internal`, `stages`, `caching`, `partitions`, `flow`, `describe`.
 
 mod caching;
 mod describe;
+mod flow;
 mod internal;
 mod partitions;
 mod stages;
@@ -129,6 +130,8 @@ pub(crate) struct Subtopology {
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) sources: Vec<(TopicId, NodeId)>,
     pub(crate) stores: Vec<StoreId>,
+    /// Whether a thread runs its tasks of this sub-topology together, in event-time order; see `flow`.
+    pub(crate) is_merged: bool,
 }
 
 impl Topology {
@@ -216,6 +219,7 @@ impl Graph {
         self.subtopologies = self.components();
         self.assign_stages();
         self.mark_eager_stores();
+        self.mark_merged_subtopologies();
         self.complete_generated_names();
         self.assign_internal_codecs();
         let mut seen = BTreeSet::new();
@@ -265,7 +269,7 @@ impl Graph {
         let mut stores: Vec<StoreId> = stores.into_iter().collect();
         // Caches are flushed in this order, so that an update reaches a downstream cache before that one is flushed.
         stores.sort_by_key(|store| self.stores[*store].emitter);
-        Subtopology { sources: nodes.iter().filter_map(source).collect(), stores, nodes }
+        Subtopology { sources: nodes.iter().filter_map(source).collect(), stores, nodes, is_merged: false }
     }
 }
 

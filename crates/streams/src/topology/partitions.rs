@@ -47,7 +47,7 @@ impl Graph {
     }
 
     /// The sink topics and changelogs of `part`.
-    fn written_by(&self, part: &Subtopology) -> impl Iterator<Item = TopicId> {
+    pub(crate) fn written_by(&self, part: &Subtopology) -> impl Iterator<Item = TopicId> {
         let sinks = part.nodes.iter().filter_map(|id| if let NodeKind::Sink(topic, _) = self.nodes[*id].kind { Some(topic) } else { None });
         sinks.chain(part.stores.iter().filter_map(|store| self.stores[*store].changelog))
     }

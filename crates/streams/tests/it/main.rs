@@ -7,6 +7,7 @@ mod codecs;
 mod fixture;
 mod java_settings;
 mod lifecycle;
+mod losses;
 mod model;
 mod operators;
 mod processors;

@@ -183,6 +183,29 @@ async fn a_task_takes_its_inputs_in_event_time_order() {
 }
 
 #[tokio::test]
+async fn a_backlog_in_several_partitions_reaches_a_window_in_event_time_order() {
+    for is_exactly_once in [false, true] {
+        let app = Application::new();
+        let (input, output) = (app.topic("in", 3).await, app.topic("out", 1).await);
+        let start = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap() * 1000 - 60_000;
+        app.send(
+            (0..=600).map(|index| ProducerRecord::new(&input).partition(index % 3).value("k").timestamp(start + 10 * i64::from(index))),
+        )
+        .await;
+        let builder = StreamsBuilder::new();
+        let windows = builder.stream::<(), String>(&input).group_by(|_, key| key.clone()).windowed_by(Windows::tumbling(ms(1000)));
+        let finals = windows.count("counts").suppress_until_window_closes("open").to_stream();
+        finals.map(|window, count| (window.key, count.unwrap_or(0).to_string())).to(&output);
+        let config = app.config("a").set("max.poll.records", "50").unwrap();
+        let streams =
+            Streams::start(&builder.build().unwrap(), if is_exactly_once { config.exactly_once() } else { config }).await.unwrap();
+        assert_eq!(Output::new(&output, 1).texts(6).await, ["k=100"; 6]);
+        assert_eq!(streams.metrics().records_late, 0);
+        close(streams).await;
+    }
+}
+
+#[tokio::test]
 async fn foreign_key_and_global_joins_span_different_partition_counts() {
     let app = Application::new();
     let (orders, customers, countries) = (app.topic("orders", 3).await, app.topic("customers", 2).await, app.topic("countries", 4).await);

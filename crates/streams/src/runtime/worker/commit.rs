@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::{MAX_TRANSACTION_BYTES, POLL_INTERVAL, TIME_SLICE, Worker};
 use crate::Result;
 use crate::runtime::active::ActiveTask;
+use crate::runtime::topics;
 use crate::runtime::worker::recovery::Failures;
 use crate::task::{Flush, Outbox, Outgoing, Progress};
 
@@ -17,6 +18,7 @@ impl Worker {
     }
 
     pub(super) async fn commit(&mut self) -> Result<()> {
+        self.verify_sources().await?;
         self.flush().await?;
         let Outbox { records, changelog, .. } = self.outbox.take();
         self.writer.send(records).await?;
@@ -36,6 +38,17 @@ impl Worker {
             self.running.values().flat_map(|active| active.task.stores()).for_each(|(_, store)| store.borrow_mut().evict());
         }
         self.commit_at = Instant::now() + self.instance.environment.config.interval();
+        Ok(())
+    }
+
+    /// Upholds W9. The description is later than every processed record, so it shows the partitions that their producers knew.
+    async fn verify_sources(&mut self) -> Result<()> {
+        let parts = &self.instance.environment.graph.subtopologies;
+        let sources = Vec::from_iter(self.unverified.iter().flat_map(|part| &parts[*part].sources).map(|(topic, _)| *topic));
+        if !sources.is_empty() {
+            topics::verify(&self.instance, &self.admin, &sources).await?;
+        }
+        self.unverified.clear();
         Ok(())
     }
 

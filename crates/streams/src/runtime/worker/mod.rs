@@ -1,12 +1,14 @@
-//! The loop of one stream thread: poll, process, commit. `commit` has the last step, `tasks` starts and stops its tasks, and `recovery`
-//! handles failures.
+//! The loop of one stream thread: poll, process, commit. `commit` has the last step, `tasks` starts and stops its tasks, `offsets`
+//! finds where they start, and `recovery` handles failures.
 
 mod commit;
+mod offsets;
 mod recovery;
 mod tasks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +26,7 @@ use super::assignor::Share;
 use super::changelogs::{Changelogs, runs};
 use super::group::Membership;
 use super::writer::Writer;
-use super::{Instance, State, Stop, topics, wall_clock};
+use super::{Instance, State, Stop, merge, topics, wall_clock};
 use crate::config::ConsumerRole;
 use crate::task::{Outbox, TaskId};
 use crate::{Metrics, Result, lock};
@@ -64,8 +66,10 @@ struct Worker {
     /// Whether `running` and `followers` match the assignment.
     reconciled: bool,
     running: BTreeMap<TaskId, ActiveTask>,
-    /// The running tasks that have work left, in the order of their turns.
+    /// The running tasks that have work left, in the order of their turns. Merged tasks share the turn of the first.
     turns: VecDeque<TaskId>,
+    /// The sub-topologies that have processed input since their topics were last checked (W9).
+    unverified: BTreeSet<usize>,
     /// Notified when an async call ends.
     wake: Arc<Notify>,
     polled_at: Instant,
@@ -137,6 +141,7 @@ impl Worker {
             reconciled: false,
             running: BTreeMap::new(),
             turns: VecDeque::new(),
+            unverified: BTreeSet::new(),
             wake: Arc::default(),
             polled_at: now,
             followers: BTreeMap::new(),
@@ -239,7 +244,9 @@ impl Worker {
     async fn process(&mut self) -> Result<()> {
         let poll_at = Instant::now() + POLL_INTERVAL;
         self.turns.retain(|id| self.running.contains_key(id));
-        let idle = Vec::from_iter(self.running.keys().filter(|id| !self.turns.contains(id)).copied());
+        let has_turn = |id: &TaskId| self.turns.iter().any(|turn| self.sharing_turn(*turn).contains(id));
+        let mut idle = Vec::from_iter(self.running.keys().filter(|id| !has_turn(id)).copied());
+        idle.dedup_by_key(|id| self.sharing_turn(*id));
         self.turns.extend(idle);
         while let Some(id) = self.turns.pop_front() {
             if self.process_slice(id)? {
@@ -256,26 +263,34 @@ impl Worker {
         Ok(())
     }
 
-    /// Runs a task's timers and processes what it has queued. Returns whether it stopped with work left.
+    /// The tasks that run in the turn of `id`.
+    fn sharing_turn(&self, id: TaskId) -> RangeInclusive<TaskId> {
+        let is_merged = self.instance.environment.graph.subtopologies[id.subtopology].is_merged;
+        if is_merged { TaskId { partition: 0, ..id }..=TaskId { partition: i32::MAX, ..id } } else { id..=id }
+    }
+
+    /// Runs the timers of the tasks of a turn, and processes what they have queued. Returns whether it stopped with work left.
     fn process_slice(&mut self, id: TaskId) -> Result<bool> {
         let (cached, limit, deadline) = (self.cache_bytes(), self.cache_limit(), (Instant::now() + TIME_SLICE).into_std());
-        let environment = &self.instance.environment;
+        let (environment, turn) = (&self.instance.environment, self.sharing_turn(id));
         let outbox_limit = if environment.config.exactly_once { MAX_TRANSACTION_BYTES } else { MAX_OUTBOX_BYTES };
-        let active = self.running.get_mut(&id).expect("tasks do not stop during processing");
-        let room = limit.saturating_sub(cached - active.task.cache_bytes());
+        let mut tasks = Vec::from_iter(self.running.range_mut(turn).map(|(_, active)| active));
+        let cache_bytes = |tasks: &[&mut ActiveTask]| tasks.iter().map(|active| active.task.cache_bytes()).sum::<usize>();
+        let room = limit.saturating_sub(cached - cache_bytes(&tasks));
         let _runtime = environment.application_runtime.enter();
-        active.task.advance_wall_clock(wall_clock())?;
+        tasks.iter().try_for_each(|active| active.task.advance_wall_clock(wall_clock()))?;
         let mut total = 0;
         let has_more = loop {
-            let (processed, has_more) = active.process(&self.consumer, STRIDE, deadline)?;
+            let (processed, has_more) = merge::process(&mut tasks, &self.consumer, STRIDE, deadline)?;
             total += processed;
-            let is_full = self.outbox.borrow().bytes > outbox_limit || active.task.cache_bytes() > room;
+            let is_full = self.outbox.borrow().bytes > outbox_limit || cache_bytes(&tasks) > room;
             if !has_more || is_full || std::time::Instant::now() >= deadline {
                 break has_more;
             }
         };
         environment.counters.records_processed.add(total);
-        active.regulate(&self.consumer)?;
+        self.unverified.extend((total > 0).then_some(id.subtopology));
+        tasks.iter_mut().try_for_each(|active| active.regulate(&self.consumer))?;
         Ok(has_more)
     }
 

@@ -110,7 +110,7 @@ impl Worker {
     async fn follow(&mut self, leases: Vec<(TaskId, Lease)>) -> Result<()> {
         let environment = self.instance.environment.clone();
         let inputs = Vec::from_iter(leases.iter().filter_map(|(task, _)| self.assigned.get(task)).flatten().cloned());
-        let committed = if inputs.is_empty() { BTreeMap::new() } else { self.consumer.committed(&inputs).await? };
+        let committed = self.starting_offsets(&inputs).await?;
         let (mut replicas, mut followers) = (Vec::new(), Vec::new());
         for (task, lease) in leases {
             let mut changelogs = Vec::new();
@@ -155,7 +155,7 @@ impl Worker {
             lease.set_role(Role::Active);
             let _runtime = self.instance.environment.application_runtime.enter();
             let task = caught(|| Ok(Task::new(id, self.instance.environment.clone(), &lease.backends, self.outbox.clone(), &self.wake)))?;
-            let mut active = ActiveTask::start(task, lease, &inputs, wall_clock())?;
+            let mut active = ActiveTask::start(&self.instance, task, lease, &inputs, wall_clock())?;
             active.regulate(&self.consumer)?;
             self.running.insert(id, active);
             tracing::info!(thread = self.index, task = %id, "task_running");

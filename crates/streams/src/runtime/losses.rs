@@ -1,0 +1,166 @@
+//! Checks at startup that the committed offsets and the internal topics still belong together.
+//!
+//! The evidence is what the offsets of the inputs record (`usage`), the stores on disk, and the records in the internal topics. The tool
+//! that resets an application deletes the internal topics, but it also replaces the offsets and so their metadata.
+
+use std::collections::BTreeMap;
+
+use milena_client::admin::{Admin, GroupOffset, TopicDescription};
+use milena_client::{ErrorCode, TopicPartition};
+
+use super::contents::has_stable_records;
+use super::topics::{describe, partition_count, reset_command};
+use super::usage;
+use crate::store::StateDirectory;
+use crate::task::Environment;
+use crate::topology::{Subtopology, TopicId, TopicKind};
+use crate::{Error, ErrorKind, Result};
+
+struct Evidence<'a> {
+    admin: &'a Admin,
+    environment: &'a Environment,
+    directory: &'a StateDirectory,
+    cluster: &'a str,
+    committed: BTreeMap<TopicPartition, GroupOffset>,
+    /// The inputs and internal topics that exist.
+    found: BTreeMap<TopicId, TopicDescription>,
+}
+
+/// Fails if the application has lost its offsets or an internal topic, or if its state was written with other partition counts.
+pub(super) async fn check(admin: &Admin, environment: &Environment, directory: &StateDirectory, cluster: &str) -> Result<()> {
+    let graph = &environment.graph;
+    if graph.internal_topics().next().is_none() {
+        return Ok(());
+    }
+    // The offsets are read first, so that they cannot name a topic that another instance has created after the description.
+    let committed = admin.list_group_offsets(&environment.config.application_id).await?;
+    let found = describe(admin, &environment.topics, &Vec::from_iter(graph.internal_topics().chain(graph.inputs()))).await?;
+    let evidence = Evidence { admin, environment, directory, cluster, committed, found };
+    if evidence.committed.is_empty() {
+        return evidence.check_is_new().await;
+    }
+    for topic in graph.internal_topics().filter(|topic| !environment.config.abandoned_topics.contains(&environment.topics[*topic])) {
+        evidence.check_identity(topic).await?;
+    }
+    for part in &graph.subtopologies {
+        evidence.check_partition_counts(part).await?;
+    }
+    Ok(())
+}
+
+impl Evidence<'_> {
+    /// An application without offsets must have no records in its internal topics either (W8).
+    async fn check_is_new(&self) -> Result<()> {
+        let (graph, names) = (&self.environment.graph, &self.environment.topics);
+        for topic in graph.internal_topics().filter(|topic| self.found.contains_key(topic)) {
+            if !has_stable_records(self.environment, &names[topic]).await? {
+                continue;
+            }
+            if self.has_started_meanwhile().await? {
+                return Ok(());
+            }
+            let sources = Vec::from_iter(graph.subtopologies.iter().flat_map(|part| &part.sources).map(|(it, _)| names[*it].as_str()));
+            let message = format!(
+                "group {} has no committed offsets, although {} has records, so input could be processed twice. The offsets may have \
+                 expired, or were deleted with the group or the input. To start over, run {}. To keep the state, set the group's offsets \
+                 in {} with `milena consumer-groups --reset-offsets`",
+                self.environment.config.application_id,
+                names[topic],
+                reset_command(self.environment),
+                sources.join(", ")
+            );
+            return Err(Error::new(ErrorKind::Topic, message));
+        }
+        Ok(())
+    }
+
+    /// The records of another instance's first transaction can become visible before its offsets.
+    async fn has_started_meanwhile(&self) -> Result<bool> {
+        let application = &self.environment.config.application_id;
+        let has_members = match self.admin.describe_group(application).await {
+            Ok(group) => !group.members.is_empty(),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => false,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(has_members || !self.admin.list_group_offsets(application).await?.is_empty())
+    }
+
+    /// Fails if the offsets rely on an internal topic that is missing, or that another has replaced.
+    async fn check_identity(&self, topic: TopicId) -> Result<()> {
+        let (name, upstream) = (&self.environment.topics[topic], self.metadata_upstream_of(topic));
+        let recorded = Vec::from_iter(upstream.iter().filter_map(|metadata| usage::recorded(name, metadata)));
+        // The offsets of earlier releases record no topics, but they show that the application has not been reset.
+        let has_run = upstream.iter().any(|metadata| usage::stream_time(metadata).is_some());
+        let local_ids = if has_run { self.changelog_ids_on_disk(topic) } else { Vec::new() };
+        let Some(id) = self.found.get(&topic).map(|description| description.id.to_string()) else {
+            let is_logged = usage::inputs_of(name, &self.committed).iter().any(|input| self.environment.reads(input));
+            let was_used = is_logged || !recorded.is_empty() || !local_ids.is_empty();
+            return if was_used { Err(self.lost(topic, "is missing")) } else { Ok(()) };
+        };
+        if recorded.iter().any(|then| then.has_id(&id)) {
+            return Ok(());
+        }
+        let is_replaced = recorded.iter().any(|then| then.is_replaced_by(self.cluster, &id))
+            || local_ids.iter().any(|local| *local != id) && !has_stable_records(self.environment, name).await?;
+        if is_replaced { Err(self.lost(topic, "was deleted and created again")) } else { Ok(()) }
+    }
+
+    fn lost(&self, topic: TopicId, fate: &str) -> Error {
+        let (graph, name) = (&self.environment.graph, &self.environment.topics[topic]);
+        let problem = match graph.topics[topic].kind {
+            TopicKind::Changelog(store) => {
+                format!("changelog {name} {fate}, although the committed offsets rely on store {}", graph.stores[store].name)
+            }
+            TopicKind::Repartition(_) | TopicKind::External => {
+                format!("repartition topic {name} {fate}, and may have held unprocessed records of committed input")
+            }
+        };
+        let message = format!(
+            "{problem}. To process the input again, run {}. To continue with only what the topic holds now, such as a restored copy or \
+             nothing, name it in StreamsConfig::abandon_topic or milena.abandon.topics",
+            reset_command(self.environment)
+        );
+        Error::new(ErrorKind::Topic, message)
+    }
+
+    /// Fails if a store of `part` has state from a time when its changelog or one of its sources had fewer partitions.
+    async fn check_partition_counts(&self, part: &Subtopology) -> Result<()> {
+        let Environment { graph, topics: names, config, .. } = self.environment;
+        for store in part.stores.iter().map(|store| &graph.stores[*store]) {
+            let Some(changelog) = store.changelog.filter(|topic| self.found.contains_key(topic)) else { continue };
+            let upstream = self.metadata_upstream_of(changelog);
+            let changed = part.sources.iter().map(|(topic, _)| *topic).chain([changelog]).find_map(|topic| {
+                let now = partition_count(self.found.get(&topic)?);
+                let mut recorded = upstream.iter().filter_map(|metadata| usage::recorded(&names[topic], metadata));
+                Some((topic, recorded.find(|then| then.partitions != now)?.partitions, now))
+            });
+            if let Some((topic, then, now)) = changed.filter(|_| !config.repartitioned_stores.contains(&store.name))
+                && has_stable_records(self.environment, &names[changelog]).await?
+            {
+                let message = format!(
+                    "store {} was written while topic {} had {then} partitions. It now has {now}, which moves keys away from their \
+                     state; reset the application with {}",
+                    store.name,
+                    names[topic],
+                    reset_command(self.environment)
+                );
+                return Err(Error::new(ErrorKind::Topic, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// The metadata of the offsets in the topics whose records reach `topic`. An independent branch may have been reset on its own.
+    fn metadata_upstream_of(&self, topic: TopicId) -> Vec<&str> {
+        let upstream = Vec::from_iter(self.environment.graph.upstream_of(topic).into_iter().map(|it| self.environment.topics[it].as_str()));
+        let offsets = self.committed.iter().filter(|(partition, _)| upstream.contains(&partition.topic()));
+        offsets.map(|(_, offset)| offset.metadata.as_str()).collect()
+    }
+
+    /// The IDs that `changelog` had when the local partitions of its store were written.
+    fn changelog_ids_on_disk(&self, changelog: TopicId) -> Vec<String> {
+        let stores = &self.environment.graph.stores;
+        let local = self.directory.contents().into_iter().filter(|(store, ..)| stores[*store].changelog == Some(changelog));
+        local.map(|(.., backend)| backend.checkpoint()).filter(|it| !it.offsets.is_empty()).map(|it| it.topic_id).collect()
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds the offsets that a thread's new tasks start at.
+
+use std::collections::BTreeMap;
+
+use milena_client::admin::OffsetSpec;
+use milena_client::{CommittedOffset, SeekTo, TopicPartition};
+
+use super::Worker;
+use crate::Result;
+use crate::runtime::{changelogs, usage};
+
+type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+
+impl Worker {
+    /// A partition that is missing from the result has no committed offset.
+    pub(super) async fn starting_offsets(&self, inputs: &[TopicPartition]) -> Result<Offsets> {
+        if inputs.is_empty() {
+            return Ok(Offsets::new());
+        }
+        let mut committed = self.consumer.committed(inputs).await?;
+        self.rewind_recreated_topics(&mut committed).await?;
+        let environment = &self.instance.environment;
+        let new = Vec::from_iter(inputs.iter().filter(|partition| !committed.contains_key(partition)));
+        if !new.is_empty() && !environment.config.exactly_once && environment.graph.internal_topics().next().is_some() {
+            committed.extend(self.commit_first_offsets(&new).await?);
+        }
+        Ok(committed)
+    }
+
+    /// A transaction commits offsets by topic name. If a topic is replaced during the commit, its successor gets the offset, and all
+    /// records of the successor are still unprocessed (W9).
+    async fn rewind_recreated_topics(&self, committed: &mut Offsets) -> Result<()> {
+        let (names, topics) = (&self.instance.environment.topics, &self.instance.topics);
+        let is_stale = |name: &str, metadata: &str| {
+            let id = self.instance.environment.graph.inputs().find(|input| names[*input] == name).map(|input| &topics.ids[input]);
+            usage::recorded(name, metadata).zip(id).is_some_and(|(then, id)| then.is_replaced_by(&topics.cluster, id))
+        };
+        let stale = Vec::from_iter(committed.iter().filter(|(key, at)| is_stale(key.topic(), &at.metadata)).map(|(key, _)| key.clone()));
+        if stale.is_empty() {
+            return Ok(());
+        }
+        let mut topics = Vec::from_iter(stale.iter().map(TopicPartition::topic));
+        topics.dedup();
+        tracing::warn!(?topics, "offsets_of_deleted_topic_discarded");
+        for (partition, start) in changelogs::offsets(&self.admin, &stale, OffsetSpec::Earliest).await? {
+            committed.entry(partition).and_modify(|at| *at = CommittedOffset::new(start).with_metadata(&at.metadata));
+        }
+        Ok(())
+    }
+
+    /// Upholds W8. A transaction does so by itself.
+    async fn commit_first_offsets(&self, partitions: &[&TopicPartition]) -> Result<Offsets> {
+        for partition in partitions.iter().filter(|partition| self.is_repartition(partition)) {
+            self.consumer.seek(partition, SeekTo::Beginning)?;
+        }
+        let mut offsets = Offsets::new();
+        for &partition in partitions {
+            let metadata = usage::metadata(-1, &usage::of(&self.instance, partition));
+            offsets.insert(partition.clone(), CommittedOffset::new(self.consumer.position(partition).await?).with_metadata(metadata));
+        }
+        self.consumer.commit_offsets(offsets.clone()).await?;
+        Ok(offsets)
+    }
+}

@@ -1,0 +1,41 @@
+//! Follows records from one sub-topology to the next through the internal topics. No I/O.
+
+use std::collections::BTreeSet;
+
+use super::{Graph, Subtopology, TopicId, TopicKind};
+use crate::store::Layout;
+
+impl Graph {
+    /// False also for a dead-letter topic, whose ID follows those of the graph.
+    pub(crate) fn is_internal(&self, topic: TopicId) -> bool {
+        self.topics.get(topic).is_some_and(|spec| spec.kind != TopicKind::External)
+    }
+
+    pub(crate) fn internal_topics(&self) -> impl Iterator<Item = TopicId> {
+        (0..self.topics.len()).filter(|topic| self.is_internal(*topic))
+    }
+
+    /// The topics that tasks read, and whose records reach `topic` directly or through internal topics.
+    pub(crate) fn upstream_of(&self, topic: TopicId) -> BTreeSet<TopicId> {
+        let (mut upstream, mut pending) = (BTreeSet::new(), vec![topic]);
+        while let Some(topic) = pending.pop() {
+            let writers = self.subtopologies.iter().filter(|part| self.written_by(part).any(|written| written == topic));
+            let sources = writers.flat_map(|part| &part.sources).map(|(source, _)| *source);
+            pending.extend(sources.filter(|source| upstream.insert(*source) && self.is_internal(*source)));
+        }
+        upstream
+    }
+
+    /// Marks the sub-topologies whose records reach a window or a join through a repartition topic. Async calls end in any order
+    /// across tasks, so merging would not help a sub-topology that has some.
+    pub(super) fn mark_merged_subtopologies(&mut self) {
+        let needs_order =
+            |part: &&Subtopology| part.sources.len() > 1 || part.stores.iter().any(|store| self.stores[*store].layout != Layout::KeyValue);
+        let sources = self.subtopologies.iter().filter(needs_order).flat_map(|part| &part.sources).map(|(topic, _)| *topic);
+        let upstream = BTreeSet::from_iter(sources.filter(|topic| self.is_internal(*topic)).flat_map(|topic| self.upstream_of(topic)));
+        for part in &mut self.subtopologies {
+            let has_calls = part.nodes.iter().any(|node| self.calls.contains(node));
+            part.is_merged = !has_calls && part.sources.iter().any(|(topic, _)| upstream.contains(topic));
+        }
+    }
+}

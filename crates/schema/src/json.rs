@@ -220,6 +220,34 @@ pub(crate) fn unscaled(text: &str) -> Option<(String, i64)> {
     Some((if digits.is_empty() { "0".to_owned() } else { [sign, digits].concat() }, scale))
 }
 
+/// The value of a number that is an integer, also if it is spelled like `1.0` or `1e3`.
+pub fn exact_integer(text: &str) -> Option<i128> {
+    if let Ok(number) = text.parse() {
+        return Some(number);
+    }
+    let (digits, scale) = unscaled(text)?;
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() {
+        return Some(0);
+    }
+    let exponent = i64::try_from(digits.len() - significant.len()).ok()? - scale;
+    significant.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(exponent.try_into().ok()?)?)
+}
+
+/// The double for a number, unless it differs within the digits that the number has. So `0.1` and `0.10000000000000001` have one.
+pub fn exact_double(text: &str) -> Option<f64> {
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite())?;
+    // A double holds any 15 digits.
+    if text.len() <= 15 && number.is_normal() {
+        return Some(number);
+    }
+    let significant = |text: &str| unscaled(text).map(|(digits, _)| digits.trim_start_matches('-').trim_end_matches('0').to_owned());
+    let digits = significant(text)?;
+    // No double has more than 767 significant digits.
+    let precision = digits.len().clamp(1, 767) - 1;
+    (significant(&format!("{number:.precision$e}"))? == digits || significant(&format!("{number:e}"))? == digits).then_some(number)
+}
+
 /// Puts a point before the last `scale` of the unsigned `digits`.
 pub(crate) fn with_point(digits: &str, scale: usize) -> String {
     let padded = "0".repeat((scale + 1).saturating_sub(digits.len())) + digits;
@@ -351,6 +379,16 @@ mod tests {
         ] {
             assert_eq!((java_double(text).unwrap().as_str(), java_decimal(text).unwrap().as_str()), (double, decimal));
         }
+    }
+
+    #[test]
+    fn a_number_converts_only_without_loss() {
+        let integers = ["-7", "1.0", "1.50e2", "-0.0", "9007199254740993.0", "1.5", "1e-1", "1e999999999"].map(exact_integer);
+        assert_eq!(integers, [Some(-7), Some(1), Some(150), Some(0), Some(9_007_199_254_740_993), None, None, None]);
+        for text in ["0", "-0.0", "19.99", "0.10000000000000001", "0.30000000000000004", "1.0000000000000000e300", "5e-324"] {
+            assert_eq!(exact_double(text).map(f64::to_bits), text.parse().ok().map(f64::to_bits), "{text}");
+        }
+        assert_eq!(["9007199254740993", "12345678901234567890.12", "1e999", "1e-999"].map(exact_double), [None; 4]);
     }
 
     #[test]

@@ -211,6 +211,12 @@ impl Schema {
 
     /// For Milena's Connect converters; not a stable interface.
     #[doc(hidden)]
+    pub fn encode_message(message: &prost_reflect::DynamicMessage) -> Vec<u8> {
+        crate::protobuf::numbers::encode(message)
+    }
+
+    /// For Milena's Connect converters; not a stable interface.
+    #[doc(hidden)]
     pub fn as_json_schema(&self) -> Option<crate::json_schema::Node<'_>> {
         if let Parsed::Json(json) = &self.0 { Some(json.node()) } else { None }
     }

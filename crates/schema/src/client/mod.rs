@@ -139,6 +139,14 @@ impl RegistryClient {
         })
     }
 
+    /// The numbers of the versions of `subject` that are not deleted, oldest first. Empty if there is no such subject.
+    pub fn versions(&self, subject: &str) -> Result<Vec<i32>> {
+        match self.request(Method::GET, &["subjects", subject, "versions"], &[], None) {
+            Err(error) if error.kind() == ErrorKind::Registry(40401) => Ok(Vec::new()),
+            response => typed(response?),
+        }
+    }
+
     /// A version of `subject`, or with `None` the latest.
     pub fn version(&self, subject: &str, version: Option<i32>) -> Result<SubjectVersion> {
         let version = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());

@@ -5,6 +5,7 @@
 mod compat;
 mod keywords;
 mod refs;
+mod unique;
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,6 +13,7 @@ use jsonschema::{Draft, Retrieve, Uri, Validator};
 use serde_json::Value;
 
 pub use self::refs::Node;
+use self::unique::UniqueMembers;
 use crate::json::{Json, java_decimal};
 use crate::schema::Origin;
 use crate::{Error, Result, Source};
@@ -70,7 +72,7 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<()> {
-        let value: Value = serde_json::from_slice(payload).map_err(|error| Error::data(format_args!("invalid JSON: {error}")))?;
+        let UniqueMembers(value) = serde_json::from_slice(payload).map_err(|error| Error::data(format_args!("invalid JSON: {error}")))?;
         self.validator()?.validate(&value).map_err(|error| {
             // The message may reach a broker's log, which must not hold the record's data.
             let (path, problem) = (error.instance_path().to_string(), Error::data(error.masked()));

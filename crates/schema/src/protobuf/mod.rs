@@ -5,6 +5,7 @@
 mod compat;
 mod descriptor;
 mod imports;
+pub(crate) mod numbers;
 mod options;
 mod payload;
 mod print;

@@ -3,12 +3,12 @@
 //! The check walks the bytes itself, because the library's decoder allocates every value and does not name the field at fault.
 //! Unknown fields are valid, since Protobuf requires programs to pass them on.
 
-use prost::Message;
 use prost::encoding::WireType;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
 
-use super::Protobuf;
+use super::{Protobuf, numbers};
 use crate::avro::read_varint;
+use crate::json::Json;
 use crate::{Error, Result};
 
 /// The limit of Protobuf's own libraries.
@@ -29,10 +29,11 @@ impl Protobuf {
     }
 
     pub(crate) fn encode_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
-        let mut deserializer = serde_json::Deserializer::from_str(text);
-        let message = DynamicMessage::deserialize(self.message(indexes)?, &mut deserializer).map_err(Error::data)?;
-        deserializer.end().map_err(Error::data)?;
-        let payload = message.encode_to_vec();
+        let (mut json, descriptor) = (Json::parse_data(text.as_bytes())?, self.message(indexes)?);
+        numbers::prepare(&mut json, &descriptor)?;
+        let text = json.to_string();
+        let message = DynamicMessage::deserialize(descriptor, &mut serde_json::Deserializer::from_str(&text)).map_err(Error::data)?;
+        let payload = numbers::encode(&message);
         self.validate(&payload, indexes).map(|()| payload)
     }
 }

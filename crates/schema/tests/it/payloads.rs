@@ -57,6 +57,7 @@ fn an_invalid_payload_is_refused_with_its_field() {
         (Format::Protobuf, PROTOBUF, b"\x10\x01", "field n: expected p.M.N"),
         (Format::Protobuf, "message M { required int32 a = 1; }", b"", "field a: it is required"),
         (Format::Json, json, br#"{"a":[1,"secret"]}"#, "field a.1: value is not of type"),
+        (Format::Json, json, br#"{"a":["x"],"a":[1]}"#, "invalid JSON: an object has the same member name twice"),
     ] {
         let error = parse(format, schema).validate(payload, &[]).unwrap_err().to_string();
         assert!(error.starts_with(start), "{error}");
@@ -104,5 +105,35 @@ fn a_bare_number_takes_the_branch_that_holds_it_exactly() {
     let schema = parse(Format::Avro, r#"["float","double","long"]"#);
     for (number, decoded) in [("9007199254740993", r#"{"long":9007199254740993}"#), ("0.1234567890123", r#"{"double":0.1234567890123}"#)] {
         assert_eq!(schema.decode_json(&schema.encode_json(number, &[]).unwrap(), &[]).unwrap(), decoded);
+    }
+}
+
+#[test]
+fn protobuf_keeps_integers_and_the_sign_of_zero() {
+    let schema = parse(
+        Format::Protobuf,
+        r#"syntax = "proto3"; import "google/protobuf/wrappers.proto";
+        message M { int64 i = 1; double d = 2; repeated M list = 3; map<string, float> map = 4; google.protobuf.UInt64Value u = 5;
+            google.protobuf.DoubleValue w = 6; M next = 7; }"#,
+    );
+    let encode = |json| schema.encode_json(json, &[]);
+    assert_eq!(
+        encode(r#"{"i":9007199254740993.0,"u":1.8446744073709551615e19}"#),
+        encode(r#"{"i":9007199254740993,"u":"18446744073709551615"}"#)
+    );
+    let zero = b"\x11\0\0\0\0\0\0\0\x80";
+    assert_eq!(encode(r#"{"d":-0.0}"#).unwrap(), zero);
+    assert_eq!(encode(r#"{"i":1,"list":[{},{"next":{"d":-0.0}}]}"#).unwrap(), [b"\x08\x01\x1a\0\x1a\x0b\x3a\x09", &zero[..]].concat());
+    assert_eq!(encode(r#"{"map":{"k":-0.0}}"#).unwrap(), b"\x22\x08\x0a\x01k\x15\0\0\0\x80");
+    assert_eq!(encode(r#"{"d":0.0}"#).unwrap(), b"");
+    assert!(schema.decode_json(zero, &[]).unwrap().contains(r#""d":-0.0"#));
+    for (json, start) in [
+        (r#"{"i":9007199254740993.5}"#, "field i: expected int64"),
+        (r#"{"next":{"i":-9223372036854775809}}"#, "field next.i: expected int64"),
+        (r#"{"u":18446744073709551616}"#, "field u: expected uint64"),
+        (r#"{"w":-0.0}"#, "field w: -0.0 cannot be written"),
+    ] {
+        let error = encode(json).unwrap_err().to_string();
+        assert!(error.starts_with(start), "{error}");
     }
 }

@@ -8,6 +8,7 @@
 //! | `CLEAR_SUBJECT` | subject | Erases the soft-deleted versions. Only read. |
 //! | `CONTEXT` | tenant, context | The same two |
 //! | `NOOP` | subject `__milena.erased:CONTEXT:ID` | [`ErasedValue`]. Other registries ignore a `NOOP`. |
+//! | `NOOP` | subject `__milena.truncation` | [`TruncationValue`] |
 //!
 //! Compaction compares keys as bytes, so the members of a key have Confluent's order.
 
@@ -18,6 +19,7 @@ use serde_json::Value;
 use crate::subject;
 
 pub(crate) const ERASED_PREFIX: &str = "__milena.erased:";
+pub(crate) const TRUNCATION_SUBJECT: &str = "__milena.truncation";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
@@ -70,6 +72,14 @@ pub(crate) struct ErasedValue {
     pub(crate) guid: String,
 }
 
+/// An operator's statement that the lost records before the offset `start` had no ID above `highest_id`, in any context.
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TruncationValue {
+    pub(crate) start: i64,
+    pub(crate) highest_id: i32,
+}
+
 impl Key {
     /// The key of a config or mode.
     pub(crate) fn of_scope(keytype: &str, scope: &str) -> Self {
@@ -114,6 +124,10 @@ impl Record {
         let name = subject::name_of(prefix);
         let key = Key { tenant: Some("default".to_owned()), context: Some(name.to_owned()), ..Key::of_scope("CONTEXT", "") };
         Self::new(&key, &serde_json::json!({ "tenant": "default", "context": name }))
+    }
+
+    pub(crate) fn truncation(accepted: TruncationValue) -> Self {
+        Self::new(&Key::of_scope("NOOP", TRUNCATION_SUBJECT), &accepted)
     }
 
     pub(crate) fn erased(prefix: &str, id: i32, guid: milena_schema::Guid) -> Self {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::parsed::Fingerprints;
-use crate::record::{ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue};
+use crate::record::{ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue, TRUNCATION_SUBJECT, TruncationValue};
 use crate::subject::{self, context_of};
 
 /// A config or mode, with the members that its record has.
@@ -32,6 +32,9 @@ pub(crate) struct State {
     spellings: Map<Vec<u8>, Set<Vec<u8>>>,
     /// The offset of the last record; `None` for an empty topic.
     pub(crate) last_offset: Option<i64>,
+    /// The offset that reading began at. Records were lost unless it is 0.
+    pub(crate) log_start: i64,
+    pub(crate) truncation: TruncationValue,
 }
 
 #[derive(Clone, Default)]
@@ -92,6 +95,15 @@ impl Version {
 }
 
 impl State {
+    pub(crate) fn starting_at(log_start: i64) -> Self {
+        Self { log_start, ..Self::default() }
+    }
+
+    /// Whether records were lost, and no operator has named their highest ID.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.log_start > self.truncation.start
+    }
+
     /// In order, including those that have only soft-deleted versions.
     pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
         self.subjects.keys().map(|subject| &**subject)
@@ -182,6 +194,7 @@ impl State {
                 }
             }
             ("CONTEXT", Some(_)) => drop(self.context(&subject::prefix_of(key.context.as_deref().unwrap_or_default()))),
+            ("NOOP", Some(value)) if scope == TRUNCATION_SUBJECT => self.truncation = serde_json::from_slice(value)?,
             ("NOOP", Some(value)) if scope.starts_with(ERASED_PREFIX) => {
                 let erased: ErasedValue = serde_json::from_slice(value)?;
                 let context = self.context(&subject::prefix_of(&erased.context));

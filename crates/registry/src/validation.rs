@@ -119,7 +119,13 @@ impl Checker<'_> {
         let Some(bytes) = (if self.part == Part::Key { record.key } else { record.value }) else { return Ok(()) };
         let part = self.part;
         let invalid = |error| Fault::Invalid(format!("{}: {error}", part.name()));
-        let framed = Framed::read(bytes, part.find_header(record.headers.iter())).map_err(invalid)?;
+        let mut headers = record.headers.iter().filter(|(name, _)| *name == part.header().as_bytes()).map(|(_, value)| value);
+        let header = headers.next();
+        // Readers disagree on whether the first or the last one counts.
+        if headers.any(|other| Some(other) != header) {
+            return Err(Fault::Invalid(format!("{}: the record has several different {} headers", part.name(), part.header())));
+        }
+        let framed = Framed::read(bytes, header.flatten()).map_err(invalid)?;
         if self.last.as_ref().is_none_or(|last| last.id != framed.id) {
             self.last = Some(self.accept(framed)?);
         }

@@ -119,6 +119,10 @@ async fn authorize(session: &Session, route: &Route, state: &State) -> Result<Ha
     }
     let listed: Vec<String> = match route {
         Route::Read(Read::Subjects | Read::Schemas) => state.subjects().map(str::to_owned).collect(),
+        Route::Read(Read::Contexts) => state.subjects().map(str::to_owned).chain(state.contexts.keys().cloned()).collect(),
+        Route::Read(Read::ReferencedBy(subject, _)) => {
+            state.versions(subject).flat_map(|version| state.referrers(version)).map(|it| it.subject.to_string()).collect()
+        }
         Route::Read(Read::ById(id, _)) => {
             state.contexts.keys().flat_map(|it| state.with_id(it, *id)).map(|it| it.subject.to_string()).collect()
         }

@@ -52,6 +52,7 @@ pub(super) enum Mutation {
     DeleteConfig(String),
     UpdateMode(String, Members),
     DeleteMode(String),
+    AcceptTruncation(Members),
 }
 
 fn json_body<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T> {
@@ -115,6 +116,7 @@ impl Route {
             ("PUT", ["mode", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::UpdateMode(scope(rest), json_body(body)?)),
             ("DELETE", ["config", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteConfig(scope(rest))),
             ("DELETE", ["mode", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteMode(scope(rest))),
+            ("PUT", ["truncation"]) => return mutate(Mutation::AcceptTruncation(json_body(body)?)),
             _ => return Ok(None),
         })))
     }
@@ -201,7 +203,7 @@ impl Read {
             Self::Root => Ok(json!({})),
             Self::Subjects => rules.subjects(query, is_visible),
             Self::Schemas => rules.schemas(query, is_visible),
-            Self::Contexts => rules.contexts(query),
+            Self::Contexts => rules.contexts(query, is_visible),
             Self::ById(id, IdView::Entry) => rules.by_id(*id, query, is_visible),
             Self::ById(id, IdView::Text) => Ok(rules.by_id(*id, query, is_visible)?["schema"].take()),
             Self::ById(id, IdView::Subjects) => rules.subjects_of_id(*id, query, is_visible),
@@ -210,7 +212,7 @@ impl Read {
             Self::Versions(subject) => rules.version_numbers(subject, query),
             Self::Version(subject, selector) => rules.version(subject, *selector, query),
             Self::Text(subject, selector) => Ok(rules.version(subject, *selector, query)?["schema"].take()),
-            Self::ReferencedBy(subject, selector) => rules.referenced_by(subject, *selector, query),
+            Self::ReferencedBy(subject, selector) => rules.referenced_by(subject, *selector, query, is_visible),
             Self::WithMetadata(subject) => rules.latest_with_metadata(subject, query),
             Self::LookUp(subject, request) => rules.look_up(subject, request, query),
             Self::Test(subject, selector, request) => rules.test(subject, *selector, request, query),
@@ -230,6 +232,7 @@ impl Mutation {
             Self::DeleteConfig(scope) => rules.delete_config(scope),
             Self::UpdateMode(scope, request) => rules.update_mode(scope, request, query.flag("force")),
             Self::DeleteMode(scope) => rules.delete_mode(scope),
+            Self::AcceptTruncation(request) => rules.accept_truncation(request),
         }
     }
 
@@ -243,6 +246,7 @@ impl Mutation {
             Self::DeleteConfig(scope) => ("delete_config", scope),
             Self::UpdateMode(scope, _) => ("update_mode", scope),
             Self::DeleteMode(scope) => ("delete_mode", scope),
+            Self::AcceptTruncation(_) => ("accept_truncation", ""),
         }
     }
 }

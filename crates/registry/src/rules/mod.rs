@@ -7,6 +7,7 @@ mod read;
 mod register;
 #[cfg(test)]
 mod tests;
+mod truncation;
 
 use std::sync::Arc;
 

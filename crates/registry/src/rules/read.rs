@@ -128,8 +128,11 @@ impl<'a> Rules<'a> {
         }))
     }
 
-    pub(crate) fn contexts(&self, query: &Query) -> Result<Value> {
-        query.page(self.state.contexts.keys().map(|prefix| subject::name_of(prefix)).chain(["."]).collect::<BTreeSet<_>>())
+    /// A context is visible if its prefix or one of its subjects is.
+    pub(crate) fn contexts(&self, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
+        let of_subjects = self.state.subjects().filter(|subject| is_visible(subject)).map(context_of);
+        let prefixes = self.state.contexts.keys().map(String::as_str).filter(|prefix| is_visible(prefix)).chain(of_subjects);
+        query.page(prefixes.map(subject::name_of).chain(["."]).collect::<BTreeSet<_>>())
     }
 
     pub(crate) fn version_numbers(&self, subject: &str, query: &Query) -> Result<Value> {
@@ -141,9 +144,10 @@ impl<'a> Rules<'a> {
         self.formatted(self.select(subject, selector, query.deleted())?, query)
     }
 
-    pub(crate) fn referenced_by(&self, subject: &str, selector: Selector, query: &Query) -> Result<Value> {
+    pub(crate) fn referenced_by(&self, subject: &str, selector: Selector, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
         let version = self.select(subject, selector, Deleted::Excluded).or_else(|_| self.select(subject, selector, Deleted::Included))?;
-        query.page(self.state.referrers(version).filter(|it| query.deleted().includes(it)).map(|it| it.id).collect::<BTreeSet<_>>())
+        let referrers = self.state.referrers(version).filter(|it| query.deleted().includes(it) && is_visible(&it.subject));
+        query.page(referrers.map(|it| it.id).collect::<BTreeSet<_>>())
     }
 
     pub(crate) fn latest_with_metadata(&self, subject: &str, query: &Query) -> Result<Value> {

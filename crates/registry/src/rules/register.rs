@@ -69,6 +69,7 @@ impl Rules<'_> {
         }
         invalid.map_or(Ok(()), Err)?;
         self.check_writable(subject)?;
+        self.check_ids_are_known()?;
         self.check_settings_supported(subject)?;
         if id.is_some() {
             return Err(Code::NotPermitted.because(format_args!("Subject {subject} is not in import mode, so the request must have no id")));
@@ -197,7 +198,7 @@ impl Rules<'_> {
         if let Some(version) = equal.find(|version| self.state.with_id(context, version.id).all(is_equal)) {
             return Ok(version.id);
         }
-        let highest = self.state.contexts.get(context).map_or(0, |context| context.max_id);
+        let highest = self.state.contexts.get(context).map_or(0, |context| context.max_id).max(self.state.truncation.highest_id);
         highest.checked_add(1).ok_or_else(|| Code::NotPermitted.because("The context has used the highest ID; use another context"))
     }
 

@@ -114,9 +114,13 @@ impl Store {
 
     /// Never returns.
     pub(crate) async fn run(&self, Readers { mut records, mut ends }: Readers) {
-        while let Err(failure) = self.topic.prepare(&mut records).await {
-            self.report(failure).await;
-        }
+        let start = loop {
+            match self.topic.prepare(&mut records).await {
+                Ok(start) => break start,
+                Err(failure) => self.report(failure).await,
+            }
+        };
+        self.state.store(Arc::new(State::starting_at(start)));
         tokio::join!(self.follow(&mut records), self.confirm_on_request(&mut ends));
     }
 
@@ -137,7 +141,12 @@ impl Store {
             }
             let before = self.freshness.send_replace(Freshness { confirmed_at: Some(started), problem: None });
             if before.confirmed_at.is_none() || before.problem.is_some() {
-                tracing::info!(topic = self.topic.name, subjects = self.state().subjects().count(), "registry_ready");
+                let state = self.state();
+                if state.is_truncated() {
+                    let hint = "new schemas are refused until PUT /truncation names the highest lost ID";
+                    tracing::warn!(topic = self.topic.name, start = state.log_start, hint, "registry_topic_truncated");
+                }
+                tracing::info!(topic = self.topic.name, subjects = state.subjects().count(), "registry_ready");
             }
             self.refresh.notified().await;
         }

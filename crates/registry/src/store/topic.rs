@@ -31,8 +31,8 @@ impl Topic {
         TopicPartition::new(&self.name, 0)
     }
 
-    /// Creates the topic if necessary, and moves `consumer` to its beginning.
-    pub(super) async fn prepare(&self, consumer: &mut Consumer) -> Result<()> {
+    /// Creates the topic if necessary, and moves `consumer` to its beginning. Returns that offset.
+    pub(super) async fn prepare(&self, consumer: &mut Consumer) -> Result<i64> {
         let described = match self.admin.describe_topic(&self.name).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 self.create().await?;
@@ -44,30 +44,21 @@ impl Topic {
             return Err(Code::Store.because(format_args!("the topic has {} partitions, and must have 1", described.partitions.len())));
         }
         self.check_compaction().await?;
-        self.check_start(consumer).await?;
+        let start = self.check_start(consumer).await?;
         consumer.assign([self.partition()])?;
         consumer.seek(&self.partition(), SeekTo::Beginning)?;
         self.id.get_or_init(|| described.id);
-        Ok(())
+        Ok(start)
     }
 
-    /// Retention and DeleteRecords move the log's start. The IDs of the removed records are unknown, and could be given out again.
-    async fn check_start(&self, consumer: &mut Consumer) -> Result<()> {
+    /// Retention and DeleteRecords move the log's start; `rules::truncation` deals with that unless no record is left.
+    async fn check_start(&self, consumer: &mut Consumer) -> Result<i64> {
         let partitions = [self.partition()];
         let start = consumer.beginning_offsets(&partitions).await?.into_values().next().unwrap_or(0);
-        if start == 0 {
-            return Ok(());
-        }
-        if consumer.end_offsets(&partitions).await?.into_values().all(|end| end <= start) {
+        if start > 0 && consumer.end_offsets(&partitions).await?.into_values().all(|end| end <= start) {
             return Err(Code::Store.because("its records were deleted; restore them, or delete the topic to start with no schemas"));
         }
-        tracing::warn!(
-            topic = self.name,
-            start,
-            hint = "schemas before this offset may be lost, and their IDs reused",
-            "registry_topic_truncated"
-        );
-        Ok(())
+        Ok(start)
     }
 
     async fn create(&self) -> Result<()> {

@@ -40,6 +40,15 @@ fn users_log_in_with_their_passwords_and_get_their_topics_acls() {
     assert_eq!(call(&bob, "GET /subjects", none()), json!(["orders-value"]));
     assert_eq!(call(&bob, "GET /schemas", none()).as_array().unwrap().len(), 1);
     assert_eq!(call(&bob, "GET /schemas/ids/2", none())["subject"], "orders-value");
+    let outer = json!({ "schema": "[\"R\"]", "references": [{ "name": "R", "subject": "orders-value", "version": 1 }] });
+    assert_eq!(call(&admin, "POST /subjects/secret-key/versions", outer)["id"], 3);
+    assert_eq!(call(&admin, "POST /contexts/.hidden/subjects/s/versions", record(&["s"]))["id"], 1);
+    for (request, all, visible) in [
+        ("GET /subjects/orders-value/versions/1/referencedby", json!([3]), json!([])),
+        ("GET /contexts", json!([".", ".hidden"]), json!(["."])),
+    ] {
+        assert_eq!((call(&admin, request, none()), call(&bob, request, none())), (all, visible));
+    }
     let referring = json!({ "schema": "\"R\"", "references": [{ "name": "R", "subject": "secret-value", "version": 1 }] });
     for (request, body) in [
         ("GET /schemas/ids/1", none()),
@@ -52,6 +61,7 @@ fn users_log_in_with_their_passwords_and_get_their_topics_acls() {
         ("DELETE /subjects/orders-value", none()),
         ("PUT /config/orders-value", json!({ "compatibility": "NONE" })),
         ("PUT /mode", json!({ "mode": "READONLY" })),
+        ("PUT /truncation", json!({ "highestId": 9 })),
     ] {
         assert_eq!(call(&bob, request, body)["error_code"], 40301, "{request}");
     }

@@ -138,3 +138,40 @@ fn a_topic_whose_records_were_deleted_is_not_served_as_empty() {
     let response = Node::start(&cluster.bootstrap, "").call("POST /subjects/a/versions", record(&["a"]));
     assert!(response["unavailable"].as_str().is_some_and(|problem| problem.contains("records were deleted")), "{response}");
 }
+
+#[test]
+fn retention_stops_a_running_registry_and_a_truncation_needs_the_highest_id() {
+    let cluster = Cluster::start(&[]);
+    let (node, admin) = (Node::start(&cluster.bootstrap, ""), Admin::new(ClientConfig::new(&cluster.bootstrap)).unwrap());
+    let set_policy = |policy| {
+        cluster
+            .runtime
+            .block_on(admin.alter_configs(&ConfigResource::topic("_schemas"), &[ConfigChange::set("cleanup.policy", policy)]))
+            .unwrap();
+    };
+    let accept = |node: &Node, id| node.call("PUT /truncation", json!({ "highestId": id }));
+    assert_eq!(node.call("POST /subjects/a/versions", record(&["a"]))["id"], 1);
+    assert_eq!(node.call("POST /subjects/b/versions", record(&["b"]))["id"], 2);
+    assert_eq!(accept(&node, 5)["error_code"], 42205);
+    // The records so far, and the markers of their transactions.
+    let lost = BTreeMap::from([(milena_client::TopicPartition::new("_schemas", 0), 4)]);
+    assert_eq!(node.call("POST /subjects/kept/versions", record(&["a"]))["id"], 1);
+
+    set_policy("compact,delete");
+    let refused = node.call("POST /subjects/c/versions", record(&["c"]));
+    assert!(refused["unavailable"].is_string(), "{refused}");
+    let health = node.get("/");
+    assert!(health["unavailable"].as_str().is_some_and(|problem| problem.contains("cleanup.policy")), "{health}");
+    cluster.runtime.block_on(admin.try_delete_records(&lost)).unwrap().all().unwrap();
+    set_policy("compact");
+    drop(node);
+
+    let node = Node::start(&cluster.bootstrap, "");
+    assert_eq!(node.get("/subjects"), json!(["kept"]));
+    assert_eq!(node.call("POST /subjects/kept/versions", record(&["a"]))["id"], 1);
+    assert_eq!(node.call("POST /subjects/c/versions", record(&["c"]))["error_code"], 42205);
+    assert_eq!((accept(&node, 0)["error_code"].take(), accept(&node, 100)), (json!(400), json!({ "highestId": 100 })));
+    let restarted = Node::start(&cluster.bootstrap, "");
+    assert_eq!(restarted.call("POST /subjects/c/versions", record(&["c"]))["id"], 101);
+    assert_eq!(restarted.call("POST /contexts/.other/subjects/c/versions", record(&["c"]))["id"], 101);
+}

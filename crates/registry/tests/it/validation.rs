@@ -45,6 +45,8 @@ fn the_broker_refuses_unknown_ids_and_invalid_payloads() {
     cluster.produce(value("ids", b"bare").with_header("__value_schema_id", &[&[1][..], &guid.0].concat())).unwrap();
     cluster.produce(ProducerRecord::new("ids")).unwrap();
     cluster.produce(value("plain", b"anything")).unwrap();
+    let two_ids = value("ids", b"bare").with_header("__value_schema_id", b"\0\0\0\0\x09").with_header("__value_schema_id", b"\0\0\0\0\x01");
+    assert!(refusal(two_ids).contains("several different __value_schema_id headers"));
     assert!(refusal(value("ids", b"text")).contains("value: there is no schema ID"));
     assert!(refusal(value("ids", b"\0\0\0\0\x09")).contains("schema ID 9 is not registered"));
     assert!(refusal(ProducerRecord::new("ids").key(b"\0\0\0\0\x01")).contains("not a version of the subject \"ids-key\""));

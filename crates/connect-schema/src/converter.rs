@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_connect_api::support::ForeignOption;
-use milena_connect_api::{Bytes, Config, Converter, Data, Encoded, Error, Key, Kind, Result, Role, Schema, Struct, Type, Value};
+use milena_connect_api::support::{Alteration, ForeignOption};
+use milena_connect_api::{Bytes, Config, Converter, Data, Encoded, Error, Field, Key, Kind, Result, Role, Schema, Struct, Type, Value};
 use milena_schema::client::{Payload, RegistryClient};
 use milena_schema::wire::{Part, SchemaId};
 use milena_schema::{Definition, ErrorKind, Format, SubjectNameStrategy};
 
-use crate::{avro, json, protobuf};
+use crate::protobuf::Numbering;
+use crate::{avro, json, protobuf, units};
 
 /// A full cache is emptied.
 const MAX_CACHED: usize = 1000;
@@ -17,6 +18,10 @@ const MAX_CACHED: usize = 1000;
 pub(crate) const MAX_DEPTH: usize = 64;
 /// The most types in it. Shared types are expanded at each use, which could otherwise take exponential time.
 const MAX_TYPES: usize = 100_000;
+const REPLACED: Alteration = Alteration::null_to_default("set ignore.default.for.nullables=true for the converter");
+/// Follows the registry's refusal of an incompatible schema.
+const INCOMPATIBLE: &str = "If the consumers can read the new schema, relax the subject's level with `milena schemas compatibility SUBJECT \
+                            --set NONE`, and restart the task";
 
 /// The options of all three converters.
 pub const OPTIONS: &[Key] = &[
@@ -57,6 +62,18 @@ pub const OPTIONS: &[Key] = &[
     ),
     Key::with_default("decimal.format", Kind::Choice(&["BASE64", "NUMERIC"]), "NUMERIC", "How JSON Schema writes decimals."),
     Key::with_default("object.additional.properties", Kind::Boolean, "true", "Whether JSON Schemas leave objects open."),
+    Key::with_default(
+        "milena.time.precision",
+        Kind::Choice(&["millis", "micros", "nanos"]),
+        "millis",
+        "Whether Protobuf's times are read as Connect's types, or as Debezium's finer ones.",
+    ),
+    Key::with_default(
+        "milena.number.handling",
+        Kind::Choice(&["exact", "round", "string"]),
+        "exact",
+        "Whether a JSON Schema number is read as a double that must hold it, as the nearest double, or as text.",
+    ),
 ];
 
 /// Confluent's options that would change the records.
@@ -90,6 +107,7 @@ pub struct RegistryConverter {
     /// By topic. Most recently added last.
     writers: HashMap<String, Vec<Writer>>,
     readers: HashMap<(SchemaId, Vec<usize>), Schema>,
+    has_reported_unknown_id: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -108,6 +126,24 @@ pub(crate) struct Style {
     keeps_nulls: bool,
     pub(crate) has_numeric_decimals: bool,
     pub(crate) has_open_objects: bool,
+    pub(crate) precision: Precision,
+    pub(crate) numbers: Numbers,
+}
+
+/// `milena.time.precision`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precision {
+    Millis,
+    Micros,
+    Nanos,
+}
+
+/// `milena.number.handling`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    Exact,
+    Round,
+    Text,
 }
 
 struct Writer {
@@ -137,10 +173,18 @@ impl Style {
         schema.default_value().filter(|_| is_replaced).unwrap_or(value)
     }
 
-    /// The fields of `row`, under the names that the written schema has.
-    pub(crate) fn members(self, row: &Struct) -> impl Iterator<Item = (std::borrow::Cow<'_, str>, &Value)> {
+    /// The fields of `row` with the values to write.
+    pub(crate) fn values(self, row: &Struct) -> impl Iterator<Item = (&Field, &Value)> {
+        row.schema().fields().iter().zip(row.values()).map(move |(field, value)| {
+            let stays = self.keeps_nulls && field.schema.is_optional();
+            (field, if stays { value } else { REPLACED.or_default(row.schema(), field, value) })
+        })
+    }
+
+    /// The same, under the names that the written schema has.
+    pub(crate) fn members(self, row: &Struct) -> impl Iterator<Item = (std::borrow::Cow<'_, str>, &Schema, &Value)> {
         let name = move |name| milena_connect_api::support::avro::field_name(name, self.scrubs_names);
-        row.schema().fields().iter().zip(row.values()).map(move |(field, value)| (name(&field.name), self.or_default(value, &field.schema)))
+        self.values(row).map(move |(field, value)| (name(&field.name), &field.schema, value))
     }
 }
 
@@ -154,6 +198,7 @@ fn classified(error: milena_schema::Error) -> Error {
         ErrorKind::Unavailable => Error::retriable(error),
         ErrorKind::Data => Error::data(error),
         ErrorKind::Config => Error::config(error),
+        ErrorKind::Registry(409 | 40901) => Error::failed(format_args!("{error}. {INCOMPATIBLE}")),
         _ => Error::failed(error),
     }
 }
@@ -174,6 +219,10 @@ impl RegistryConverter {
             (false, -1, true) => Choice::Latest,
             (false, id, _) => Choice::Id(id),
         };
+        let precision =
+            [("micros", Precision::Micros), ("nanos", Precision::Nanos)].into_iter().find(|it| config.is("milena.time.precision", it.0));
+        let numbers =
+            [("round", Numbers::Round), ("string", Numbers::Text)].into_iter().find(|it| config.is("milena.number.handling", it.0));
         Ok(Self {
             format,
             client: RegistryClient::from_properties(config.iter()).map_err(classified)?,
@@ -187,9 +236,12 @@ impl RegistryConverter {
                 keeps_nulls: config.flag("ignore.default.for.nullables"),
                 has_numeric_decimals: config.is("decimal.format", "NUMERIC"),
                 has_open_objects: config.flag("object.additional.properties"),
+                precision: precision.map_or(Precision::Millis, |(_, chosen)| chosen),
+                numbers: numbers.map_or(Numbers::Exact, |(_, chosen)| chosen),
             },
             writers: HashMap::new(),
             readers: HashMap::new(),
+            has_reported_unknown_id: false,
         })
     }
 
@@ -197,10 +249,10 @@ impl RegistryConverter {
         if let Some(writer) = self.writers.get(topic).and_then(|writers| writers.iter().rfind(|writer| writer.source == *source)) {
             return Ok((writer.id, Arc::clone(&writer.target)));
         }
-        let derived = || {
+        let derived = |numbering: &Numbering| {
             let text = match self.format {
                 Format::Avro => avro::derive(source, self.style),
-                Format::Protobuf => protobuf::derive(source, self.style),
+                Format::Protobuf => protobuf::derive(source, self.style, numbering),
                 Format::Json => Ok(json::derive(source, self.style)),
             };
             text.map(|text| Definition::new(self.format, text))
@@ -208,21 +260,32 @@ impl RegistryConverter {
         let subject = match self.strategies[usize::from(self.part == Part::Value)] {
             strategy @ SubjectNameStrategy::TopicName => self.part.subject(strategy, topic, || Ok(String::new())),
             strategy => {
-                let name = self.client.parse(&derived()?).and_then(|schema| schema.record_name(&[]));
+                let name = self.client.parse(&derived(&Numbering::default())?).and_then(|schema| schema.record_name(&[]));
                 // An optional struct is a union in Avro, which has no name.
                 self.part.subject(strategy, topic, || name.or_else(|error| source.name().map(str::to_owned).ok_or(error)))
             }
         };
         let subject = subject.map_err(classified)?;
+        let about_subject = |error| classified(error).context(format_args!("subject {subject}"));
+        let is_derived = matches!(self.choice, Choice::Register | Choice::LookUp);
+        let numbering = (is_derived && self.format == Format::Protobuf).then(|| Numbering::of_subject(&self.client, &subject));
+        let numbering = numbering.transpose().map_err(about_subject)?.unwrap_or_default();
         let id = match self.choice {
-            Choice::Register => self.client.register(&subject, &derived()?, self.normalizes),
-            Choice::LookUp => self.client.look_up(&subject, &derived()?, self.normalizes),
+            Choice::Register => self.client.register(&subject, &derived(&numbering)?, self.normalizes),
+            Choice::LookUp => self.client.look_up(&subject, &derived(&numbering)?, self.normalizes),
             Choice::Latest => self.client.version(&subject, None).map(|latest| latest.id),
             Choice::Id(id) => Ok(id),
         };
-        let id = id.map_err(|error| classified(error).context(format_args!("subject {subject}")))?;
+        let id = id.map_err(about_subject)?;
         let target = self.client.schema(SchemaId::Id(id)).map_err(classified)?;
         self.check_format(&target, SchemaId::Id(id)).map_err(Error::failed)?;
+        // Avro converts the units instead. A target without a Connect schema, such as a recursive one, was not derived from one.
+        if !is_derived
+            && self.format != Format::Avro
+            && let Ok(registered) = connect_schema(&target, &[], Style { precision: Precision::Millis, ..self.style })
+        {
+            units::check(source, &registered).map_err(|error| Error::failed(error.context(SchemaId::Id(id))))?;
+        }
         if self.writers.values().map(Vec::len).sum::<usize>() >= MAX_CACHED {
             self.writers.clear();
         }
@@ -238,17 +301,21 @@ impl RegistryConverter {
     fn read(&mut self, bytes: Option<Bytes>, header: Option<&[u8]>) -> Result<Data> {
         let Some(bytes) = bytes else { return Ok(Data::default()) };
         let Payload { id, schema: written, indexes, bytes, .. } = self.client.read(&bytes, header).map_err(|error| match error.kind() {
-            ErrorKind::Registry(40403) | ErrorKind::Schema => Error::data(error),
+            ErrorKind::Registry(40403) => {
+                // With the wrong registry, `errors.tolerance=all` would skip the whole topic without naming the cause.
+                if !std::mem::replace(&mut self.has_reported_unknown_id, true) {
+                    let hint = "if no record can be read, schema.registry.url names another registry than the producers use";
+                    tracing::warn!(target: "milena_connect::convert", %error, hint, "schema_id_unknown");
+                }
+                Error::data(error)
+            }
+            ErrorKind::Schema => Error::data(error),
             _ => classified(error),
         })?;
         self.check_format(&written, id)?;
         let key = (id, indexes);
         if !self.readers.contains_key(&key) {
-            let schema = match self.format {
-                Format::Avro => avro::connect_schema(&written),
-                Format::Protobuf => protobuf::connect_schema(&written, &key.1),
-                Format::Json => json::connect_schema(&written),
-            };
+            let schema = connect_schema(&written, &key.1, self.style);
             if self.readers.len() >= MAX_CACHED {
                 self.readers.clear();
             }
@@ -258,9 +325,17 @@ impl RegistryConverter {
         let value = match self.format {
             Format::Avro => avro::read(&written, bytes, schema),
             Format::Protobuf => protobuf::read(&written, &key.1, bytes, schema),
-            Format::Json => json::read(bytes, schema),
+            Format::Json => json::read(bytes, schema, self.style.numbers),
         };
         Ok(Data::new(schema.clone(), value.map_err(|error| error.context(id))?))
+    }
+}
+
+fn connect_schema(written: &milena_schema::Schema, indexes: &[usize], style: Style) -> Result<Schema> {
+    match written.format() {
+        Format::Avro => avro::connect_schema(written),
+        Format::Protobuf => protobuf::connect_schema(written, indexes, style.precision),
+        Format::Json => json::connect_schema(written, style.numbers),
     }
 }
 
@@ -288,7 +363,7 @@ impl Converter for RegistryConverter {
         let (id, target) = self.writer(topic, &schema)?;
         SchemaId::Id(id).write(self.format, &[0], out);
         let written = match self.format {
-            Format::Avro => avro::write(&target, &data.value, self.style, out),
+            Format::Avro => avro::write(&target, &data.value, &schema, self.style, out),
             Format::Protobuf => protobuf::write(&target, &data.value, self.style, out),
             Format::Json => json::write(&target, &data.value, &schema, self.style, out),
         };

@@ -7,6 +7,7 @@ mod avro;
 mod converter;
 mod json;
 mod protobuf;
+mod units;
 
 pub use self::converter::{OPTIONS, RegistryConverter};
 pub use milena_schema::Format;

@@ -1,6 +1,6 @@
 //! The converters against a registry and a broker in the test process.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
 
 use milena_config::properties::Properties;
 use milena_connect_api::support::properties;
@@ -21,7 +21,45 @@ static URL: LazyLock<String> = LazyLock::new(|| {
     url
 });
 
+const LATEST: [(&str, &str); 2] = [("auto.register.schemas", "false"), ("use.latest.version", "true")];
+
+/// The warnings of all tests.
+static LOG: LazyLock<Mutex<Vec<u8>>> = LazyLock::new(|| {
+    tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::WARN).with_writer(|| LogWriter).init();
+    Mutex::default()
+});
+
+struct LogWriter;
+
+impl std::io::Write for LogWriter {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        LOG.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// How many log lines have all of `parts`.
+fn logged(parts: &[&str]) -> usize {
+    String::from_utf8_lossy(&LOG.lock().unwrap()).lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
+}
+
+fn register(topic: &str, format: Format, text: &str) {
+    RegistryClient::new(&URL).unwrap().register(&format!("{topic}-value"), &Definition::new(format, text), false).unwrap();
+}
+
+/// The values of a record that another producer has written with the latest schema of `topic`.
+fn read_back(format: Format, options: &[(&str, &str)], topic: &str, json: &str) -> Result<Vec<Value>> {
+    let client = RegistryClient::new(&URL).unwrap();
+    let codec = SchemaCodec::new(client.clone()).schema(client.version(&format!("{topic}-value"), None).unwrap().definition);
+    let decoded = converter(format, options)?.decode(topic, Some(codec.encode_json(topic, Part::Value, json).unwrap().into()))?;
+    Ok(members(&decoded).values().to_vec())
+}
+
 fn converter(format: Format, options: &[(&str, &str)]) -> Result<RegistryConverter> {
+    LazyLock::force(&LOG);
     let options = [&[("schema.registry.url", URL.as_str())], options].concat();
     RegistryConverter::new(format, &Config::new(properties(&options), &[]).checked(OPTIONS)?)
 }
@@ -122,10 +160,12 @@ fn only_faults_of_the_record_can_be_skipped() {
     let data = |kind, value| row("R", vec![("a", Schema::new(kind), value)]);
     let mut avro = converter(Format::Avro, &[]).unwrap();
     let bytes = encode(&mut avro, "faults", &data(Type::Int32, Value::Int32(1))).unwrap();
-    assert_eq!(encode(&mut avro, "faults", &data(Type::Boolean, Value::Boolean(true))).unwrap_err().kind(), ErrorKind::Failed);
+    let refusal = encode(&mut avro, "faults", &data(Type::Boolean, Value::Boolean(true))).unwrap_err();
+    assert!(refusal.kind() == ErrorKind::Failed && refusal.to_string().contains("milena schemas compatibility"), "{refusal}");
     for bad in [bytes.slice(..5), Bytes::from_static(b"text"), Bytes::from_static(b"\0\x7f\0\0\0")] {
         assert_eq!(avro.decode("t", Some(bad)).unwrap_err().kind(), ErrorKind::Data);
     }
+    assert_eq!(logged(&["schema_id_unknown", "schema ID 2130706432", "schema.registry.url"]), 1);
     let headers = [(&b"__value_schema_id"[..], Some(&bytes[..5]))];
     assert_eq!(
         members(&avro.decode_with_headers("t", Some(bytes.slice(5..)), &mut headers.into_iter()).unwrap()).values(),
@@ -154,4 +194,119 @@ fn schemas_of_other_producers_are_read() {
     assert_eq!(members(&object).values(), [Value::Null, text("[1.50]"), text(r#"{"n":1}"#)]);
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
     assert!(read(Format::Avro, "list", list, r#"{"n":null}"#).unwrap_err().to_string().contains("recursive"));
+}
+
+#[test]
+fn a_time_is_converted_to_the_unit_of_a_registered_avro_schema_or_refused() {
+    let cases = [
+        ("Timestamp", 1_704_164_645_123, r#""long","logicalType":"timestamp-micros""#, Some(1_704_164_645_123_000_i64)),
+        ("MicroTimestamp", -1_123_000, r#""long","logicalType":"local-timestamp-millis""#, Some(-1123)),
+        ("MicroTimestamp", 1_123_456, r#""long","logicalType":"timestamp-millis""#, None),
+        ("Timestamp", i64::MAX, r#""long","logicalType":"timestamp-micros""#, None),
+        ("MicroTimestamp", 7000, r#""long","connect.name":"io.debezium.time.Timestamp""#, Some(7)),
+        ("MicroTime", 7000, r#""int","logicalType":"time-millis""#, Some(7)),
+        ("MicroTime", 7000, r#""long","logicalType":"timestamp-micros""#, None),
+        ("MicroTimestamp", 7, r#""long""#, Some(7)),
+    ];
+    for (index, (name, number, target, expected)) in cases.into_iter().enumerate() {
+        let topic = format!("units-{index}");
+        let field = format!(r#"{{"name":"at","type":["null",{{"type":"array","items":{{"type":{target}}}}}]}}"#);
+        register(&topic, Format::Avro, &format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#));
+        let items = Schema::new(Type::Array(Schema::new(Type::Int64).with_name(format!("io.debezium.time.{name}"))));
+        let data = row("R", vec![("at", items, Value::Array(vec![number.into()]))]);
+        match encode(&mut converter(Format::Avro, &LATEST).unwrap(), &topic, &data) {
+            Ok(bytes) => assert_eq!(Some(json_of(&bytes)), expected.map(|number| format!(r#"{{"at":[{number}]}}"#)), "{index}"),
+            Err(error) => assert!(expected.is_none() && error.to_string().contains("time.precision.mode"), "{index}: {error}"),
+        }
+    }
+}
+
+#[test]
+fn the_other_formats_refuse_a_registered_schema_with_another_unit() {
+    let data = |name: &str| row("R", vec![("at", Schema::new(Type::Int64).with_name(format!("io.debezium.time.{name}")), 7_i64.into())]);
+    for format in [Format::Protobuf, Format::Json] {
+        let topic = format!("unit-{}", format.name());
+        let bytes = encode(&mut converter(format, &[]).unwrap(), &topic, &data("Timestamp")).unwrap();
+        let mut latest = converter(format, &LATEST).unwrap();
+        assert_eq!(encode(&mut latest, &topic, &data("Timestamp")).unwrap(), bytes);
+        let error = encode(&mut latest, &topic, &data("MicroTimestamp")).unwrap_err();
+        assert!(error.to_string().contains("field at: the registered schema has timestamps in milliseconds"), "{error}");
+    }
+}
+
+#[test]
+fn a_protobuf_field_keeps_its_number_when_columns_come_and_go() {
+    let write = |columns: &[&str]| {
+        let inner = row("db.Value", columns.iter().map(|name| (*name, Schema::new(Type::String), name[..1].into())).collect());
+        let data = row("db.Envelope", vec![("after", inner.schema.unwrap(), inner.value)]);
+        let bytes = encode(&mut converter(Format::Protobuf, &[]).unwrap(), "columns", &data).unwrap();
+        // After the ID, the message index and the outer field, each column has a tag, a length and a letter.
+        (bytes.slice(..5), Vec::from_iter(bytes[8..].chunks(3).map(|field| (field[0] >> 3, char::from(field[2])))))
+    };
+    let (first_id, first) = write(&["name", "ssn", "city"]);
+    assert_eq!(first, [(1, 'n'), (2, 's'), (3, 'c')]);
+    assert_eq!(write(&["name", "city"]).1, [(1, 'n'), (3, 'c')]);
+    assert_eq!(write(&["name"]).1, [(1, 'n')]);
+    assert_eq!(write(&["zip", "name"]).1, [(1, 'n'), (4, 'z')]);
+    // A restart can repeat records from before the changes.
+    assert_eq!(write(&["name", "ssn", "city"]), (first_id, first));
+}
+
+#[test]
+fn protobuf_refuses_a_null_that_would_become_zero_and_keeps_the_sign_of_zero() {
+    register(
+        "presence",
+        Format::Protobuf,
+        r#"syntax = "proto3"; message M { double bare = 1; optional double own = 2; repeated int32 list = 3; }"#,
+    );
+    let mut converter = converter(Format::Protobuf, &LATEST).unwrap();
+    let mut write = |name, kind, value| encode(&mut converter, "presence", &row("M", vec![(name, Schema::new(kind).optional(), value)]));
+    let error = write("bare", Type::Float64, Value::Null).unwrap_err();
+    assert!(error.kind() == ErrorKind::Data && error.to_string().contains("field bare: a null would be read as zero"), "{error}");
+    assert_eq!(write("own", Type::Float64, Value::Null).unwrap().len(), 6);
+    assert_eq!(write("bare", Type::Float64, Value::Float64(-0.0)).unwrap()[6..], *b"\x09\0\0\0\0\0\0\0\x80");
+    write("list", Type::Array(Schema::new(Type::Int32)), Value::Null).unwrap();
+    assert_eq!(logged(&["value_altered", r#"field="list""#, "written as empty"]), 1);
+}
+
+#[test]
+fn a_null_that_becomes_its_default_is_reported_once() {
+    for format in FORMATS {
+        let name = format!("defaults.{}", format.name());
+        let data = row(&name, vec![("age", Schema::new(Type::Int32).optional().with_default(Value::Int32(18)), Value::Null)]);
+        let reports = || logged(&["value_altered", &name, r#"field="age""#, "ignore.default.for.nullables=true"]);
+        encode(&mut converter(format, &[("ignore.default.for.nullables", "true")]).unwrap(), &name, &data).unwrap();
+        assert_eq!(reports(), 0);
+        for _ in 0..2 {
+            assert_eq!(json_of(&encode(&mut converter(format, &[]).unwrap(), &name, &data).unwrap()), r#"{"age":18}"#);
+        }
+        assert_eq!(reports(), 1);
+    }
+}
+
+#[test]
+fn protobuf_times_keep_the_chosen_precision_and_report_the_rest() {
+    let proto = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/type/timeofday.proto";
+        message Times { google.protobuf.Timestamp at = 1; google.type.TimeOfDay time = 2; }"#;
+    register("times", Format::Protobuf, proto);
+    let json = r#"{"at":"1969-12-31T23:59:59.999999Z","time":{"seconds":1,"nanos":2000}}"#;
+    let read = |precision| read_back(Format::Protobuf, &[("milena.time.precision", precision)], "times", json).unwrap();
+    let reports = || logged(&["value_altered", r#"schema="Times""#, "milena.time.precision"]);
+    assert_eq!(read("nanos"), [Value::Int64(-1000), Value::Int64(1_000_002_000)]);
+    assert_eq!((read("micros"), reports()), (vec![Value::Int64(-1), Value::Int64(1_000_002)], 0));
+    assert_eq!((read("millis"), reports()), (vec![Value::Timestamp(-1), Value::Time(1000)], 2));
+}
+
+#[test]
+fn a_json_number_is_rounded_only_on_request() {
+    register("numbers", Format::Json, r#"{"title":"Numbers","properties":{"n":{"type":"number"},"i":{"type":"integer"}}}"#);
+    let read = |handling, json| read_back(Format::Json, &[("milena.number.handling", handling)], "numbers", json);
+    assert_eq!(read("exact", r#"{"n":19.99,"i":1.0}"#).unwrap(), [Value::Float64(19.99), Value::Int64(1)]);
+    let large = r#"{"n":9007199254740993,"i":1}"#;
+    let error = read_back(Format::Json, &[], "numbers", large).unwrap_err();
+    assert!(error.kind() == ErrorKind::Data && error.to_string().contains("field n: a double cannot hold"), "{error}");
+    assert_eq!(read("string", large).unwrap()[0], "9007199254740993".into());
+    assert_eq!(read("round", large).unwrap()[0], Value::Float64(9_007_199_254_740_992.0));
+    let reports = || logged(&["value_altered", r#"schema="Numbers""#, "does not declare"]);
+    assert_eq!((reports(), read("exact", r#"{"other":1}"#).unwrap(), reports()), (0, vec![Value::Null; 2], 1));
 }

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
+use super::Alteration;
 use crate::{Decimal, Error, Result, Schema, Struct, Type, Value};
+
+const NULL_TO_DEFAULT: Alteration = Alteration::null_to_default("set replace.null.with.default=false for JsonConverter");
 
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
@@ -45,9 +48,10 @@ impl Format {
                 write_all(*b"[]", items, out, |item, out| self.write(item, schema, out))
             }
             Value::Map(entries) => self.write_map(entries, schema, out),
-            Value::Struct(value) => write_all(*b"{}", value.schema().fields().iter().zip(value.values()), out, |(field, value), out| {
+            Value::Struct(row) => write_all(*b"{}", row.schema().fields().iter().zip(row.values()), out, |(field, value), out| {
                 write_json(&field.name, out)?;
                 out.push(b':');
+                let value = if self.null_to_default { NULL_TO_DEFAULT.or_default(row.schema(), field, value) } else { value };
                 self.write(value, Some(&field.schema), out)
             }),
         }
@@ -92,7 +96,11 @@ impl Format {
             (Type::Struct(fields), _) => {
                 let members = members(text).map_err(mismatch)?;
                 let values = fields.iter().map(|field| {
-                    let text = members.get(&field.name).map_or("null", |text| text.get());
+                    let text = members.get(&field.name).map(|text| text.get());
+                    if self.null_to_default && text == Some("null") && field.schema.default_value().is_some() {
+                        return Ok(NULL_TO_DEFAULT.or_default(schema, field, &Value::Null).clone());
+                    }
+                    let text = text.unwrap_or("null");
                     self.read(&field.schema, text).map_err(|error| error.context(format_args!("field {}", field.name)))
                 });
                 return Struct::new(schema.clone(), values.collect::<Result<_>>()?).map(Value::Struct);

@@ -1,5 +1,6 @@
 //! Code that the runtime shares with the built-in connectors. It is not part of the API, and may change in any release.
 
+mod alteration;
 pub mod avro;
 mod foreign;
 pub mod json_value;
@@ -11,6 +12,7 @@ mod time_format;
 use std::io::Read;
 use std::path::Path;
 
+pub use self::alteration::Alteration;
 pub use self::foreign::ForeignOption;
 pub use self::partitions::{Outcome, PartitionState, Progress};
 pub use self::rewrite::Rewrite;

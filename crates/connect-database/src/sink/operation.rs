@@ -1,5 +1,6 @@
 //! Decides what a record does to which table.
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Data, Error, Result, Schema, SinkRecord, Struct, Type, Value};
 
 use super::naming::Target;
@@ -9,6 +10,7 @@ use super::sql::Dialect;
 use super::url::Url;
 
 const NEEDS_SCHEMAS: &str = "with JsonConverter, keep schemas.enable=true";
+const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for the sink");
 
 pub(super) struct Rules {
     dialect: Dialect,
@@ -71,8 +73,12 @@ impl Rules {
         let fields =
             fields.filter(|(field, _)| key.iter().all(|cell| cell.column != field.name) && self.includes(&record.topic, &field.name));
         let (unchanged, fields): (Vec<_>, Vec<_>) = fields.partition(|(_, value)| self.is_placeholder(value));
-        let mut cells =
-            fields.into_iter().map(|(field, value)| self.cell(&field.name, &field.schema, value, false)).collect::<Result<Vec<_>>>()?;
+        let cells = fields.into_iter().map(|(field, value)| {
+            let value =
+                row.filter(|_| self.settings.nulls_to_defaults).map_or(value, |row| REPLACED.or_default(row.schema(), field, value));
+            self.cell(&field.name, &field.schema, value, false)
+        });
+        let mut cells = cells.collect::<Result<Vec<_>>>()?;
         let action = match action {
             // Such an update has nothing to set.
             Action::Update if cells.is_empty() => return Ok(None),

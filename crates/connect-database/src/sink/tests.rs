@@ -1,5 +1,5 @@
 use milena_connect_api::support::properties;
-use milena_connect_api::{Data, ErrorKind, Record, Schema, Struct, TopicPartition, Type, Value};
+use milena_connect_api::{Data, ErrorKind, Record, Schema, Struct, TopicPartition, Transform, Type, Value};
 
 use super::batch::{MAX_STATEMENT_BYTES, statement_rows};
 use super::connection::{ColumnKind, is_about_row};
@@ -11,6 +11,7 @@ use crate::capture::mapping::{Mapping, Unit};
 use crate::capture::output::Change;
 use crate::capture::tests::{orders, records, row, table};
 use crate::endpoint::{Endpoint, TlsMode};
+use crate::transform::unwrap;
 
 fn config(options: &[(&str, &str)]) -> Config {
     let usual = [("insert.mode", "upsert"), ("primary.key.mode", "record_key"), ("delete.enabled", "true"), ("connection.username", "u")];
@@ -229,6 +230,25 @@ fn confluents_sink_splits_names_and_writes_physical_values() {
     assert!(operation("t", &Data::default()).unwrap_err().to_string().contains("delete.enabled"));
     let event = &records(&orders(), vec![Change::Insert(row(1, "a"))])[0];
     assert!(operation("t", &event.value).unwrap_err().to_string().contains("ExtractNewRecordState"));
+}
+
+#[test]
+fn unwrapping_and_confluents_sink_report_a_null_that_becomes_its_default() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // With only one dispatcher, `tracing` lets another test's thread disable the event for all.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let schema = Schema::structure([("n", Schema::new(Type::Int32).optional().with_default(5.into()))]).with_name("nulls.Value");
+    let row = Struct::new(schema.clone(), vec![Value::Null]).unwrap();
+    let event = Struct::new(Schema::structure([("after", schema)]).with_name("nulls.Envelope"), vec![row.clone().into()]).unwrap();
+    let rewrite = Config::new(properties(&[("delete.tombstone.handling.mode", "rewrite")]), unwrap::OPTIONS);
+    let unwrapped = unwrap::ExtractNewRecordState::new(&rewrite).unwrap().apply(Record::new("t", Data::from(event))).unwrap().unwrap();
+    assert_eq!(unwrapped.value.value.to_string(), "Struct{n=5,__deleted=false}");
+    let rules = rules(Dialect::Postgres, Vendor::Confluent, &Config::new(properties(&[]), Vendor::Confluent.options()));
+    assert_eq!(rules.operation(&consumed(&Record::new("t", Data::from(row)))).unwrap().unwrap().cells[0].value, Parameter::Integer(5));
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    let reports = |remedy| log.lines().filter(|line| line.contains("nulls.Value") && line.contains(remedy)).count();
+    assert_eq!(["false for ExtractNewRecordState", "false for the sink"].map(reports), [1, 1], "{log}");
 }
 
 #[test]

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
-use super::{DerivedSchemas, LOG_TARGET, add_field, change_event, field, member, or_default, required};
+use super::{DerivedSchemas, LOG_TARGET, add_field, change_event, field, member, required};
 
 const MODE: &str = "delete.tombstone.handling.mode";
 const MODES: Kind = Kind::Choice(&["drop", "tombstone", "delete-to-tombstone", "rewrite", "rewrite-with-tombstone"]);
+const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for ExtractNewRecordState");
 
 pub(crate) const OPTIONS: &[Key] = &[
     Key::optional(MODE, MODES, "What becomes of deletes and tombstones. The default is tombstone."),
@@ -120,7 +122,7 @@ impl ExtractNewRecordState {
             .fields()
             .iter()
             .zip(row.values())
-            .map(|(field, value)| if fills { or_default(&field.schema, value) } else { value });
+            .map(|(field, value)| if fills { REPLACED.or_default(row.schema(), field, value) } else { value });
         let mut values: Vec<Value> = own.cloned().collect();
         values.extend(rewrites.then(|| is_delete.to_string().into()));
         values.extend(self.fields.iter().filter_map(|addition| Some(addition.read(event)?.1.clone())));

@@ -20,6 +20,8 @@ use super::{Lines, check_precision};
 
 /// The most that Spark, Hive and Athena read.
 const DEFAULT_PRECISION: i32 = 38;
+/// Arrow cannot open a file that has a decimal with more digits.
+const MAX_PRECISION: i32 = 76;
 
 #[derive(Clone)]
 pub(super) struct Encoder {
@@ -199,6 +201,10 @@ fn node(name: &str, schema: &Schema, is_optional: bool) -> Result<TypePtr, Parqu
         (Type::Float32, _) => (Physical::FLOAT, None),
         (Type::Float64, _) => (Physical::DOUBLE, None),
         (Type::String, _) => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        (Type::Bytes, _) if schema.scale().is_some() && precision(schema) > MAX_PRECISION => {
+            let remedy = "set decimal.handling.mode=string in the source, or cast it to a string";
+            return Err(ParquetError::General(format!("field {name} is a decimal of more than {MAX_PRECISION} digits; {remedy}")));
+        }
         (Type::Bytes, _) => (Physical::BYTE_ARRAY, schema.scale().map(|scale| LogicalType::decimal(scale, precision(schema)))),
     };
     let leaf = Node::primitive_type_builder(name, physical).with_repetition(repetition).with_logical_type(logical);

@@ -58,6 +58,17 @@ async fn nested_values_and_nulls_keep_their_shape() {
 }
 
 #[tokio::test]
+async fn a_decimal_that_readers_cannot_open_is_a_bad_record() {
+    let records = [(0, "77"), (1, "76")].map(|(offset, digits)| {
+        let schema = Schema::structure([("n", Schema::decimal(2).with_parameter("connect.decimal.precision", digits))]);
+        row(offset, &schema, vec![Decimal::from_bytes(&[1, 0], 2).unwrap().into()])
+    });
+    let lake = Lake::new();
+    assert_eq!(deliver(&mut lake.task(FORMAT).await, 0, &records, FlushReason::Closing).await, (2, vec![0]));
+    assert_eq!(rows(&lake), ["{n: 2.56}"]);
+}
+
+#[tokio::test]
 async fn each_row_is_stored_once_however_the_tasks_rotate() {
     let (lake, schema) = (Lake::new(), Schema::structure([("n", Schema::new(Type::Int64)), ("x", Schema::new(Type::Float64))]));
     let records = Vec::from_iter((100..200).map(|number| row(number - 100, &schema, vec![number.into(), f64::NAN.into()])));

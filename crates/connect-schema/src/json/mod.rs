@@ -10,6 +10,8 @@ use milena_schema::json::Json;
 pub(crate) use self::read::{connect_schema, read};
 use crate::converter::{Style, in_field};
 
+const NOT_FINITE: &str = "JSON has no NaN or infinity; use AvroConverter or ProtobufConverter, or cast the field to a string";
+
 pub(crate) fn derive(schema: &Schema, style: Style) -> String {
     subschema(schema, style).to_string()
 }
@@ -65,7 +67,7 @@ fn subschema(schema: &Schema, style: Style) -> Json {
 }
 
 fn to_json(value: &Value, schema: &Schema, style: Style) -> Result<Json> {
-    let finite = |is_finite: bool, text| if is_finite { Ok(Json::Number(text)) } else { Err(Error::data("JSON has no NaN or infinity")) };
+    let finite = |is_finite: bool, text| if is_finite { Ok(Json::Number(text)) } else { Err(Error::data(NOT_FINITE)) };
     Ok(match (style.or_default(value, schema), schema.kind()) {
         (Value::Null, _) => Json::Null,
         (Value::Boolean(value), _) => Json::Boolean(*value),
@@ -89,9 +91,9 @@ fn to_json(value: &Value, schema: &Schema, style: Style) -> Result<Json> {
             }
         }
         (Value::Struct(row), _) => {
-            let fields = row.schema().fields().iter().zip(row.values());
-            let members =
-                fields.map(|(field, value)| Ok((field.name.clone(), to_json(value, &field.schema, style).map_err(in_field(&field.name))?)));
+            let members = style
+                .values(row)
+                .map(|(field, value)| Ok((field.name.clone(), to_json(value, &field.schema, style).map_err(in_field(&field.name))?)));
             Json::Object(members.collect::<Result<_>>()?)
         }
         (other, kind) => return Err(Error::data(format_args!("expected {}, found {}", kind.name(), other.type_name()))),

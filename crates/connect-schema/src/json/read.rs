@@ -2,29 +2,34 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Decimal, Error, Result, Schema, Struct, Type, Value};
-use milena_schema::json::{Json, SchemaNode};
+use milena_schema::json::{Json, SchemaNode, exact_double, exact_integer};
 
-use crate::converter::{Budget, in_field};
+use crate::converter::{Budget, Numbers, in_field};
 
 /// The name under which the SQL sink knows JSON text.
 const JSON_TEXT: &str = "io.debezium.data.Json";
 /// Marks a string that holds the JSON of any value, unlike a string that a source has named so.
 const VERBATIM: &str = "milena.json.verbatim";
+const UNDECLARED: Alteration =
+    Alteration { change: "a property that the schema does not declare was dropped", remedy: "declare it in the producer's schema" };
+const INEXACT: &str = "a double cannot hold the number; set the converter's milena.number.handling to string to keep it, or to round";
 
-#[derive(Default)]
 struct Mapping<'a> {
+    numbers: Numbers,
     budget: Budget,
     /// The subschemas that enclose the current one.
     open: Vec<&'a Json>,
 }
 
-pub(crate) fn connect_schema(written: &milena_schema::Schema) -> Result<Schema> {
-    Mapping::default().schema(written.as_json_schema().ok_or_else(|| Error::data("the schema is not a JSON Schema"))?)
+pub(crate) fn connect_schema(written: &milena_schema::Schema, numbers: Numbers) -> Result<Schema> {
+    Mapping { numbers, budget: Budget::default(), open: Vec::new() }
+        .schema(written.as_json_schema().ok_or_else(|| Error::data("the schema is not a JSON Schema"))?)
 }
 
-pub(crate) fn read(payload: &[u8], schema: &Schema) -> Result<Value> {
-    value(&Json::parse_data(payload).map_err(Error::data)?, schema)
+pub(crate) fn read(payload: &[u8], schema: &Schema, numbers: Numbers) -> Result<Value> {
+    value(&Json::parse_data(payload).map_err(Error::data)?, schema, numbers)
 }
 
 fn json_text() -> Schema {
@@ -63,6 +68,7 @@ impl<'a> Mapping<'a> {
             (Some(kind), ..) => kind,
             (None, ["boolean"], ..) => Type::Boolean,
             (None, ["integer"], ..) => Type::Int64,
+            (None, ["number"], ..) if self.numbers == Numbers::Text => Type::String,
             (None, ["number"], ..) => Type::Float64,
             (None, ["string"], ..) => Type::String,
             (None, ["array"], Some(items), _) if node.json.get("prefixItems").is_none() => match self.schema(items)? {
@@ -81,7 +87,7 @@ impl<'a> Mapping<'a> {
         let parameters = node.named("connect.parameters").into_iter().filter_map(|(name, value)| Some((name, value.json.as_str()?)));
         let schema =
             parameters.fold(schema, |schema, (name, value)| schema.with_parameter(name, value)).optional_if(names.len() < listed.len());
-        let default = node.json.get("default").and_then(|default| value(default, &schema).ok());
+        let default = node.json.get("default").and_then(|default| value(default, &schema, self.numbers).ok());
         Ok(default.into_iter().fold(schema, Schema::with_default))
     }
 
@@ -101,7 +107,8 @@ impl<'a> Mapping<'a> {
     }
 }
 
-fn value(json: &Json, schema: &Schema) -> Result<Value> {
+fn value(json: &Json, schema: &Schema, numbers: Numbers) -> Result<Value> {
+    let value = |json: &Json, schema: &Schema| value(json, schema, numbers);
     let member = |json: &Json, name: &str, schema: &Schema| match (json.get(name), schema.default_value()) {
         (None, Some(default)) => Ok(default.clone()),
         (given, _) => value(given.unwrap_or(&Json::Null), schema).map_err(in_field(name)),
@@ -116,7 +123,15 @@ fn value(json: &Json, schema: &Schema) -> Result<Value> {
         (Json::Object(members), Type::Map(_, values)) => {
             Some(Value::Map(members.iter().map(|(key, it)| Ok((Value::String(key.clone()), value(it, values)?))).collect::<Result<_>>()?))
         }
-        (Json::Object(_), Type::Struct(fields)) => {
+        (Json::Number(text), Type::String) if numbers == Numbers::Text => Some(Value::String(text.clone())),
+        (Json::Number(text), Type::Float64) if numbers != Numbers::Round => {
+            Some(Value::Float64(exact_double(text).ok_or_else(|| Error::data(INEXACT))?))
+        }
+        (Json::Object(members), Type::Struct(fields)) => {
+            // The name is left out, because it is part of the data.
+            if members.iter().any(|(name, _)| fields.iter().all(|field| field.name != *name)) {
+                UNDECLARED.report(schema.name(), "*");
+            }
             let values = fields.iter().map(|field| member(json, &field.name, &field.schema));
             Some(Value::Struct(Struct::new(schema.clone(), values.collect::<Result<_>>()?)?))
         }
@@ -134,15 +149,20 @@ fn scalar(json: &Json, schema: &Schema) -> Option<Value> {
         (Type::Bytes, Json::String(text), None) => Value::Bytes(BASE64_STANDARD.decode(text).ok()?.into()),
         (Type::Boolean, Json::Boolean(value), _) => Value::Boolean(*value),
         (Type::String, Json::String(text), _) => Value::String(text.clone()),
-        (Type::Int8, ..) => Value::Int8(json.as_number()?),
-        (Type::Int16, ..) => Value::Int16(json.as_number()?),
-        (Type::Int32, ..) if schema.name() == Some(Schema::DATE) => Value::Date(json.as_number()?),
-        (Type::Int32, ..) if schema.name() == Some(Schema::TIME) => Value::Time(json.as_number()?),
-        (Type::Int32, ..) => Value::Int32(json.as_number()?),
-        (Type::Int64, ..) if schema.name() == Some(Schema::TIMESTAMP) => Value::Timestamp(json.as_number()?),
-        (Type::Int64, ..) => Value::Int64(json.as_number()?),
+        (Type::Int8, ..) => Value::Int8(integer(json)?),
+        (Type::Int16, ..) => Value::Int16(integer(json)?),
+        (Type::Int32, ..) if schema.name() == Some(Schema::DATE) => Value::Date(integer(json)?),
+        (Type::Int32, ..) if schema.name() == Some(Schema::TIME) => Value::Time(integer(json)?),
+        (Type::Int32, ..) => Value::Int32(integer(json)?),
+        (Type::Int64, ..) if schema.name() == Some(Schema::TIMESTAMP) => Value::Timestamp(integer(json)?),
+        (Type::Int64, ..) => Value::Int64(integer(json)?),
         (Type::Float32, ..) => Value::Float32(json.as_number()?),
         (Type::Float64, ..) => Value::Float64(json.as_number()?),
         _ => return None,
     })
+}
+
+/// JSON Schema counts `1.0` as an integer.
+fn integer<T: TryFrom<i128>>(json: &Json) -> Option<T> {
+    if let Json::Number(text) = json { exact_integer(text)?.try_into().ok() } else { None }
 }

@@ -1,16 +1,19 @@
 //! Connect's data as Protobuf.
 //!
-//! Fields are numbered by position, and nullable ones are `optional`. A map is a repeated entry message. What Protobuf has no place
+//! Fields are numbered as in `numbering`, and nullable ones are `optional`. A map is a repeated entry message. What Protobuf has no place
 //! for, such as a type's name and parameters, is kept in the option `confluent.field_meta`.
 
+mod numbering;
 mod read;
 mod write;
 
 use std::collections::BTreeSet;
 
 use milena_connect_api::support::avro::{field_name, is_name};
+use milena_connect_api::support::simple_name;
 use milena_connect_api::{Error, Result, Schema, Type};
 
+pub(crate) use self::numbering::Numbering;
 pub(crate) use self::read::{connect_schema, read};
 pub(crate) use self::write::write;
 use crate::converter::{Style, in_field};
@@ -20,35 +23,38 @@ const DATE: &str = "google.type.Date";
 const TIME: &str = "google.type.TimeOfDay";
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 
-struct Printer {
+struct Printer<'n> {
+    numbering: &'n Numbering,
     scrubs_names: bool,
     imports: BTreeSet<&'static str>,
 }
 
-pub(crate) fn derive(schema: &Schema, style: Style) -> Result<String> {
+pub(crate) fn derive(schema: &Schema, style: Style, numbering: &Numbering) -> Result<String> {
     if !matches!(schema.kind(), Type::Struct(_)) {
         return Err(Error::data("Protobuf needs a struct; wrap the value with the transform HoistField"));
     }
-    let mut printer = Printer { scrubs_names: style.scrubs_names, imports: BTreeSet::new() };
+    let mut printer = Printer { numbering, scrubs_names: style.scrubs_names, imports: BTreeSet::new() };
     let mut parts =
         schema.name().unwrap_or("ConnectDefault1").split('.').map(|part| printer.name(part, "schema")).collect::<Result<Vec<_>>>()?;
-    let message = printer.message(&parts.pop().unwrap_or_default(), schema.fields().iter().map(|field| (&*field.name, &field.schema)))?;
+    let message = printer.message(&parts.join("."), schema.fields().iter().map(|field| (&*field.name, &field.schema)))?;
+    parts.pop();
     let package = if parts.is_empty() { String::new() } else { format!("package {};\n", parts.join(".")) };
     let imports: String = printer.imports.iter().map(|name| format!("import \"{name}\";\n")).collect();
     Ok(format!("syntax = \"proto3\";\n{package}{imports}{message}"))
 }
 
-impl Printer {
+impl Printer<'_> {
     fn name(&self, name: &str, kind: &str) -> Result<String> {
         let remedy =
             || Error::data(format_args!("{name:?} is not a valid name; set {kind}.name.adjustment.mode=avro or scrub.invalid.names=true"));
         Some(field_name(name, self.scrubs_names).into_owned()).filter(|name| is_name(name)).ok_or_else(remedy)
     }
 
-    fn message<'a>(&mut self, name: &str, fields: impl Iterator<Item = (&'a str, &'a Schema)> + Clone) -> Result<String> {
+    fn message<'a>(&mut self, full_name: &str, fields: impl Iterator<Item = (&'a str, &'a Schema)> + Clone) -> Result<String> {
         let mut taken: BTreeSet<String> = fields.clone().map(|(name, _)| name.to_owned()).collect();
         let (mut body, mut nested) = (String::new(), Vec::<(&Schema, String)>::new());
-        for (number, (field, schema)) in (1..).zip(fields) {
+        let mut numbers = self.numbering.of_message(full_name);
+        for (field, schema) in fields {
             let (label, item) = match schema.kind() {
                 Type::Array(item) if matches!(item.kind(), Type::Array(_) | Type::Map(..)) => {
                     return Err(in_field(field)(Error::data("Protobuf has no arrays of arrays or maps")));
@@ -72,14 +78,14 @@ impl Printer {
                         Type::Map(keys, values) => vec![("key", keys), ("value", values)],
                         _ => item.fields().iter().map(|field| (&*field.name, &field.schema)).collect(),
                     };
-                    body += &self.message(&name, members.into_iter()).map_err(in_field(&field))?;
+                    body += &self.message(&format!("{full_name}.{name}"), members.into_iter()).map_err(in_field(&field))?;
                     nested.push((item, name.clone()));
                     name
                 }
             };
-            body += &format!("{label}{type_name} {field} = {number}{};\n", self.meta(item));
+            body += &format!("{label}{type_name} {field} = {}{};\n", numbers.assign(&field), self.meta(item));
         }
-        Ok(format!("message {name} {{\n{body}}}\n"))
+        Ok(format!("message {} {{\n{body}}}\n", simple_name(full_name)))
     }
 
     fn primitive(&mut self, schema: &Schema) -> Option<&'static str> {

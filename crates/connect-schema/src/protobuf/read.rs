@@ -3,14 +3,24 @@
 use std::collections::BTreeMap;
 
 use chrono::NaiveDate;
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Decimal, Error, Result, Schema, Struct, Type, Value};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Wire};
 
 use super::{DATE, DECIMAL, TIME, TIMESTAMP, wrapped};
-use crate::converter::{Budget, in_field};
+use crate::converter::{Budget, Precision, in_field};
+use crate::units::{MICRO_TIME, MICRO_TIMESTAMP, NANO_TIME, NANO_TIMESTAMP, Unit};
 
-pub(crate) fn connect_schema(written: &milena_schema::Schema, indexes: &[usize]) -> Result<Schema> {
-    structure(&written.as_message(indexes).map_err(Error::data)?, &mut Budget::default(), 0)
+const TRUNCATED: Alteration =
+    Alteration { change: "a time lost its smallest digits", remedy: "set the converter's milena.time.precision to micros or nanos" };
+
+struct Mapping {
+    precision: Precision,
+    budget: Budget,
+}
+
+pub(crate) fn connect_schema(written: &milena_schema::Schema, indexes: &[usize], precision: Precision) -> Result<Schema> {
+    structure(&written.as_message(indexes).map_err(Error::data)?, &mut Mapping { precision, budget: Budget::default() }, 0)
 }
 
 pub(crate) fn read(written: &milena_schema::Schema, indexes: &[usize], payload: &[u8], schema: &Schema) -> Result<Value> {
@@ -18,8 +28,8 @@ pub(crate) fn read(written: &milena_schema::Schema, indexes: &[usize], payload: 
     row(&DynamicMessage::decode(written.as_message(indexes).map_err(Error::data)?, payload).map_err(Error::data)?, schema)
 }
 
-fn structure(message: &MessageDescriptor, budget: &mut Budget, depth: usize) -> Result<Schema> {
-    let fields = message.fields().map(|field| Ok((field.name().to_owned(), field_schema(&field, budget, depth + 1)?)));
+fn structure(message: &MessageDescriptor, mapping: &mut Mapping, depth: usize) -> Result<Schema> {
+    let fields = message.fields().map(|field| Ok((field.name().to_owned(), field_schema(&field, mapping, depth + 1)?)));
     let schema = Schema::structure(fields.collect::<Result<Vec<_>>>()?);
     Ok(if message.name().starts_with("ConnectDefault") { schema } else { schema.with_name(message.full_name()) })
 }
@@ -33,16 +43,18 @@ fn parameters(field: &FieldDescriptor) -> BTreeMap<String, String> {
     entries.filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value.as_str()?.to_owned()))).collect()
 }
 
-fn field_schema(field: &FieldDescriptor, budget: &mut Budget, depth: usize) -> Result<Schema> {
-    budget.spend(depth)?;
+fn field_schema(field: &FieldDescriptor, mapping: &mut Mapping, depth: usize) -> Result<Schema> {
+    mapping.budget.spend(depth)?;
     let (mut parameters, kind) = (parameters(field), field.kind());
     let declared = parameters.remove("connect.type");
     let entry = kind.as_message().filter(|_| field.is_map() || declared.as_deref() == Some("map"));
     let schema = match entry.and_then(|entry| entry.get_field(1).zip(entry.get_field(2))) {
-        Some((key, value)) => Schema::new(Type::Map(field_schema(&key, budget, depth + 1)?, field_schema(&value, budget, depth + 1)?)),
-        None => single_schema(&kind, declared.as_deref(), parameters.get("scale").and_then(|scale| scale.parse().ok()), budget, depth)?,
+        Some((key, value)) => Schema::new(Type::Map(field_schema(&key, mapping, depth + 1)?, field_schema(&value, mapping, depth + 1)?)),
+        None => single_schema(&kind, declared.as_deref(), parameters.get("scale").and_then(|scale| scale.parse().ok()), mapping, depth)?,
     };
-    let schema = parameters.remove("connect.name").into_iter().fold(schema, Schema::with_name);
+    // The name of Connect's time or timestamp must not replace a finer unit.
+    let name = parameters.remove("connect.name").filter(|_| Unit::of_schema(&schema).is_none());
+    let schema = name.into_iter().fold(schema, Schema::with_name);
     let schema = parameters.remove("connect.version").and_then(|text| text.parse().ok()).into_iter().fold(schema, Schema::with_version);
     let schema = parameters.into_iter().fold(schema, |schema, (name, value)| schema.with_parameter(name, value));
     Ok(match schema.kind() {
@@ -52,17 +64,17 @@ fn field_schema(field: &FieldDescriptor, budget: &mut Budget, depth: usize) -> R
     })
 }
 
-fn single_schema(kind: &Kind, declared: Option<&str>, scale: Option<i32>, budget: &mut Budget, depth: usize) -> Result<Schema> {
+fn single_schema(kind: &Kind, declared: Option<&str>, scale: Option<i32>, mapping: &mut Mapping, depth: usize) -> Result<Schema> {
     Ok(Schema::new(match kind {
         Kind::Message(message) => {
             return match (message.full_name(), wrapped(message)) {
                 // Without a declared scale, each value has its own, which Connect's decimal cannot hold.
                 (DECIMAL, _) => Ok(scale.map_or_else(|| Schema::new(Type::String), Schema::decimal)),
                 (DATE, _) => Ok(Schema::date()),
-                (TIME, _) => Ok(Schema::time()),
-                (TIMESTAMP, _) => Ok(Schema::timestamp()),
-                (_, Some(inner)) => single_schema(&inner.kind(), declared, None, budget, depth),
-                (_, None) => structure(message, budget, depth),
+                (TIME, _) => Ok(temporal(mapping.precision, Schema::time(), [MICRO_TIME, NANO_TIME])),
+                (TIMESTAMP, _) => Ok(temporal(mapping.precision, Schema::timestamp(), [MICRO_TIMESTAMP, NANO_TIMESTAMP])),
+                (_, Some(inner)) => single_schema(&inner.kind(), declared, None, mapping, depth),
+                (_, None) => structure(message, mapping, depth),
             };
         }
         Kind::Int32 if declared == Some("int8") => Type::Int8,
@@ -75,6 +87,14 @@ fn single_schema(kind: &Kind, declared: Option<&str>, scale: Option<i32>, budget
         Kind::String | Kind::Enum(_) => Type::String,
         Kind::Bytes => Type::Bytes,
     }))
+}
+
+fn temporal(precision: Precision, millis: Schema, [micros, nanos]: [&str; 2]) -> Schema {
+    match precision {
+        Precision::Millis => millis,
+        Precision::Micros => Schema::new(Type::Int64).with_name(micros),
+        Precision::Nanos => Schema::new(Type::Int64).with_name(nanos),
+    }
 }
 
 fn row(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
@@ -94,7 +114,7 @@ fn member(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) ->
     let entry_fields =
         || kind.as_message().and_then(|entry| entry.get_field(1).zip(entry.get_field(2))).ok_or_else(|| Error::data("not a map"));
     match (&*message.get_field(field), schema.kind()) {
-        (Wire::List(items), Type::Array(item)) => items.iter().map(|it| single(it, &kind, item)).collect::<Result<_>>().map(Value::Array),
+        (Wire::List(items), Type::Array(item)) => items.iter().map(|it| single(it, field, item)).collect::<Result<_>>().map(Value::Array),
         (Wire::List(items), Type::Map(keys, values)) => {
             let (key, value) = entry_fields()?;
             let pairs =
@@ -104,23 +124,23 @@ fn member(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) ->
         (Wire::Map(entries), Type::Map(keys, values)) => {
             let (key_field, value_field) = entry_fields()?;
             let sorted: BTreeMap<_, _> = entries.iter().collect();
-            let pairs = sorted.into_iter().map(|(key, value)| {
-                Ok((single(&key.clone().into(), &key_field.kind(), keys)?, single(value, &value_field.kind(), values)?))
-            });
+            let pairs = sorted
+                .into_iter()
+                .map(|(key, value)| Ok((single(&key.clone().into(), &key_field, keys)?, single(value, &value_field, values)?)));
             pairs.collect::<Result<_>>().map(Value::Map)
         }
-        (wire, _) => single(wire, &kind, schema),
+        (wire, _) => single(wire, field, schema),
     }
 }
 
-fn single(wire: &Wire, kind: &Kind, schema: &Schema) -> Result<Value> {
+fn single(wire: &Wire, field: &FieldDescriptor, schema: &Schema) -> Result<Value> {
     let narrow = |_| Error::data(format_args!("the number does not fit {}", schema.kind().name()));
     Ok(match (wire, schema.kind()) {
         (Wire::Message(message), Type::Struct(_)) => row(message, schema)?,
         (Wire::Message(message), _) => match wrapped(&message.descriptor()) {
-            Some(inner) => single(&message.get_field(&inner), &inner.kind(), schema)?,
-            None => logical(message, schema)
-                .ok_or_else(|| Error::data(format_args!("the {kind:?} is invalid, or does not fit its Connect type")))?,
+            Some(inner) => single(&message.get_field(&inner), &inner, schema)?,
+            None => logical(message, field, schema)
+                .ok_or_else(|| Error::data(format_args!("the {:?} is invalid, or does not fit its Connect type", field.kind())))?,
         },
         (Wire::I32(number), Type::Int8) => Value::Int8((*number).try_into().map_err(narrow)?),
         (Wire::I32(number), Type::Int16) => Value::Int16((*number).try_into().map_err(narrow)?),
@@ -134,14 +154,18 @@ fn single(wire: &Wire, kind: &Kind, schema: &Schema) -> Result<Value> {
         (Wire::String(text), _) => Value::String(text.clone()),
         (Wire::Bytes(bytes), _) => Value::Bytes(bytes.clone()),
         (Wire::EnumNumber(number), _) => Value::String(
-            kind.as_enum().and_then(|symbols| symbols.get_value(*number)).map_or_else(|| number.to_string(), |it| it.name().to_owned()),
+            field
+                .kind()
+                .as_enum()
+                .and_then(|symbols| symbols.get_value(*number))
+                .map_or_else(|| number.to_string(), |it| it.name().to_owned()),
         ),
         (Wire::List(_) | Wire::Map(_), _) => return Err(Error::data("a repeated field has a single type")),
     })
 }
 
-/// Connect's times have milliseconds, so the rest of the nanoseconds is dropped.
-fn logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
+/// `message` is a value of `field`.
+fn logical(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) -> Option<Value> {
     let number = |field: u32| message.get_field_by_number(field)?.as_i32();
     Some(match message.descriptor().full_name() {
         DECIMAL => {
@@ -157,8 +181,22 @@ fn logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
         DATE => Value::Date(NaiveDate::from_ymd_opt(number(1)?, number(2)?.try_into().ok()?, number(3)?.try_into().ok()?)?.to_epoch_days()),
         TIME => {
             let seconds = (i64::from(number(1)?) * 60 + i64::from(number(2)?)) * 60 + i64::from(number(3)?);
-            Value::Time((seconds * 1000 + i64::from(number(4)? / 1_000_000)).try_into().ok()?)
+            time(seconds, number(4)?, field, schema)?
         }
-        _ => Value::Timestamp(message.get_field_by_number(1)?.as_i64()?.checked_mul(1000)?.checked_add((number(2)? / 1_000_000).into())?),
+        _ => time(message.get_field_by_number(1)?.as_i64()?, number(2)?, field, schema)?,
+    })
+}
+
+/// A time or timestamp in the unit of `schema`.
+fn time(seconds: i64, nanos: i32, field: &FieldDescriptor, schema: &Schema) -> Option<Value> {
+    let (Unit::Time(step) | Unit::Timestamp(step)) = Unit::of_schema(schema)? else { return None };
+    if i64::from(nanos) % step != 0 {
+        TRUNCATED.report(Some(field.parent_message().full_name()), field.name());
+    }
+    let count = seconds.checked_mul(1_000_000_000 / step)?.checked_add(i64::from(nanos) / step)?;
+    Some(match schema.name() {
+        Some(Schema::TIME) => Value::Time(count.try_into().ok()?),
+        Some(Schema::TIMESTAMP) => Value::Timestamp(count),
+        _ => Value::Int64(count),
     })
 }

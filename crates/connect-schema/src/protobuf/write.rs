@@ -1,16 +1,19 @@
 //! Writes a Connect value as a Protobuf message.
 
 use chrono::{Datelike, NaiveDate};
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Error, Result, Struct, Value};
-use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Wire};
 
 use super::{DATE, DECIMAL, TIME, TIMESTAMP, wrapped};
 use crate::converter::{Style, in_field};
 
+const EMPTIED: Alteration =
+    Alteration { change: "a null array or map was written as empty", remedy: "use AvroConverter or JsonSchemaConverter" };
+
 pub(crate) fn write(target: &milena_schema::Schema, value: &Value, style: Style, out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
-    message(&target.as_message(&[]).map_err(Error::data)?, value, style)?.encode(out).map_err(Error::data)?;
+    out.extend(milena_schema::Schema::encode_message(&message(&target.as_message(&[]).map_err(Error::data)?, value, style)?));
     // A registered proto2 schema may require fields that the record lacks.
     target.validate(&out[start..], &[]).map_err(Error::data)
 }
@@ -36,7 +39,7 @@ fn message(descriptor: &MessageDescriptor, value: &Value, style: Style) -> Resul
 }
 
 fn fill(message: &mut DynamicMessage, descriptor: &MessageDescriptor, row: &Struct, style: Style) -> Result<()> {
-    for (name, value) in style.members(row) {
+    for (name, _, value) in style.members(row) {
         let field =
             descriptor.get_field_by_name(&name).ok_or_else(|| Error::data(format_args!("the registered schema has no field {name}")))?;
         set(message, &field, value, style).map_err(in_field(&name))?;
@@ -47,7 +50,7 @@ fn fill(message: &mut DynamicMessage, descriptor: &MessageDescriptor, row: &Stru
 fn set(message: &mut DynamicMessage, field: &FieldDescriptor, value: &Value, style: Style) -> Result<()> {
     let kind = field.kind();
     let wire = match (value, &kind) {
-        (Value::Null, _) => return Ok(()),
+        (Value::Null, _) => return omit(field),
         (Value::Map(entries), Kind::Message(entry)) if field.is_map() => {
             let pair = |(key, value): &(Value, Value)| {
                 let wire_key =
@@ -66,6 +69,9 @@ fn set(message: &mut DynamicMessage, field: &FieldDescriptor, value: &Value, sty
             };
             Wire::List(entries.iter().map(pair).collect::<Result<_>>()?)
         }
+        (Value::Array(items), _) if items.contains(&Value::Null) => {
+            return Err(Error::data("Protobuf has no null in an array; use AvroConverter or JsonSchemaConverter"));
+        }
         (Value::Array(items), _) if field.is_list() => {
             Wire::List(items.iter().map(|item| single(&kind, item, style)).collect::<Result<_>>()?)
         }
@@ -76,6 +82,16 @@ fn set(message: &mut DynamicMessage, field: &FieldDescriptor, value: &Value, sty
         return Err(Error::data("another field of its oneof is set too"));
     }
     message.try_set_field(field, wire).map_err(|_| mismatch(&kind, value))
+}
+
+/// Checks that a reader can tell the absent field from a value.
+fn omit(field: &FieldDescriptor) -> Result<()> {
+    if field.is_list() || field.is_map() {
+        EMPTIED.report(Some(field.parent_message().full_name()), field.name());
+    } else if !field.supports_presence() {
+        return Err(Error::data("a null would be read as zero or empty; make the field `optional` in the registered schema"));
+    }
+    Ok(())
 }
 
 fn single(kind: &Kind, value: &Value, style: Style) -> Result<Wire> {

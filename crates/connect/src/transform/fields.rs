@@ -1,6 +1,10 @@
 //! One view of structs and of maps with string keys, so that each transform is written once.
 
+use milena_connect_api::support::Alteration;
+
 use crate::{Data, Error, Field, Result, Schema, Struct, Value};
+
+const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for each transform that has this option");
 
 pub(super) struct Fields {
     /// The struct's schema; `None` for a map.
@@ -16,8 +20,9 @@ impl Fields {
             Value::Struct(value) => {
                 let (schema, values) = value.into_parts();
                 let entries = schema.fields().iter().zip(values).map(|(field, value)| {
-                    let default = field.schema.default_value().filter(|_| null_to_default && value == Value::Null);
-                    (field.name.clone(), Data::new(field.schema.clone(), default.cloned().unwrap_or(value)))
+                    let value =
+                        if null_to_default && value == Value::Null { REPLACED.or_default(&schema, field, &value).clone() } else { value };
+                    (field.name.clone(), Data::new(field.schema.clone(), value))
                 });
                 Ok(Self { entries: entries.collect(), schema: Some(data.schema.unwrap_or(schema)) })
             }

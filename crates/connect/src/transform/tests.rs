@@ -127,3 +127,28 @@ fn bad_options_and_records_are_errors() {
         assert_eq!(apply(class, options, input).unwrap_err().kind(), crate::ErrorKind::Data, "{class} {options}");
     }
 }
+
+#[test]
+fn a_null_that_becomes_its_default_is_reported() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // With only one dispatcher, `tracing` lets another test's thread disable the event for all.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+    let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let envelope = |name: &str| {
+        let field = r#"{"type":"int32","optional":true,"default":5,"field":"n"}"#;
+        format!(r#"{{"schema":{{"type":"struct","name":"{name}","fields":[{field}]}},"payload":{{"n":null}}}}"#)
+    };
+    let keeping = |name| {
+        let config = Config::new(properties(&[("replace.null.with.default", "false")]), &[]);
+        Plugins::builtin().converter("Json").unwrap().build(config).unwrap().decode("", Some(envelope(name).into())).unwrap()
+    };
+    let extract =
+        |options, name| chain("ExtractField$Value", options).unwrap().apply(Record::new("t", keeping(name))).unwrap().unwrap().value;
+    assert_eq!(extract("field=n;replace.null.with.default=false", "NullKept").value, crate::Value::Null);
+    assert_eq!(extract("field=n", "NullTransformed").value, 5.into());
+    assert_eq!(text(&keeping("NullWritten"), false), r#"{"n":5}"#);
+    assert_eq!(json(true).decode("", Some(envelope("NullRead").into())).unwrap().value.to_string(), "Struct{n=5}");
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    let reports = |name| log.lines().filter(|line| line.contains(name) && line.contains("replace.null.with.default=false")).count();
+    assert_eq!(["NullKept", "NullTransformed", "NullWritten", "NullRead"].map(reports), [0, 1, 1, 1], "{log}");
+}

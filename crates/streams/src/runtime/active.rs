@@ -33,6 +33,7 @@ pub(super) struct ActiveTask {
     idle_since: Option<Instant>,
     /// Since when its next record has been awaited.
     awaited_since: Option<Instant>,
+    has_reported_overtaking: bool,
     /// Whether the committed offsets record another usage, so that they are committed again even without input.
     is_edited: bool,
     _lease: Lease,
@@ -52,6 +53,8 @@ struct Queue {
     committed: Option<i64>,
     /// The constant part of the metadata of its offsets.
     usage: String,
+    /// For a repartition topic, the latest event time that the task took from another input while this queue was empty.
+    overtaken_until: Option<i64>,
 }
 
 impl ActiveTask {
@@ -69,12 +72,26 @@ impl ActiveTask {
             let (partition, records) = (source.partition.clone(), VecDeque::new());
             let committed = partitions.get(&partition)?.as_ref().map(|committed| committed.offset);
             let usage = usage::of(instance, &partition);
-            Some(Queue { partition, input, records, bytes: 0, head_time: None, paused: true, fetched: committed, committed, usage })
+            // The topics of a foreign-key join have other names, and its results do not depend on their order.
+            let overtaken_until =
+                (instance.environment.graph.is_internal(source.topic) && partition.topic().ends_with("-repartition")).then_some(-1);
+            Some(Queue {
+                partition,
+                input,
+                records,
+                bytes: 0,
+                head_time: None,
+                paused: true,
+                fetched: committed,
+                committed,
+                usage,
+                overtaken_until,
+            })
         };
         let queues: Vec<Queue> = task.inputs.iter().enumerate().filter_map(queue).collect();
         let is_edited =
             queues.iter().any(|queue| partitions[&queue.partition].as_ref().is_some_and(|at| !at.metadata.ends_with(&queue.usage)));
-        Ok(Self { queues, task, idle_since: None, awaited_since: None, is_edited, _lease: lease })
+        Ok(Self { queues, task, idle_since: None, awaited_since: None, has_reported_overtaking: false, is_edited, _lease: lease })
     }
 
     /// Queues records of one partition.
@@ -118,8 +135,16 @@ impl ActiveTask {
         *allowed_empty = empty;
         let heads = self.queues.iter_mut().filter_map(|queue| Some((queue.head_time?, queue)));
         let (timestamp, queue) = heads.min_by_key(|(time, _)| *time).expect("a queue has a record");
-        let record = queue.pop();
-        self.task.process(queue.input, &incoming(&record), timestamp).map(|()| true)
+        if queue.overtaken_until.is_some_and(|time| timestamp < time) && !std::mem::replace(&mut self.has_reported_overtaking, true) {
+            let advice = "a join may have seen a later record of its other input; raise max.task.idle.ms, or avoid the repartition";
+            tracing::warn!(task = %self.task.id, topic = queue.partition.topic(), advice, "repartitioned_record_overtaken");
+        }
+        let (input, record) = (queue.input, queue.pop());
+        if empty > 0 {
+            let skipped = self.queues.iter_mut().filter(|queue| queue.head_time.is_none() && queue.input != input);
+            skipped.filter_map(|queue| queue.overtaken_until.as_mut()).for_each(|time| *time = timestamp.max(*time));
+        }
+        self.task.process(input, &incoming(&record), timestamp).map(|()| true)
     }
 
     pub(super) fn next(&mut self, consumer: &Consumer) -> Result<Next> {

@@ -132,7 +132,7 @@ pub(crate) struct Task {
 
 pub(crate) struct Input {
     pub(crate) partition: TopicPartition,
-    topic: TopicId,
+    pub(crate) topic: TopicId,
     node: NodeId,
     source: RefCell<Box<dyn Source>>,
 }

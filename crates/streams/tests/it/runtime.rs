@@ -206,6 +206,28 @@ async fn a_backlog_in_several_partitions_reaches_a_window_in_event_time_order() 
 }
 
 #[tokio::test]
+async fn a_join_that_runs_ahead_of_its_repartition_topic_logs_a_warning() {
+    // The events come from stream threads, which only a global subscriber sees.
+    let log = tempfile::NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(Arc::new(log.reopen().unwrap())).init();
+    let app = Application::new();
+    let (rows, input, output) = (app.topic("rows", 1).await, app.topic("in", 1).await, app.topic("out", 1).await);
+    let builder = StreamsBuilder::new();
+    let table = builder.table::<String, String>(&rows, "rows");
+    builder.stream::<(), String>(&input).select_key(|(), key| key.clone()).join_table(&table, |_, row| row).to(&output);
+    app.send([ProducerRecord::new(&rows).key("k").value("row").timestamp(10)]).await;
+    let (streams, mut reader) = (Streams::start(&builder.build().unwrap(), app.config("a")).await.unwrap(), Output::new(&output, 1));
+    until(|| streams.metrics().records_processed == 1).await;
+    for (time, warnings) in [(11, 0), (9, 1), (8, 1)] {
+        app.send([ProducerRecord::new(&input).value("k").timestamp(time)]).await;
+        assert_eq!(reader.texts(1).await, ["k=row"]);
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        assert_eq!(log.lines().filter(|line| line.contains("repartitioned_record_overtaken") && line.contains(&app.id)).count(), warnings);
+    }
+    close(streams).await;
+}
+
+#[tokio::test]
 async fn foreign_key_and_global_joins_span_different_partition_counts() {
     let app = Application::new();
     let (orders, customers, countries) = (app.topic("orders", 3).await, app.topic("customers", 2).await, app.topic("countries", 4).await);

@@ -4,7 +4,7 @@
 //!                  [--floor-threads N] [--set NAME=VALUE]... [--against HOST:PORT [--topic-option NAME=VALUE]...] [--gib N] [--mib N] [--client FILE]
 //!                  [WORKLOAD...]
 //!     milena-bench floor append|durable|bare|read PORT DIRECTORY THREADS
-//!     milena-bench produce TOPIC SECONDS LEADER...      (the load of `tests/system/cluster/bench`; one address per partition)
+//!     milena-bench produce|steady|end-to-end|replica|delay ...      (for `tests/system/cluster/bench`; see `cluster`)
 //!
 //! With `--power-safe` both answer what is on stable storage; with `--bare-floor` the floor's answer would not outlive a power cut, because its
 //! journal is written over what no segment holds safely. `--against` measures a broker that somebody has started on this machine as a third in
@@ -16,13 +16,15 @@
 //!
 //! Without a workload all are measured but `claims`, which wants another broker, and `million`, which wants a client.
 //!
-//! Not here: allocations per request (a test of the broker), end-to-end latency.
+//! Not here: allocations per request (a test of the broker).
 
 mod calls;
 mod claims;
+mod cluster;
 mod cold;
 mod compaction;
 mod crowded;
+mod disk;
 mod fetch;
 mod floor;
 mod load;
@@ -38,7 +40,6 @@ mod workload;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use milena_system::server::Program;
@@ -98,7 +99,7 @@ impl Plan {
 }
 
 const USAGE: &str = "usage: milena-bench --milena FILE [--pairs N] [--seconds S] [--warm-up S] [--split] [--calls] [--power-safe [--bare-floor]] \
-                     [--floor-threads N] [--set NAME=VALUE]... [--against HOST:PORT [--topic-option NAME=VALUE]...] [--gib N] [--mib N] [--client FILE] [w1] [w1-1k] [w2] [w2-lz4] \
+                     [--floor-threads N] [--set NAME=VALUE]... [--against HOST:PORT [--topic-option NAME=VALUE]...] [--gib N] [--mib N] [--client FILE] [disk] [w1] [w1-1k] [w2] [w2-lz4] \
                      [w2-zstd] [rate] [w4] [w11] [w12] [rebalance] [crowded] [compaction] [cold] [claims] [million]";
 
 fn main() -> ExitCode {
@@ -118,12 +119,8 @@ fn run() -> Result<()> {
     {
         return floor::serve(kind.parse()?, port.parse()?, directory.as_ref(), threads.parse()?);
     }
-    if let [first, topic, seconds, leaders @ ..] = words.as_slice()
-        && first == "produce"
-        && !leaders.is_empty()
-    {
-        let leaders = leaders.iter().map(|leader| leader.parse()).collect::<Result<Vec<_>, _>>()?;
-        return workload::produce_to_leaders(topic, Duration::from_secs(seconds.parse()?), &leaders);
+    if cluster::run(&words)? {
+        return Ok(());
     }
     let (plan, chosen) = planned(words)?;
     println!("{} pairs of {} s, broker {}", plan.pairs, plan.seconds, plan.program.0.display());

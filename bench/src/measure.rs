@@ -108,7 +108,7 @@ fn sorted(answers: &[Answer], more: &[Answer]) -> Vec<u64> {
 }
 
 /// Nought if there are none.
-fn percentile(sorted: &[u64], part: f64) -> u64 {
+pub(crate) fn percentile(sorted: &[u64], part: f64) -> u64 {
     let last = sorted.len().saturating_sub(1);
     sorted.get((last as f64 * part) as usize).copied().unwrap_or(0)
 }

@@ -1,6 +1,6 @@
 //! What is measured, by its number in the list of workloads.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -15,9 +15,10 @@ use crate::claims::claims;
 use crate::cold::cold;
 use crate::compaction::compaction;
 use crate::crowded::crowded;
+use crate::disk::disk;
 use crate::fetch;
 use crate::floor::PARTITIONS;
-use crate::load::{Generator, Sent, Shape, Target};
+use crate::load::{Generator, Sent, Shape};
 use crate::measure::{Rounds, rounds, spread};
 use crate::million::million;
 use crate::party::{Floor, of_broker, other, started, started_rolling, topic_options, wait_for};
@@ -35,7 +36,8 @@ pub(crate) enum Workload {
     Named(fn(&Plan) -> Result<()>),
 }
 
-pub(crate) const ALL: [(&str, Workload); 15] = [
+pub(crate) const ALL: [(&str, Workload); 16] = [
+    ("disk", Workload::Course(disk)),
     ("w1", Workload::Load(small_records)),
     ("w1-1k", Workload::Load(single_records)),
     ("w2", Workload::Load(large_records)),
@@ -66,7 +68,7 @@ impl Workload {
 }
 
 /// 100-byte records in batches of 16 KiB.
-const SMALL: Shape = Shape { connections: 64, in_flight: 5, records: 151, value_size: 100, codec: Codec::None };
+pub(crate) const SMALL: Shape = Shape { connections: 64, in_flight: 5, records: 151, value_size: 100, codec: Codec::None };
 /// The same in batches of 1 KiB, as producers send them that do not linger.
 const SINGLE: Shape = Shape { records: 9, ..SMALL };
 /// 1-KiB records in batches of 64 KiB.
@@ -77,14 +79,6 @@ const STEADY_BYTES_PER_SECOND: u64 = 20_000_000;
 
 pub(crate) fn small_records(plan: &Plan) -> Result<Rounds> {
     saturated(plan, "W1: 100 B records, 16 KiB batches, 64 connections x 5 in flight, acks=all", SMALL)
-}
-
-/// The load of `w1` on an existing topic, for the cluster benchmark. Prints the acknowledged bytes and the elapsed seconds.
-pub(crate) fn produce_to_leaders(topic: &str, length: Duration, leaders: &[SocketAddr]) -> Result<()> {
-    let target = Target::Broker { topic: topic.to_owned(), partitions: leaders.len() as u64 };
-    let sent = Generator::connect_to_leaders(leaders, target, SMALL)?.saturate(length)?;
-    println!("{} {}", sent.bytes, sent.seconds);
-    Ok(())
 }
 
 pub(crate) fn single_records(plan: &Plan) -> Result<Rounds> {

@@ -22,10 +22,16 @@ const ZEROS: usize = 1 << 20;
 /// Room of a buffer at the beginning; it grows to what is in flight.
 const ROOM: usize = 1 << 20;
 
+/// What follows when bytes are on stable storage.
+pub(super) enum Done {
+    /// A client gets the answers to this many frames.
+    Answer(Arc<TcpStream>, usize),
+    Call(Box<dyn FnOnce() + Send>),
+}
+
 struct Group {
     bytes: AlignedBuffer,
-    /// Who is to be answered, and how many frames.
-    answers: Vec<(Arc<TcpStream>, usize)>,
+    answers: Vec<Done>,
 }
 
 impl Group {
@@ -66,10 +72,14 @@ impl Journal {
     }
 
     pub(super) fn submit(&self, stream: &Arc<TcpStream>, frames: usize, bytes: &[u8]) {
+        self.submit_with(bytes, Done::Answer(Arc::clone(stream), frames));
+    }
+
+    pub(super) fn submit_with(&self, bytes: &[u8], done: Done) {
         let mut staged = self.0.staged.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = staged.answers.is_empty();
         staged.bytes.extend_from_slice(bytes);
-        staged.answers.push((Arc::clone(stream), frames));
+        staged.answers.push(done);
         drop(staged);
         if idle {
             self.0.came.notify_one();
@@ -98,9 +108,12 @@ impl Shared {
             }
             file.write(at, &group.bytes).expect("the floor's disk writes");
             at += length;
-            for (stream, frames) in group.answers.drain(..) {
-                // A generator that has ended waits for nothing.
-                let _ = answer(&stream, frames);
+            for done in group.answers.drain(..) {
+                match done {
+                    // A generator that has ended waits for nothing.
+                    Done::Answer(stream, frames) => drop(answer(&stream, frames)),
+                    Done::Call(call) => call(),
+                }
             }
             group.bytes.clear();
         }

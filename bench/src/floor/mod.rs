@@ -10,6 +10,7 @@
 
 mod journal;
 mod read;
+pub(crate) mod replicated;
 mod segments;
 
 use std::collections::BTreeMap;

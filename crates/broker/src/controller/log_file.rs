@@ -80,6 +80,8 @@ pub(super) struct Scan {
     pub(super) torn: u64,
     /// The scan passed over damaged entries that the snapshot replaces.
     pub(super) has_skipped: bool,
+    /// The term of the last intact entry.
+    epoch: Option<LeaderEpoch>,
 }
 
 /// What a scan expects.
@@ -91,6 +93,8 @@ pub(super) struct Bounds {
     pub(super) replaced: u64,
     /// No entry has a later term.
     pub(super) term: Option<u64>,
+    /// No entry from `start` on has an earlier term. A batch's checksum does not cover its term.
+    pub(super) purged_term: Option<u64>,
 }
 
 impl Scan {
@@ -103,7 +107,8 @@ impl Scan {
         let file = disk.open(&segment_path(folder, base), OpenOptions::READ)?;
         let (size, mut segment) = (file.len()?, Segment { base, ends: vec![] });
         let latest = bounds.term.map(|term| LeaderEpoch(epoch_of(term)));
-        let mut scanner = Scanner::new(Offset(offset_of(base)), size).with_epochs(None, latest);
+        let purged = bounds.purged_term.filter(|_| base >= bounds.start).map(|term| LeaderEpoch(epoch_of(term)));
+        let mut scanner = Scanner::new(Offset(offset_of(base)), size).with_epochs(self.epoch.max(purged), latest);
         let (mut bytes, mut goes_on) = (Vec::new(), Ok(true));
         while let (Some((position, length)), Ok(true)) = (scanner.next_read(), &goes_on) {
             bytes.resize(length, 0);
@@ -127,6 +132,7 @@ impl Scan {
                 if next >= bounds.start {
                     visit(batch)?;
                 }
+                self.epoch = batch.header().ok().map(|header| LeaderEpoch(header.partition_leader_epoch));
                 segment.ends.push(position + batch.bytes().len() as u64);
             }
             Scanned::Batch(..) => return Ok(false),
@@ -161,7 +167,7 @@ fn segment_path(folder: &Path, base: u64) -> PathBuf {
 
 /// Passes the intact entries from `start` on to `visit`. Changes nothing.
 pub(super) fn scan(disk: &Disk, folder: &Path, start: u64, visit: impl FnMut(RawBatch<'_>) -> io::Result<()>) -> io::Result<Scan> {
-    scan_within(disk, folder, Bounds { start, replaced: start, term: None }, visit)
+    scan_within(disk, folder, Bounds { start, replaced: start, term: None, purged_term: None }, visit)
 }
 
 /// As [`scan`]. `visit` does not see the entries that the scan passes over.
@@ -469,6 +475,23 @@ mod tests {
             os.sim_disk().expect("simulated").fail_next(operation);
             assert!(log.append(1, &[batch(1)]).and_then(|()| log.sync()).is_err());
             assert!(log.append(2, &[batch(2)]).is_err() && log.sync().is_err() && log.truncate(1).is_err());
+        }
+    }
+
+    /// A leader with such an entry would send logs that its followers refuse.
+    #[test]
+    fn an_entry_whose_term_has_decreased_is_damage() {
+        for (start, damaged) in [(0, 2), (0, 3), (0, 4), (2, 2)] {
+            let (os, folder) = (Os::in_memory(), Path::new("/data"));
+            filled(&os, 6);
+            let file = os.disk.open(&segment_path(folder, damaged / 2 * 2), OpenOptions::READ_WRITE).expect("there");
+            file.write_all_at(damaged % 2 * batch(0).len() as u64 + 12, &0_i32.to_be_bytes()).expect("written");
+            let bounds = Bounds { start, replaced: start, term: Some(1), purged_term: (start > 0).then_some(1) };
+            let scan = scan_within(&os.disk, folder, bounds, |batch| {
+                assert!(batch.first_field() < offset_of(damaged), "entry {damaged}");
+                Ok(())
+            });
+            assert!(scan.expect("memory").torn > 0);
         }
     }
 

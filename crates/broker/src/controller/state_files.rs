@@ -1,7 +1,8 @@
 //! The small JSON files in `__cluster_metadata-0`. Each is replaced atomically.
 //!
 //! `quorum-state` holds the vote in Kafka's format: `{"leaderId":1,"leaderEpoch":1,"votedId":1,"votedDirectoryId":"…","data_version":1}`.
-//! `leaderEpoch` is the term, and `leaderId` equals `votedId` once that node is known to lead, else -1.
+//! `leaderEpoch` is the term, and `leaderId` equals `votedId` once that node is known to lead, else -1. Milena adds `milenaCrc`, the CRC-32C
+//! of the vote; earlier releases ignore it, and their files lack it.
 //!
 //! `milena-log-state` holds a [`LogState`]. It is absent while the log is that of a sole voter and was never purged:
 //! `{"version":1,"directoryId":"…","token":"…","shared":true,"purged":[OFFSET,EPOCH],"features":{"NAME":LEVEL},"initialVoters":[[ID,"HOST",PORT]]}`.
@@ -13,6 +14,7 @@ use std::path::Path;
 use milena_engine::metadata::{Record, decode_entry, encode_entry};
 use milena_os::disk::Disk;
 use milena_protocol::Uuid;
+use milena_protocol::hash::crc32c;
 use serde_json::{Value, json};
 
 use super::store::StoreError;
@@ -59,8 +61,14 @@ pub(super) fn write_vote(disk: &Disk, folder: &Path, vote: &Ballot, voted_direct
         "votedId": voted,
         "votedDirectoryId": Uuid(voted_directory).to_string(),
         "data_version": 1,
+        "milenaCrc": vote_crc(vote, voted_directory),
     });
     disk.write_atomically(&folder.join(QUORUM_STATE), state.to_string().as_bytes())
+}
+
+fn vote_crc(vote: &Ballot, voted_directory: [u8; 16]) -> u32 {
+    let (term, voted) = (vote.leader_id.term.to_be_bytes(), vote.leader_id.voted_for.to_be_bytes());
+    crc32c(&[&term[..], &voted, &[u8::from(vote.committed)], &voted_directory].concat())
 }
 
 pub(super) fn write_log_state(disk: &Disk, folder: &Path, state: &LogState) -> io::Result<()> {
@@ -109,8 +117,16 @@ fn parse_vote(bytes: &[u8]) -> Result<(Ballot, [u8; 16]), String> {
         return Err("only `data_version` 1 is supported".to_owned());
     }
     let (term, voted) = (natural("leaderEpoch")?, natural("votedId")?);
-    let vote = if number("leaderId")? >= 0 { Ballot::new_committed(term, voted) } else { Ballot::new(term, voted) };
-    Ok((vote, uuid(&state, "votedDirectoryId").unwrap_or_default()))
+    let vote = match number("leaderId")? {
+        ..0 => Ballot::new(term, voted),
+        leader if leader.unsigned_abs() == voted => Ballot::new_committed(term, voted),
+        _ => return Err("`leaderId` differs from `votedId`".to_owned()),
+    };
+    let directory = uuid(&state, "votedDirectoryId").unwrap_or_default();
+    if state.get("milenaCrc").is_some_and(|crc| crc.as_u64() != Some(vote_crc(&vote, directory).into())) {
+        return Err("its checksum does not match".to_owned());
+    }
+    Ok((vote, directory))
 }
 
 fn parse_log_state(state: &Value) -> Option<LogState> {
@@ -138,4 +154,25 @@ fn parse_log_state(state: &Value) -> Option<LogState> {
 
 fn uuid(state: &Value, name: &str) -> Option<[u8; 16]> {
     Some(state.get(name)?.as_str()?.parse::<Uuid>().ok()?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_a_vote() {
+        let (disk, folder) = (milena_os::Os::in_memory().disk, Path::new("/metadata"));
+        disk.create_dir_all(folder).unwrap();
+        for vote in [Ballot::new_committed(2, 1), Ballot::new(13, 3)] {
+            write_vote(&disk, folder, &vote, [7; 16]).unwrap();
+            let written = disk.read(&folder.join(QUORUM_STATE)).unwrap();
+            assert_eq!(parse_vote(&written), Ok((vote, [7; 16])));
+            for bit in 0..8 * written.len() {
+                let mut bytes = written.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert!(parse_vote(&bytes).ok().is_none_or(|found| found == (vote, [7; 16])), "{}", String::from_utf8_lossy(&bytes));
+            }
+        }
+    }
 }

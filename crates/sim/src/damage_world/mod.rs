@@ -11,6 +11,7 @@
 mod cases;
 mod workload;
 
+use std::path::Path;
 use std::time::Duration;
 
 use milena_admin::storage::StorageRequest;
@@ -19,7 +20,7 @@ use milena_protocol::messages::alter_partition_reassignments_request::{
 };
 use milena_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
-use milena_testkit::cluster::Status;
+use milena_testkit::cluster::{LOG_DIR, Status};
 use milena_testkit::{TestCluster, simulate, simulation};
 
 use self::workload::{DAY_MS, OLD_BELOW, TIMED, TOPICS, Workload, call};
@@ -144,9 +145,17 @@ impl Run {
             self.check_whole("healthy_means_equal", self.victim, true).await;
         }
         let has_expired = |run: &Self, node| workload::log_start(&run.cluster, node, TIMED).is_some_and(|start| start > OLD_BELOW / 2);
-        if is_healthy && !self.wait(async |run| BROKERS.into_iter().all(|node| has_expired(run, node))).await {
+        let is_done = |run: &Self, node| has_expired(run, node) || (node == run.victim && run.has_joined_segments());
+        if is_healthy && !self.wait(async |run| BROKERS.into_iter().all(|node| is_done(run, node))).await {
             self.violate("intact_replicas_keep_all", "retention has not deleted the expired records".to_owned());
         }
+    }
+
+    /// Whether a repair has put expired records into one segment with younger ones, so that they expire later.
+    fn has_joined_segments(&self) -> bool {
+        let names = self.cluster.disk(self.victim).peek_names(&Path::new(LOG_DIR).join(format!("{TIMED}-0")));
+        let bases = names.iter().filter_map(|name| name.strip_suffix(".log")?.parse::<i64>().ok());
+        bases.filter(|base| *base > OLD_BELOW / 2).all(|base| base > OLD_BELOW)
     }
 
     async fn replace_failed_disk(&mut self) {

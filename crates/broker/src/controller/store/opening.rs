@@ -103,7 +103,8 @@ impl Found {
         }
         let mut state = State { promised, ..State::of_snapshot(vote.map(|(vote, _)| vote), log, snapshot) };
         let term = state.vote.map(|vote| vote.leader_id.term.max(promised.as_ref().map_or(0, term_of)));
-        let bounds = Bounds { start: end_of(state.log.purged), replaced: end_of(state.snapshot_id()), term };
+        let purged_term = state.log.purged.as_ref().map(term_of);
+        let bounds = Bounds { start: end_of(state.log.purged), replaced: end_of(state.snapshot_id()), term, purged_term };
         let scan = log_file::scan_within(disk, folder, bounds, |batch| state.recover(batch, bounds.replaced)).map_err(failed)?;
         if scan.has_skipped || end_of(state.last) < bounds.replaced {
             state.snapshot_id().into_iter().for_each(|last| state.forget_through(last));

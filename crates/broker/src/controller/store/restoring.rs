@@ -45,7 +45,7 @@ impl Survivor {
         }
         let mut state = Snapshot::read(disk, &folder).map_err(failed)?.map(|snapshot| snapshot.state).unwrap_or_default();
         let (start, mut written_at) = (end_of(state.log_id), None);
-        log_file::scan_within(disk, &folder, Bounds { start, replaced: start, term: None }, |batch| {
+        log_file::scan_within(disk, &folder, Bounds { start, replaced: start, term: None, purged_term: None }, |batch| {
             let entry = entry::decode(batch)?;
             match entry.payload {
                 EntryPayload::Normal(facts) => facts.0.iter().for_each(|record| state.image.apply(record)),

@@ -105,6 +105,11 @@ ACCEPTED = [
         milena=("  durability=power-safe sensitive=false synonyms={DEFAULT_CONFIG:durability=power-safe}",),
     ),
     Accepted(
+        "deleted to 47: kafka-get-offsets --topic trimmed --time latest-tiered",
+        "Kafka still reports a tiered offset after all tiered records are deleted, and Milena reports none",
+        kafka=("trimmed:0:44",),
+    ),
+    Accepted(
         "layout: kafka-topics --list",
         "Kafka lists its remote segments in a topic, and Milena in manifests in the store",
         kafka=("__remote_log_metadata",),

@@ -38,6 +38,7 @@ const SHORT_PARTS: &[Part] = &[
     ("java-logins", outside::security),
     ("jaas-verdicts", |root| with_plain(root, "tests/compat/jaas_verdicts.py", &[])),
     ("mechanism-verdicts", |root| with_plain(root, "tests/compat/mechanism_verdicts.py", &[])),
+    ("tiered-tools", |root| with_plain(root, "tests/compat/tiered.py", &[])),
     ("hidden-topics", |root| with_plain(root, "tests/compat/hidden_topics.py", &[])),
     ("permissions", |root| with_plain(root, "tests/system/cluster/run", &["permission_sweep", "outage_sweep", "listing_sweep"])),
     ("repair-commands", |root| with_plain(root, "tests/system/cluster/run", &["repair_sweep"])),

@@ -186,7 +186,7 @@ fn is_known(special: i64, version: i16) -> bool {
     }
 }
 
-/// The last tiered offset, or the first one that is not uploaded.
+/// The last tiered offset, or the first record that is not uploaded.
 async fn tier_end(context: &Context<'_>, partition: &Partition, special: i64) -> Result<Found, Refusal> {
     if Policy::of(context.node, &context.node.image(), &partition.topic).mode != Mode::Tiered {
         return Ok(Found::NOTHING);
@@ -196,7 +196,10 @@ async fn tier_end(context: &Context<'_>, partition: &Partition, special: i64) ->
     match (special, stored_end) {
         (LATEST_TIERED, Some(stored_end)) => end(context, partition, stored_end.plus(-1)),
         (LATEST_TIERED, None) => Ok(Found::NOTHING),
-        _ => end(context, partition, partition.log_start().max(stored_end.unwrap_or_default())),
+        _ => match partition.log_start().max(stored_end.unwrap_or_default()) {
+            pending if pending < partition.high_watermark() => end(context, partition, pending),
+            _ => Ok(Found::NOTHING),
+        },
     }
 }
 

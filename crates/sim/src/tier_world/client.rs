@@ -175,8 +175,11 @@ impl Model {
             let search =
                 async || call_leader(cluster, &request, 7).await?.topics.pop()?.partitions.pop().filter(|it| is_final(it.error_code));
             let found = cluster.wait_for("a search by time", search).await;
+            // The marker of the previous transaction has the broker's time, which may be later than that of the record after it.
+            let is_marker =
+                found.timestamp > timestamp && found.offset < offset && self.written.range(found.offset..offset).next().is_none();
             // A retry may have stored the record twice.
-            if found.offset > offset || found.timestamp != timestamp {
+            if !is_marker && (found.offset > offset || found.timestamp != timestamp) {
                 self.violation("times_are_found", format!("offset {offset} has timestamp {timestamp}, but the search gave {found:?}"));
             }
         }

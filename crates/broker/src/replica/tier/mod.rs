@@ -91,6 +91,14 @@ pub(crate) enum TierError {
 }
 
 impl TierError {
+    /// The full name of the missing or corrupt object, if it concerns a single one.
+    fn object(&self) -> Option<&str> {
+        match self {
+            Self::Store(StoreError::NotFound(name)) | Self::Corrupt(name) | Self::Incomplete(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Whether the store has lost something, so that a retry does not help.
     fn is_loss(&self) -> bool {
         matches!(

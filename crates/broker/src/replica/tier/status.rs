@@ -71,7 +71,7 @@ impl Status {
     /// The object `name` is intact.
     pub(super) fn on_downloaded(&self, key: Key, name: &str) {
         let mut problems = lock(&self.problems);
-        if problems.get(&Subject::Loss(key)).is_some_and(|problem| problem.error.to_string().contains(name)) {
+        if problems.get(&Subject::Loss(key)).is_some_and(|problem| problem.error.object().is_some_and(|lost| lost.ends_with(name))) {
             problems.remove(&Subject::Loss(key));
         }
     }
@@ -107,12 +107,12 @@ fn describe(node: &NodeContext, subject: Subject) -> String {
 impl Tier {
     /// The loss of a segment's object lasts until the manifest drops that segment.
     fn is_current(&self, now: Monotonic, subject: Subject, problem: &Problem) -> bool {
-        let message = problem.error.to_string();
+        let object = problem.error.object().unwrap_or_default();
         match subject {
             Subject::Cluster | Subject::Upkeep(_) => true,
-            Subject::Loss(key) if message.contains(&names::segments(key)) => self
+            Subject::Loss(key) if object.contains(&names::segments(key)) => self
                 .known_manifest(key)
-                .is_some_and(|manifest| manifest.segments().iter().any(|segment| message.contains(&names::segment(key, segment.id)))),
+                .is_some_and(|manifest| manifest.segments().iter().any(|segment| object.contains(&names::segment(key, segment.id)))),
             Subject::Reads(_) | Subject::Loss(_) => now < problem.last_seen + READ_PROBLEM_LASTS,
         }
     }

@@ -174,3 +174,24 @@ fn a_second_cluster_on_the_prefix_is_refused() {
         assert!(first.network().store().with_objects(|all| *all == before) && local_bytes(&second, 11) == 20 * 170);
     });
 }
+
+/// Redpanda #8959: a crash between a segment and its manifest left the manifest of an idle topic stale.
+#[test]
+fn an_idle_topic_completes_an_upload_that_a_crash_interrupted() {
+    for requests in 1..=8 {
+        simulate(requests, async move {
+            let mut cluster = evicted(1, &[], 10).await;
+            cluster.network().store().set_faults(|faults| faults.latency = Duration::from_millis(100));
+            write(&cluster, 10..20).await;
+            let before = cluster.network().store().requests();
+            while cluster.network().store().requests() < before + requests {
+                cluster.os().clock.sleep(Duration::from_millis(5)).await;
+            }
+            cluster.kill(1).await;
+            cluster.restart(1).await;
+            wait_for_eviction(&cluster).await;
+            assert_serves(&cluster, 0..20).await;
+            cluster.wait_for("the removal of orphans", async || (stored_bytes(&cluster) == 20 * 170).then_some(())).await;
+        });
+    }
+}

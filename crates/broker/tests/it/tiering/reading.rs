@@ -22,7 +22,7 @@ fn evicted_records_are_read_by_offset_and_time_also_after_a_restart() {
         for _ in 0..2 {
             assert_serves(&cluster, 0..30).await;
             for (timestamp, expected) in
-                [(-1, 30), (-2, 0), (-3, 29), (-4, 30), (-5, 29), (-6, 30), (0, 0), (time_of_12, 12), (i64::MAX, -1)]
+                [(-1, 30), (-2, 0), (-3, 29), (-4, 30), (-5, 29), (-6, -1), (0, 0), (time_of_12, 12), (i64::MAX, -1)]
             {
                 assert_eq!(list_offset(&cluster, timestamp).await, Ok(expected), "{timestamp}");
             }

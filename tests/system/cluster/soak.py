@@ -10,7 +10,7 @@ checked as it is consumed and again from the logs at the end:
 
 These topics keep all records, so that their replicas can be compared byte for byte. Another topic and the internal ones have short
 segments, so that rolling, retention and compaction run all the time. Their replicas are not compared. One more topic is tiered to a
-directory, which also holds the backup of the cluster.
+directory, which also holds the backup of the cluster. The balancer is on, and schemas are registered throughout; see `schemas`.
 """
 import contextlib
 import functools
@@ -23,6 +23,7 @@ from collections import Counter
 from collections.abc import Callable
 
 import fixture
+import schemas
 import tiering
 import transactions
 import workload
@@ -68,6 +69,7 @@ OPTIONS = fixture.OPTIONS | {
     "remote.log.storage.system.enable": "true",
     "remote.log.manager.task.interval.ms": "2000",
     "milena.tier.upload.deadline.ms": "20000",
+    "milena.balancer.enable": "true",
 }
 CLIENT_OPTIONS = {"reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 5000}
 APPLICATION = "word-count"
@@ -117,6 +119,15 @@ class LineWriter(Writer):
         lines = [self.random.choices(WORDS, k=5) for _ in range(count)]
         self.counts.write((number % transactions.PARTITIONS, None, " ".join(line)) for number, line in enumerate(lines))
         self.expected.update(word.encode() for word in itertools.chain(*lines))
+
+
+class SchemaWriter(Writer):
+    def __init__(self, clients: Clients, registries: schemas.Registries) -> None:
+        self.registries = registries
+        super().__init__(clients, 3)
+
+    def write(self) -> None:
+        self.registries.register(self.clients)
 
 
 class TransactionWriter(Writer):
@@ -177,7 +188,7 @@ class TransactionWriter(Writer):
 class Load:
     """All clients. Their threads report failures through `clients`."""
 
-    def __init__(self, context: Context, cluster: SecuredCluster) -> None:
+    def __init__(self, context: Context, cluster: SecuredCluster, registries: schemas.Registries) -> None:
         self.cluster = cluster
         self.clients = clients = context.enter_context(Clients(cluster, CLIENT_OPTIONS | cluster.librdkafka_options("clients")))
         denied = clients.admin.create_topics([NewTopic("forbidden", 1, 1)])["forbidden"].exception()
@@ -188,6 +199,7 @@ class Load:
         self.expiring = NumberProducer(clients, EXPIRING, 2, {}, interval=0.2)
         clients.create_topic(ARCHIVE, 2, 3, tiering.TIERED | {"segment.ms": "10000"})
         self.archive = NumberProducer(clients, ARCHIVE, 2, {}, interval=0.1)
+        self.schemas = SchemaWriter(clients, registries)
         self.groups = [Group(clients, protocol) for protocol in PROTOCOLS]
         self.ledger = Run(context, None, LEDGER, clients)
         self.writers = [TransactionWriter(clients, f"{LEDGER}-{index}", context.random.random()) for index in range(2)]
@@ -216,10 +228,11 @@ class Load:
         self.counts.wait_for_output(words + 1)
 
     def verify(self) -> None:
-        for writer in (self.numbers, self.expiring, self.archive, self.lines, *self.writers):
+        for writer in (self.numbers, self.expiring, self.archive, self.lines, self.schemas, *self.writers):
             writer.finish()
         self.verify_numbers()
         self.verify_archive()
+        self.schemas.registries.verify(self.clients)
         self.verify_ledger()
         self.verify_counts()
         (earliest,) = self.clients.admin.list_offsets({TopicPartition(EXPIRING, 0): OffsetSpec.earliest()}).values()
@@ -271,13 +284,15 @@ class Load:
         check(stored == expected, f"{run.sink} lacks {expected - stored} and has a surplus of {stored - expected}")
 
 
-def start_cluster(context: Context) -> SecuredCluster:
+def start_cluster(context: Context) -> tuple[SecuredCluster, schemas.Registries]:
     store = context.directory / "store"
     store.mkdir()
     options = OPTIONS | {"rsm.config.storage.root": str(store)} | dict(option.split("=", 1) for option in context.arguments.set)
-    cluster = context.enter_context(SecuredCluster(context.program, context.directory, options, ["clients", "streams"]))
+    cluster = context.enter_context(SecuredCluster(context.program, context.directory, options, ["clients", "streams", schemas.USER]))
     cluster.create_voters()
+    registries = schemas.Registries(cluster)
     cluster.format_and_start()
+    registries.allow()
     topics = [f"--topic={topic}" for topic in (TOPIC, EXPIRING, LEDGER, ARCHIVE, "lines", "counts")]
     groups = [f"--group={group}" for group in ("unused", *(f"{protocol}-group" for protocol in PROTOCOLS))]
     cluster.allow("clients", "--producer", "--consumer", *topics, *groups)
@@ -286,7 +301,7 @@ def start_cluster(context: Context) -> SecuredCluster:
     cluster.allow("streams", "--operation=Write", "--topic=counts")
     owned = [f"--{resource}={APPLICATION}" for resource in ("topic", "group", "transactional-id")]
     cluster.allow("streams", "--operation=All", *owned, "--resource-pattern-type=prefixed")
-    return cluster
+    return cluster, registries
 
 
 def rolling_restart(context: Context, load: Load, kill: bool) -> None:
@@ -310,7 +325,7 @@ def soak(context: Context) -> None:
     seconds = context.arguments.minutes * 60
     cycles = max(2, int(seconds // CYCLE_SECONDS))
     cycle_seconds = seconds / cycles
-    load, usage = Load(context, start_cluster(context)), Usage(context.directory / "samples.csv")
+    load, usage = Load(context, *start_cluster(context)), Usage(context.directory / "samples.csv")
     load.wait_for_progress()
     rolls, began = 0, time.monotonic()
     for cycle in range(1, cycles + 1):

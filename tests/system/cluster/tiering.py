@@ -33,14 +33,14 @@ TIERED = {"remote.storage.enable": "true", "segment.ms": "2000", "local.retentio
 
 
 class Bucket:
-    """The brokers sign their requests, and this script lists the objects anonymously."""
+    """The brokers sign their requests, and this script lists and reads the objects anonymously."""
 
     def __init__(self, context: Context, network: Loopback) -> None:
         data, identities = context.directory / "seaweed", context.directory / "identities.json"
         data.mkdir()
         credentials = [{"accessKey": KEY_ID, "secretKey": SECRET_KEY}]
         broker = {"name": "broker", "credentials": credentials, "actions": [f"{action}:{BUCKET}" for action in ("Read", "Write", "List")]}
-        identities.write_text(json.dumps({"identities": [broker, {"name": "anonymous", "actions": ["List"]}]}))
+        identities.write_text(json.dumps({"identities": [broker, {"name": "anonymous", "actions": ["List", "Read"]}]}))
         ports = {name: network.port() for name in seaweed.PORTS}
         self.url = f"http://127.0.0.1:{ports['s3.port']}"
         log = context.enter_context((context.directory / "seaweed.log").open("wb"))

@@ -165,7 +165,7 @@ async fn clients_go_on_while_a_partition_moves() {
     for durability in ["page-cache", "power-safe"] {
         let os = Os::in_memory();
         let (server, mut client) = broker(&os, &[DIRS[0], ("durability", durability)]).await;
-        create(&mut client, "orders", 1, &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")]).await;
+        create(&mut client, "orders", 1, &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0"), ("retention.ms", "-1")]).await;
         let value = vec![b'x'; 20_000];
         for _ in 0..200 {
             append(&mut client, &value).await;

@@ -15,6 +15,7 @@
 //! - Where the process has few descriptors left, some partitions give their records to a later request.
 //! - A follower reads from the leader up to the log end, and its fetch offset acknowledges what it has stored. With OFFSET_OUT_OF_RANGE it
 //!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
+//! - A Milena follower may pipeline its fetches (`replica/pipeline`). A follower's idle partitions are left out (`idle`).
 //! - From version 11, followers serve consumers up to their own high watermark, and with the rack-aware selector the leader directs a consumer
 //!   to one in its rack. Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
 //! - A consumer needs Read on each topic. A follower needs ClusterAction, or each partition gets TOPIC_AUTHORIZATION_FAILED.
@@ -30,6 +31,7 @@
 //!
 //! Source: semantics rules 23-28, 31-34, 72, 85-87, 91-93; observed 12, 14.
 
+mod idle;
 mod replicas;
 mod tiered;
 
@@ -43,6 +45,7 @@ use milena_engine::log;
 use milena_engine::replica::fetch_session::{
     Answer, FetchSession, Naming, Opening, Reader, SessionAsk, SessionEpoch, SessionError, SessionId, TopicKey, Want,
 };
+use milena_engine::replica::pipeline::Cursor;
 use milena_engine::replica::view::{Isolation, View};
 use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
@@ -50,6 +53,7 @@ use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestV
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData};
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
+pub(crate) use self::idle::IdlePartitions;
 use super::access::{Caller, Operation, Resource};
 use super::limits;
 use super::spare::{Roomy, Spare};
@@ -61,7 +65,9 @@ use crate::replica::partition::read::{Ask, Read, WakeOn};
 use crate::replica::partition::table::{Hosted, HostedTopic};
 use crate::replica::partition::verifying::{Access, Sought};
 use crate::replica::partition::{OutOfService, Partition};
+use crate::replica::pipeline::{self, FetchMode};
 use crate::runtime::admission::Charge;
+use crate::runtime::waiters::Signal;
 
 /// What a request for more partitions than this has needed is given up once it is answered.
 const KEEP_PARTITIONS: usize = 4096;
@@ -77,6 +83,10 @@ pub(crate) struct Request<'a> {
     pub body: &'a [u8],
     pub by: Waiter,
     pub peer: &'a SocketAddr,
+    /// What `by` raises.
+    pub signal: &'a Arc<Signal>,
+    /// The connection keeps them between requests.
+    pub idle: &'a mut Option<Box<IdlePartitions>>,
 }
 
 /// One partition that is asked for, and what it has to say.
@@ -101,6 +111,8 @@ struct Item {
     preferred: Option<BrokerId>,
     /// What it returns counts against the replication throttle.
     throttled: bool,
+    /// What was found extends to the log end.
+    is_whole: bool,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +141,8 @@ struct Follower {
     id: BrokerId,
     /// Consumers read from it, so a new high watermark is worth a response of its own.
     serves_consumers: bool,
+    /// `None` for a follower that does not know pipelining.
+    mode: Option<FetchMode>,
 }
 
 /// A fetch request that has begun.
@@ -140,6 +154,7 @@ pub(crate) struct PendingFetch {
     error: Option<ErrorCode>,
     isolation: Option<Isolation>,
     follower: Option<Follower>,
+    idle: Option<Box<IdlePartitions>>,
     max_bytes: u64,
     min_bytes: u64,
     deadline: Monotonic,
@@ -208,6 +223,17 @@ impl PendingFetch {
         if self.cold { Monotonic(Duration::MAX) } else { self.download_deadline.unwrap_or(self.deadline) }
     }
 
+    /// The client has sent its next request. A pipelined fetch then stops waiting, because that request carries acknowledgements.
+    pub(crate) fn on_next_request(&mut self) {
+        if self.is_pipelined() {
+            self.deadline = Monotonic::default();
+        }
+    }
+
+    fn is_pipelined(&self) -> bool {
+        self.follower.is_some_and(|follower| follower.mode == Some(FetchMode::Pipelined))
+    }
+
     fn clear(&mut self) {
         *self = Self { items: std::mem::take(&mut self.items), ..Self::default() };
         self.items.clear();
@@ -220,7 +246,7 @@ impl PendingFetch {
 pub(crate) fn begin(
     broker: &Broker,
     caller: &mut Caller,
-    Request { reply, body, by, peer }: Request<'_>,
+    Request { reply, body, by, peer, signal, idle }: Request<'_>,
     scratch: &mut Scratch,
 ) -> Result<Box<PendingFetch>, DecodeError> {
     let request = FetchRequestView::decode(&mut limits::cursor(&broker.node, body), reply.version)?;
@@ -255,14 +281,23 @@ pub(crate) fn begin(
             }
         }
     }
+    // Only a follower's connection watches idle partitions.
+    if let Some(session) = pending.session.as_mut().filter(|session| session.has_idle() && !is_follower) {
+        session.activate_all();
+        list_session(&mut pending.items, session, &Finder { table: broker.replicas.partitions.hosted(), by_id: true });
+    }
     if pending.items.len() > KEEP_PARTITIONS {
         let bytes = pending.items.len() * (size_of::<Item>() + size_of::<PartitionData>());
         pending.charge = Some(broker.node.admission.enter(bytes));
     }
     if is_follower {
         let id = BrokerId(replica_id(&request));
-        pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas });
-        replicas::note_progress(&broker.replicas, now, id, &request, &pending.items);
+        let mode = FetchMode::from_rack(request.rack_id);
+        pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas, mode });
+        if pending.session.is_some() && reply.version >= 13 {
+            pending.idle = Some(idle.take().unwrap_or_else(|| Box::new(IdlePartitions::new(Arc::clone(signal), by))));
+        }
+        replicas::begin(&broker.replicas, now, id, &request, &mut pending);
     } else if replica_id(&request) >= 0 {
         pending.items.iter_mut().for_each(|item| item.place = Err(ErrorCode::TopicAuthorizationFailed));
     } else {
@@ -408,9 +443,19 @@ fn change(session: &mut FetchSession, request: &FetchRequestView<'_>, key: &mut 
     Ok(())
 }
 
+/// Adds the partitions that a follower's session has activated since it was listed.
+fn list_activated(replicas: &Replicas, pending: &mut PendingFetch) {
+    let (Some(session), Some(idle)) = (&mut pending.session, &mut pending.idle) else { return };
+    idle.activate_woken(session);
+    if pending.items.len() < session.len() {
+        list_session(&mut pending.items, session, &Finder { table: replicas.partitions.hosted(), by_id: true });
+    }
+}
+
+/// Adds the partitions of `session` that follow those in `items`.
 fn list_session(items: &mut Vec<Item>, session: &FetchSession, finder: &Finder) {
     let mut last: Option<(&Arc<TopicKey>, Option<&Arc<HostedTopic>>)> = None;
-    for partition in (0..session.len()).filter_map(|nth| session.nth(nth)) {
+    for partition in (items.len()..session.len()).filter_map(|nth| session.nth(nth)) {
         // Partitions of one topic mostly follow one another.
         let hosted = match last {
             Some((topic, hosted)) if Arc::ptr_eq(topic, &partition.topic) => hosted,
@@ -465,6 +510,7 @@ impl Finder {
             download: None,
             preferred: None,
             throttled: false,
+            is_whole: false,
         }
     }
 }
@@ -475,6 +521,7 @@ impl Finder {
 /// Returns whether it is settled.
 pub(crate) fn look_again(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool {
     loop {
+        list_activated(replicas, pending);
         let enough = read_all(replicas, pending, by);
         // Who holds the last of the memory for requests must not do so for as long as the client likes.
         let holds_up = pending.charge.is_some() && replicas.node.admission.is_used_up() && !pending.cold;
@@ -495,7 +542,8 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
     let isolation = pending.isolation.unwrap_or(Isolation::ReadUncommitted);
     let mut left = pending.max_bytes;
     let mut total = 0_u64;
-    let mut at_once = pending.items.is_empty();
+    let mut at_once = pending.items.is_empty() && pending.session.as_ref().is_none_or(|session| session.is_empty());
+    let is_pipelined = pending.is_pipelined();
     let mut descriptors = 0;
     let needs_leader = pending.follower.is_some() || pending.reply.is_some_and(|reply| reply.version < 11);
     // Bytes of throttled partitions, which are charged when the response is made.
@@ -504,13 +552,15 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
     let mut is_downloading = false;
     for (nth, item) in pending.items.iter_mut().enumerate() {
         let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| replicas.allowance(Side::Leader, from, to.id));
-        let is_withheld = item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
+        let is_paused = is_pipelined && item.want.max_bytes == 0;
+        let is_withheld = is_paused || item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
         let max_bytes = if is_withheld { 0 } else { u64::try_from(item.want.max_bytes).unwrap_or(0).min(left) };
         let ask = Ask { isolation, want: item.want, max_bytes, one_at_least: total == 0 && !is_withheld };
         item.throttled = allowance.is_some();
         if item.throttled || !item.stands(ask) {
             item.unpark(by);
             item.look(replicas, ask, needs_leader);
+            item.is_whole = matches!(&item.found, Found::Read(read) if !read.at_once && read.bytes() < max_bytes);
             item.look_in_tier(replicas, ask, by);
         }
         match &mut item.found {
@@ -621,6 +671,16 @@ impl Item {
         }
     }
 
+    /// Where a pipelined fetch continues after the records of `read`.
+    fn cursor_after(&self, partition: &Partition, read: &Read) -> Cursor {
+        let (leader_epoch, end) = (self.want.current_leader_epoch, read.view.log_end);
+        let last_epoch = self.is_whole.then(|| partition.look(|log, _| log.epochs().epoch_of(end.plus(-1))).ok()).flatten().flatten();
+        match last_epoch {
+            Some(last_epoch) => Cursor::SentTo { leader_epoch, end, last_epoch },
+            None => Cursor::SentFrom { leader_epoch, start: self.want.fetch_offset },
+        }
+    }
+
     fn unpark(&mut self, by: Waiter) {
         if std::mem::take(&mut self.parked)
             && let Ok(partition) = &self.place
@@ -671,14 +731,14 @@ pub(crate) fn apply_quotas(broker: &Broker, caller: &mut Caller, pending: &mut P
     pending.throttle_time_ms = caller.meters().throttle(broker, delay.unwrap_or_default());
 }
 
-/// Answers what was found; of a session only the news.
+/// Answers what was found; of a session only the news. Returns the idle partitions to their connection.
 pub(crate) fn finish(
     broker: &Broker,
     facts: &Facts,
     mut pending: Box<PendingFetch>,
     scratch: &mut Scratch,
     output: &mut Output,
-    by: Waiter,
+    (by, idle): (Waiter, &mut Option<Box<IdlePartitions>>),
 ) -> Result<(), EncodeError> {
     let Some(reply) = pending.reply else { return Ok(()) };
     unpark(&mut pending, by);
@@ -694,6 +754,10 @@ pub(crate) fn finish(
         // A session begins with a response that has every partition. The client opens a new one.
         broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
     }
+    *idle = pending.idle.take();
+    let knows_pipelining = pending.follower.is_some_and(|follower| follower.mode.is_some());
+    scratch.response.unknown_tagged_fields =
+        if knows_pipelining { pipeline::held_field(broker.node.monotonic() - reply.began) } else { Vec::new() };
     if reply.version < 6 {
         look_elsewhere(&mut scratch.response);
     }
@@ -744,6 +808,7 @@ fn count(replicas: &Replicas, pending: &PendingFetch) {
 fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, output: &mut Output) {
     scratch.got_data.clear();
     let committed = pending.isolation == Some(Isolation::ReadCommitted);
+    let is_pipelined = pending.is_pipelined();
     for nth in 0..pending.items.len() {
         let item = &mut pending.items[nth];
         let found = std::mem::take(&mut item.found);
@@ -751,6 +816,13 @@ fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, 
         let answer = Answer { directs: answer.directs || item.preferred.is_some(), ..answer };
         let news = pending.session.as_mut().is_none_or(|session| session.tell(nth, answer));
         scratch.got_data.push(answer.records_bytes > 0);
+        if let (Some(session), Ok(partition), Found::Read(read)) = (&mut pending.session, &item.place, &found) {
+            if answer.records_bytes > 0 && is_pipelined {
+                session.set_cursor(nth, item.cursor_after(partition, read));
+            } else if let Some(idle) = pending.idle.as_mut().filter(|_| answer.records_bytes == 0 && !answer.directs) {
+                idle.park(session, nth, partition, read.view);
+            }
+        }
         if !news {
             continue;
         }
@@ -759,6 +831,9 @@ fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, 
             replicas::report_log_start(partition, item.want, &mut data);
             tiered::report_move(replicas, partition, &mut data);
             replicas::report_purge(partition, item.want, &mut data);
+            if answer.records_bytes > 0 && is_pipelined {
+                data.unknown_tagged_fields.push(pipeline::start_field(item.want.fetch_offset));
+            }
         }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
         let (name, id) = match (&item.hosted, in_session.or(item.named.as_ref())) {
@@ -888,6 +963,7 @@ mod tests {
             download: None,
             preferred: None,
             throttled: false,
+            is_whole: false,
         };
         let mut turns = Turns::of_client(&broker.replicas);
         append(&broker.node, &partition, Waiter(u64::MAX), 5, &mut turns);

@@ -13,6 +13,7 @@ pub mod journal;
 pub(crate) mod log_dirs;
 pub(crate) mod partition;
 pub(crate) mod peers;
+pub(crate) mod pipeline;
 pub(crate) mod space;
 pub(crate) mod throttles;
 pub(crate) mod tier;

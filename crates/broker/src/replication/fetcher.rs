@@ -1,11 +1,15 @@
 //! Copies partitions from one leader over one connection.
 //!
-//! Each round fetches, appends and waits until the appends are durable; the next fetch offset is the acknowledgement. The leader serves
-//! records as soon as they are in its segment, so its fsync overlaps the followers'.
+//! A fetch offset acknowledges what is durable. The leader serves records as soon as they are in its segment, so its fsync overlaps the
+//! followers'. The fetcher chooses between two modes whenever no request is in flight:
 //!
-//! Budget per round: one buffer for the response, one CRC per batch, one write per partition and one journal frame.
+//! - In lock step, it fetches, appends, waits until the appends are durable, and fetches again. This needs the fewest requests and fsyncs.
+//! - If the round trip is long, it pipelines (`engine/replica/pipeline`): it sends requests at a fixed pace while records arrive, and the
+//!   leader continues after what it has sent.
+//!
+//! Budget per response: one buffer, one CRC per batch, one write per partition and one journal frame.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,40 +17,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_config::broker_config::ReplicationConfig;
-use milena_config::throttle::Throttle as Side;
-use milena_engine::journal::Key;
-use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
-use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, ReplicaState};
-use milena_protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use milena_protocol::{ErrorCode, Records};
+use milena_engine::replica::pipeline::{REQUESTS_PER_ROUND_TRIP, RoundTrip};
+use milena_engine::types::{BrokerId, Monotonic};
+use milena_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
+use milena_protocol::messages::fetch_response::FetchResponse;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::JoinSet;
 
+use super::backoff::Backoff;
 use super::patience::Patience;
 use super::session::Session;
 use super::silence::Silence;
-use crate::cluster::link::extension_of;
+use super::slots::{Next, Slots, error_name};
 use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
-use crate::replica::partition::following::{Position, Readiness, Response};
-use crate::replica::partition::turn::Turns;
-use crate::replica::peers::{Action, Peers};
-use crate::runtime::peer::{Peer, PeerError};
+use crate::replica::pipeline::{FetchMode, held_in};
+use crate::runtime::peer::{Peer, PeerError, Pipelined};
 use crate::runtime::waiters::{Registration, Signal};
 
 /// Topic IDs, the broker epoch and leader hints.
 const FETCH_VERSION: i16 = 17;
-/// The first pause after an error. Usually one side has yet to see the latest metadata, which takes milliseconds.
-const FIRST_BACKOFF: Duration = Duration::from_millis(5);
-/// How long a round waits for the disk before it continues without the partitions that are still flushing.
+/// How long a fetcher in lock step waits for the disk before it continues without the partitions that are still flushing.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
-/// How soon a partition that is throttled or flushing is considered again.
-const RECHECK: Duration = Duration::from_millis(50);
-
-/// Further reports wait for the next failed fetch.
-const REPORTS_MAX: usize = 8;
+/// Leaves room for requests whose responses are queued behind large ones.
+const IN_FLIGHT_MAX: usize = REQUESTS_PER_ROUND_TRIP as usize + 4;
+/// A pipelined response has this fraction of `replica.fetch.response.max.bytes`, which bounds the bytes in flight.
+const PIPELINED_RESPONSE_DIVISOR: i32 = 4;
 
 /// See the module documentation.
 pub(super) struct Fetcher {
@@ -54,33 +50,35 @@ pub(super) struct Fetcher {
     leader: BrokerId,
     silence: Arc<Silence>,
     config: ReplicationConfig,
-    peer: Option<Peer>,
+    connection: Option<Pipelined>,
     session: Session,
     request: FetchRequest,
-    slots: BTreeMap<Key, Slot>,
-    /// The partitions that the last response appended to.
-    flushing: Vec<Arc<Partition>>,
+    slots: Slots,
+    in_flight: VecDeque<InFlight>,
+    /// The number of requests sent.
+    sent: u64,
+    /// The mode of the last request.
+    mode: FetchMode,
+    /// The leader's cursors are ahead of the logs. A request in lock step resets them.
+    has_discarded: bool,
+    /// Some append is not acknowledged yet.
+    owes_acknowledgement: bool,
+    /// Until then, more records are likely.
+    busy_until: Monotonic,
+    /// When the last response arrived.
+    heard_at: Monotonic,
+    round_trip: RoundTrip,
     backoff: Backoff,
     patience: Patience,
-    turns: Turns,
     signal: Arc<Signal>,
-    registration: Registration,
-    /// Reports of invalid batches that are on their way to the leader.
-    reports: JoinSet<()>,
+    _registration: Registration,
 }
 
-struct Slot {
-    partition: Arc<Partition>,
-    /// Its position in the request in flight.
-    sent: Option<Position>,
-    is_throttled: bool,
-    backoff: Backoff,
-}
-
-#[derive(Debug, Default)]
-struct Backoff {
-    pause: Duration,
-    until: Monotonic,
+struct InFlight {
+    number: u64,
+    sent_at: Monotonic,
+    /// Includes the time for which the leader may hold it.
+    timeout: Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -89,34 +87,34 @@ enum FetchError {
     NoAddress,
     #[error(transparent)]
     Peer(#[from] PeerError),
-    #[error("the leader responded with {}", ErrorCode::from_i16(*.0).map_or("an unknown error", |error| error.name()))]
+    #[error("the leader responded with {}", error_name(*.0))]
     Refused(i16),
-    #[error(transparent)]
-    Records(#[from] InvalidRecords),
-    #[error("the leader refused the fetch offset without naming an earlier one, or lacks committed records")]
-    Inconsistent,
-    #[error("this broker's disk is full")]
-    DiskFull,
 }
 
 impl Fetcher {
     pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, silence: Arc<Silence>) -> Self {
         let signal = Arc::new(Signal::default());
+        let registration = replicas.waiters.register(Arc::clone(&signal));
         Self {
             leader,
             silence,
             config: replicas.node.config.replication(),
-            peer: None,
+            connection: None,
             session: Session::new(),
             request: FetchRequest::default(),
-            slots: BTreeMap::new(),
-            flushing: Vec::new(),
+            slots: Slots::new(Arc::clone(&replicas), leader, registration.waiter()),
+            in_flight: VecDeque::new(),
+            sent: 0,
+            mode: FetchMode::LockStep,
+            has_discarded: false,
+            owes_acknowledgement: false,
+            busy_until: Monotonic::default(),
+            heard_at: Monotonic::default(),
+            round_trip: RoundTrip::default(),
             backoff: Backoff::default(),
             patience: Patience::new(stall_timeout(replicas.node.config.settings.get(PEER_STALL_TIMEOUT_MS))),
-            turns: Turns::of(&replicas),
-            registration: replicas.waiters.register(Arc::clone(&signal)),
-            reports: JoinSet::new(),
             signal,
+            _registration: registration,
             replicas,
         }
     }
@@ -124,237 +122,203 @@ impl Fetcher {
     /// Runs until `added` is closed.
     pub(super) async fn run(mut self, mut added: UnboundedReceiver<Arc<Partition>>) {
         loop {
-            while let Ok(partition) = added.try_recv() {
-                self.add(partition);
-            }
-            // A new partition cancels the fetch in flight, which could otherwise delay a failover by `replica.fetch.wait.max.ms`.
+            // A new partition cancels the fetches in flight, which could otherwise delay a failover by `replica.fetch.wait.max.ms`.
             tokio::select! {
                 biased;
                 partition = added.recv() => {
                     let Some(partition) = partition else { return };
-                    self.add(partition);
-                    self.session.reset();
+                    self.slots.add(partition);
+                    while let Ok(partition) = added.try_recv() {
+                        self.slots.add(partition);
+                    }
+                    self.backoff = Backoff::default();
+                    self.reset();
                 }
-                () = self.round() => tokio::task::coop::consume_budget().await,
+                stepped = self.step() => {
+                    if let Err(error) = stepped {
+                        self.on_error(&error);
+                    }
+                    tokio::task::coop::consume_budget().await;
+                }
             }
         }
     }
 
-    fn add(&mut self, partition: Arc<Partition>) {
-        let key = Key { topic: partition.topic_id, partition: partition.index };
-        // A partition that was queued before its truncation may arrive after its replacement.
-        if !partition.is_out_of_service() {
-            self.slots.insert(key, Slot { partition, sent: None, is_throttled: false, backoff: Backoff::default() });
+    /// Abandons the requests in flight. The next one opens a session.
+    fn reset(&mut self) {
+        if !self.in_flight.is_empty() {
+            self.in_flight.clear();
+            self.connection = None;
         }
-        self.backoff = Backoff::default();
+        self.session.reset();
+        self.mode = FetchMode::LockStep;
     }
 
-    /// Cancel-safe, provided that the session is reset afterwards.
-    async fn round(&mut self) {
-        let clock = self.replicas.node.os.clock.clone();
-        if self.backoff.until > self.replicas.node.monotonic() {
-            clock.sleep_until(self.backoff.until.0).await;
+    /// Handles a response or sends a request. Cancel-safe, provided that [`Fetcher::reset`] follows.
+    async fn step(&mut self) -> Result<(), FetchError> {
+        if self.in_flight.is_empty() {
+            let continues = self.choose_mode().await;
+            return self.send(continues).await;
         }
-        self.await_flush().await;
-        let recheck = self.prepare();
-        if self.session.is_empty() {
-            self.session.reset();
-            self.silence.end();
-            self.peer = self.peer.take().filter(|_| !self.slots.is_empty());
+        match self.receive().await? {
+            Some((response, frame)) => self.on_response(&response, &frame),
+            None => self.send(true).await,
+        }
+    }
+
+    /// Waits until the next request is due. Returns whether the leader will continue after its last response.
+    async fn choose_mode(&mut self) -> bool {
+        let clock = self.replicas.node.os.clock.clone();
+        if self.backoff.until() > self.replicas.node.monotonic() {
+            clock.sleep_until(self.backoff.until().0).await;
+        }
+        let pipelines = !std::mem::take(&mut self.has_discarded) && self.session.is_open() && self.round_trip.is_worth_pipelining();
+        let previous = std::mem::replace(&mut self.mode, if pipelines { FetchMode::Pipelined } else { FetchMode::LockStep });
+        if pipelines && previous == FetchMode::Pipelined {
+            return true;
+        }
+        let deadline = self.replicas.node.monotonic() + FLUSH_WAIT;
+        while self.slots.is_flushing() {
             tokio::select! {
                 biased;
                 () = self.signal.raised() => {}
-                () = clock.sleep_until(recheck.map_or(Duration::MAX, |at| at.0)) => {}
+                () = clock.sleep_until(deadline.0) => self.slots.forget_flushes(),
             }
-            return;
+        }
+        false
+    }
+
+    async fn send(&mut self, continues: bool) -> Result<(), FetchError> {
+        let clock = self.replicas.node.os.clock.clone();
+        self.sent += 1;
+        self.session.begin_after(&mut self.request, self.in_flight.len());
+        let prepared = self.slots.prepare(&mut self.session, &mut self.request, Next { number: self.sent, continues });
+        self.owes_acknowledgement = prepared.owes_acknowledgement;
+        if self.session.is_empty() {
+            self.reset();
+            self.silence.end();
+            self.connection = self.connection.take().filter(|_| !self.slots.is_empty());
+            tokio::select! {
+                biased;
+                () = self.signal.raised() => {}
+                () = clock.sleep_until(prepared.recheck.map_or(Duration::MAX, |at| at.0)) => {}
+            }
+            return Ok(());
         }
         self.silence.on_request();
-        let fetched = self.fetch(recheck).await;
-        match &fetched {
-            Ok(_) | Err(FetchError::Refused(_)) => self.silence.on_response(),
-            Err(FetchError::Peer(PeerError::TimedOut(_))) => self.patience.on_timeout(self.replicas.node.monotonic()),
-            // A leader that is merely slow may have caused the reconnection.
-            Err(FetchError::Peer(PeerError::Connect(error))) if error.kind() == io::ErrorKind::TimedOut && self.patience.is_raised() => {}
-            Err(error) => self.silence.set_unreachable(matches!(error, FetchError::NoAddress | FetchError::Peer(PeerError::Connect(_)))),
-        }
-        match fetched {
-            Ok((response, frame)) => {
-                self.backoff = Backoff::default();
-                self.session.on_response(response.session_id);
-                self.apply(&response, &frame);
-            }
-            Err(error) => {
-                self.session.reset();
-                if self.backoff.fail(self.replicas.node.monotonic(), self.config.fetch_backoff) {
-                    tracing::warn!(leader = self.leader.get(), %error, "replica_fetch_failed");
-                }
-            }
-        }
-    }
-
-    async fn await_flush(&mut self) {
-        let deadline = self.replicas.node.monotonic() + FLUSH_WAIT;
-        while let Some(partition) = self.flushing.last() {
-            if partition.readiness(&self.replicas, self.leader, self.registration.waiter()) != Readiness::Flushing {
-                self.flushing.pop();
-                continue;
-            }
-            tokio::select! {
-                biased;
-                () = self.signal.raised() => {}
-                () = self.replicas.node.os.clock.sleep_until(deadline.0) => self.flushing.clear(),
-            }
-        }
-    }
-
-    /// Builds the next request and drops the partitions that are gone. Returns when a partition that it leaves out is due.
-    fn prepare(&mut self) -> Option<Monotonic> {
-        let Self { replicas, leader, config, session, request, slots, registration, .. } = self;
-        let (now, mut recheck) = (replicas.node.monotonic(), None);
-        session.begin(request);
-        slots.retain(|key, slot| {
-            let readiness = slot.partition.readiness(replicas, *leader, registration.waiter());
-            let allowance = replicas.allowance(Side::Follower, &slot.partition, replicas.node.id());
-            let (sent, due) = match readiness {
-                Readiness::Ready(_) if slot.backoff.until > now => (None, Some(slot.backoff.until)),
-                Readiness::Ready(position) if allowance != Some(0) => (Some(position), None),
-                Readiness::Ready(_) | Readiness::Flushing | Readiness::Repairing => (None, Some(now + RECHECK)),
-                Readiness::Gone => (None, None),
-            };
-            recheck = recheck.into_iter().chain(due).min();
-            (slot.sent, slot.is_throttled) = (sent, allowance.is_some());
-            session.update(request, *key, sent.map(|position| slot.wanted(position, config.fetch_max_bytes)));
-            readiness != Readiness::Gone
-        });
-        recheck
-    }
-
-    async fn fetch(&mut self, recheck: Option<Monotonic>) -> Result<(FetchResponse, Bytes), FetchError> {
-        let Self { replicas, config, request, silence, patience, .. } = self;
-        let timeout = patience.timeout(replicas.node.monotonic()).min(config.socket_timeout);
-        let address = replicas.node.cluster.peer_address(&replicas.node.image(), self.leader).ok_or(FetchError::NoAddress)?;
-        let connected = self.peer.take().filter(|peer| *peer.address() == address);
-        let peer = self
-            .peer
-            .insert(connected.unwrap_or_else(|| Peer::new(replicas.node.cluster.security.to_brokers(), address, "replica-fetcher")));
-        if !peer.is_connected() {
-            // A firewall that drops packets never refuses the connection.
-            silence.set_unreachable(!patience.is_raised());
-            peer.open(if patience.is_raised() { timeout } else { config.socket_timeout }).await?;
-            silence.set_unreachable(false);
-        }
-        let wait = recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - replicas.node.monotonic()));
+        let timeout = self.patience.timeout(self.replicas.node.monotonic()).min(self.config.socket_timeout);
+        // It is put back only after a complete write.
+        let mut connection = match self.connection.take() {
+            Some(connection) if !self.in_flight.is_empty() => connection,
+            open => self.connect(open, timeout).await?,
+        };
+        let Self { replicas, config, request, mode, .. } = self;
+        let sent_at = replicas.node.monotonic();
+        let wait = prepared.recheck.map_or(config.fetch_wait_max, |at| config.fetch_wait_max.min(at - sent_at));
         let (replica_id, replica_epoch) = (replicas.node.id().get(), replicas.node.cluster.broker_epoch().unwrap_or(-1));
         request.replica_state = ReplicaState { replica_id, replica_epoch, ..ReplicaState::default() };
         request.cluster_id.get_or_insert_with(|| replicas.node.cluster.id.clone());
+        mode.as_rack().clone_into(&mut request.rack_id);
         request.max_wait_ms = i32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
-        (request.min_bytes, request.max_bytes) = (config.fetch_min_bytes, config.fetch_response_max_bytes);
-        let (response, frame) = peer.call_with_frame(request, FETCH_VERSION, wait + timeout).await?;
-        if response.error_code == 0 { Ok((response, frame)) } else { Err(FetchError::Refused(response.error_code)) }
+        let divisor = if *mode == FetchMode::Pipelined { PIPELINED_RESPONSE_DIVISOR } else { 1 };
+        (request.min_bytes, request.max_bytes) = (config.fetch_min_bytes, config.fetch_response_max_bytes / divisor);
+        tokio::select! {
+            biased;
+            written = connection.send(request, FETCH_VERSION) => written?,
+            () = clock.sleep(wait + timeout) => return Err(PeerError::TimedOut(wait + timeout).into()),
+        }
+        self.connection = Some(connection);
+        self.in_flight.push_back(InFlight { number: self.sent, sent_at, timeout: wait + timeout });
+        Ok(())
     }
 
-    fn apply(&mut self, response: &FetchResponse, frame: &[u8]) {
-        for topic in &response.responses {
-            for data in &topic.partitions {
-                let key = Key { topic: TopicId(topic.topic_id.0), partition: PartitionIndex(data.partition_index) };
-                let applied = self.apply_to(key, data, frame);
-                let Some(slot) = self.slots.get_mut(&key) else { continue };
-                match applied {
-                    Ok(()) => slot.backoff = Backoff::default(),
-                    Err(error) if slot.backoff.fail(self.replicas.node.monotonic(), self.config.fetch_backoff) => {
-                        let (topic, partition) = (&*slot.partition.topic, data.partition_index);
-                        tracing::warn!(leader = self.leader.get(), topic, partition, %error, "replica_fetch_failed");
-                    }
-                    Err(_) => {}
-                }
+    /// Returns `open` if it is still usable, or else a new connection.
+    async fn connect(&self, open: Option<Pipelined>, timeout: Duration) -> Result<Pipelined, FetchError> {
+        let Self { replicas, silence, patience, .. } = self;
+        let address = replicas.node.cluster.peer_address(&replicas.node.image(), self.leader).ok_or(FetchError::NoAddress)?;
+        match open.filter(|connection| *connection.address() == address) {
+            Some(connection) if connection.needs_login() => Ok(Box::pin(connection.log_in(timeout)).await?),
+            Some(connection) => Ok(connection),
+            None => {
+                // A firewall that drops packets never refuses the connection.
+                silence.set_unreachable(!patience.is_raised());
+                let peer = Peer::new(replicas.node.cluster.security.to_brokers(), address, "replica-fetcher");
+                let timeout = if patience.is_raised() { timeout } else { self.config.socket_timeout };
+                let connection = Box::pin(Pipelined::open(peer, timeout)).await?;
+                silence.set_unreachable(false);
+                Ok(connection)
             }
         }
-        self.turns.perform(frame, &self.replicas);
     }
 
-    fn apply_to(&mut self, key: Key, data: &PartitionData, frame: &[u8]) -> Result<(), FetchError> {
-        let Self { replicas, slots, turns, .. } = self;
-        let Some((sent, slot)) = slots.get_mut(&key).and_then(|slot| Some((slot.sent.take()?, slot))) else { return Ok(()) };
-        let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));
-        let reported = (sent, log_start, high_watermark);
-        let truncated = |has_effect: bool| if has_effect { Ok(()) } else { Err(FetchError::Inconsistent) };
-        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            return truncated(
-                slot.partition.truncate(replicas, reported, |log| follower::after_out_of_range(log, log_start, high_watermark)),
-            );
+    /// Waits for the next response. Returns `None` if another request is due first.
+    async fn receive(&mut self) -> Result<Option<(FetchResponse, Bytes)>, FetchError> {
+        let (Some(connection), Some(oldest), Some(latest)) = (&mut self.connection, self.in_flight.front(), self.in_flight.back()) else {
+            unreachable!("a request is in flight")
+        };
+        let now = self.replicas.node.monotonic();
+        let may_send = self.mode == FetchMode::Pipelined && self.in_flight.len() < IN_FLIGHT_MAX && !connection.needs_login();
+        let is_busy = self.owes_acknowledgement || now < self.busy_until;
+        let due = Some(latest.sent_at + self.round_trip.pace()).filter(|_| may_send && is_busy);
+        if due.is_some_and(|due| due <= now) {
+            return Ok(None);
         }
-        if let Some(continues_at) = offset_in_extension(data).filter(|_| data.error_code == ErrorCode::OffsetMovedToTieredStorage.code()) {
-            slot.partition.on_moved_to_tier(replicas, sent, (log_start, continues_at));
+        // Sparse records are acknowledged at once. Under load, that would use up the window in bursts.
+        let awaits_flush = may_send && self.owes_acknowledgement && self.in_flight.len() < REQUESTS_PER_ROUND_TRIP as usize / 2;
+        let deadline = oldest.sent_at.max(self.heard_at) + oldest.timeout;
+        let until = due.map_or(deadline, |due| due.min(deadline));
+        tokio::select! {
+            biased;
+            received = connection.receive::<FetchRequest>() => Ok(Some(received?)),
+            () = self.signal.raised(), if awaits_flush => Ok(None),
+            () = self.replicas.node.os.clock.sleep_until(until.0) => {
+                if until < deadline { Ok(None) } else { Err(PeerError::TimedOut(oldest.timeout).into()) }
+            }
         }
-        if data.error_code != 0 {
-            return Err(FetchError::Refused(data.error_code));
+    }
+
+    fn on_response(&mut self, response: &FetchResponse, frame: &[u8]) -> Result<(), FetchError> {
+        let request = self.in_flight.pop_front().expect("a request is in flight");
+        self.heard_at = self.replicas.node.monotonic();
+        self.silence.on_response();
+        if response.error_code != 0 {
+            return Err(FetchError::Refused(response.error_code));
         }
-        if data.diverging_epoch.end_offset >= 0 {
-            let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
-            return truncated(slot.partition.truncate(replicas, reported, |log| follower::after_divergence(log, epoch, end)));
+        match held_in(&response.unknown_tagged_fields) {
+            Some(held) => self.round_trip.on_response(self.heard_at - request.sent_at, held),
+            None => self.round_trip = RoundTrip::default(),
         }
-        if offset_in_extension(data).is_some_and(|purged_to| slot.partition.on_leader_purged(replicas, purged_to)) {
-            return Ok(());
+        self.backoff = Backoff::default();
+        self.session.on_response(response.session_id);
+        let applied = self.slots.apply(request.number, response, frame);
+        if applied.has_appended {
+            (self.owes_acknowledgement, self.busy_until) = (true, self.heard_at + self.round_trip.get());
         }
-        let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
-        let verified = Fetched::verify(bytes, sent.leader_epoch);
-        if verified.is_err() {
-            slot.report_invalid(replicas, self.leader, sent.fetch_offset, &mut self.reports);
-        }
-        let records = verified?;
-        let is_stalled = records.is_some() && !slot.partition.takes_copies();
-        let records = records.filter(|_| !is_stalled);
-        if records.is_some() {
-            replicas.node.metrics.replication_fetched_bytes.add(bytes.len() as u64);
-            self.flushing.push(Arc::clone(&slot.partition));
-        }
-        if slot.is_throttled {
-            replicas.throttles.charge(Side::Follower, bytes.len() as u64);
-        }
-        let response = Response { records, frame, high_watermark, log_start };
-        truncated(slot.partition.copy(replicas, (replicas.node.now(), self.registration.waiter()), (sent, response), turns))?;
-        if is_stalled {
-            slot.partition.on_stalled(replicas);
-            return Err(FetchError::DiskFull);
+        self.has_discarded |= applied.has_discarded;
+        if !self.in_flight.is_empty() {
+            self.silence.on_request();
+            if self.has_discarded || !self.session.is_open() {
+                self.reset();
+            }
         }
         Ok(())
     }
-}
 
-/// The offset that a Milena leader adds to a partition's response.
-fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
-    Some(Offset(i64::from_be_bytes(extension_of(&data.unknown_tagged_fields)?.try_into().ok()?)))
-}
-
-impl Slot {
-    /// Asks `leader` to check its segment at `offset`.
-    fn report_invalid(&self, replicas: &Replicas, leader: BrokerId, offset: Offset, reports: &mut JoinSet<()>) {
-        while reports.try_join_next().is_some() {}
-        if reports.len() < REPORTS_MAX {
-            let mut peers = Peers::of(&replicas.node, &self.partition);
-            reports.spawn(async move { drop(peers.call(leader, Action::Suspect { offset: offset.get() }).await) });
+    fn on_error(&mut self, error: &FetchError) {
+        let now = self.replicas.node.monotonic();
+        match error {
+            FetchError::Refused(_) => {}
+            FetchError::Peer(PeerError::TimedOut(_)) => self.patience.on_timeout(now),
+            // A leader that is merely slow may have caused the reconnection.
+            FetchError::Peer(PeerError::Connect(error)) if error.kind() == io::ErrorKind::TimedOut && self.patience.is_raised() => {}
+            error => self.silence.set_unreachable(matches!(error, FetchError::NoAddress | FetchError::Peer(PeerError::Connect(_)))),
         }
-    }
-
-    fn wanted(&self, position: Position, max_bytes: i32) -> FetchPartition {
-        FetchPartition {
-            partition: self.partition.index.get(),
-            current_leader_epoch: position.leader_epoch.get(),
-            fetch_offset: position.fetch_offset.get(),
-            last_fetched_epoch: position.last_epoch.get(),
-            log_start_offset: position.log_start.get(),
-            partition_max_bytes: max_bytes,
-            ..FetchPartition::default()
+        if !matches!(error, FetchError::Refused(_)) {
+            self.connection = None;
         }
-    }
-}
-
-impl Backoff {
-    /// Doubles the pause. Returns `true` once, when it reaches `limit`: by then the failure is worth logging.
-    fn fail(&mut self, now: Monotonic, limit: Duration) -> bool {
-        let (before, limit) = (self.pause, limit.max(FIRST_BACKOFF));
-        self.pause = (before * 2).clamp(FIRST_BACKOFF, limit);
-        self.until = now + self.pause;
-        before < limit && self.pause == limit
+        self.reset();
+        if self.backoff.fail(now, self.config.fetch_backoff) {
+            tracing::warn!(leader = self.leader.get(), %error, "replica_fetch_failed");
+        }
     }
 }

@@ -4,8 +4,9 @@
 //!
 //! Not here: the rules (`engine/replica`), serving followers (`api/fetch`), elections (`engine/metadata`).
 //!
-//! Reading order: this file, `fetcher`, `session`, `isr`, `silence`, `isolation`, `load`, `truncation`, `repair`.
+//! Reading order: this file, `fetcher`, `slots`, `session`, `isr`, `silence`, `isolation`, `load`, `truncation`, `repair`.
 
+mod backoff;
 mod fetcher;
 mod isolation;
 mod isr;
@@ -14,6 +15,7 @@ mod patience;
 mod repair;
 pub(crate) mod session;
 mod silence;
+mod slots;
 mod truncation;
 
 use std::collections::BTreeMap;

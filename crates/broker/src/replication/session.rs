@@ -20,11 +20,22 @@ impl Session {
         Self { id: SessionId::NONE, epoch: SessionEpoch::INITIAL, known: BTreeMap::new() }
     }
 
-    /// Starts a request. Call [`Session::update`] for every partition, in key order.
+    /// Starts a request. Call [`Session::update`] in key order, for every partition that may have changed.
     pub(crate) fn begin(&self, request: &mut FetchRequest) {
         (request.session_id, request.session_epoch) = (self.id.0, self.epoch.0);
         request.topics.clear();
         request.forgotten_topics_data.clear();
+    }
+
+    /// As [`Session::begin`], while `in_flight` earlier requests have no response yet.
+    pub(crate) fn begin_after(&self, request: &mut FetchRequest, in_flight: usize) {
+        self.begin(request);
+        request.session_epoch = (0..in_flight).fold(self.epoch, |epoch, _| epoch.next()).0;
+    }
+
+    /// Whether the leader keeps the session, so that a request needs to name only changes.
+    pub(crate) fn is_open(&self) -> bool {
+        self.epoch != SessionEpoch::INITIAL
     }
 
     /// Makes the session fetch `wanted` for `key`, or nothing.

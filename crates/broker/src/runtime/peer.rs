@@ -1,7 +1,9 @@
-//! An outbound connection to another node, with one request in flight.
+//! An outbound connection to another node, with one request in flight. `pipelined` allows several.
 //!
 //! It uses `os::net`, so the simulator can delay and cut it. It logs in when it connects, and again before its SASL session expires.
 //! Retries and routing belong to the caller.
+
+mod pipelined;
 
 use std::io;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use milena_client::wire::{self, Header, LoginStep, Request, ResponseError};
 use milena_os::net::{Net, Stream};
 use milena_protocol::{EncodeError, Encoder};
 
+pub(crate) use self::pipelined::Pipelined;
 use super::security::Dialer;
 use super::transport::Transport;
 

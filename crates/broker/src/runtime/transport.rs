@@ -47,6 +47,29 @@ impl Transport {
         Ok(())
     }
 
+    /// Writes what the socket takes of `bytes` and removes it from them. Returns whether everything has been sent.
+    pub(crate) fn try_write_rest(&mut self, bytes: &mut &[u8]) -> io::Result<bool> {
+        loop {
+            if !self.tls.as_mut().map_or(Ok(true), |tls| tls.try_flush(&self.stream))? {
+                return Ok(false);
+            }
+            if bytes.is_empty() {
+                return Ok(true);
+            }
+            let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+            let written = match &mut self.tls {
+                Some(tls) => tls.encrypt(chunk).map(|()| chunk.len()),
+                None => self.stream.try_write(bytes),
+            };
+            match written {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => *bytes = &bytes[count..],
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     /// As [`Stream::write_all`].
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return self.stream.write_all(bytes).await };

@@ -10,16 +10,30 @@ use tokio::sync::Notify;
 
 /// Wakes one task.
 #[derive(Debug, Default)]
-pub struct Signal(Notify);
+pub struct Signal {
+    raised: Notify,
+    /// The labels of the [`labelled`] waiters that were woken.
+    labels: Mutex<Vec<u32>>,
+}
+
+/// A waiter that wakes the same task as `waiter` and leaves `label` in its signal, so that the task need not search for the cause.
+pub(crate) fn labelled(waiter: Waiter, label: u32) -> Waiter {
+    Waiter(waiter.0 | ((u64::from(label) + 1) << u32::BITS))
+}
 
 impl Signal {
     pub fn raise(&self) {
-        self.0.notify_one();
+        self.raised.notify_one();
     }
 
     /// Returns at once if it was raised since the last return.
     pub async fn raised(&self) {
-        self.0.notified().await;
+        self.raised.notified().await;
+    }
+
+    /// Moves the labels that were left since the last call to the end of `labels`.
+    pub(crate) fn take_labels(&self, labels: &mut Vec<u32>) {
+        labels.append(&mut self.labels.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
@@ -56,8 +70,11 @@ impl Waiters {
         }
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         for waiter in woken {
-            let place = usize::try_from(waiter.0).unwrap_or(usize::MAX);
+            let (label, place) = ((waiter.0 >> u32::BITS) as u32, waiter.0 as u32 as usize);
             if let Some(Some(signal)) = slots.slots.get(place) {
+                if let Some(label) = label.checked_sub(1) {
+                    signal.labels.lock().unwrap_or_else(PoisonError::into_inner).push(label);
+                }
                 signal.raise();
             }
         }

@@ -19,11 +19,11 @@ use milena_protocol::messages::produce_request::ProduceRequest;
 use milena_protocol::messages::produce_response::ProduceResponse;
 use milena_testkit::{TestCluster, batches, requests, simulate};
 
-const TOPIC: &str = "orders";
-const ALL: [i32; 3] = [1, 2, 3];
+pub(crate) const TOPIC: &str = "orders";
+pub(crate) const ALL: [i32; 3] = [1, 2, 3];
 
 /// Three nodes with one partition on all of them. Returns the leader first.
-async fn replicated(options: &[(&str, &str)], configs: &[(&str, &str)]) -> (TestCluster, [i32; 3]) {
+pub(crate) async fn replicated(options: &[(&str, &str)], configs: &[(&str, &str)]) -> (TestCluster, [i32; 3]) {
     let cluster = TestCluster::builder().combined(3).options(options).start().await;
     cluster.create_topic(TOPIC, 1, 3, configs).await;
     let leader = cluster.wait_for_leader(TOPIC, 0).await;
@@ -39,7 +39,7 @@ fn error_of(response: &ProduceResponse) -> ErrorCode {
     ErrorCode::from_i16(response.responses[0].partition_responses[0].error_code).unwrap()
 }
 
-async fn produce(cluster: &TestCluster, node: i32, acks: i16, values: &[&[u8]]) {
+pub(crate) async fn produce(cluster: &TestCluster, node: i32, acks: i16, values: &[&[u8]]) {
     assert_eq!(error_of(&send(cluster, node, acks, values).await), ErrorCode::None);
 }
 
@@ -48,7 +48,7 @@ async fn fetch(cluster: &TestCluster, node: i32, request: &FetchRequest) -> Part
 }
 
 /// The log start, high watermark and log end of a replica.
-fn ends(cluster: &TestCluster, node: i32) -> Option<(i64, i64, i64)> {
+pub(crate) fn ends(cluster: &TestCluster, node: i32) -> Option<(i64, i64, i64)> {
     let view = |server: &milena_broker::server::Server| {
         server.broker().partitions.hosted().by_name(TOPIC)?.partition(PartitionIndex(0))?.view().ok()
     };
@@ -69,11 +69,11 @@ async fn committed(cluster: &TestCluster, node: i32, (start, end): (i64, i64)) -
     records
 }
 
-async fn values(cluster: &TestCluster, node: i32, end: i64) -> Vec<String> {
+pub(crate) async fn values(cluster: &TestCluster, node: i32, end: i64) -> Vec<String> {
     committed(cluster, node, (0, end)).await.into_iter().map(|(_, value)| value).collect()
 }
 
-async fn new_leader(cluster: &TestCluster, old: i32) -> i32 {
+pub(crate) async fn new_leader(cluster: &TestCluster, old: i32) -> i32 {
     cluster.wait_for_partition(TOPIC, 0, "a new leader", |state| ![old, -1].contains(&state.leader_id)).await.leader_id
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::pipeline::Cursor;
 use crate::metadata::TOPIC_NAME_MAX;
 use crate::types::{Monotonic, Offset, PartitionIndex, TopicId};
 
@@ -102,6 +103,15 @@ pub struct SessionPartition {
     told: Option<Told>,
     /// Taken out, and gone with the next [`FetchSession::drop_forgotten`].
     forgotten: bool,
+    /// Left out of the serving order until [`FetchSession::activate`].
+    is_idle: bool,
+    cursor: Cursor,
+}
+
+impl SessionPartition {
+    pub fn cursor(&self) -> Cursor {
+        self.cursor
+    }
 }
 
 /// What is about to be answered for a partition.
@@ -156,12 +166,54 @@ impl FetchSession {
         self.incremental
     }
 
+    /// The number of partitions that are served, which excludes idle ones.
     pub fn len(&self) -> usize {
         self.order.len()
     }
 
+    /// Whether it has no partition, idle or not.
     pub fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.partitions.is_empty()
+    }
+
+    pub fn has_idle(&self) -> bool {
+        self.order.len() < self.partitions.len()
+    }
+
+    /// Identifies the `nth` partition until a partition is forgotten.
+    pub fn place_of(&self, nth: usize) -> Option<u32> {
+        self.order.get(nth).copied()
+    }
+
+    /// The partition at `place`, if it is idle.
+    pub fn idle(&self, place: u32) -> Option<&SessionPartition> {
+        self.partitions.get(place as usize).filter(|partition| partition.is_idle)
+    }
+
+    /// Marks the partition at `place` as idle. [`FetchSession::turn`] must follow, and removes it from the order.
+    pub fn set_idle(&mut self, place: u32) {
+        if let Some(partition) = self.partitions.get_mut(place as usize) {
+            (partition.is_idle, partition.cursor) = (true, Cursor::default());
+        }
+    }
+
+    /// Appends the partition at `place` to the order if it is idle.
+    pub fn activate(&mut self, place: u32) {
+        if self.partitions.get_mut(place as usize).is_some_and(|partition| std::mem::take(&mut partition.is_idle)) {
+            self.order.push(place);
+        }
+    }
+
+    pub fn activate_all(&mut self) {
+        if self.has_idle() {
+            (0..u32::try_from(self.partitions.len()).expect("PARTITIONS_MAX")).for_each(|place| self.activate(place));
+        }
+    }
+
+    pub fn set_cursor(&mut self, nth: usize, cursor: Cursor) {
+        if let Some(partition) = self.order.get(nth).and_then(|place| self.partitions.get_mut(*place as usize)) {
+            partition.cursor = cursor;
+        }
     }
 
     /// Adds a partition, or changes what is wanted of it. `false`: it would be one more than [`PARTITIONS_MAX`], or its topic has a name that no topic
@@ -170,10 +222,11 @@ impl FetchSession {
     /// `topic` is copied only if it is new to the session.
     #[must_use]
     pub fn want(&mut self, topic: &TopicKey, index: PartitionIndex, want: Want) -> bool {
-        if let Some(known) = self.by_key.get(topic).and_then(|of_topic| of_topic.get(&index)) {
-            if let Some(partition) = self.partitions.get_mut(*known as usize) {
+        if let Some(known) = self.by_key.get(topic).and_then(|of_topic| of_topic.get(&index)).copied() {
+            if let Some(partition) = self.partitions.get_mut(known as usize) {
                 partition.want = want;
             }
+            self.activate(known);
             return true;
         }
         if self.partitions.len() >= PARTITIONS_MAX || topic.name.len() > TOPIC_NAME_MAX {
@@ -182,7 +235,16 @@ impl FetchSession {
         let place = u32::try_from(self.partitions.len()).expect("PARTITIONS_MAX");
         let known = self.by_key.get_key_value(topic).map(|(known, _)| Arc::clone(known));
         let topic = known.unwrap_or_else(|| Arc::new(topic.clone()));
-        self.partitions.push(SessionPartition { topic: Arc::clone(&topic), index, want, told: None, forgotten: false });
+        let cursor = Cursor::default();
+        self.partitions.push(SessionPartition {
+            topic: Arc::clone(&topic),
+            index,
+            want,
+            told: None,
+            forgotten: false,
+            is_idle: false,
+            cursor,
+        });
         self.by_key.entry(topic).or_default().insert(index, place);
         self.order.push(place);
         true
@@ -202,11 +264,12 @@ impl FetchSession {
         }
     }
 
-    /// Takes out what was forgotten; the others keep their order.
+    /// Takes out what was forgotten; the others keep their order. Their places change, so idle partitions become active.
     pub fn drop_forgotten(&mut self) {
         if !std::mem::take(&mut self.forgets) {
             return;
         }
+        self.activate_all();
         // The new place of each: so many before it have stayed.
         let places = &mut self.turned;
         places.clear();
@@ -273,7 +336,7 @@ impl FetchSession {
     pub fn turn(&mut self, got_data: impl Fn(usize) -> bool) {
         self.turned.clear();
         for (nth, place) in self.order.iter().enumerate() {
-            if !got_data(nth) {
+            if !got_data(nth) && self.partitions.get(*place as usize).is_some_and(|partition| !partition.is_idle) {
                 self.turned.push(*place);
             }
         }
@@ -411,9 +474,10 @@ impl FetchSessions {
     pub fn put_back(&mut self, session: Box<FetchSession>) -> SessionId {
         let id = session.id;
         let Some(slot) = self.sessions.get_mut(&id) else { return SessionId::NONE };
-        let grown = session.len() > slot.size;
-        self.partitions = self.partitions.saturating_sub(slot.size).saturating_add(session.len());
-        slot.size = session.len();
+        let size = session.partitions.len();
+        let grown = size > slot.size;
+        self.partitions = self.partitions.saturating_sub(slot.size).saturating_add(size);
+        slot.size = size;
         if session.is_empty() || grown && self.partitions > PARTITIONS_OF_ALL_MAX {
             self.drop_session(id);
             return SessionId::NONE;
@@ -515,6 +579,30 @@ mod tests {
             let Ok(Opening::Continued(mut session)) = cache.open(at(1), ask(77, 1)) else { panic!("{name}") };
             let found: Vec<bool> = answers.into_iter().map(|told| session.tell(0, told)).collect();
             assert_eq!(found, news, "{name}");
+        }
+    }
+
+    #[test]
+    fn idle_partitions_are_not_served_until_they_are_activated() {
+        let activations: [fn(&mut FetchSession); 4] = [
+            |session| session.activate(0),
+            FetchSession::activate_all,
+            |session| assert!(session.want(&topic("orders"), PartitionIndex(0), want(6))),
+            |session| {
+                session.forget(&topic("orders"), PartitionIndex(1));
+                session.drop_forgotten();
+            },
+        ];
+        for activate in activations {
+            let mut cache = opened(10);
+            let Ok(Opening::Continued(mut session)) = cache.open(at(1), ask(77, 1)) else { panic!("a continued session") };
+            (0..2).for_each(|place| session.set_idle(place));
+            session.turn(|_| false);
+            assert_eq!((session.len(), cache.put_back(session)), (0, SessionId(77)));
+            let Ok(Opening::Continued(mut session)) = cache.open(at(2), ask(77, 2)) else { panic!("a continued session") };
+            activate(&mut session);
+            let served = (0..session.len()).filter(|nth| session.nth(*nth).unwrap().index == PartitionIndex(0));
+            assert_eq!((served.count(), session.idle(0).is_some()), (1, false));
         }
     }
 

@@ -11,7 +11,8 @@
 //!   has its minimum size. The maximal ISR includes replicas whose addition the controller may have accepted.
 //! - R6: a follower truncates by leader epoch, never to its high watermark.
 //!
-//! Reading order: `state`, `leader`, `isr`, `follower`, `integrity` (with R7 to R9), `compare`, `stray`, `view`, `fetch_session`, `throttle`.
+//! Reading order: `state`, `leader`, `isr`, `follower`, `integrity` (with R7 to R9), `compare`, `stray`, `view`, `fetch_session`,
+//! `pipeline`, `throttle`.
 
 pub mod compare;
 pub mod fetch_session;
@@ -20,6 +21,7 @@ pub mod integrity;
 pub mod isr;
 pub mod leader;
 pub mod link;
+pub mod pipeline;
 mod slowness;
 pub mod state;
 pub mod stray;

@@ -1,14 +1,17 @@
 //! The parts of a fetch that concern other brokers: follower progress, preferred read replicas and leader hints.
 
-use milena_engine::replica::fetch_session::Want;
+use std::sync::Arc;
+
+use milena_engine::replica::fetch_session::{SessionEpoch, Want};
 use milena_engine::replica::isr::FollowerFetch;
+use milena_engine::replica::pipeline::Cursor;
 use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::FetchRequestView;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::messages::fetch_response::{FetchResponse, LeaderIdAndEpoch, NodeEndpoint};
 
-use super::Item;
+use super::{Item, PendingFetch};
 use crate::api::context::Facts;
 use crate::api::leader_hint::LeaderHint;
 use crate::cluster::NodeContext;
@@ -16,14 +19,42 @@ use crate::cluster::link::extension;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 
-/// Takes the offsets of a follower's fetch as acknowledgements. `items` include the session's partitions that the request leaves out.
-pub(super) fn note_progress(replicas: &Replicas, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, items: &[Item]) {
+/// Records a follower's progress, and decides where each partition is read.
+pub(super) fn begin(replicas: &Replicas, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, pending: &mut PendingFetch) {
+    note_progress(replicas, now, replica, request, pending);
+    let is_pipelined = pending.is_pipelined();
+    let Some(session) = &mut pending.session else { return };
+    // This fetch may make a restarted follower electable, so it must learn the log starts and high watermarks first.
+    if !session.is_incremental() && pending.follower.is_some_and(|follower| follower.mode.is_some()) {
+        pending.deadline = now;
+    }
+    for (nth, item) in pending.items.iter_mut().enumerate() {
+        match session.nth(nth) {
+            Some(partition) if is_pipelined => item.want = partition.cursor().next(item.want),
+            _ => session.set_cursor(nth, Cursor::default()),
+        }
+    }
+}
+
+/// Takes the offsets of a follower's fetch as acknowledgements, including those in its session that the request leaves out.
+fn note_progress(replicas: &Replicas, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, pending: &mut PendingFetch) {
     let (image, broker_epoch) = (replicas.node.image(), request.replica_state.replica_epoch);
     let eligible = image.is_live(replica) && image.broker(replica).is_some_and(|known| known.epoch == broker_epoch);
     let mut woken = Vec::new();
-    for (item, partition) in items.iter().filter_map(|item| Some((item, item.place.as_ref().ok()?))) {
-        let fetch = FollowerFetch { replica, broker_epoch, offset: item.want.fetch_offset, eligible };
-        partition.on_follower_fetch(replicas, now, (fetch, item.want), &mut woken);
+    let mut note = |partition: &Arc<Partition>, want: Want| {
+        let fetch = FollowerFetch { replica, broker_epoch, offset: want.fetch_offset, eligible };
+        partition.on_follower_fetch(replicas, now, (fetch, want), &mut woken);
+    };
+    if let (Some(session), Some(idle)) = (&mut pending.session, &mut pending.idle) {
+        idle.begin(now, session, SessionEpoch(request.session_epoch));
+        if now - idle.swept_at() >= replicas.node.config.replication().fetch_wait_max && idle.sweep(now, session, &mut note) {
+            // The change has already waited for this sweep.
+            pending.deadline = now;
+        }
+    }
+    super::list_activated(replicas, pending);
+    for (item, partition) in pending.items.iter().filter_map(|item| Some((item, item.place.as_ref().ok()?))) {
+        note(partition, item.want);
     }
     replicas.waiters.wake(&woken);
     let hosted = replicas.partitions.hosted();

@@ -157,6 +157,8 @@ pub(crate) struct Connection {
     receive: Receive,
     output: Output,
     ring: VecDeque<Pending>,
+    /// Of the follower that fetches on this connection.
+    idle: Option<Box<fetch::IdlePartitions>>,
     turns: Turns,
     verifier: produce::Verifier,
     /// What was read last began a Produce: before more is read, the journals must have room.
@@ -197,6 +199,7 @@ impl Connection {
             receive,
             output: Output::default(),
             ring: VecDeque::new(),
+            idle: None,
             turns,
             verifier: produce::Verifier::default(),
             produced: false,
@@ -364,7 +367,8 @@ impl Connection {
                 break;
             } else if key == ApiKey::Fetch {
                 self.caller.begin_request(&self.broker, head.client_id);
-                let request = fetch::Request { reply, body: &frame[body..], by, peer: &self.facts.peer };
+                let (peer, signal, idle) = (&self.facts.peer, &self.signal, &mut self.idle);
+                let request = fetch::Request { reply, body: &frame[body..], by, peer, signal, idle };
                 let pending = fetch::begin(&self.broker, &mut self.caller, request, &mut scratch.fetch).map_err(|error| End::Decode {
                     key,
                     version,
@@ -465,6 +469,9 @@ impl Connection {
             let ready = pending.is_ready(now);
             match pending {
                 Pending::Fetch(fetch) if !ready => {
+                    if self.receive.has_whole_frame() {
+                        fetch.on_next_request();
+                    }
                     // Woken, or its time is over: what has come is counted anew.
                     if !fetch::look_again(&self.broker.replicas, fetch, self.registration.waiter()) {
                         break;
@@ -487,7 +494,8 @@ impl Connection {
                 }
                 Some(Pending::Fetch(mut pending)) => {
                     fetch::apply_quotas(&self.broker, &mut self.caller, &mut pending);
-                    fetch::finish(&self.broker, &self.facts, pending, &mut scratch.fetch, &mut self.output, self.registration.waiter())
+                    let connection = (self.registration.waiter(), &mut self.idle);
+                    fetch::finish(&self.broker, &self.facts, pending, &mut scratch.fetch, &mut self.output, connection)
                         .map_err(NoReply::Encode)
                 }
                 None => break,

@@ -23,12 +23,19 @@ pub(crate) struct Position {
     pub(crate) log_start: Offset,
 }
 
+impl Position {
+    /// The position after pipelined responses have extended the log to `end`.
+    pub(crate) fn extended_to(self, end: Offset) -> Self {
+        if end > self.end { Self { end, fetch_offset: end, ..self } } else { self }
+    }
+}
+
 /// Whether a follower can fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Ready(Position),
-    /// The last append is not durable yet. Fetching would acknowledge it.
-    Flushing,
+    /// The last append is not durable yet. The position is the end of what is durable, and all that a fetch may acknowledge.
+    Flushing(Position),
     /// It must be repaired first.
     Repairing,
     /// It has another leader or none, is out of service, or is being replaced by a truncated copy.
@@ -64,12 +71,23 @@ impl Partition {
         let log = &state.log;
         let stored = if Planted::FetchBeforeDurable.is_on() { log.end() } else { log.acknowledgeable() };
         if stored < log.reserved_end() {
+            let (last_epoch, log_start) = (log.epochs().epoch_of(stored.plus(-1)).unwrap_or(LeaderEpoch::NONE), state.first_offset());
             state.awaits_flush = Some(by);
-            return Readiness::Flushing;
+            return Readiness::Flushing(Position { leader_epoch, end: stored, fetch_offset: stored, last_epoch, log_start });
         }
         let last_epoch = if Planted::SkipTruncation.is_on() { LeaderEpoch::NONE } else { follower::last_epoch(log) };
         let fetch_offset = if log.start() == stored && reported_in == leader_epoch { stored.max(leader_start) } else { stored };
         Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: state.first_offset() })
+    }
+
+    /// Whether its journal takes more records before it has written those that it holds.
+    pub(crate) fn journal_has_room(&self) -> bool {
+        self.site().journal.as_ref().is_none_or(|journal| journal.has_room())
+    }
+
+    /// Whether a response to `sent` would apply.
+    pub(crate) fn is_at(&self, sent: Position) -> bool {
+        self.lock_at(sent).is_some()
     }
 
     /// Appends the leader's records and adopts its high watermark. The caller performs `turns` before it awaits anything.

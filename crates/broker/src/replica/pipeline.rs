@@ -1,0 +1,50 @@
+//! How Milena's brokers add pipelining (`engine/replica/pipeline`) to Fetch. A leader of an earlier release ignores all of it.
+
+use std::time::Duration;
+
+use milena_engine::types::Offset;
+use milena_protocol::RawTaggedField;
+
+use crate::cluster::link::{SECOND_EXTENSION_TAG, extension, extension_of};
+
+/// What a follower asks of its leader. It is sent as the rack ID, which only a consumer's fetch uses otherwise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FetchMode {
+    /// Read from the fetch offset.
+    LockStep,
+    /// Continue after the previous response, and respond at the latest when the next request arrives.
+    Pipelined,
+}
+
+impl FetchMode {
+    pub(crate) fn as_rack(self) -> &'static str {
+        match self {
+            Self::LockStep => "milena.lock-step",
+            Self::Pipelined => "milena.pipelined",
+        }
+    }
+
+    pub(crate) fn from_rack(rack: &str) -> Option<Self> {
+        [Self::LockStep, Self::Pipelined].into_iter().find(|mode| mode.as_rack() == rack)
+    }
+}
+
+/// The response's field for how long the leader held the request. Its presence shows that the leader supports pipelining.
+pub(crate) fn held_field(held: Duration) -> Vec<RawTaggedField> {
+    extension(u64::try_from(held.as_micros()).unwrap_or(u64::MAX).to_be_bytes().to_vec())
+}
+
+pub(crate) fn held_in(fields: &[RawTaggedField]) -> Option<Duration> {
+    Some(Duration::from_micros(u64::from_be_bytes(extension_of(fields)?.try_into().ok()?)))
+}
+
+/// A partition's field for the offset that pipelined records were read from. Without it, a follower could take records that it has
+/// discarded for a gap left by compaction.
+pub(crate) fn start_field(start: Offset) -> RawTaggedField {
+    RawTaggedField { tag: SECOND_EXTENSION_TAG, data: start.get().to_be_bytes().to_vec().into() }
+}
+
+pub(crate) fn start_in(fields: &[RawTaggedField]) -> Option<Offset> {
+    let field = fields.iter().find(|field| field.tag == SECOND_EXTENSION_TAG)?;
+    Some(Offset(i64::from_be_bytes(field.data.as_ref().try_into().ok()?)))
+}

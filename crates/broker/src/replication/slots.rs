@@ -1,0 +1,340 @@
+//! The partitions of one fetcher: what each asks of the leader, and what each does with its part of a response.
+//!
+//! A request considers only the active partitions, which are those with a recent response or unfinished work. A sweep over all of them,
+//! once per `replica.fetch.wait.max.ms`, finds the changes that no response announces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::broker_config::ReplicationConfig;
+use milena_config::throttle::Throttle as Side;
+use milena_engine::journal::Key;
+use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
+use milena_protocol::messages::fetch_response::{FetchResponse, PartitionData};
+use milena_protocol::{ErrorCode, Records};
+use tokio::task::JoinSet;
+
+use super::backoff::Backoff;
+use super::session::Session;
+use crate::cluster::link::extension_of;
+use crate::replica::Replicas;
+use crate::replica::partition::Partition;
+use crate::replica::partition::following::{Position, Readiness, Response};
+use crate::replica::partition::turn::Turns;
+use crate::replica::peers::{Action, Peers};
+use crate::replica::pipeline::start_in;
+
+/// How soon a partition that is throttled or flushing is considered again.
+const RECHECK: Duration = Duration::from_millis(50);
+/// Further reports wait for the next failed fetch.
+const REPORTS_MAX: usize = 8;
+
+pub(super) struct Slots {
+    replicas: Arc<Replicas>,
+    leader: BrokerId,
+    config: ReplicationConfig,
+    waiter: Waiter,
+    slots: BTreeMap<Key, Slot>,
+    active: BTreeSet<Key>,
+    swept_at: Monotonic,
+    /// The partitions that were appended to and may not be durable yet.
+    flushing: BTreeSet<Key>,
+    turns: Turns,
+    /// Reports of invalid batches that are on their way to the leader.
+    reports: JoinSet<()>,
+}
+
+struct Slot {
+    partition: Arc<Partition>,
+    /// The epoch of its first request. The partition is added anew for each later one.
+    leader_epoch: Option<LeaderEpoch>,
+    /// The position that the leader knows. `None` while the partition is left out.
+    sent: Option<Position>,
+    /// The number of the first request with that position.
+    sent_in: u64,
+    /// The log end, which is beyond `sent` while pipelined appends are not acknowledged.
+    appended_to: Offset,
+    is_throttled: bool,
+    backoff: Backoff,
+}
+
+/// The request that is being built.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Next {
+    pub(super) number: u64,
+    /// The leader continues after what it has sent, so partitions that are flushing stay in the session.
+    pub(super) continues: bool,
+}
+
+/// What follows from a request.
+#[derive(Debug, Default)]
+pub(super) struct Prepared {
+    /// When a partition that it leaves out is due.
+    pub(super) recheck: Option<Monotonic>,
+    /// It includes a partition whose last append it cannot acknowledge yet.
+    pub(super) owes_acknowledgement: bool,
+}
+
+/// What became of a response's records.
+#[derive(Debug, Default)]
+pub(super) struct Applied {
+    pub(super) has_appended: bool,
+    /// The leader must not continue after this response.
+    pub(super) has_discarded: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PartitionError {
+    #[error("the leader responded with {}", error_name(*.0))]
+    Refused(i16),
+    #[error(transparent)]
+    Records(#[from] InvalidRecords),
+    #[error("the leader refused the fetch offset without naming an earlier one, or lacks committed records")]
+    Inconsistent,
+    #[error("this broker's disk is full")]
+    DiskFull,
+}
+
+pub(super) fn error_name(code: i16) -> &'static str {
+    ErrorCode::from_i16(code).map_or("an unknown error", |error| error.name())
+}
+
+impl Slots {
+    /// `waiter` is woken when a partition has finished flushing.
+    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, waiter: Waiter) -> Self {
+        Self {
+            leader,
+            config: replicas.node.config.replication(),
+            waiter,
+            slots: BTreeMap::new(),
+            active: BTreeSet::new(),
+            swept_at: Monotonic::default(),
+            flushing: BTreeSet::new(),
+            turns: Turns::of(&replicas),
+            reports: JoinSet::new(),
+            replicas,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// The caller resets the session.
+    pub(super) fn add(&mut self, partition: Arc<Partition>) {
+        let key = Key { topic: partition.topic_id, partition: partition.index };
+        // A partition that was queued before its truncation may arrive after its replacement.
+        if !partition.is_out_of_service() {
+            let (appended_to, backoff) = (Offset::NONE, Backoff::default());
+            self.slots
+                .insert(key, Slot { partition, leader_epoch: None, sent: None, sent_in: 0, appended_to, is_throttled: false, backoff });
+        }
+    }
+
+    /// Whether an append is not durable yet.
+    pub(super) fn is_flushing(&mut self) -> bool {
+        while let Some(key) = self.flushing.last() {
+            let readiness = self.slots.get(key).map(|slot| slot.partition.readiness(&self.replicas, self.leader, self.waiter));
+            if matches!(readiness, Some(Readiness::Flushing(_))) {
+                return true;
+            }
+            self.flushing.pop_last();
+        }
+        false
+    }
+
+    /// Makes [`Slots::is_flushing`] ignore the appends so far.
+    pub(super) fn forget_flushes(&mut self) {
+        self.flushing.clear();
+    }
+
+    /// Adds what has changed to `request`, and drops the partitions that are gone.
+    pub(super) fn prepare(&mut self, session: &mut Session, request: &mut FetchRequest, next: Next) -> Prepared {
+        let Self { replicas, leader, config, waiter, slots, active, swept_at, .. } = self;
+        let (now, mut prepared) = (replicas.node.monotonic(), Prepared::default());
+        let is_first = !session.is_open();
+        // Returns whether the partition stays active, or `None` if it is gone.
+        let mut update = |key: Key, slot: &mut Slot, was_active: bool| {
+            let readiness = match slot.partition.readiness(replicas, *leader, *waiter) {
+                Readiness::Ready(at) | Readiness::Flushing(at) if *slot.leader_epoch.get_or_insert(at.leader_epoch) != at.leader_epoch => {
+                    Readiness::Gone
+                }
+                readiness => readiness,
+            };
+            let allowance = replicas.allowance(Side::Follower, &slot.partition, replicas.node.id());
+            let (sent, due) = match readiness {
+                Readiness::Ready(_) if slot.backoff.until() > now => (None, Some(slot.backoff.until())),
+                Readiness::Ready(position) if allowance != Some(0) => (Some(position), None),
+                Readiness::Flushing(position) if next.continues && slot.sent.is_some() => (Some(position), None),
+                Readiness::Ready(_) | Readiness::Flushing(_) | Readiness::Repairing => (None, Some(now + RECHECK)),
+                Readiness::Gone => (None, None),
+            };
+            let is_ahead = sent.is_some() && matches!(readiness, Readiness::Flushing(_));
+            let is_paused = is_ahead && (allowance == Some(0) || !slot.partition.journal_has_room());
+            prepared.recheck = prepared.recheck.into_iter().chain(due).min();
+            prepared.owes_acknowledgement |= is_ahead;
+            if was_active || slot.sent != sent || is_first {
+                let max_bytes = if is_paused { 0 } else { config.fetch_max_bytes };
+                session.update(request, key, sent.map(|position| slot.wanted(position, max_bytes)));
+            }
+            if slot.sent != sent {
+                (slot.sent, slot.sent_in) = (sent, next.number);
+            }
+            slot.appended_to = if is_ahead { slot.appended_to } else { Offset::NONE };
+            slot.is_throttled = allowance.is_some();
+            (readiness != Readiness::Gone).then_some(sent.is_none() || is_ahead || slot.is_throttled)
+        };
+        if is_first || now - *swept_at >= config.fetch_wait_max {
+            let were_active = std::mem::take(active);
+            *swept_at = now;
+            slots.retain(|key, slot| {
+                let stays_active = update(*key, slot, were_active.contains(key));
+                active.extend(Some(*key).filter(|_| stays_active == Some(true)));
+                stays_active.is_some()
+            });
+        } else {
+            active.retain(|key| {
+                let stays_active = slots.get_mut(key).and_then(|slot| update(*key, slot, true));
+                if stays_active.is_none() {
+                    slots.remove(key);
+                }
+                stays_active == Some(true)
+            });
+        }
+        prepared
+    }
+
+    /// Applies the response to the request with `number`. `frame` holds its records.
+    pub(super) fn apply(&mut self, number: u64, response: &FetchResponse, frame: &[u8]) -> Applied {
+        let mut applied = Applied::default();
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let key = Key { topic: TopicId(topic.topic_id.0), partition: PartitionIndex(data.partition_index) };
+                let result = self.apply_to(key, number, data, frame);
+                let has_appended = matches!(result, Ok(true));
+                applied.has_appended |= has_appended;
+                applied.has_discarded |= !has_appended && !records_of(data).is_empty();
+                let Some(slot) = self.slots.get_mut(&key) else { continue };
+                self.active.insert(key);
+                if has_appended {
+                    self.flushing.insert(key);
+                }
+                match result {
+                    Ok(_) if data.error_code != 0 => {}
+                    Ok(_) => slot.backoff = Backoff::default(),
+                    Err(error) => {
+                        slot.sent = None;
+                        if slot.backoff.fail(self.replicas.node.monotonic(), self.config.fetch_backoff) {
+                            let (topic, partition) = (&*slot.partition.topic, data.partition_index);
+                            tracing::warn!(leader = self.leader.get(), topic, partition, %error, "replica_fetch_failed");
+                        }
+                    }
+                }
+            }
+        }
+        self.turns.perform(frame, &self.replicas);
+        applied
+    }
+
+    /// Returns whether it appended records.
+    fn apply_to(&mut self, key: Key, number: u64, data: &PartitionData, frame: &[u8]) -> Result<bool, PartitionError> {
+        let Self { replicas, slots, turns, .. } = self;
+        let Some((named, slot)) = slots.get_mut(&key).and_then(|slot| Some((slot.sent?, slot))) else { return Ok(false) };
+        let sent = named.extended_to(slot.appended_to);
+        if data.error_code != 0 || data.diverging_epoch.end_offset >= 0 {
+            // It may concern an earlier position. The leader repeats it in every response.
+            let is_outdated = sent != named || number < slot.sent_in;
+            return if is_outdated { Ok(false) } else { slot.on_refusal(replicas, sent, data).map(|()| false) };
+        }
+        if offset_in_extension(data).is_some_and(|purged_to| slot.partition.on_leader_purged(replicas, purged_to)) {
+            return Ok(false);
+        }
+        let bytes = records_of(data);
+        let applies = match start_in(&data.unknown_tagged_fields) {
+            Some(start) => start == sent.fetch_offset && slot.partition.is_at(sent),
+            None => bytes.is_empty() || (sent == named && number >= slot.sent_in),
+        };
+        if !applies {
+            return Ok(false);
+        }
+        let verified = Fetched::verify(bytes, sent.leader_epoch);
+        if verified.is_err() {
+            slot.report_invalid(replicas, self.leader, sent.fetch_offset, &mut self.reports);
+        }
+        let records = verified?;
+        let is_stalled = records.is_some() && !slot.partition.takes_copies();
+        let records = records.filter(|_| !is_stalled);
+        if let Some(records) = records {
+            replicas.node.metrics.replication_fetched_bytes.add(bytes.len() as u64);
+            slot.appended_to = records.end;
+        }
+        if slot.is_throttled {
+            replicas.throttles.charge(Side::Follower, bytes.len() as u64);
+        }
+        let response = Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: Offset(data.log_start_offset) };
+        consistent(slot.partition.copy(replicas, (replicas.node.now(), self.waiter), (sent, response), turns))?;
+        if is_stalled {
+            slot.partition.on_stalled(replicas);
+            return Err(PartitionError::DiskFull);
+        }
+        Ok(records.is_some())
+    }
+}
+
+fn consistent(has_effect: bool) -> Result<(), PartitionError> {
+    if has_effect { Ok(()) } else { Err(PartitionError::Inconsistent) }
+}
+
+fn records_of(data: &PartitionData) -> &[u8] {
+    if let Records::Bytes(bytes) = &data.records { bytes } else { &[] }
+}
+
+/// The offset that a Milena leader adds to a partition's response.
+fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
+    Some(Offset(i64::from_be_bytes(extension_of(&data.unknown_tagged_fields)?.try_into().ok()?)))
+}
+
+impl Slot {
+    /// Handles an error or a divergence.
+    fn on_refusal(&self, replicas: &Replicas, sent: Position, data: &PartitionData) -> Result<(), PartitionError> {
+        let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));
+        let reported = (sent, log_start, high_watermark);
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            return consistent(
+                self.partition.truncate(replicas, reported, |log| follower::after_out_of_range(log, log_start, high_watermark)),
+            );
+        }
+        if let Some(continues_at) = offset_in_extension(data).filter(|_| data.error_code == ErrorCode::OffsetMovedToTieredStorage.code()) {
+            self.partition.on_moved_to_tier(replicas, sent, (log_start, continues_at));
+        }
+        if data.error_code != 0 {
+            return Err(PartitionError::Refused(data.error_code));
+        }
+        let (epoch, end) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
+        consistent(self.partition.truncate(replicas, reported, |log| follower::after_divergence(log, epoch, end)))
+    }
+
+    /// Asks `leader` to check its segment at `offset`.
+    fn report_invalid(&self, replicas: &Replicas, leader: BrokerId, offset: Offset, reports: &mut JoinSet<()>) {
+        while reports.try_join_next().is_some() {}
+        if reports.len() < REPORTS_MAX {
+            let mut peers = Peers::of(&replicas.node, &self.partition);
+            reports.spawn(async move { drop(peers.call(leader, Action::Suspect { offset: offset.get() }).await) });
+        }
+    }
+
+    fn wanted(&self, position: Position, max_bytes: i32) -> FetchPartition {
+        FetchPartition {
+            partition: self.partition.index.get(),
+            current_leader_epoch: position.leader_epoch.get(),
+            fetch_offset: position.fetch_offset.get(),
+            last_fetched_epoch: position.last_epoch.get(),
+            log_start_offset: position.log_start.get(),
+            partition_max_bytes: max_bytes,
+            ..FetchPartition::default()
+        }
+    }
+}

@@ -49,7 +49,7 @@ pub(super) struct Slots {
 
 struct Slot {
     partition: Arc<Partition>,
-    /// The epoch of its first request. The partition is added anew for each later one.
+    /// The leader epoch of its first request. A later epoch replaces the slot.
     leader_epoch: Option<LeaderEpoch>,
     /// The position that the leader knows. `None` while the partition is left out.
     sent: Option<Position>,

@@ -12,6 +12,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 mod output;
 
 mod add_scram;
+mod allocator;
 mod cluster;
 mod configuration;
 mod connect;
@@ -27,7 +28,7 @@ mod systemd;
 
 /// Gives memory back to the system when load falls, and frees across threads without a lock.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 const _: () = assert!(!milena_engine::planted::COMPILED_IN, "build milena without the feature `planted`: it is for the simulator alone");
 

@@ -172,6 +172,9 @@ pub(crate) struct PendingFetch {
     is_over_quota: bool,
 }
 
+/// Finished fetches that a thread keeps. Without a limit, they collect for hours on the thread that finishes more than it begins.
+const KEEP_FETCHES: usize = 32;
+
 /// What the fetch requests of a thread use again.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
@@ -189,7 +192,7 @@ impl Scratch {
         pending.clear();
         if pending.items.capacity() > KEEP_PARTITIONS {
             *self = Self::default();
-        } else {
+        } else if self.idle.len() < KEEP_FETCHES {
             self.idle.give(pending);
         }
     }
@@ -980,7 +983,6 @@ mod tests {
             scratch.recycle(Box::new(PendingFetch { items: Vec::with_capacity(8), ..PendingFetch::default() }));
         }
         let kept = std::iter::repeat_with(|| scratch.idle.take()).take_while(|pending| pending.items.capacity() > 0);
-        let bytes: usize = kept.map(|pending| pending.room()).sum();
-        assert!((1..=crate::api::spare::KEEP_BYTES).contains(&bytes), "{bytes} bytes are kept");
+        assert_eq!(kept.count(), KEEP_FETCHES);
     }
 }

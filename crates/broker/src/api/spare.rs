@@ -30,6 +30,10 @@ impl<T> Default for Spare<T> {
 }
 
 impl<T: Roomy + Default> Spare<T> {
+    pub(super) fn len(&self) -> usize {
+        self.things.len()
+    }
+
     /// One that was given, or a new one.
     pub(super) fn take(&mut self) -> T {
         let Some(thing) = self.things.pop() else { return T::default() };

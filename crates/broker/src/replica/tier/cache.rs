@@ -18,6 +18,8 @@ use super::{Tier, TierError, lock};
 
 /// An entry that was used more recently is not displaced, unless a reader has reached its end.
 const IN_USE: Duration = Duration::from_secs(2);
+/// An entry that nobody has used for this long is dropped at the next download, even if the cache has space.
+const UNUSED_MAX: Duration = Duration::from_secs(300);
 /// How long an error or a loaded manifest answers further readers.
 const BRIEFLY: Duration = Duration::from_secs(1);
 const SPACE_POLL: Duration = Duration::from_millis(20);
@@ -56,7 +58,7 @@ impl Entry {
     fn is_stale(&self, now: Monotonic) -> bool {
         match &*self.outcome.borrow() {
             Some((Err(_) | Ok(Content::Manifest(_)), at)) => now >= *at + BRIEFLY,
-            Some((Ok(Content::Index(_) | Content::Part(_)), _)) => false,
+            Some((Ok(Content::Index(_) | Content::Part(_)), _)) => now >= self.kept_until + UNUSED_MAX,
             None => self.outcome.has_changed().is_err(),
         }
     }

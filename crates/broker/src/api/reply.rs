@@ -1,11 +1,12 @@
 //! Bytes out: replies of one connection, in request order, made in one buffer and sent in as few system calls as possible.
 //!
 //! A Fetch reply has places where bytes of segment files belong; those are never copied into the buffer but sent from the page
-//! cache when their turn comes. A reply whose promised file bytes cannot be had ends the connection: its length is already told.
+//! cache when their turn comes, or assembled for one write if they are few. A reply whose promised file bytes cannot be had ends the connection: its length is already told.
 //! Where the disk is to blame, its log directory has failed.
 //!
 //! Budget: no allocation once warm; one write for all replies of one turn that have no file bytes.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 
@@ -25,6 +26,14 @@ const KEEP_CAPACITY: usize = 256 * 1024;
 
 /// File bytes that are sent before it is asked again how long the client takes.
 const PIECE_MAX: u64 = 4 * 1024 * 1024;
+
+/// Replies up to this size are sent in one write. With `sendfile`, the bytes after the records need a TCP segment of their own, which
+/// wakes the receiver again and costs more than the copy.
+const ASSEMBLED_MAX: usize = 64 * 1024;
+
+thread_local! {
+    static ASSEMBLED: RefCell<Box<[u8]>> = RefCell::new(vec![0; ASSEMBLED_MAX].into());
+}
 
 /// What a waiting request needs to make its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,7 +151,52 @@ impl Output {
         self.send_plaintext_piece(stream, &broker.replicas).await
     }
 
+    /// Sends small replies with their file bytes in one write. Whatever the socket does not take is left to the usual path.
+    fn send_assembled(&mut self, stream: &Stream, replicas: &Replicas) -> io::Result<()> {
+        let Encoder { buf, splices, .. } = &self.encoder;
+        let length = splices.iter().fold(buf.len(), |length, splice| length.saturating_add(splice.length as usize));
+        if self.sent > 0 || splices.is_empty() || length > ASSEMBLED_MAX || !self.slices.iter().all(|promised| promised.fresh) {
+            return Ok(());
+        }
+        let written = ASSEMBLED.with_borrow_mut(|assembled| {
+            let (mut copied, mut at) = (0, 0);
+            for splice in splices {
+                let Promised { slice, truncatable, .. } = &self.slices[splice.token as usize];
+                let (head, rest) = assembled[at..].split_at_mut(splice.at - copied);
+                head.copy_from_slice(&buf[copied..splice.at]);
+                let read = slice.file.read_exact_at(slice.position, &mut rest[..splice.length as usize]);
+                read.inspect_err(|error| replicas.on_send_error(slice, error))?;
+                check_whole(truncatable.as_deref())?;
+                (copied, at) = (splice.at, at + head.len() + splice.length as usize);
+            }
+            assembled[at..length].copy_from_slice(&buf[copied..]);
+            stream.try_write(&assembled[..length])
+        });
+        match written {
+            Ok(written) => self.advance(written),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Counts the first `written` bytes as sent, file bytes included.
+    fn advance(&mut self, mut written: usize) {
+        for splice in &self.encoder.splices {
+            let Some(beyond) = written.checked_sub(splice.at - self.sent) else { break };
+            let of_file = beyond.min(splice.length as usize);
+            self.slices[splice.token as usize].slice.position += of_file as u64;
+            (self.sent, written) = (splice.at, beyond - of_file);
+            if of_file < splice.length as usize {
+                break;
+            }
+            self.sent_splices += 1;
+        }
+        self.sent += written;
+    }
+
     async fn send_plaintext_piece(&mut self, stream: &Stream, replicas: &Replicas) -> io::Result<()> {
+        self.send_assembled(stream, replicas)?;
         let next = self.encoder.splices.get(self.sent_splices);
         let until = next.map_or(self.encoder.buf.len(), |splice| splice.at);
         let bytes = &self.encoder.buf[..until];
@@ -230,5 +284,63 @@ fn check_whole(truncatable: Option<&Partition>) -> io::Result<()> {
             Err(io::Error::other("the partition was truncated while its records were being sent"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use milena_os::Os;
+    use milena_os::disk::{File, OpenOptions};
+    use milena_os::net::{ListenOptions, Net};
+    use milena_protocol::wire::Splice;
+
+    use super::*;
+    use crate::replica::partition::tests::with_orders;
+
+    /// With the file bytes in upper case.
+    const REPLIES: &[u8] = b"headBCDEFmiddleHIJKtail";
+
+    fn replies(file: &Arc<File>) -> Output {
+        let mut output = Output::default();
+        for (head, position, length) in [("head", 1, 5), ("middle", 7, 1), ("", 8, 3)] {
+            let slice = FileSlice { file: Arc::clone(file), position, length, folder: Path::new("/").into(), descriptor: None };
+            let token = output.add_slice(slice, true);
+            output.encoder.buf.extend_from_slice(head.as_bytes());
+            output.encoder.splices.push(Splice { at: output.encoder.buf.len(), length, token });
+        }
+        output.encoder.buf.extend_from_slice(b"tail");
+        output
+    }
+
+    #[tokio::test]
+    async fn an_assembled_reply_continues_wherever_the_socket_was_full() {
+        let (os, net) = (Os::in_memory(), Net::memory(0));
+        let (server, _) = with_orders(&os, &[]).await;
+        let file = Arc::new(os.disk.open(Path::new("/records"), OpenOptions::REPLACE).unwrap());
+        file.write_all_at(0, b"ABCDEFGHIJKL").unwrap();
+        let listener = net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).unwrap();
+        let (client, accepted) = tokio::join!(net.connect(listener.local_addr().unwrap()), listener.accept());
+        let (client, (stream, _)) = (client.unwrap(), accepted.unwrap());
+        for written in 0..=REPLIES.len() {
+            let (mut output, mut pieces) = (replies(&file), 0);
+            output.advance(written);
+            while !output.is_empty() {
+                output.send_piece(&stream, server.broker()).await.unwrap();
+                pieces += 1;
+            }
+            assert!(written > 0 || pieces == 1, "{pieces} pieces");
+            let mut received = vec![0; REPLIES.len() - written];
+            client.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, REPLIES[written..]);
+        }
+
+        file.set_len(9).unwrap();
+        assert!(replies(&file).send_piece(&stream, server.broker()).await.is_err(), "the file ends early");
+        stream.shutdown().unwrap();
+        assert!(client.read_exact(&mut [0]).await.is_err(), "no part of that reply was sent");
+        server.shutdown(Duration::from_secs(10)).await;
     }
 }

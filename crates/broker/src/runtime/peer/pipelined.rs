@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,6 +10,10 @@ use milena_client::wire::{self, Header, Request};
 
 use super::{Address, Peer, PeerError, READ_STEP_BYTES, REUSED_FROM_BYTES};
 use crate::runtime::transport::Transport;
+
+const SIZE_BYTES: usize = 4;
+/// How much is read before a frame's size is known. The limit bounds what has to be copied if it includes a part of the next frame.
+const FIRST_READ_BYTES: RangeInclusive<usize> = 4096..=64 * 1024;
 
 /// After an error or a cancelled [`Pipelined::send`], it must be dropped.
 #[derive(Debug)]
@@ -22,10 +27,10 @@ pub(crate) struct Pipelined {
 /// Responses that are being received.
 #[derive(Debug, Default)]
 struct Incoming {
-    size: [u8; 4],
-    /// Bytes of the current frame that have been read, including its size.
-    read: usize,
+    /// Starts with the current frame, including its size.
     buffer: BytesMut,
+    /// Bytes of `buffer` that have been read.
+    filled: usize,
     /// The buffer of the last response, reused once the caller has dropped it.
     spare: Bytes,
     complete: VecDeque<Bytes>,
@@ -76,7 +81,7 @@ impl Pipelined {
                 readable = stream.readable(), if incoming.complete.len() < in_flight.len() => readable.map(|()| true)?,
             };
             if is_readable {
-                incoming.read_from(stream)?;
+                incoming.read_from(|room| stream.try_read(room))?;
             }
         }
         Ok(())
@@ -89,7 +94,7 @@ impl Pipelined {
                 break frame;
             }
             self.stream.readable().await?;
-            let read = self.incoming.read_from(&mut self.stream);
+            let read = self.incoming.read_from(|room| self.stream.try_read(room));
             // With TLS 1.3, a server refuses a client's certificate after the client has completed its handshake.
             if let Err(PeerError::Io(error)) = &read {
                 self.peer.dialer.report(&self.peer.address, error);
@@ -103,41 +108,107 @@ impl Pipelined {
 
 impl Incoming {
     /// Reads until a frame is complete or the socket is empty.
-    fn read_from(&mut self, stream: &mut Transport) -> Result<(), PeerError> {
+    fn read_from(&mut self, mut read: impl FnMut(&mut [u8]) -> io::Result<usize>) -> Result<(), PeerError> {
         loop {
-            let room = match self.read.checked_sub(self.size.len()) {
-                None => &mut self.size[self.read..],
-                Some(filled) => {
-                    let size = i32::from_be_bytes(self.size);
-                    let length = usize::try_from(size).map_err(|_| PeerError::FrameSize(size))?;
-                    if filled == length {
-                        self.finish(length);
-                        return Ok(());
-                    }
-                    if self.buffer.is_empty() {
-                        self.buffer = std::mem::take(&mut self.spare).try_into_mut().unwrap_or_default();
-                    }
-                    let end = length.min(filled + READ_STEP_BYTES);
-                    self.buffer.resize(end.max(self.buffer.len()), 0);
-                    &mut self.buffer[filled..end]
-                }
+            if self.buffer.is_empty() {
+                self.buffer = std::mem::take(&mut self.spare).try_into_mut().unwrap_or_default();
+            }
+            // Asking for more than the frame gives a short read, which shows without another call that the socket is empty.
+            let end = match frame_end(&self.buffer[..self.filled])? {
+                Some(end) => (end + SIZE_BYTES).min(self.filled + READ_STEP_BYTES),
+                None => self.buffer.len().clamp(*FIRST_READ_BYTES.start(), *FIRST_READ_BYTES.end()),
             };
-            match stream.try_read(room) {
+            self.buffer.resize(end.max(self.buffer.len()), 0);
+            match read(&mut self.buffer[self.filled..end]) {
                 Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-                Ok(count) => self.read += count,
+                Ok(count) => self.filled += count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error.into()),
+            }
+            if frame_end(&self.buffer[..self.filled])?.is_some_and(|end| end <= self.filled) {
+                return self.finish();
             }
         }
     }
 
-    fn finish(&mut self, length: usize) {
-        let buffer = std::mem::take(&mut self.buffer).freeze();
-        self.complete.push_back(buffer.slice(..length));
-        self.read = 0;
+    /// Queues the complete frames, and copies the start of the next one into a new buffer.
+    fn finish(&mut self) -> Result<(), PeerError> {
+        let (buffer, filled) = (std::mem::take(&mut self.buffer).freeze(), std::mem::take(&mut self.filled));
+        let mut rest = buffer.slice(..filled);
+        while let Some(end) = frame_end(&rest)?.filter(|end| *end <= rest.len()) {
+            self.complete.push_back(rest.split_to(end).slice(SIZE_BYTES..));
+        }
+        (self.buffer, self.filled) = (BytesMut::from(&rest[..]), rest.len());
         // A small response releases the buffer, so that an idle connection holds no memory.
-        if length >= REUSED_FROM_BYTES {
+        if filled >= REUSED_FROM_BYTES {
             self.spare = buffer;
+        }
+        Ok(())
+    }
+}
+
+/// Where the frame at the start of `bytes` ends. `None` if its size is incomplete.
+fn frame_end(bytes: &[u8]) -> Result<Option<usize>, PeerError> {
+    let end = |size| usize::try_from(size).map(|length| SIZE_BYTES + length).map_err(|_| PeerError::FrameSize(size));
+    bytes.first_chunk().map(|size| end(i32::from_be_bytes(*size))).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use milena_os::entropy::Random;
+
+    use super::*;
+
+    fn framed(frame: &[u8]) -> Vec<u8> {
+        [&i32::try_from(frame.len()).unwrap().to_be_bytes(), frame].concat()
+    }
+
+    /// Returns the frames that `arrived` completes, and the number of reads.
+    fn deliver(incoming: &mut Incoming, mut arrived: &[u8]) -> Result<(Vec<Vec<u8>>, usize), PeerError> {
+        let (mut frames, mut reads) = (Vec::new(), 0);
+        while !arrived.is_empty() {
+            incoming.read_from(|room| {
+                reads += 1;
+                if arrived.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { arrived.read(room) }
+            })?;
+            frames.extend(incoming.complete.drain(..).map(|frame| frame.to_vec()));
+        }
+        Ok((frames, reads))
+    }
+
+    #[test]
+    fn a_response_of_the_usual_size_takes_one_read() {
+        let (mut incoming, response) = (Incoming::default(), framed(&[7; 17_000]));
+        assert_eq!([(); 3].map(|()| deliver(&mut incoming, &response).unwrap().1), [2, 1, 1]);
+    }
+
+    #[test]
+    fn a_negative_size_is_refused() {
+        for before in [Vec::new(), framed(b"valid")] {
+            let arrived = [before, (-2_i32).to_be_bytes().to_vec()].concat();
+            assert!(matches!(deliver(&mut Incoming::default(), &arrived), Err(PeerError::FrameSize(-2))));
+        }
+    }
+
+    #[test]
+    fn frames_survive_any_division() {
+        for seed in 0..200 {
+            let mut random = Random::new(seed);
+            let mut length = || {
+                let (least, spread) = [(0, 8), (4080, 30), (0, 100_000)][usize::try_from(random.below(3)).unwrap()];
+                least + usize::try_from(random.below(spread)).unwrap()
+            };
+            let frames: Vec<Vec<u8>> = (0..5).map(|first| (0..=250).cycle().skip(first).take(length()).collect()).collect();
+            let stream: Vec<u8> = frames.iter().flat_map(|frame| framed(frame)).collect();
+            let (mut incoming, mut rest, mut received) = (Incoming::default(), &stream[..], Vec::new());
+            while !rest.is_empty() {
+                let arrived;
+                (arrived, rest) = rest.split_at(length().min(rest.len()));
+                received.extend(deliver(&mut incoming, arrived).unwrap().0);
+            }
+            assert!(received == frames && incoming.filled == 0, "seed {seed}");
         }
     }
 }

@@ -17,12 +17,13 @@
 //!
 //! Not here: writing and reading files (`broker/journal`); the metadata log, which syncs itself.
 //!
-//! Source: DESIGN §4. Reading order: `frame`, `space`, `fences`, `route`.
+//! Source: DESIGN §4. Reading order: `frame`, `space`, `fences`, `route`, `threshold`.
 
 pub mod fences;
 pub mod frame;
 pub mod route;
 pub mod space;
+pub mod threshold;
 
 pub use frame::{Frame, FrameError, Key};
 pub use space::{Place, Space};

@@ -16,7 +16,7 @@ use crate::types::Offset;
 /// One commit counts for at most this multiple of the threshold, so that a burst is forgotten after two small commits.
 const LOAD_CAP: usize = 2;
 /// The most bytes that a partition keeps copies of.
-const RETAINED_MAX: usize = 512 * 1024;
+pub(super) const RETAINED_MAX: usize = 512 * 1024;
 
 /// How an append becomes durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Path {
 /// The conditions under which a path is chosen.
 #[derive(Debug, Clone, Copy)]
 pub struct Conditions {
-    /// `milena.journal.bypass.bytes`.
+    /// The load from which a partition bypasses the journal. It may differ from one append to the next.
     pub threshold: usize,
     /// The partition's durable end. It may be outdated, but never too high.
     pub durable: Offset,
@@ -134,13 +134,14 @@ mod tests {
         recoverable: i64,
         durable: i64,
         crowded: bool,
+        threshold: Option<usize>,
     }
 
     impl Model {
         fn append_seeing(&mut self, length: usize, durable: i64) -> Path {
             self.end += 1;
             let bytes = vec![0; length];
-            let conditions = Conditions { threshold: THRESHOLD, durable: Offset(durable), crowded: self.crowded };
+            let conditions = Conditions { threshold: self.threshold.unwrap_or(THRESHOLD), durable: Offset(durable), crowded: self.crowded };
             let path = self.route.choose([(Offset(self.end), &bytes[..])].into_iter(), conditions);
             if path == Path::Journal {
                 for end in self.route.retained().map(|(end, _)| end.get()).chain([self.end]) {
@@ -209,7 +210,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_journal_never_follows_a_gap(steps in proptest::collection::vec((0..8_u8, 0..3_i64), 1..200)) {
+        fn the_journal_never_follows_a_gap(steps in proptest::collection::vec((0..9_u8, 0..3_i64), 1..200)) {
             let mut model = Model::default();
             for (step, lag) in steps {
                 match step {
@@ -218,6 +219,7 @@ mod tests {
                     3 => drop(model.append_seeing(10, (model.durable - lag).max(model.route.durable.get()))),
                     4 | 5 => model.sync(model.end - lag),
                     6 => model.commit_journal(),
+                    7 => model.threshold = usize::try_from(lag * lag * 2000 + 1).ok(),
                     _ => model.crowded = !model.crowded,
                 }
             }

@@ -41,7 +41,8 @@ const BYTES_PER_SECOND: u64 = 5_000_000;
 /// Topics of so many rounds are looked at after every start.
 const REMEMBERED: usize = 3;
 /// The thresholds of successive starts. With 64 KB batches, partitions switch back and forth, never bypass the journal, or always do.
-const BYPASS_BYTES: [u32; 4] = [120_000, 2_000_000_000, 120_000, 1];
+/// With `None`, the broker adjusts the threshold.
+const BYPASS_BYTES: [Option<u32>; 5] = [Some(120_000), None, Some(2_000_000_000), Some(120_000), Some(1)];
 const EXTRA_CUTS: u32 = 20;
 const LOG_SWITCHES: &str = "log.level=warn,milena_broker::journal=info,milena_broker::partition::durable=debug\n";
 
@@ -180,12 +181,9 @@ impl<'a> House<'a> {
         self.volume.disk.refuse_direct(self.random.one_in(3));
         let address = free_address()?;
         let bypass = BYPASS_BYTES[self.starts % BYPASS_BYTES.len()];
+        let bypass = bypass.map(|bytes| format!("milena.journal.bypass.bytes={bytes}\n")).unwrap_or_default();
         self.starts += 1;
-        let more = format!(
-            "{}{SMALL}durability={}\nmilena.journal.bypass.bytes={bypass}\n{LOG_SWITCHES}",
-            compaction::RESTLESS,
-            self.setting.durability
-        );
+        let more = format!("{}{SMALL}durability={}\n{bypass}{LOG_SWITCHES}", compaction::RESTLESS, self.setting.durability);
         let directories = format!("{0}/a,{0}/b", self.volume.path().display());
         Ok((address, properties(address, Path::new(&directories), &more)))
     }

@@ -10,8 +10,12 @@ use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
+use milena_config::broker::JOURNAL_BYPASS_BYTES;
+use milena_config::settings::Settings;
 use milena_engine::journal::Key;
+use milena_engine::journal::threshold::Threshold;
 use milena_os::Os;
 use milena_os::thread::{Repeated, Worker};
 
@@ -136,6 +140,31 @@ impl Bypass {
 }
 
 impl Journal {
+    /// The threshold is fixed if the option is set, and otherwise starts at the option's default.
+    pub(super) fn configure_threshold(&self, settings: &Settings) {
+        let bytes = settings.get(JOURNAL_BYPASS_BYTES).unsigned_abs() as usize;
+        self.bypass_bytes.store(bytes, Ordering::Relaxed);
+        if !settings.is_given(JOURNAL_BYPASS_BYTES) {
+            self.threshold.get_or_init(|| Mutex::new(Threshold::new(bytes)));
+        }
+    }
+
+    /// Reports a journal write to the threshold's estimator.
+    pub(crate) fn observe_write(&self, bytes: usize, took: Duration) {
+        if let Some(mut threshold) = self.threshold.get().map(lock)
+            && threshold.on_journal_write(bytes, took)
+        {
+            self.bypass_bytes.store(threshold.bytes(), Ordering::Relaxed);
+        }
+    }
+
+    fn observe_round(&self, round: &Round, took: Duration) {
+        if let Some(mut threshold) = self.threshold.get().map(lock) {
+            threshold.on_sync_round(round.to_sync.len(), round.bytes, took);
+            self.bypass_bytes.store(threshold.bytes(), Ordering::Relaxed);
+        }
+    }
+
     /// Whether many partitions wait for an fsync.
     pub(crate) fn is_crowded(&self) -> bool {
         self.bypass.crowded.load(Ordering::Relaxed)
@@ -181,6 +210,7 @@ impl Journal {
             let Some(replicas) = self.replicas() else { return };
             // A move fsyncs everything, and later appends are queued in the destination.
             round.to_sync.retain(|partition| partition.lies_in(&self.directory));
+            let began = self.clock.monotonic();
             for partition in round.to_sync.iter().skip(1).chain(&round.to_write_back) {
                 let _under_way = self.calls.begin();
                 partition.start_write_back(&self.directory);
@@ -192,6 +222,7 @@ impl Journal {
                 replicas.waiters.wake(&woken);
                 woken.clear();
             }
+            self.observe_round(&round, self.clock.monotonic() - began);
             self.checkpoint_by_volume(&replicas, &round);
             round.to_sync.clear();
             round.to_write_back.clear();

@@ -38,8 +38,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use milena_config::broker::JOURNAL_BYPASS_BYTES;
 use milena_engine::journal::fences::Fences;
+use milena_engine::journal::threshold::Threshold;
 use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
 use milena_engine::log::Log;
 use milena_engine::log::recover::Findings;
@@ -196,8 +196,10 @@ pub struct Journal {
     calls: Arc<Calls>,
     worker: Worker,
     bypass: Bypass,
-    /// `milena.journal.bypass.bytes`.
+    /// The load from which a partition bypasses the journal.
     bypass_bytes: AtomicUsize,
+    /// Adjusts `bypass_bytes`. Absent if `milena.journal.bypass.bytes` is set.
+    threshold: OnceLock<Mutex<Threshold>>,
     /// What the worker is handed: [`Journal::write_staged`].
     write_staged: OnceLock<Repeated>,
     staging: Mutex<Staging>,
@@ -259,6 +261,7 @@ impl Journal {
             worker: os.worker("journal", 4)?,
             bypass: Bypass::new(os, limit / 2)?,
             bypass_bytes: AtomicUsize::new(usize::MAX),
+            threshold: OnceLock::new(),
             write_staged: OnceLock::new(),
             staging: Mutex::new(Staging {
                 staged: Staged::new(),
@@ -292,7 +295,7 @@ impl Journal {
     pub(crate) fn belongs_to(self: &Arc<Self>, replicas: &Arc<Replicas>) -> io::Result<()> {
         self.replicas.get_or_init(|| Arc::downgrade(replicas));
         self.admission.get_or_init(|| Arc::clone(&replicas.node.admission));
-        self.bypass_bytes.store(replicas.node.config.settings.get(JOURNAL_BYPASS_BYTES).unsigned_abs() as usize, Ordering::Relaxed);
+        self.configure_threshold(&replicas.node.config.settings);
         self.bypass.belongs_to(self);
         let journal = Arc::downgrade(self);
         self.write_staged.get_or_init(|| Repeated::new(move || journal.upgrade().iter().for_each(|journal| journal.write_staged())));

@@ -282,7 +282,9 @@ impl Journal {
         }
         if let (Some(replicas), Some(began)) = (self.replicas(), began) {
             replicas.node.metrics.journal_bytes.add(staged.buffer.len() as u64);
-            replicas.node.metrics.journal_write_time.observe(replicas.node.monotonic() - began);
+            let took = replicas.node.monotonic() - began;
+            replicas.node.metrics.journal_write_time.observe(took);
+            self.observe_write(staged.buffer.len(), took);
         }
         lock(&self.durable).append(&mut staged.touched);
         staged.clear();

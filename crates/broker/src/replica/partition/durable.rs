@@ -50,7 +50,7 @@ impl Partition {
         let path = routing.route.choose(batches.clone(), conditions);
         if was_bypassing != routing.route.is_bypassing() {
             let retained = routing.route.retained().count();
-            tracing::debug!(topic = %self.topic, partition = self.index.get(), ?path, retained, "append_path_changed");
+            tracing::debug!(topic = %self.topic, partition = self.index.get(), ?path, retained, threshold = conditions.threshold, "append_path_changed");
         }
         if path == route::Path::Segment {
             node.metrics.journal_bypassed_bytes.add(bytes as u64);
@@ -156,6 +156,22 @@ mod tests {
         let restarted = start(&Os { disk: milena_os::disk::Disk::Sim(disk), ..Os::in_memory() }, &[]).await;
         assert_eq!(first(&restarted.broker().replicas, "orders").high_watermark(), Offset(7));
         for server in [server, restarted] {
+            server.shutdown(Duration::from_secs(10)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn the_threshold_follows_the_disk_unless_it_is_configured() {
+        for (options, expected) in [(&[][..], 64 << 10), (&[("milena.journal.bypass.bytes", "131072")], 128 << 10)] {
+            let os = Os::in_memory();
+            let (server, partition) = with_orders(&os, options).await;
+            let journal = partition.site().journal.clone().expect("power-safe");
+            // Beside this bandwidth, an fsync in memory has no overhead.
+            journal.observe_write(1_000_000, Duration::from_secs(1000));
+            for _ in 0..20 {
+                write(&server.broker().replicas, &partition, LARGE);
+            }
+            assert_eq!(journal.bypass_bytes(), expected);
             server.shutdown(Duration::from_secs(10)).await;
         }
     }

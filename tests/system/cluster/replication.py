@@ -1,4 +1,4 @@
-"""The measurements of `bench` that concern the replicated write path: a moderate load, distant nodes and idle partitions."""
+"""The measurements of `bench` that concern the replicated write path: a moderate load, distant nodes, idle partitions and the scrub."""
 import argparse
 import contextlib
 import os
@@ -9,6 +9,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import tiering
+from comparison import disk_bytes
 from measurements import LONG_SECONDS, PROMPT_RETENTION, TOPIC, cpu_seconds, kernel_thread_seconds, report, resident_mib, running
 from network import Loopback
 from nodes import Cluster, Milena, Program
@@ -125,6 +127,8 @@ def idle(program: Program, arguments: argparse.Namespace) -> None:
                 clients.create_topic(f"idle-{created}", added := min(IDLE_PER_TOPIC, count - created), 3)
                 created += added
             cluster.wait_until_healthy(LONG_SECONDS)
+            # Otherwise the writeback of the new directories would delay the fsyncs.
+            os.sync()
             leaders, pids = leaders_of(cluster), [node.process.pid for node in cluster.running()]
             generate(arguments, "steady", TOPIC, warm_up_of(program, arguments), TRICKLE_BYTES_PER_SECOND, *leaders)
             shares, p99s = [], []
@@ -135,3 +139,24 @@ def idle(program: Program, arguments: argparse.Namespace) -> None:
             report(program.name, f"{count} idle partitions: % of a core per node", shares)
             report(program.name, f"{count} idle partitions: p99, ms", p99s)
             report(program.name, f"{count} idle partitions: memory per node, MiB", [resident_mib(node) for node in cluster.running()])
+
+
+def scrub(program: Program, arguments: argparse.Namespace) -> None:
+    """Alternates between no scrub and a continuous one at the default rate. The nodes share a disk, so it bears three scrubs."""
+    if not isinstance(program, Milena):
+        return
+    with running(program, {"log.initial.task.delay.ms": "0", "milena.scrub.interval.ms": "0"}) as (cluster, clients):
+        clients.create_topic(TOPIC, PARTITIONS, 3)
+        cluster.wait_until_healthy(LONG_SECONDS)
+        leaders = leaders_of(cluster)
+        generate(arguments, "produce", TOPIC, 5, *leaders)
+        p99s: dict[int, list[float]] = {0: [], 1: []}
+        for interval in list(p99s) * arguments.repeat:
+            option = f"milena.scrub.interval.ms={interval}"
+            tiering.milena(cluster, "configs", "--alter", "--broker-defaults", "--add-config", option)
+            os.sync()
+            before = disk_bytes("pgpgin")
+            p99s[interval].append(generate(arguments, "steady", TOPIC, arguments.seconds, STEADY_BYTES_PER_SECOND // 4, *leaders)[3])
+            check(not interval or disk_bytes("pgpgin") - before > arguments.seconds << 22, "the scrub did not read from the disk")
+        report(program.name, "p99 at 5 MB/s without a scrub, ms", p99s[0])
+        report(program.name, "p99 at 5 MB/s with a scrub, ms", p99s[1])

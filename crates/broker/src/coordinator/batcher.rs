@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_client::wire::Request;
+use milena_engine::transaction::Partitions;
 use milena_engine::types::BrokerId;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -18,7 +19,7 @@ use crate::runtime::peer::Peer;
 const CONNECTIONS: usize = 4;
 /// Calls in one request.
 const BATCH_MAX: usize = 128;
-/// How often a request in flight checks whether its destination has been fenced.
+/// How often a request in flight checks whether its destination has been fenced or has lost its partitions.
 const LIVENESS_CHECK: Duration = Duration::from_millis(250);
 
 /// One entry of a batched request.
@@ -33,6 +34,12 @@ pub(super) trait Call: Debug + Send + Sized {
     /// Whether one request can hold both calls.
     fn joins(&self, _other: &Self) -> bool {
         true
+    }
+
+    /// The partitions that the destination has to lead. A call with a long timeout names them, so that it does not wait on a broken link
+    /// after their leadership has moved.
+    fn targets(&self) -> Option<&Partitions> {
+        None
     }
 
     fn timeout(node: &NodeContext) -> Duration;
@@ -109,11 +116,12 @@ impl<C: Call> Lane<C> {
         let Some(address) = node.cluster.peer_address(&node.image(), to) else { return };
         let idle = idle.filter(|peer| *peer.address() == address);
         let mut peer = idle.unwrap_or_else(|| Peer::new(node.cluster.security.to_brokers(), address, C::CLIENT_ID));
+        let targets: Option<Vec<Partitions>> = calls.iter().map(|call| call.targets().cloned()).collect();
         let request = C::request(calls);
         let response = tokio::select! {
             biased;
             response = peer.call(&request, C::VERSION, C::timeout(node)) => response,
-            () = fenced(node, to) => return,
+            () = deposed(node, to, targets.as_deref()) => return,
         };
         match response {
             Ok(response) => {
@@ -134,11 +142,14 @@ impl<C: Call> Lane<C> {
     }
 }
 
-/// Returns once the metadata shows that `id` leads nothing any more.
-async fn fenced(node: &NodeContext, id: BrokerId) {
+/// Returns once the metadata shows that `id` is fenced, or leads none of `targets`. While it leads any, a retry could overtake the request.
+async fn deposed(node: &NodeContext, id: BrokerId, targets: Option<&[Partitions]>) {
     loop {
         node.os.clock.sleep(LIVENESS_CHECK).await;
-        if node.image().broker(id).is_none_or(|registered| registered.fenced) {
+        let image = node.image();
+        let leads = |topic: &str, index| image.partition(topic, index).is_some_and(|partition| partition.leader == Some(id));
+        let leads_any = |all: &[Partitions]| all.iter().flatten().any(|(topic, indexes)| indexes.iter().any(|index| leads(topic, *index)));
+        if image.broker(id).is_none_or(|registered| registered.fenced) || !targets.is_none_or(leads_any) {
             return;
         }
     }

@@ -205,6 +205,10 @@ impl Call for RemoteMarker {
     type Result = Vec<Written>;
     const VERSION: i16 = 2;
 
+    fn targets(&self) -> Option<&Partitions> {
+        Some(&self.partitions)
+    }
+
     /// Longer than the leader's wait, so that a slow marker is not overtaken by its retry.
     fn timeout(_: &NodeContext) -> Duration {
         COMMIT_TIMEOUT + Duration::from_secs(5)

@@ -373,6 +373,30 @@ fn the_next_coordinator_writes_the_missing_markers() {
 }
 
 #[test]
+fn a_marker_does_not_wait_on_a_broken_link_to_a_former_leader() {
+    simulate(6, async {
+        // With one replica, the coordinator sends the marker before any broker has noticed the broken links.
+        let options = [("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
+        let world = World { cluster: TestCluster::builder().controllers(1).brokers(3).options(&options).start().await };
+        world.cluster.create_topic(TOPIC, 3, 3, &[]).await;
+        let found = async || world.call(2, &transactions::find_coordinator(ID), 4).await.filter(|it| it.coordinators[0].node_id > 0);
+        let coordinator = world.cluster.wait_for("a coordinator", found).await.coordinators[0].node_id;
+        let init = async || world.call(coordinator, &transactions::init(ID, TIMEOUT_MS), 5).await.filter(|it| it.error_code == 0);
+        let response = world.cluster.wait_for("a producer ID", init).await;
+        let producer = Transactor { id: ID.to_owned(), producer_id: response.producer_id, epoch: response.producer_epoch };
+        let index = i32::from(world.cluster.wait_for_leader(TOPIC, 0).await == coordinator);
+        let leader = world.cluster.wait_for_leader(TOPIC, index).await;
+        assert_ne!(leader, coordinator);
+        world.write(V2, &producer, (index, 0), "kept").await;
+
+        (2..=4).filter(|other| *other != leader).for_each(|other| world.cluster.block(other, leader));
+        assert_eq!(world.call(coordinator, &producer.end(true), 5).await.unwrap().error_code, 0);
+        let read = tokio::time::timeout(Duration::from_secs(10), world.read(index)).await;
+        assert_eq!(read.expect("the new leader gets the marker within 10 s"), ["kept"]);
+    });
+}
+
+#[test]
 fn a_deleted_topic_does_not_hold_up_the_transaction() {
     simulate(7, async {
         let world = World::start(1, &[]).await;

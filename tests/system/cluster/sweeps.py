@@ -1,7 +1,9 @@
 """Runs the `milena cluster` commands without one permission, and with one node down. Each gives its full result or names the cause."""
+import contextlib
 import re
 import shutil
 import subprocess
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -101,12 +103,18 @@ def permission_sweep(context: Context) -> None:
 
 def outage_sweep(context: Context) -> None:
     """A command that succeeds with a node down has its full result. One that fails names the node, or the partition that it took along."""
-    cluster = start(context, [])
+    cluster, scrubbing = start(context, []), threading.Lock()
+
+    def run_as_admin(command: Command) -> tuple[int, str]:
+        # The totals that a scrub prints include those of a concurrent one.
+        with scrubbing if command.words.startswith("scrub") else contextlib.nullcontext():
+            return run(cluster, "admin", f"cluster {command.words}")
+
     for node in cluster.nodes.values():
         node.stop()
         cluster.quorum()
         with ThreadPoolExecutor(3) as pool:
-            outcomes = list(pool.map(lambda command: run(cluster, "admin", f"cluster {command.words}"), READING))
+            outcomes = list(pool.map(run_as_admin, READING))
         for command, (code, output) in zip(READING, outcomes, strict=True):
             names_cause = any(f"{noun} {node.id}" in output.lower() for noun in ("node", "broker", "voter", "brokers:"))
             is_full = command.result in output if code == 0 else "1 healthy voter" in output

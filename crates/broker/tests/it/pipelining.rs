@@ -73,6 +73,17 @@ fn a_write_under_load_takes_one_round_trip() {
     });
 }
 
+/// Under continuous appends, no pipelined fetch acknowledges the log end of the fetch before it.
+#[test]
+fn followers_stay_in_sync_under_continuous_load() {
+    simulate(4, async {
+        let options = [("replica.lag.time.max.ms", "1000")];
+        let (cluster, [leader, ..]) = distant(&options, &[("min.insync.replicas", "3")]).await;
+        let acknowledged = stream(&cluster, leader, 800, 10).await.join_all().await;
+        assert_eq!(acknowledged.iter().flatten().count(), 800);
+    });
+}
+
 #[test]
 fn only_durable_records_are_acknowledged() {
     for seed in 0..4 {

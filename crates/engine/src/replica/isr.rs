@@ -5,6 +5,7 @@
 //!
 //! Source: KIP-497, KIP-841, KIP-903, KIP-966; semantics rules 36, 37, 93. Invariant: R5.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::slowness::Slowness;
@@ -16,6 +17,8 @@ use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch};
 const JOIN_HOLD: Duration = Duration::from_secs(1);
 /// A follower that was removed for a stall must keep up for this many stall timeouts before it may rejoin.
 const PROBATION_STALLS: u32 = 3;
+/// More than the fetches that a pipelining follower has in flight.
+const UNREACHED_MAX: usize = 16;
 /// The broker epoch that the controller does not check.
 const ANY_BROKER_EPOCH: i64 = -1;
 
@@ -63,8 +66,10 @@ struct Follower {
     broker_epoch: i64,
     /// The latest time at which the leader's log ended at or below this follower's current end.
     caught_up_at: Monotonic,
-    /// When it last fetched, and the leader's log end at that time.
-    last_fetch: Option<(Monotonic, Offset)>,
+    fetched_at: Option<Monotonic>,
+    /// The leader's log ends that it had not reached at its fetches, each with the time, oldest first. A pipelined fetch acknowledges
+    /// what was sent several fetches ago, so the previous one is not enough.
+    unreached: VecDeque<(Monotonic, Offset)>,
     /// It is about to join the ISR. Under continuous load it could not reach a high watermark that keeps moving.
     joining: bool,
 }
@@ -168,11 +173,9 @@ impl Isr {
         }
         follower.broker_epoch = fetch.broker_epoch;
         follower.progress.end = fetch.offset;
-        let reached = [(now, log_end)].into_iter().chain(follower.last_fetch).find(|(_, end)| fetch.offset >= *end).map(|(at, _)| at);
-        follower.caught_up_at = follower.caught_up_at.max(reached.unwrap_or_default());
-        follower.last_fetch = Some((now, log_end));
+        let has_advanced = follower.note_fetch(now, log_end);
         let is_candidate = fetch.eligible && !follower.progress.in_sync && !is_on_probation;
-        follower.joining = is_candidate && reached.is_some_and(|at| now - at <= JOIN_HOLD);
+        follower.joining = is_candidate && (has_advanced || follower.joining) && now - follower.caught_up_at <= JOIN_HOLD;
         if !is_candidate || self.pending.is_some() || fetch.offset < high_watermark.max(self.epoch_start) {
             return false;
         }
@@ -216,7 +219,7 @@ impl Isr {
         let followers = &self.followers;
         self.probations.retain_mut(|probation| {
             let Some(follower) = followers.iter().find(|it| it.progress.replica == probation.replica) else { return false };
-            if lag(follower) > stall / 2 || follower.last_fetch.is_none() {
+            if lag(follower) > stall / 2 || follower.fetched_at.is_none() {
                 probation.steady_since = now;
             }
             !is_short && now - probation.steady_since < stall * PROBATION_STALLS
@@ -242,7 +245,7 @@ impl Isr {
 
     /// Whether one of `holders` has not fetched for `stall`.
     pub(super) fn misses_any(&self, now: Monotonic, stall: Duration, holders: impl Fn(BrokerId) -> bool) -> bool {
-        let heard_at = |follower: &Follower| follower.last_fetch.map_or(follower.caught_up_at, |(at, _)| at);
+        let heard_at = |follower: &Follower| follower.fetched_at.unwrap_or(follower.caught_up_at);
         self.followers.iter().any(|follower| holders(follower.progress.replica) && now - heard_at(follower) > stall)
     }
 
@@ -290,6 +293,25 @@ impl Isr {
 impl Follower {
     fn new(replica: BrokerId, now: Monotonic) -> Self {
         let progress = Progress { replica, log_start: Offset::NONE, end: Offset::NONE, in_sync: false };
-        Self { progress, broker_epoch: ANY_BROKER_EPOCH, caught_up_at: now, last_fetch: None, joining: false }
+        Self { progress, broker_epoch: ANY_BROKER_EPOCH, caught_up_at: now, fetched_at: None, unreached: VecDeque::new(), joining: false }
+    }
+
+    /// Updates `caught_up_at` from `progress.end`. Returns whether the follower has reached the current log end or an earlier one.
+    fn note_fetch(&mut self, now: Monotonic, log_end: Offset) -> bool {
+        self.fetched_at = Some(now);
+        let reached = if self.progress.end >= log_end {
+            self.unreached.clear();
+            Some(now)
+        } else {
+            let passed = self.unreached.partition_point(|(_, end)| *end <= self.progress.end);
+            let reached = self.unreached.drain(..passed).next_back().map(|(at, _)| at);
+            if self.unreached.len() == UNREACHED_MAX || self.unreached.back().is_some_and(|(_, end)| *end >= log_end) {
+                self.unreached.pop_back();
+            }
+            self.unreached.push_back((now, log_end));
+            reached
+        };
+        self.caught_up_at = self.caught_up_at.max(reached.unwrap_or_default());
+        reached.is_some()
     }
 }

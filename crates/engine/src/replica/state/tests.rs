@@ -193,6 +193,39 @@ fn a_follower_can_join_under_load_but_not_stall_the_partition() {
 }
 
 #[test]
+fn a_follower_that_acknowledges_several_fetches_late_joins_and_stays() {
+    for behind in 1..=30 {
+        let mut node = Node::leading(&[1, 2]);
+        node.append(behind);
+        let step = |node: &mut Node| {
+            node.now = node.now + Duration::from_millis(25);
+            node.append(1);
+            let end = node.log.end().get();
+            node.fetch(2, end);
+            node.fetch(3, end - behind);
+            node.wait(0);
+            node.proposed()
+        };
+        assert_eq!((0..40).find_map(|_| step(&mut node)), Some(vec![(1, -1), (2, -1), (3, 7)]), "{behind} behind");
+        node.publish(1, 1, &[1, 2, 3]);
+        assert_eq!((0..1400).find_map(|_| step(&mut node)), None, "{behind} behind");
+    }
+}
+
+#[test]
+fn a_follower_that_falls_ever_further_behind_is_removed() {
+    let mut node = Node::leading(&[1, 2, 3]);
+    let removed_after = (1..100).find(|seconds| {
+        node.append(10);
+        node.fetch(2, node.log.end().get());
+        node.fetch(3, 10 + seconds);
+        node.wait(1);
+        node.proposed().is_some()
+    });
+    assert!(removed_after.is_some_and(|seconds| (30..35).contains(&seconds)), "{removed_after:?}");
+}
+
+#[test]
 fn a_fenced_follower_neither_joins_nor_holds_the_high_watermark() {
     let mut node = Node::leading(&[1, 2]);
     node.fetch_with(FollowerFetch { replica: BrokerId(3), broker_epoch: 7, offset: Offset(10), eligible: false }, LeaderEpoch(0));

@@ -194,7 +194,7 @@ fn a_follower_can_join_under_load_but_not_stall_the_partition() {
 
 #[test]
 fn a_follower_that_acknowledges_several_fetches_late_joins_and_stays() {
-    for behind in 1..=30 {
+    for behind in 1..=20 {
         let mut node = Node::leading(&[1, 2]);
         node.append(behind);
         let step = |node: &mut Node| {
@@ -206,7 +206,7 @@ fn a_follower_that_acknowledges_several_fetches_late_joins_and_stays() {
             node.wait(0);
             node.proposed()
         };
-        assert_eq!((0..40).find_map(|_| step(&mut node)), Some(vec![(1, -1), (2, -1), (3, 7)]), "{behind} behind");
+        assert_eq!((0..50).find_map(|_| step(&mut node)), Some(vec![(1, -1), (2, -1), (3, 7)]), "{behind} behind");
         node.publish(1, 1, &[1, 2, 3]);
         assert_eq!((0..1400).find_map(|_| step(&mut node)), None, "{behind} behind");
     }

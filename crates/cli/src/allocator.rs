@@ -1,7 +1,7 @@
 //! The global allocator: mimalloc, which is told regularly to release what each thread has cached.
 //!
 //! mimalloc keeps emptied pages per thread and size class, and collects them only after thousands of allocations. A background thread
-//! that allocates a few buffers of varying sizes never gets there, so its share of the resident memory rises for hours. See
+//! that allocates a few buffers of varying sizes never gets there, so its share of the resident memory keeps rising. See
 //! docs/decisions/0039-collect-thread-heaps.md.
 
 #![allow(unsafe_code)]

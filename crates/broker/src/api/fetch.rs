@@ -172,7 +172,7 @@ pub(crate) struct PendingFetch {
     is_over_quota: bool,
 }
 
-/// Finished fetches that a thread keeps. Without a limit, they collect for hours on the thread that finishes more than it begins.
+/// Finished fetches that a thread keeps. Without a limit, they collect on the thread that finishes more than it begins.
 const KEEP_FETCHES: usize = 32;
 
 /// What the fetch requests of a thread use again.

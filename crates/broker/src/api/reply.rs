@@ -1,7 +1,8 @@
 //! Bytes out: replies of one connection, in request order, made in one buffer and sent in as few system calls as possible.
 //!
 //! A Fetch reply has places where bytes of segment files belong; those are never copied into the buffer but sent from the page
-//! cache when their turn comes, or assembled for one write if they are few. A reply whose promised file bytes cannot be had ends the connection: its length is already told.
+//! cache when their turn comes, or assembled for one write if they are few. A reply whose promised file bytes cannot be had
+//! ends the connection: its length is already told.
 //! Where the disk is to blame, its log directory has failed.
 //!
 //! Budget: no allocation once warm; one write for all replies of one turn that have no file bytes.

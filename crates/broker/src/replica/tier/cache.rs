@@ -140,3 +140,23 @@ impl Tier {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unused_part_expires_but_a_download_in_flight_does_not() {
+        let start = Monotonic::default();
+        let (sender, outcome) = watch::channel(None);
+        let mut entry = Entry { outcome, bytes: ENTRY_BYTES_MIN, kept_until: start };
+        assert!(!entry.is_stale(start + UNUSED_MAX));
+
+        sender.send_replace(Some((Ok(Content::Part(Bytes::new())), start)));
+        assert!(!entry.is_stale(start + UNUSED_MAX / 2));
+        assert!(entry.is_stale(start + UNUSED_MAX));
+
+        entry.kept_until = start + IN_USE;
+        assert!(!entry.is_stale(start + UNUSED_MAX), "a use renews it");
+    }
+}

@@ -7,6 +7,7 @@ use super::Replicas;
 use super::log_dirs::Standing;
 use super::log_dirs::offline::DirectoryFailed;
 use super::partition::Partition;
+use super::partition::table::Hosted;
 use crate::log::PartitionFiles;
 use crate::log::closing::Left;
 
@@ -79,7 +80,8 @@ impl Replicas {
 
     fn write_marks(&self, directory: &Path) -> Result<bool, DirectoryFailed> {
         self.log_directories.write_marks(directory, || {
-            let here = self.partitions_in(directory).into_iter().filter(|partition| partition.lies_in(directory));
+            let hosted = self.partitions.hosted();
+            let here = hosted.topics().flat_map(|topic| topic.partitions()).filter(|partition| partition.lies_in(directory));
             here.filter_map(|partition| Some(((partition.topic_id, partition.index), partition.marks()?))).collect()
         })
     }
@@ -97,13 +99,17 @@ impl Replicas {
 
     /// Where every partition in a directory stands, and the copies that are to take a partition's place there.
     fn standings(&self, directory: &Path) -> Vec<Standing> {
-        self.partitions_in(directory).iter().flat_map(|partition| partition.standings()).collect()
+        in_directory(&self.partitions.hosted(), directory).flat_map(|partition| partition.standings()).collect()
     }
 
     /// Those that lie in a directory, or are on their way there.
     pub(crate) fn partitions_in(&self, directory: &Path) -> Vec<Arc<Partition>> {
-        let hosted = self.partitions.hosted();
-        let partitions = hosted.topics().flat_map(|topic| topic.partitions());
-        partitions.filter(|partition| partition.is_bound_for(directory) || partition.lies_in(directory)).map(Arc::clone).collect()
+        in_directory(&self.partitions.hosted(), directory).map(Arc::clone).collect()
     }
+}
+
+/// Lazy, so that a caller visits each partition while it is in the CPU's cache.
+fn in_directory<'a>(hosted: &'a Hosted, directory: &'a Path) -> impl Iterator<Item = &'a Arc<Partition>> {
+    let partitions = hosted.topics().flat_map(|topic| topic.partitions());
+    partitions.filter(move |partition| partition.is_bound_for(directory) || partition.lies_in(directory))
 }

@@ -35,6 +35,8 @@ async fn watch(replicas: &Replicas, stall: Duration, silence: Duration) {
     // An election takes less.
     replicas.node.os.clock.sleep(stall).await;
     tracing::warn!(hint = "check the controllers and this node's network", "controller_lost");
+    // Fetches of quiet partitions are recorded only while there is no controller.
+    replicas.node.os.clock.sleep(silence - stall).await;
     loop {
         check(replicas, Some(silence));
         replicas.node.os.clock.sleep(CHECK_INTERVAL).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_engine::journal::Key;
 use milena_engine::replica::isr::{Proposal, Verdict};
-use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
+use milena_engine::types::{BrokerId, Monotonic, PartitionIndex, TopicId};
 use milena_protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use milena_protocol::{ErrorCode, Uuid};
 
@@ -35,7 +35,7 @@ pub(super) async fn check_lag(replicas: Arc<Replicas>) {
     let stall = stall_timeout(replicas.node.config.settings.get(PEER_STALL_TIMEOUT_MS));
     let interval = stall.map_or(max_lag / 2, |stall| (max_lag / 2).min(stall / 4)).clamp(CHECK_INTERVAL.0, CHECK_INTERVAL.1);
     let slow_checks = stall.map(|stall| u32::try_from((stall * SLOW_DISK_STALLS).as_millis() / interval.as_millis()).unwrap_or(u32::MAX));
-    let mut woken = Vec::new();
+    let (mut woken, mut last_check) = (Vec::new(), Monotonic::default());
     loop {
         replicas.replication.has_followers.notified().await;
         let mut has_followers = true;
@@ -43,12 +43,17 @@ pub(super) async fn check_lag(replicas: Arc<Replicas>) {
             replicas.node.os.clock.sleep(interval).await;
             let (hosted, now) = (replicas.partitions.hosted(), replicas.node.monotonic());
             for partition in hosted.topics().flat_map(|topic| topic.partitions()).filter(|it| it.is_leader() && it.is_replicated()) {
-                partition.check_followers(&replicas, now, (max_lag, stall), &mut woken);
+                has_followers = true;
+                if partition.is_quiet() {
+                    continue;
+                }
                 if slow_checks.is_some_and(|limit| partition.check_disk() >= limit) {
                     replicas.note_slow(partition, now);
                 }
-                has_followers = true;
+                // Last, because any other lock would clear the quiet mark.
+                partition.check_followers(&replicas, (last_check, now), (max_lag, stall), &mut woken);
             }
+            last_check = now;
             replicas.waiters.wake(&woken);
             woken.clear();
         }

@@ -158,7 +158,10 @@ impl Slots {
         let is_first = !session.is_open();
         // Returns whether the partition stays active, or `None` if it is gone.
         let mut update = |key: Key, slot: &mut Slot, was_active: bool| {
-            let readiness = match slot.partition.readiness(replicas, *leader, *waiter) {
+            if !was_active && !is_first && slot.is_unchanged() {
+                return Some(false);
+            }
+            let readiness = match slot.partition.watch_readiness(replicas, *leader, *waiter) {
                 Readiness::Ready(at) | Readiness::Flushing(at) if *slot.leader_epoch.get_or_insert(at.leader_epoch) != at.leader_epoch => {
                     Readiness::Gone
                 }
@@ -298,6 +301,11 @@ fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
 }
 
 impl Slot {
+    /// Another fetcher or the lag check may have marked the partition as quiet, but only in a later leader epoch.
+    fn is_unchanged(&self) -> bool {
+        self.partition.is_quiet() && self.leader_epoch == Some(self.partition.leader_epoch())
+    }
+
     /// Handles an error or a divergence.
     fn on_refusal(&self, replicas: &Replicas, sent: Position, data: &PartitionData) -> Result<(), PartitionError> {
         let (log_start, high_watermark) = (Offset(data.log_start_offset), Offset(data.high_watermark));

@@ -12,7 +12,11 @@ const PARTITIONS: i32 = 30;
 
 /// Returns the time until the acknowledgement.
 async fn write(cluster: &TestCluster, topic: &str, partition: i32) -> Duration {
-    let mut client = cluster.client(cluster.wait_for_leader(topic, partition).await).await;
+    write_to(cluster, cluster.wait_for_leader(topic, partition).await, topic, partition).await
+}
+
+async fn write_to(cluster: &TestCluster, leader: i32, topic: &str, partition: i32) -> Duration {
+    let mut client = cluster.client(leader).await;
     let mut request = requests::produce(topic, batches::of_values(0, &[b"x"]));
     request.topic_data[0].partition_data[0].index = partition;
     let began = cluster.os().clock.monotonic();
@@ -67,4 +71,43 @@ fn an_idle_follower_stays_in_sync_and_rejoins_after_a_restart() {
         cluster.restart(follower).await;
         cluster.wait_for_isr(TOPIC, 0, &ALL).await;
     });
+}
+
+#[test]
+fn a_quiet_period_does_not_count_as_lag() {
+    simulate(4, async {
+        let (cluster, [leader, follower, _]) = replicated(&[], &[]).await;
+        let shrinks = || cluster.inspect(leader, |server| server.broker().metrics.isr_shrinks.get());
+        produce(&cluster, leader, -1, &[b"0"]).await;
+        cluster.os().clock.sleep(Duration::from_secs(60)).await;
+        cluster.pause(follower);
+        produce(&cluster, leader, 1, &[b"1"]).await;
+        cluster.os().clock.sleep(Duration::from_millis(1200)).await;
+        assert_eq!(shrinks(), Some(0), "the stall timeout is 2 s");
+        cluster.resume(follower);
+        produce(&cluster, leader, -1, &[b"2"]).await;
+        assert_eq!(ALL.map(|node| ends(&cluster, node).map(|(.., end)| end)), [Some(3); 3]);
+    });
+}
+
+#[test]
+fn a_quiet_leader_without_a_controller_takes_writes_while_its_followers_fetch() {
+    for stall_ms in ["2000", "300"] {
+        simulate(5, async {
+            let options = [("milena.peer.stall.timeout.ms", stall_ms)];
+            let mut cluster = TestCluster::builder().controllers(1).brokers(3).options(&options).start().await;
+            cluster.create_topic("wide", PARTITIONS, 3, &[]).await;
+            let mut leaders = Vec::new();
+            for partition in 0..PARTITIONS {
+                leaders.push(cluster.wait_for_leader("wide", partition).await);
+            }
+            cluster.os().clock.sleep(Duration::from_secs(60)).await;
+            let controller = cluster.ids().into_iter().find(|id| !cluster.broker_ids().contains(id)).unwrap();
+            cluster.kill(controller).await;
+            for (partition, leader) in (0..).zip(leaders) {
+                cluster.os().clock.sleep(Duration::from_millis(300)).await;
+                write_to(&cluster, leader, "wide", partition).await;
+            }
+        });
+    }
 }

@@ -101,6 +101,8 @@ pub(super) struct Isr {
     followers: Vec<Follower>,
     pending: Option<Pending>,
     probations: Vec<Probation>,
+    /// The last [`Isr::check_quiet`] allowed the caller to skip ticks.
+    was_quiet: bool,
     pub(super) slowness: Slowness,
 }
 
@@ -114,6 +116,7 @@ impl Isr {
             followers: Vec::new(),
             pending: None,
             probations: Vec::new(),
+            was_quiet: false,
             slowness: Slowness::default(),
         }
     }
@@ -241,6 +244,20 @@ impl Isr {
         }));
         self.propose(isr, None);
         true
+    }
+
+    /// Whether ticks would only note that every follower is caught up, until the next event.
+    pub(super) fn check_quiet(&mut self, log_end: Offset) -> bool {
+        let is_complete = |follower: &Follower| follower.progress.in_sync && follower.progress.end >= log_end;
+        self.was_quiet = self.pending.is_none() && self.probations.is_empty() && self.followers.iter().all(is_complete);
+        self.was_quiet
+    }
+
+    /// Applies the ticks that were skipped since [`Isr::check_quiet`]. The last one was due `at` that time.
+    pub(super) fn on_skipped_ticks(&mut self, at: Monotonic) {
+        if std::mem::take(&mut self.was_quiet) {
+            self.followers.iter_mut().for_each(|follower| follower.caught_up_at = follower.caught_up_at.max(at));
+        }
     }
 
     /// Whether one of `holders` has not fetched for `stall`.

@@ -193,6 +193,21 @@ impl Replica {
         isr.remove_stalled(now, self.log_end, stall, *min_isr)
     }
 
+    /// Whether this replica leads, and all replicas are in sync and have committed the whole log. If so, the caller may skip the periodic
+    /// checks until the next event, and calls [`Replica::on_skipped_ticks`] before the next one.
+    pub fn check_quiet(&mut self, log: &Log) -> bool {
+        let is_committed = self.high_watermark() == log.reserved_end();
+        let Role::Leader { isr, .. } = &mut self.role else { return false };
+        is_committed && isr.check_quiet(log.reserved_end())
+    }
+
+    /// Notes that the followers were still caught up at `last_tick`, if [`Replica::check_quiet`] returned `true` at the last check.
+    pub fn on_skipped_ticks(&mut self, last_tick: Monotonic) {
+        if let Role::Leader { isr, .. } = &mut self.role {
+            isr.on_skipped_ticks(last_tick);
+        }
+    }
+
     /// Checks a leader's own disk. Returns the number of consecutive checks at which it has held the partition back.
     pub fn on_disk_check(&mut self, log: &Log) -> u32 {
         let Role::Leader { isr, .. } = &mut self.role else { return 0 };

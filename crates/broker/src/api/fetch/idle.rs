@@ -2,7 +2,7 @@
 //!
 //! A partition is idle when the follower has all of it and knows that it is committed. It then stays parked between requests, with a
 //! waiter that is labelled with its place in the session. Once per `replica.fetch.wait.max.ms`, a sweep records the follower's progress
-//! for every idle partition, and finds the changes that wake nobody, such as a new log start.
+//! for those that are not quiet (`replica/partition/quiet`), and finds the changes that wake nobody, such as a new log start.
 
 use std::sync::Arc;
 

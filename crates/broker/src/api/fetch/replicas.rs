@@ -47,9 +47,18 @@ fn note_progress(replicas: &Replicas, now: Monotonic, replica: BrokerId, request
     };
     if let (Some(session), Some(idle)) = (&mut pending.session, &mut pending.idle) {
         idle.begin(now, session, SessionEpoch(request.session_epoch));
-        if now - idle.swept_at() >= replicas.node.config.replication().fetch_wait_max && idle.sweep(now, session, &mut note) {
-            // The change has already waited for this sweep.
-            pending.deadline = now;
+        if now - idle.swept_at() >= replicas.node.config.replication().fetch_wait_max {
+            // For a quiet partition only the time of the fetch is news, and only `replication/isolation` reads it.
+            let skips_quiet = replicas.node.cluster.controller.active().borrow().is_some();
+            let unchanged = |partition: &Arc<Partition>, want: Want| {
+                if !(skips_quiet && partition.is_quiet()) {
+                    note(partition, want);
+                }
+            };
+            if idle.sweep(now, session, unchanged) {
+                // The change has already waited for this sweep.
+                pending.deadline = now;
+            }
         }
     }
     super::list_activated(replicas, pending);

@@ -52,32 +52,46 @@ pub(crate) struct Response<'a> {
     pub(crate) log_start: Offset,
 }
 
-impl Partition {
-    /// Whether it can fetch from `leader`, whose log start it adopts. If it is flushing, `by` is woken when that ends.
-    pub(crate) fn readiness(&self, replicas: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
-        let Ok(mut state) = self.lock() else { return Readiness::Gone };
-        if state.rewrite.is_some() || state.replica.following() != Some(leader) {
+impl State {
+    fn readiness(&mut self, replicas: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
+        if self.rewrite.is_some() || self.replica.following() != Some(leader) {
             return Readiness::Gone;
         }
         // Here rather than with the response, because the high watermark may reach it only after the flush.
-        let (leader_epoch, (reported_in, leader_start)) = (state.replica.epoch(), state.leader_start);
-        let start = leader_start.min(state.replica.high_watermark());
-        if state.advance_start(start) {
+        let (leader_epoch, (reported_in, leader_start)) = (self.replica.epoch(), self.leader_start);
+        let start = leader_start.min(self.replica.high_watermark());
+        if self.advance_start(start) {
             replicas.replication.log_start_moved.notify_one();
         }
-        if !state.integrity.may_fetch(state.is_in_sync) {
+        if !self.integrity.may_fetch(self.is_in_sync) {
             return Readiness::Repairing;
         }
-        let log = &state.log;
+        let log = &self.log;
         let stored = if Planted::FetchBeforeDurable.is_on() { log.end() } else { log.acknowledgeable() };
         if stored < log.reserved_end() {
-            let (last_epoch, log_start) = (log.epochs().epoch_of(stored.plus(-1)).unwrap_or(LeaderEpoch::NONE), state.first_offset());
-            state.awaits_flush = Some(by);
+            let (last_epoch, log_start) = (log.epochs().epoch_of(stored.plus(-1)).unwrap_or(LeaderEpoch::NONE), self.first_offset());
+            self.awaits_flush = Some(by);
             return Readiness::Flushing(Position { leader_epoch, end: stored, fetch_offset: stored, last_epoch, log_start });
         }
         let last_epoch = if Planted::SkipTruncation.is_on() { LeaderEpoch::NONE } else { follower::last_epoch(log) };
         let fetch_offset = if log.start() == stored && reported_in == leader_epoch { stored.max(leader_start) } else { stored };
-        Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: state.first_offset() })
+        Readiness::Ready(Position { leader_epoch, end: stored, fetch_offset, last_epoch, log_start: self.first_offset() })
+    }
+}
+
+impl Partition {
+    /// Whether it can fetch from `leader`, whose log start it adopts. If it is flushing, `by` is woken when that ends.
+    pub(crate) fn readiness(&self, replicas: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
+        self.lock().map_or(Readiness::Gone, |mut state| state.readiness(replicas, leader, by))
+    }
+
+    /// As [`Partition::readiness`], for the fetcher that remembers the result. It need not ask again while the partition is quiet.
+    pub(crate) fn watch_readiness(&self, replicas: &Replicas, leader: BrokerId, by: Waiter) -> Readiness {
+        let Ok(mut state) = self.lock() else { return Readiness::Gone };
+        let readiness = state.readiness(replicas, leader, by);
+        // A throttle can start to apply to a replica outside the ISR without any change here.
+        self.status.quiet.set(&state, matches!(readiness, Readiness::Ready(_)) && state.is_in_sync);
+        readiness
     }
 
     /// Whether its journal takes more records before it has written those that it holds.

@@ -126,9 +126,14 @@ impl Partition {
 
     /// The marks for the directory's checkpoint. `None` once the partition is deleted.
     pub(crate) fn marks(&self) -> Option<LogMarks> {
-        let start = self.standings().first()?.log_start;
         let compacted_to = self.site().files.compacted_to().min(self.cleaned_to().unwrap_or_default());
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut start = state.checkpointed_start();
+        if self.is_out_of_service() || self.is_truncated() {
+            drop(state);
+            start = self.standings().first()?.log_start;
+            state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        }
         let mut marks = state.integrity.marks(&state.log, start, state.replica.high_watermark());
         marks.compacted_to = compacted_to;
         Some(if self.is_truncated() { state.rewritten_marks(marks) } else { marks })

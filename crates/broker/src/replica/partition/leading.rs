@@ -33,15 +33,21 @@ impl Partition {
     }
 
     /// Proposes to remove followers that lag by more than `max_lag`, or by more than `stall` while others keep up.
+    ///
+    /// The caller may skip a quiet partition. `last_check` is when it last checked or skipped this one.
     pub(crate) fn check_followers(
         self: &Arc<Self>,
         replicas: &Replicas,
-        now: Monotonic,
+        (last_check, now): (Monotonic, Monotonic),
         (max_lag, stall): (Duration, Option<Duration>),
         woken: &mut Vec<Waiter>,
     ) {
         self.lead_with(replicas, woken, |state| {
-            state.replica.on_tick(now, max_lag) || stall.is_some_and(|stall| state.replica.on_stall_check(now, stall))
+            state.replica.on_skipped_ticks(last_check);
+            let proposes = state.replica.on_tick(now, max_lag) || stall.is_some_and(|stall| state.replica.on_stall_check(now, stall));
+            let is_quiet = state.replica.check_quiet(&state.log);
+            self.status.quiet.set(state, is_quiet);
+            proposes
         });
     }
 
@@ -71,6 +77,6 @@ impl Partition {
 
     /// Empty unless this broker leads.
     pub(crate) fn followers(&self) -> Vec<Progress> {
-        self.lock().map(|state| state.replica.followers().collect()).unwrap_or_default()
+        self.lock_to_read().map(|state| state.replica.followers().collect()).unwrap_or_default()
     }
 }

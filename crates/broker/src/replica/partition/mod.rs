@@ -13,7 +13,7 @@
 //! Where it lies may change while it is served (`moving`): who appends has the turn, who changes files otherwise holds [`Partition::stay`],
 //! readers plan anew where files were taken.
 //!
-//! Reading order: this file, `turn`, `durable`, `read`, `role`, `leading`, `following`, `linked`,
+//! Reading order: this file, `turn`, `durable`, `read`, `role`, `leading`, `following`, `quiet`, `linked`,
 //! `rewriting`, `truncating`, `transactions`, `committed`, `syncing`, `moving`,
 //! `integrity`, `verifying`, `walking`, `log_start`, `tiered`, `table`, `figures`.
 
@@ -27,6 +27,7 @@ mod leading;
 pub(crate) mod linked;
 mod log_start;
 pub mod moving;
+mod quiet;
 pub mod read;
 pub(crate) mod rewriting;
 pub(crate) mod role;
@@ -494,7 +495,7 @@ impl Partition {
 
     /// Runs `look` with the log and the view, under the state lock: memory only, short.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&Log, View) -> T) -> Result<T, OutOfService> {
-        let state = self.lock()?;
+        let state = self.lock_to_read()?;
         Ok(look(&state.log, state.view()))
     }
 
@@ -651,11 +652,7 @@ impl Partition {
             index: self.index,
             recovery_point: log.recovery_point(),
             high_watermark: state.replica.high_watermark(),
-            // A journal is replayed by whole batches: a start in the middle of one holds once everything below is synced.
-            log_start: match log.options().durability {
-                Durability::PageCache => state.start_on_disk(),
-                Durability::PowerSafe => state.start_on_disk().min(log.synced()),
-            },
+            log_start: state.checkpointed_start(),
             cleaned_to: self.cleaned_to(),
             resume: self.resume().as_ref().map(|point| (self.topic_id, Arc::clone(point))),
         };
@@ -765,8 +762,14 @@ impl Partition {
         let _ = self.out_of_service.compare_exchange(0, why.number(), Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Whether it is in service is asked under the lock: who asked before it could park after everybody was woken, for ever.
     fn lock(&self) -> Result<MutexGuard<'_, State>, OutOfService> {
+        self.lock_to_read().inspect(|state| self.status.quiet.set(state, false))
+    }
+
+    /// Leaves the partition quiet, so the caller must not change the state.
+    ///
+    /// Whether it is in service is asked under the lock: who asked before it could park after everybody was woken, for ever.
+    fn lock_to_read(&self) -> Result<MutexGuard<'_, State>, OutOfService> {
         let locked = self.state.lock();
         if locked.is_err() {
             self.note_out_of_service(OutOfService::Failed);
@@ -779,6 +782,14 @@ impl Partition {
 }
 
 impl State {
+    /// The journal replays whole batches, so a start inside one holds only once everything below it is synced.
+    fn checkpointed_start(&self) -> Offset {
+        match self.log.options().durability {
+            Durability::PageCache => self.start_on_disk(),
+            Durability::PowerSafe => self.start_on_disk().min(self.log.synced()),
+        }
+    }
+
     /// What a checkpoint says of the log start: it comes before everybody else learns of it.
     fn start_on_disk(&self) -> Offset {
         self.start_to_come.max(self.log.start())

@@ -256,6 +256,7 @@ impl Partition {
     pub(crate) fn settle_in(&self, site: Site, woken: &mut Vec<Waiter>) {
         // Out of service it moves all the same: what is to be removed lies there then.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        self.status.quiet.set(&state, false);
         state.log.on_relocated();
         if !self.is_out_of_service() {
             self.on_ends(&mut state, woken);

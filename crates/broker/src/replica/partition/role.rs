@@ -11,6 +11,7 @@ use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::state::{Assignment, Replica};
 use milena_engine::types::{BrokerId, LeaderEpoch, Offset, Waiter};
 
+use super::quiet::Quiet;
 use super::{OutOfService, Partition};
 use crate::replica::Replicas;
 
@@ -29,6 +30,7 @@ pub(super) struct Status {
     in_doubt: AtomicBool,
     leader_throttled: AtomicBool,
     follower_throttled: AtomicBool,
+    pub(super) quiet: Quiet,
 }
 
 impl Status {

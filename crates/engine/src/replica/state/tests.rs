@@ -251,3 +251,49 @@ fn an_append_wakes_fetchers_before_it_is_committed() {
     assert!(node.replica.park_fetcher(Offset(10), Waiter(2)));
     assert_eq!((node.append(1), node.effects.wake.as_slice()), (5, &[Waiter(2)][..]));
 }
+
+/// Runs the same seeded events on two leaders, of which one skips its checks while it is quiet.
+#[test]
+fn skipping_the_checks_of_a_quiet_leader_changes_no_decision() {
+    const STALL: Duration = Duration::from_secs(2);
+    let (mut skipped, mut removed) = (0, 0);
+    for seed in 1..=200_u64 {
+        let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let mut below = |limit: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) % limit
+        };
+        let (mut nodes, mut is_quiet) = ([Node::leading(&[1, 2, 3]), Node::leading(&[1, 2, 3])], false);
+        for _ in 0..300 {
+            let (event, end, ticks) = (below(8), nodes[0].log.end().get(), 1 + below(2) * below(80));
+            match (event, nodes[0].proposed()) {
+                (0, _) => nodes.iter_mut().for_each(|node| _ = node.append(1)),
+                (1..=4, _) => nodes.iter_mut().for_each(|node| _ = node.fetch(2 + i32::from(event > 2), end)),
+                (5, Some(isr)) => {
+                    removed += usize::from(isr.len() < 3);
+                    nodes.iter_mut().for_each(|node| node.publish(1, 1, &isr.iter().map(|(id, _)| *id).collect::<Vec<_>>()));
+                }
+                _ => {}
+            }
+            is_quiet &= event > 5;
+            for _ in 0..if event > 5 { ticks } else { 0 } {
+                let last_tick = nodes[0].now;
+                nodes.iter_mut().for_each(|node| node.now = last_tick + STALL / 4);
+                let [plain, skipping] = &mut nodes;
+                let tick = |node: &mut Node| {
+                    _ = node.replica.on_tick(node.now, MAX_LAG) || node.replica.on_stall_check(node.now, STALL);
+                    node.settle();
+                };
+                tick(plain);
+                skipped += usize::from(is_quiet);
+                if !is_quiet {
+                    skipping.replica.on_skipped_ticks(last_tick);
+                    tick(skipping);
+                    is_quiet = skipping.replica.check_quiet(&skipping.log);
+                }
+                assert_eq!((plain.proposed(), plain.settle()), (skipping.proposed(), skipping.settle()), "seed {seed}");
+            }
+        }
+    }
+    assert!(skipped > 10_000 && removed > 200, "{skipped} ticks were skipped, and {removed} followers removed");
+}

@@ -1,0 +1,28 @@
+//! Lets the periodic sweeps of replication skip a partition in which nothing has happened, without taking its state lock.
+//!
+//! A sweep that finds nothing to do marks the partition as quiet while it holds the lock. Any later lock that can change the state clears
+//! the mark, so no event has to remember to do so.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Partition, State};
+
+/// Written only under the state lock.
+#[derive(Debug, Default)]
+pub(super) struct Quiet(AtomicBool);
+
+impl Quiet {
+    pub(super) fn set(&self, _locked: &State, is_quiet: bool) {
+        // Requests on other threads read the neighbouring fields, so an unchanged value must not dirty their cache line.
+        if self.0.load(Ordering::Relaxed) != is_quiet {
+            self.0.store(is_quiet, Ordering::Release);
+        }
+    }
+}
+
+impl Partition {
+    /// Whether the state is unchanged since the leader's lag check or the follower's fetcher found nothing to do.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.status.quiet.0.load(Ordering::Acquire) && !self.is_out_of_service()
+    }
+}

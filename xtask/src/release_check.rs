@@ -1,6 +1,6 @@
 //! `cargo xtask release-check`: the suites that are too long for every commit. Their figures go to docs/measured.md.
 //!
-//! The default form tests a plain release build and is sized for two hours on two cores. The long form takes most of a day; its parts
+//! The default form tests a plain release build and takes about three hours on two cores. The long form takes most of a day; its parts
 //! that call `with_release` or `release::last` test the shipped binary, which its part `release` builds. Every part runs even if an
 //! earlier one failed.
 

@@ -36,7 +36,7 @@ const USAGE: &str = "usage: cargo xtask <command>
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   package [--milena FILE]
                       a tarball and a Debian package of a release build, or of FILE
-  release-check       after CI: the further suites that fit in two hours, on a plain release build
+  release-check       after CI: about three hours of further suites, on a plain release build
   release-check --long
                       every suite at full length on the shipped binary: 100 power cuts, the soak test, fuzzing, benchmarks
   release-check [--short] PART...

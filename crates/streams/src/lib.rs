@@ -67,4 +67,8 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// Compiles and runs the guide's examples.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/manual/streams.md")]
+#[doc = include_str!("../../../docs/manual/streams-operators.md")]
+#[doc = include_str!("../../../docs/manual/streams-state.md")]
+#[doc = include_str!("../../../docs/manual/streams-running.md")]
+#[doc = include_str!("../../../docs/manual/streams-changing.md")]
 struct Guide;

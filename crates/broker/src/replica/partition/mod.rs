@@ -1,6 +1,6 @@
 //! A partition replica on this broker: the engine's log and replication state behind one short lock, its files beside it.
 //!
-//! Deliberately not here: any rule (they are in `engine/log` and `engine/replica`), files' layout (`disk`).
+//! Deliberately not here: any rule (they are in `engine/log` and `engine/replica`), file layout and I/O (`crate::log`).
 //!
 //! Two things order what happens:
 //! - the *state lock*, held for memory only; a panic under it poisons it, and the partition is out of service until it is loaded anew;

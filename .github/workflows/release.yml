@@ -1,4 +1,4 @@
-# Builds the tarball, the Debian package, the image and the chart for a tag such as v0.2.0, and attaches them to a draft release.
+# Tests a tag such as v0.2.0, builds its tarball, Debian package, image, chart and manual, and attaches them to a draft release.
 # To push the image too, set the repository variables IMAGE and REGISTRY_USER and the secret REGISTRY_PASSWORD.
 name: release
 
@@ -12,7 +12,7 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     env:
       IMAGE: ${{ vars.IMAGE || 'milena' }}
     steps:
@@ -27,6 +27,22 @@ jobs:
           grep -qxF "version: $version" deploy/helm/milena/Chart.yaml
           grep -qxF "appVersion: $version" deploy/helm/milena/Chart.yaml
           echo "VERSION=$version" >>"$GITHUB_ENV"
+
+      # The container below must not reuse artifacts that were linked against this host's glibc, and it needs their disk space.
+      - name: Run the tests
+        env:
+          CARGO_TARGET_DIR: ${{ runner.temp }}/test-target
+        run: |
+          rustup toolchain install
+          cargo xtask test
+          rm -rf "$CARGO_TARGET_DIR"
+
+      - name: Build the manual
+        run: |
+          name=milena-$VERSION-manual
+          docs/build "$RUNNER_TEMP/$name"
+          mkdir -p target/package
+          tar --create --gzip --owner=0 --group=0 --sort=name --file "target/package/$name.tar.gz" --directory "$RUNNER_TEMP" "$name"
 
       # The packages need a glibc at least as new as the one that they are built with, and the image's is 2.36.
       - name: Build the packages

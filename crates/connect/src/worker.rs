@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
@@ -55,6 +56,9 @@ pub struct WorkerBuilder {
     pub(crate) embedded_id: Option<String>,
 }
 
+/// A future whose code is compiled in this crate, and not again in each crate that awaits it.
+pub(crate) type Compiled<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 impl WorkerBuilder {
     /// Replaces the [built-in plugins](Plugins::builtin).
     pub fn plugins(mut self, plugins: Plugins) -> Self {
@@ -70,12 +74,17 @@ impl WorkerBuilder {
 
     /// Starts a worker that keeps its connectors in memory and their source offsets in a file.
     pub async fn standalone(self) -> Result<Worker> {
-        Box::pin(self.start(Mode::Standalone)).await
+        self.boxed_start(Mode::Standalone).await
     }
 
     /// Starts a worker that keeps its state in topics and shares the work with the others of its `group.id`.
     pub async fn distributed(self) -> Result<Worker> {
-        Box::pin(self.start(Mode::Distributed)).await
+        self.boxed_start(Mode::Distributed).await
+    }
+
+    #[inline(never)]
+    fn boxed_start(self, mode: Mode) -> Compiled<'static, Result<Worker>> {
+        Box::pin(self.start(mode))
     }
 
     async fn start(self, mode: Mode) -> Result<Worker> {

@@ -3,6 +3,7 @@
 //! It lists the brokers, probes them all at once, and then asks the one with the newest metadata for the topics and the voters.
 
 use std::cmp::Reverse;
+use std::pin::Pin;
 use std::time::Duration;
 
 use milena_client::admin::{Admin, ClusterDescription, LogDir};
@@ -45,6 +46,16 @@ struct Source {
 /// Collects the state of the cluster. With frozen nodes it takes about three seconds. If no bootstrap server responds within the API
 /// timeout of `admin`, the view has one gap and no nodes.
 pub async fn collect(admin: &Admin) -> ClusterView {
+    boxed_collect(admin).await
+}
+
+/// Erases the future's type, so that its code is compiled here and not in each crate that awaits it.
+#[inline(never)]
+fn boxed_collect(admin: &Admin) -> Pin<Box<dyn Future<Output = ClusterView> + Send + Sync + '_>> {
+    Box::pin(collect_view(admin))
+}
+
+async fn collect_view(admin: &Admin) -> ClusterView {
     let mut view = ClusterView::default();
     let (cluster, listing) = match describe_cluster(admin).await {
         Ok(described) => described,

@@ -6,7 +6,7 @@ use milena_engine::metadata::ConfigResource;
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 
-use super::StartError;
+use super::{Compiled, StartError};
 use crate::controller::store::stored_image;
 use crate::runtime::security::{Security, check_stored};
 use crate::startup::lifecycle;
@@ -14,6 +14,15 @@ use crate::startup::lifecycle;
 /// Fails where [`start`](super::start) would on a store, provider, mechanism or listener host, or on a directory of another node.
 /// To be called inside a tokio runtime.
 pub async fn check(config: &BrokerConfig, os: &Os) -> Result<(), StartError> {
+    boxed_check(config, os).await
+}
+
+#[inline(never)]
+fn boxed_check<'a>(config: &'a BrokerConfig, os: &'a Os) -> Compiled<'a, Result<(), StartError>> {
+    Box::pin(check_steps(config, os))
+}
+
+async fn check_steps(config: &BrokerConfig, os: &Os) -> Result<(), StartError> {
     Security::load(os, config).await.map_err(|error| StartError::Failed(error.to_string()))?;
     let node = BrokerId(config.node_id);
     for path in config.log_dirs.iter().chain([&config.metadata_log_dir]) {

@@ -18,6 +18,7 @@ pub mod scrape;
 mod share_queues;
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -125,14 +126,25 @@ pub enum Stopped {
 
 /// Starts a broker; returns when clients can connect. To be called inside a tokio runtime.
 pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
-    match Box::pin(start_once(config.clone(), os.clone())).await {
+    match boxed_start(config.clone(), os.clone()).await {
         // No partition has been served, and the second attempt discards the obsolete metadata log.
         Err(StartError::Failed(why)) if why.ends_with(controller::FOREIGN_HISTORY) => {
             os.clock.sleep(RESTART_PAUSE).await;
-            Box::pin(start_once(config, os)).await
+            boxed_start(config, os).await
         }
         result => result,
     }
+}
+
+/// A future whose code is compiled in this crate.
+///
+/// The body of an `async fn`, and every task that it spawns, is compiled again in each crate that awaits it, at that crate's optimization
+/// level. A plain function that erases the future's type prevents this; `Box::pin` inside the `async fn` does not.
+type Compiled<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+#[inline(never)]
+fn boxed_start(config: BrokerConfig, os: Os) -> Compiled<'static, Result<Server, StartError>> {
+    Box::pin(start_once(config, os))
 }
 
 async fn start_once(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
@@ -324,6 +336,15 @@ impl Server {
     /// Stops: answers what was begun, closes the partitions, notes the clean stop. Takes `deadline` at most; what is not done by then
     /// is recovered by the next start.
     pub async fn shutdown(self, deadline: Duration) -> Stopped {
+        self.boxed_shutdown(deadline).await
+    }
+
+    #[inline(never)]
+    fn boxed_shutdown(self, deadline: Duration) -> Compiled<'static, Stopped> {
+        Box::pin(self.shut_down_within(deadline))
+    }
+
+    async fn shut_down_within(self, deadline: Duration) -> Stopped {
         let Broker { node, replicas, coordinator, .. } = &*self.broker;
         let until = node.now().monotonic + deadline;
         if !node.stopping.has_begun() {

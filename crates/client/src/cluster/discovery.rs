@@ -8,7 +8,7 @@ use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use tokio::time::Instant;
 
-use super::{Cluster, Metadata, Node, Topics};
+use super::{Cluster, Compiled, Metadata, Node, Topics};
 use crate::connection::Connection;
 use crate::{Error, ErrorKind, Result, lock};
 
@@ -31,25 +31,28 @@ impl Query {
 
 impl Cluster {
     /// Makes one attempt to update the cache.
-    pub(crate) async fn refresh(&self, query: &Query) -> Result<Arc<Metadata>> {
-        let failing_since = *lock(&self.0.failing_since).get_or_insert_with(Instant::now);
-        let result = self.request_metadata(query).await;
-        match result {
-            Ok(metadata) => {
-                *lock(&self.0.failing_since) = None;
-                let mut addresses: Vec<String> = metadata.nodes.values().map(Node::address).collect();
-                addresses.extend(lock(&self.0.coordinators).values().map(Node::address));
-                self.0.pool.retain(|address| addresses.iter().chain(&self.0.bootstrap).any(|known| known == address));
-                Ok(metadata)
-            }
-            Err(error) => {
-                let required = error.code() == Some(ErrorCode::RebootstrapRequired);
-                if self.config().rebootstrap && (required || failing_since.elapsed() > self.config().rebootstrap_trigger) {
-                    self.rebootstrap();
+    #[inline(never)]
+    pub(crate) fn refresh<'a>(&'a self, query: &'a Query) -> Compiled<'a, Result<Arc<Metadata>>> {
+        Box::pin(async move {
+            let failing_since = *lock(&self.0.failing_since).get_or_insert_with(Instant::now);
+            let result = self.request_metadata(query).await;
+            match result {
+                Ok(metadata) => {
+                    *lock(&self.0.failing_since) = None;
+                    let mut addresses: Vec<String> = metadata.nodes.values().map(Node::address).collect();
+                    addresses.extend(lock(&self.0.coordinators).values().map(Node::address));
+                    self.0.pool.retain(|address| addresses.iter().chain(&self.0.bootstrap).any(|known| known == address));
+                    Ok(metadata)
                 }
-                Err(if required { error.transient() } else { error })
+                Err(error) => {
+                    let required = error.code() == Some(ErrorCode::RebootstrapRequired);
+                    if self.config().rebootstrap && (required || failing_since.elapsed() > self.config().rebootstrap_trigger) {
+                        self.rebootstrap();
+                    }
+                    Err(if required { error.transient() } else { error })
+                }
             }
-        }
+        })
     }
 
     /// A connection to any node: an open one, else a known node, else a bootstrap address.

@@ -11,6 +11,7 @@ mod pool;
 mod router;
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -30,6 +31,10 @@ use crate::{ClientConfig, Error, ErrorKind, Result, TopicPartition, lock};
 
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
+
+/// A future whose code is compiled in this crate. Without it, every crate that awaits a request would compile discovery, TLS and the
+/// logins again, and the future of every request would have room for all of them.
+type Compiled<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
 /// Where a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,14 +118,18 @@ impl Cluster {
     }
 
     /// Fetches `topics` without creating them, and returns the updated cache. Errors of single topics are inside it.
-    pub(crate) async fn metadata(&self, topics: Topics, deadline: Instant) -> Result<Arc<Metadata>> {
-        let query = Query::new(topics);
-        self.retry(deadline, || self.refresh(&query)).await
+    #[inline(never)]
+    pub(crate) fn metadata(&self, topics: Topics, deadline: Instant) -> Compiled<'_, Result<Arc<Metadata>>> {
+        Box::pin(async move {
+            let query = Query::new(topics);
+            self.retry(deadline, || self.refresh(&query)).await
+        })
     }
 
     /// The node behind `target`, which must not be `Any` or `Address`.
-    pub(crate) async fn coordinator(&self, target: &Target, deadline: Instant) -> Result<Node> {
-        self.retry(deadline, || self.resolve(target)).await
+    #[inline(never)]
+    pub(crate) fn coordinator<'a>(&'a self, target: &'a Target, deadline: Instant) -> Compiled<'a, Result<Node>> {
+        Box::pin(async move { self.retry(deadline, || self.resolve(target)).await })
     }
 
     /// Sends the request that `build` returns for the negotiated version, and passes the response to `check`.
@@ -193,12 +202,15 @@ impl Cluster {
         self.connection_on(target, Lane::General).await
     }
 
-    pub(crate) async fn connection_on(&self, target: &Target, lane: Lane) -> Result<Connection> {
-        match target {
-            Target::Any => self.any_connection(true).await,
-            Target::Address(address) => self.0.pool.get(address, lane).await,
-            _ => self.0.pool.get(&self.resolve(target).await?.address(), lane).await,
-        }
+    #[inline(never)]
+    pub(crate) fn connection_on<'a>(&'a self, target: &'a Target, lane: Lane) -> Compiled<'a, Result<Connection>> {
+        Box::pin(async move {
+            match target {
+                Target::Any => self.any_connection(true).await,
+                Target::Address(address) => self.0.pool.get(address, lane).await,
+                _ => self.0.pool.get(&self.resolve(target).await?.address(), lane).await,
+            }
+        })
     }
 
     /// Closes the connections of `lane`, abandoning their requests.

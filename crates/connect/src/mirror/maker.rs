@@ -13,6 +13,7 @@ use super::file::{CHECKPOINT, File, HEARTBEAT, Plan, SOURCE};
 use super::monitor;
 use crate::rest::Listeners;
 use crate::runtime::Shared;
+use crate::worker::Compiled;
 use crate::{Error, ErrorKind, OwnedTask, Properties, Result, Worker};
 
 /// How long `start` waits for a flow, so that it can return the mistakes in its options.
@@ -45,6 +46,15 @@ impl MirrorMaker {
     /// Starts the flows into the clusters named in `targets`, or all flows if it is empty. A flow that takes longer than ten seconds
     /// goes on starting in the background.
     pub async fn start(properties: &Properties, targets: &[String]) -> Result<Self> {
+        Self::boxed_start(properties, targets).await
+    }
+
+    #[inline(never)]
+    fn boxed_start<'a>(properties: &'a Properties, targets: &'a [String]) -> Compiled<'a, Result<Self>> {
+        Box::pin(Self::start_flows(properties, targets))
+    }
+
+    async fn start_flows(properties: &Properties, targets: &[String]) -> Result<Self> {
         let file = File::parse(properties)?;
         let plans = file.plans(targets)?;
         let flows = watch::Sender::new(plans.iter().map(|plan| (plan.name.clone(), FlowState::Starting)).collect::<Flows>());
@@ -67,7 +77,7 @@ impl MirrorMaker {
     pub async fn compare(properties: &Properties, targets: &[String]) -> Result<Comparison> {
         let mut comparison = Comparison::default();
         for plan in File::parse(properties)?.plans(targets)? {
-            Box::pin(compare::flow(&plan, &mut comparison)).await.map_err(|error| error.context(&plan.name))?;
+            boxed_comparison(&plan, &mut comparison).await.map_err(|error| error.context(&plan.name))?;
         }
         Ok(comparison)
     }
@@ -91,6 +101,11 @@ impl MirrorMaker {
             let _ = (&mut task.0).await;
         }
     }
+}
+
+#[inline(never)]
+fn boxed_comparison<'a>(plan: &'a Plan, comparison: &'a mut Comparison) -> Compiled<'a, Result<()>> {
+    Box::pin(compare::flow(plan, comparison))
 }
 
 fn failure(flows: &Flows) -> Option<Error> {

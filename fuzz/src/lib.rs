@@ -18,6 +18,7 @@
 //! | `mapping_rules` | a subject and `ssl.principal.mapping.rules` | read or refused; a final `DEFAULT` changes only unmatched subjects |
 //! | `token` | a key set and a JSON Web Token | read or refused; an accepted token has a subject and has not expired |
 //! | `kerberos_rules` | a principal and `sasl.kerberos.principal.to.local.rules` | read or refused; a user name has no realm or instance |
+//! | `java_key_store` | a JKS store | read or refused |
 //! | `schemas` | an Avro, Protobuf or JSON schema, and a payload | read or refused; the stored text is stable, and reads its own data |
 //! | `group_machine` | a script of joins, syncs, heartbeats, leaves, commits, crashes | its own invariants, G1 to G7; replay gives the same state |
 //!
@@ -41,7 +42,7 @@ pub mod stored_records;
 pub type Target = fn(&[u8]);
 
 /// Every target by the name of its corpus folder.
-pub const TARGETS: [(&str, Target); 17] = [
+pub const TARGETS: [(&str, Target); 18] = [
     ("requests", messages::requests),
     ("responses", messages::responses),
     ("batches", batches::batches),
@@ -57,6 +58,7 @@ pub const TARGETS: [(&str, Target); 17] = [
     ("mapping_rules", security::mapping_rules),
     ("token", security::token),
     ("kerberos_rules", security::kerberos_rules),
+    ("java_key_store", security::java_key_store),
     ("schemas", schemas::schemas),
     ("group_machine", group_machine::group_machine),
 ];

@@ -1,10 +1,10 @@
-//! The parsers of SASL messages, JAAS configurations, principal mapping rules and JSON Web Tokens.
+//! The parsers of SASL messages, JAAS configurations, principal mapping rules, JSON Web Tokens and JKS stores.
 
 use milena_security::kerberos::NameRules;
 use milena_security::oauth::Validator;
 use milena_security::sasl::scram::{Challenge, ClientFirst, Hash};
 use milena_security::sasl::{oauthbearer, plain};
-use milena_security::tls::MappingRules;
+use milena_security::tls::{ClientTls, MappingRules};
 use milena_security::{ClientSecurity, Options, Secret, jaas, read_file};
 
 /// Two messages, separated by a line feed. Every mechanism's server and the SCRAM client read them, and none of them authenticates.
@@ -69,4 +69,10 @@ pub fn kerberos_rules(input: &[u8]) {
     if let Ok(Ok(user)) = NameRules::parse(rules, Some("HOME".to_owned())).map(|rules| rules.apply(principal)) {
         assert!(!user.is_empty() && !user.contains(['/', '@']));
     }
+}
+
+/// A JKS trust store, whose checksum is not verified without a password.
+pub fn java_key_store(input: &[u8]) {
+    let options = [("ssl.truststore.location", "store")].into_iter().collect();
+    let _ = ClientTls::load(&options, &|_| Ok(input.to_vec()));
 }

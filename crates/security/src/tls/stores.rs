@@ -3,6 +3,8 @@
 //! The contents decide the format, because Java opens a PKCS12 file under the default type JKS and many configurations rely on that.
 
 #[cfg(feature = "keystores")]
+mod jks;
+#[cfg(feature = "keystores")]
 mod keystores;
 
 use base64::Engine;
@@ -11,7 +13,11 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use self::keystores::{open_encrypted_key, open_jks, open_pkcs12};
+#[cfg(feature = "keystores")]
+use self::jks::open_jks;
+#[cfg(not(feature = "keystores"))]
+use self::keystores::open_jks;
+use self::keystores::{open_encrypted_key, open_pkcs12};
 use super::name::{Identity, parse};
 use crate::{ConfigError, Options, ReadFile};
 
@@ -38,7 +44,7 @@ enum StoreError {
     Pkcs12(p12_keystore::error::Error),
     #[cfg(feature = "keystores")]
     #[error("invalid JKS file: {0}")]
-    Jks(#[from] jks::KeyStoreError),
+    Jks(&'static str),
     #[error("it has no private key")]
     NoKey,
     #[error("the private key is not an RSA key of 2048 to 8192 bits, an ECDSA key or an Ed25519 key")]

@@ -1,12 +1,11 @@
-//! Reads the formats that a password protects: PKCS12, JKS and encrypted PKCS #8 keys.
+//! Reads PKCS12 stores and encrypted PKCS #8 keys.
 
-use aws_lc_rs::digest;
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::asn1_rs::Sequence;
 use x509_parser::prelude::{AlgorithmIdentifier, FromDer};
 
-use super::{Contents, DER_SEQUENCE, Passwords, Purpose, StoreError};
+use super::{Contents, DER_SEQUENCE, Passwords, StoreError};
 
 pub(super) fn open_encrypted_key(encrypted: &[u8], passwords: &Passwords<'_>) -> Result<PrivateKeyDer<'static>, StoreError> {
     passwords
@@ -78,38 +77,4 @@ pub(super) fn open_pkcs12(bytes: &[u8], passwords: &Passwords<'_>) -> Result<Con
         chain: archive.certs.iter().map(der).collect(),
         trusted: trusted.map(der).collect(),
     })
-}
-
-/// Uses the library's decoder and not its `KeyStore`, which allocates by unverified lengths, cannot read a trust store without its
-/// password, and misreads passwords outside ASCII.
-pub(super) fn open_jks(bytes: &[u8], passwords: &Passwords<'_>, purpose: Purpose) -> Result<Contents, StoreError> {
-    let utf16 = |password: &str| password.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
-    let (mut body, checksum) = bytes.split_last_chunk::<20>().ok_or(StoreError::Format)?;
-    if let Some(password) = passwords.store {
-        let signed = [&utf16(password), jks::common::WHITENER_MESSAGE, body].concat();
-        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &signed).as_ref() != checksum {
-            return Err(StoreError::StorePassword);
-        }
-    }
-    let mut header = jks::decoder::Decoder::new(&mut body);
-    let (_magic, version, count) = (header.read_u32()?, header.read_u32()?, header.read_u32()?);
-    let mut contents = Contents::default();
-    for _ in 0..count {
-        if passwords.store.is_none() && !body.starts_with(&jks::common::TRUSTED_CERT_TAG.to_be_bytes()) {
-            return Err(StoreError::StorePassword);
-        }
-        match jks::decoder::Decoder::new(&mut body).read_entry(version)?.1 {
-            jks::Entry::TrustedCertificate(entry) => contents.trusted.push(entry.certificate.content.into()),
-            jks::Entry::PrivateKey(entry) => {
-                let chain: Vec<CertificateDer<'_>> = entry.certificate_chain.into_iter().map(|link| link.content.into()).collect();
-                contents.trusted.extend(chain.first().cloned());
-                if purpose == Purpose::Key && contents.key.is_none() {
-                    let password = utf16(passwords.key.or(passwords.store).unwrap_or_default());
-                    let key = jks::keyprotector::decrypt(&entry.private_key, &password, <[u8]>::to_vec);
-                    (contents.key, contents.chain) = (Some(PrivateKeyDer::Pkcs8(key.map_err(|_| StoreError::KeyPassword)?.into())), chain);
-                }
-            }
-        }
-    }
-    Ok(contents)
 }

@@ -1,5 +1,6 @@
 //! What the tools do; `main.rs` only chooses one.
 
+pub mod checks;
 pub mod codegen;
 mod command;
 pub mod docs;
@@ -10,7 +11,6 @@ pub mod one_crate;
 pub mod outside;
 pub mod package;
 pub mod release;
-pub mod release_check;
 pub mod simulate;
 pub mod tidy;
 pub mod verify;

@@ -1,6 +1,6 @@
 //! The tools of who builds Milena: `cargo xtask <command>`.
 
-use xtask::{codegen, docs, features, fix, fuzz, one_crate, outside, package, release, release_check, simulate, tidy, verify};
+use xtask::{checks, codegen, docs, features, fix, fuzz, one_crate, outside, package, release, simulate, tidy, verify};
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,15 +8,21 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 
 const USAGE: &str = "usage: cargo xtask <command>
-  verify              checks formatting, layering, generated files, clippy and all tests; modifies nothing
+  test                runs the tests of every crate, except the seeded sweeps
+  sweeps              runs the seeded sweeps
+  check               runs clippy on every crate
+  verify              checks formatting, layering and generated files, then runs check, test and sweeps; modifies nothing
   test CRATE [ARGS]   tests one crate with the workspace's build; ARGS, such as a filter or --lib, go to `cargo test`
   check CRATE         runs clippy on one crate with the workspace's build
   build               builds all debug binaries with the workspace's build
+  build --optimized-helpers
+                      builds the load generator and the Streams examples in release mode, and prints their directory
   fix                 formats the code and updates generated files
   features [--minimal]
                       checks each crate with no default feature and with each feature alone; --minimal: only the binary with none
   tidy                checks dependencies between crates and layers, names and function lengths
   docs [--check]      generates docs/reference from the message schemas, options and metrics; --check: lists stale pages
+  docs --check-facts  lists stale pages among those of the message schemas, which needs no build
   codegen [--check]   generates crates/protocol from its message schemas; --check: lists stale files
   compat [ARGS]       real clients against the binary (tests/compat/run)
   compat tools [ARGS] Kafka's own command-line tools against the binary (tests/compat/tools/run)
@@ -30,17 +36,23 @@ const USAGE: &str = "usage: cargo xtask <command>
                       faults on three nodes under load (tests/system/cluster/run)
   simulate [SEEDS]    the crash and cluster simulations: fixed seeds, SEEDS (400) new ones, and every injected bug
   simulate --quick    the sample that CI runs: fixed seeds of each world, no injected bugs
+  simulate --random N N new seeds of each world
+  simulate --single-node FROM..TO
+                      these seeds of the single-node worlds
   bench [ARGS]        CPU cost beside a baseline loop (bench)
   bench cluster [ARGS]
                       CPU, stalls and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   package [--milena FILE]
                       a tarball and a Debian package of a release build, or of FILE
-  release-check       after CI: about three hours of further suites, on a plain release build
+  package --libraries packages the publishable crates, and builds each from its package
+  checks              lists the checks of tests/checks.toml with their levels
+  ci [CHECK...]       CI's checks, or only the named ones, on the debug build
+  release-check       after CI: about three hours of further checks, on a plain release build; a skipped check fails it
   release-check --long
-                      every suite at full length on the shipped binary: 100 power cuts, the soak test, fuzzing, benchmarks
-  release-check [--short] PART...
-                      only the named parts of the long form, or with --short of the default form
+                      every check at full length on the shipped binary: 100 power cuts, the soak test, fuzzing, benchmarks
+  release-check [--short] CHECK...
+                      only the named checks of the long form, or with --short of the default form
   release             builds the release binary with profile-guided optimization";
 
 fn main() -> ExitCode {
@@ -62,14 +74,19 @@ fn run(words: &[&str]) -> Result<()> {
         ["codegen", "--check"] => codegen::run(&root, true),
         ["docs"] => docs::run(&root),
         ["docs", "--check"] => docs::check(&root),
+        ["docs", "--check-facts"] => docs::check_facts(&root),
         ["fix"] => fix::run(&root),
         ["tidy"] => tidy::run(&root),
         ["verify"] => verify::run(&root),
+        ["test"] => verify::test(&root),
+        ["sweeps"] => verify::sweeps(&root),
+        ["check"] => verify::clippy(&root),
         ["test", name, rest @ ..] => one_crate::test(&root, name, rest),
         ["check", name] => one_crate::check(&root, name),
         ["features"] => features::all(&root),
         ["features", "--minimal"] => features::minimal(&root),
         ["build"] => verify::build(&root),
+        ["build", "--optimized-helpers"] => outside::print_optimized_helpers(&root),
         ["compat", "security"] => outside::security(&root),
         ["compat", "storage", rest @ ..] => outside::storage(&root, rest),
         ["compat", "tools", rest @ ..] => outside::tools(&root, rest),
@@ -79,16 +96,20 @@ fn run(words: &[&str]) -> Result<()> {
         ["system", rest @ ..] => outside::system(&root, rest),
         ["simulate"] => simulate::simulate(&root, "400"),
         ["simulate", "--quick"] => simulate::quick(&root),
+        ["simulate", "--random", count] => simulate::random_seeds(&root, count),
+        ["simulate", "--single-node", seeds] => simulate::single_node_seeds(&root, seeds),
         ["simulate", seeds] => simulate::simulate(&root, seeds),
         ["fuzz"] => fuzz::fuzz(&root, None),
         ["fuzz", seconds] => fuzz::fuzz(&root, Some(seconds)),
         ["release"] => release::release(&root).map(|milena| println!("{}", milena.display())),
         ["package"] => package::package(&root, None),
         ["package", "--milena", milena] => package::package(&root, Some(milena)),
-        ["release-check"] => release_check::release_check(&root),
-        ["release-check", "--long"] => release_check::long(&root),
-        ["release-check", "--short", parts @ ..] => release_check::only_short(&root, parts),
-        ["release-check", "--long", parts @ ..] | ["release-check", parts @ ..] => release_check::only(&root, parts),
+        ["package", "--libraries"] => package::libraries(&root),
+        ["checks"] => checks::list(&root),
+        ["ci", names @ ..] => checks::ci(&root, names),
+        ["release-check"] => checks::release_check(&root, &[]),
+        ["release-check", "--short", names @ ..] => checks::release_check(&root, names),
+        ["release-check", "--long", names @ ..] | ["release-check", names @ ..] => checks::release_check_long(&root, names),
         ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
         ["bench", rest @ ..] => outside::bench(&root, rest),
         _ => bail!("{USAGE}"),

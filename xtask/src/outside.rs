@@ -70,6 +70,12 @@ pub fn bench(root: &Path, words: &[&str]) -> Result<()> {
     judge(root, &program, &[&["--client", client], words].concat())
 }
 
+/// Builds the load generator and the Streams examples, and prints their directory for a script.
+pub fn print_optimized_helpers(root: &Path) -> Result<()> {
+    println!("{}", optimized_helpers(root)?.display());
+    Ok(())
+}
+
 /// A producer on librdkafka, which takes two minutes of two cores to compile, once.
 fn ordinary_client(root: &Path) -> Result<PathBuf> {
     let target = target_directory(root).join("compat-rust");

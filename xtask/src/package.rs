@@ -18,7 +18,7 @@ pub fn package(root: &Path, milena: Option<&str>) -> Result<()> {
 }
 
 /// Packages the publishable crates and builds each from its package.
-pub(crate) fn libraries(root: &Path) -> Result<()> {
+pub fn libraries(root: &Path) -> Result<()> {
     let crates =
         ["config", "protocol", "http", "security", "client", "streams", "connect-api", "connect-database", "connect-s3", "connect"]
             .map(|name| format!("--package=milena-{name}"));

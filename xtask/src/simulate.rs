@@ -56,14 +56,14 @@ pub fn quick(root: &Path) -> Result<()> {
 }
 
 /// Runs `count` random seeds in each world. The simulator prints them.
-pub(crate) fn random_seeds(root: &Path, count: &str) -> Result<()> {
+pub fn random_seeds(root: &Path, count: &str) -> Result<()> {
     let simulator = optimized(root, "")?;
     let worlds: [&[&str]; 4] = [&[], &["--world", "cluster"], &["--world", "link"], &["--world", "tier"]];
     worlds.into_iter().try_for_each(|world| run(root, &simulator, &[&["--jobs", JOBS, "--fresh", count], world].concat()))
 }
 
 /// Runs a range of seeds in the single-node worlds.
-pub(crate) fn single_node_seeds(root: &Path, seeds: &str) -> Result<()> {
+pub fn single_node_seeds(root: &Path, seeds: &str) -> Result<()> {
     run(root, &optimized(root, "")?, &["--jobs", JOBS, "--seeds", seeds])
 }
 

@@ -13,14 +13,33 @@ use crate::{codegen, docs, tidy};
 /// Linting the oracle would compile its large dependency a second time.
 const LINTED: [&str; 3] = ["--workspace", "--exclude", "milena-oracle"];
 
+/// A test with this text in its name or module path runs many seeded cases.
+const SWEEP: &str = "seeded_sweep";
+
 /// Runs every step in order and ends with the first that fails.
 pub fn run(root: &Path) -> Result<()> {
     step("format", || cargo(root, &["fmt", "--all", "--check"]))?;
     step("tidy", || tidy::run(root))?;
     step("generated code", || codegen::run(root, true))?;
     step("printed pages", || docs::check_facts(root))?;
-    step("clippy", || cargo(root, &[&["clippy"], &LINTED[..], &["--all-targets", "--quiet", "--", "-D", "warnings"]].concat()))?;
-    step("tests", || cargo(root, &["test", "--workspace", "--quiet", "--no-fail-fast"]))
+    step("clippy", || clippy(root))?;
+    step("tests", || test(root))?;
+    step("sweeps", || sweeps(root))
+}
+
+/// Runs clippy on every target of every crate.
+pub fn clippy(root: &Path) -> Result<()> {
+    cargo(root, &[&["clippy"], &LINTED[..], &["--all-targets", "--quiet", "--", "-D", "warnings"]].concat())
+}
+
+/// Runs every test except the seeded sweeps. Cargo reports its progress, because the first build takes minutes.
+pub fn test(root: &Path) -> Result<()> {
+    cargo(root, &["test", "--workspace", "--no-fail-fast", "--", "--quiet", "--skip", SWEEP])
+}
+
+/// Runs the tests that [`test`] leaves out.
+pub fn sweeps(root: &Path) -> Result<()> {
+    cargo(root, &["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "--", SWEEP])
 }
 
 /// Builds every binary with the features that the tests use, so that both share their compiled crates.

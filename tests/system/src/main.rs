@@ -76,10 +76,13 @@ fn run() -> Result<ExitCode> {
         if !names.is_empty() && !names.iter().any(|wanted| wanted == name) {
             continue;
         }
+        // Not a skip: the caller did not select this scenario.
+        if excluded.iter().any(|unwanted| unwanted == name) {
+            println!("# {name} is excluded by --except");
+            continue;
+        }
         let began = Instant::now();
-        let is_excluded = excluded.iter().any(|unwanted| unwanted == name);
-        let outcome = if is_excluded { Ok(Outcome::Skipped("excluded by --except".to_owned())) } else { scenario(&setting) };
-        match outcome {
+        match scenario(&setting) {
             Ok(Outcome::Held) => {
                 passed += 1;
                 println!("ok {name} ({:.1} s)", began.elapsed().as_secs_f64());

@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: what the compiler does not hold. Reading order: `rooms` (who may use whom), `layers` (the same inside the broker), `names` (what is not written here), `ratchet` (lengths).
 
 mod anchor;
+mod checks;
 mod layers;
 pub mod names;
 pub mod ratchet;
@@ -30,6 +31,7 @@ pub fn run(root: &Path) -> Result<()> {
     let sources = rust_sources(root)?;
     let mut faults = rooms::faults(root)?;
     faults.extend(anchor::faults(root)?);
+    faults.extend(checks::faults(root)?);
     faults.extend(layers::faults(&sources));
     faults.extend(names::faults(&sources));
     faults.extend(ratchet::faults(&sources, &ratchet::read(root)?));

@@ -1,0 +1,32 @@
+//! Runs the checks of `tests/checks.toml`, for `.ci/run` and `cargo xtask release-check`.
+//!
+//! Every check runs even if an earlier one failed. CI reports a skipped check, because a contributor's machine may lack a privilege.
+//! A release check fails on one.
+//!
+//! Reading order: `table` (the file), `ci` and `release` (the two schedules), `process` (one command), `report` (the verdict),
+//! `passed` (CI's memory of earlier runs).
+
+mod ci;
+mod passed;
+mod process;
+mod release;
+mod report;
+pub(crate) mod table;
+
+use std::path::Path;
+
+use anyhow::Result;
+
+pub use self::ci::ci;
+pub use self::release::{release_check, release_check_long};
+use self::table::{Level, Table};
+
+/// Prints each check with its levels.
+pub fn list(root: &Path) -> Result<()> {
+    for check in Table::read(root)?.checks {
+        let levels = Level::ALL.into_iter().filter(|level| check.command(*level).is_some());
+        let levels: Vec<&str> = levels.map(Level::name).collect();
+        println!("{:24} {}", check.name, levels.join(", "));
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Runs the command of one check, and reads from its output what it skipped or retried.
+
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+use super::report::{Outcome, Verdict};
+use crate::command::target_directory;
+
+/// The exit code of `timeout` when the limit has passed.
+const TIMED_OUT: i32 = 124;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One run of a check's command.
+pub(super) struct Job<'a> {
+    pub(super) name: &'a str,
+    pub(super) command: &'a str,
+    /// The value of `$milena`.
+    pub(super) milena: Option<&'a Path>,
+    pub(super) limit: Option<Duration>,
+    /// A background job has the lowest priority, and its output is printed in one piece when it ends.
+    pub(super) is_background: bool,
+}
+
+/// Where the checks keep their logs and their copies of programs.
+pub(super) fn scratch_directory(root: &Path) -> Result<PathBuf> {
+    let directory = root.join(target_directory(root)).join("checks");
+    std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+    Ok(directory)
+}
+
+/// Copies a program to a path that later builds do not replace.
+pub(super) fn keep_program(root: &Path, program: &Path, name: &str) -> Result<PathBuf> {
+    let copy = scratch_directory(root)?.join(name);
+    // A rename succeeds even while a process runs the previous copy.
+    let partial = copy.with_extension("partial");
+    std::fs::copy(program, &partial).with_context(|| program.display().to_string())?;
+    std::fs::rename(&partial, &copy)?;
+    Ok(copy)
+}
+
+/// Starts commands with the variables that the table's header describes.
+pub(super) struct Shell<'a> {
+    root: &'a Path,
+    xtask: PathBuf,
+}
+
+impl<'a> Shell<'a> {
+    pub(super) fn new(root: &'a Path) -> Result<Self> {
+        let xtask = keep_program(root, &std::env::current_exe()?, "xtask")?;
+        Ok(Self { root, xtask })
+    }
+
+    pub(super) fn run(&self, job: &Job<'_>) -> Outcome {
+        let began = Instant::now();
+        let mut outcome = match self.execute(job) {
+            Ok((status, output)) => judge(job, status, &output),
+            Err(error) => Outcome::new(job.name, Verdict::Failed(format!("{error:#}"))),
+        };
+        outcome.elapsed = began.elapsed();
+        outcome
+    }
+
+    /// The output goes through a file, because a server that outlives the command would keep a pipe open.
+    fn execute(&self, job: &Job<'_>) -> Result<(ExitStatus, String)> {
+        let path = scratch_directory(self.root)?.join(format!("{}.log", job.name));
+        let log = File::create(&path)?;
+        let mut unread = File::open(&path)?;
+        let mut child = self.command(job).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("starting bash")?;
+        if !job.is_background {
+            println!("\n=== {}", job.name);
+            while child.try_wait()?.is_none() {
+                std::io::copy(&mut unread, &mut std::io::stdout())?;
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        let status = child.wait()?;
+        let mut stdout = std::io::stdout().lock();
+        if job.is_background {
+            writeln!(stdout, "\n=== {} (in the background)", job.name)?;
+        }
+        std::io::copy(&mut unread, &mut stdout)?;
+        writeln!(stdout, "=== end of {}", job.name)?;
+        unread.rewind()?;
+        let mut output = Vec::new();
+        std::io::copy(&mut unread, &mut output)?;
+        Ok((status, String::from_utf8_lossy(&output).into_owned()))
+    }
+
+    fn command(&self, job: &Job<'_>) -> Command {
+        let mut command = Command::new("nice");
+        command.args(["-n", if job.is_background { "19" } else { "0" }]);
+        if let Some(limit) = job.limit {
+            // To `timeout`, zero means no limit.
+            command.args(["timeout", "--kill-after=30", &limit.as_secs().max(1).to_string()]);
+        }
+        command.args(["bash", "-euo", "pipefail", "-c", job.command]).current_dir(self.root);
+        command.env("xtask", &self.xtask).env("target", self.root.join(target_directory(self.root))).env("PYTHONUNBUFFERED", "1");
+        match job.milena {
+            Some(milena) => command.env("milena", milena),
+            None => command.env_remove("milena"),
+        };
+        command
+    }
+}
+
+fn judge(job: &Job<'_>, status: ExitStatus, output: &str) -> Outcome {
+    let verdict = match status.code() {
+        Some(0) => Verdict::Passed,
+        Some(TIMED_OUT) if job.limit.is_some() => Verdict::TimedOut,
+        _ => Verdict::Failed(status.to_string()),
+    };
+    let mut outcome = Outcome::new(job.name, verdict);
+    for line in output.lines() {
+        if let Some(part) = line.strip_prefix("skip ") {
+            outcome.skipped_parts.push(part.to_owned());
+        } else if let Some(part) = line.strip_prefix("FLAKY ") {
+            outcome.retried_parts.push(part.to_owned());
+        } else if let Some(count @ 1..) = ignored_tests(line) {
+            outcome.skipped_parts.push(format!("{count} Rust tests that this host cannot run"));
+        }
+    }
+    outcome
+}
+
+/// Reads a line such as `test result: ok. 3 passed; 0 failed; 2 ignored; 0 measured`.
+fn ignored_tests(line: &str) -> Option<u64> {
+    let counts = line.strip_prefix("test result: ")?;
+    counts.split("; ").find_map(|count| count.strip_suffix(" ignored")?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(name: &str, command: &str, limit: Option<Duration>) -> Outcome {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let shell = Shell { root, xtask: PathBuf::from("false") };
+        shell.run(&Job { name, command, milena: None, limit, is_background: false })
+    }
+
+    #[test]
+    fn a_failure_anywhere_in_a_command_fails_the_check() {
+        for command in ["false\ntrue", "false | cat", "old=$(false)\ntrue", "test -n \"$milena\" 2>&-"] {
+            assert!(matches!(run("self-test-failure", &format!("exec 2>&-\n{command}"), None).verdict, Verdict::Failed(_)), "{command}");
+        }
+        assert_eq!(run("self-test-failure", "sleep 60", Some(Duration::ZERO)).verdict, Verdict::TimedOut);
+        assert_eq!(run("self-test-failure", "true", Some(Duration::from_secs(60))).verdict, Verdict::Passed);
+    }
+
+    #[test]
+    fn skips_and_retries_are_read_from_the_output() {
+        let job = Job { name: "a", command: "", milena: None, limit: None, is_background: false };
+        let output = "ok b\nskip c: no privilege\nFLAKY d: late\ntest result: ok. 1 passed; 0 failed; 0 ignored; 0 measured\n\
+            test result: ok. 1 passed; 0 failed; 20 ignored; 0 measured\n";
+        let outcome = judge(&job, ExitStatus::default(), output);
+        assert_eq!(outcome.skipped_parts, ["c: no privilege", "20 Rust tests that this host cannot run"]);
+        assert_eq!(outcome.retried_parts, ["d: late"]);
+    }
+}

@@ -1,0 +1,98 @@
+//! The result of each check, and the summary of a run.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::table::Level;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Passed,
+    /// The check did not run, because it passed with the same inputs at this commit.
+    PassedBefore(String),
+    Failed(String),
+    TimedOut,
+    Skipped(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) name: String,
+    pub(super) verdict: Verdict,
+    pub(super) elapsed: Duration,
+    pub(super) skipped_parts: Vec<String>,
+    pub(super) retried_parts: Vec<String>,
+}
+
+impl Outcome {
+    pub(super) fn new(name: &str, verdict: Verdict) -> Self {
+        Self { name: name.to_owned(), verdict, elapsed: Duration::ZERO, skipped_parts: Vec::new(), retried_parts: Vec::new() }
+    }
+
+    /// Whether every part ran, and passed at its first attempt.
+    pub(super) fn is_clean(&self) -> bool {
+        self.verdict == Verdict::Passed && self.skipped_parts.is_empty() && self.retried_parts.is_empty()
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.verdict, Verdict::Failed(_) | Verdict::TimedOut)
+    }
+
+    fn is_incomplete(&self) -> bool {
+        !self.has_failed() && (matches!(self.verdict, Verdict::Skipped(_)) || !self.skipped_parts.is_empty())
+    }
+
+    fn print(&self) {
+        let name = &self.name;
+        let seconds = self.elapsed.as_secs();
+        match &self.verdict {
+            Verdict::Passed if self.is_incomplete() => println!("partial   {name} ({seconds} s)"),
+            Verdict::Passed => println!("passed    {name} ({seconds} s)"),
+            Verdict::PassedBefore(commit) => println!("unchanged {name}: the same inputs passed at {commit}"),
+            Verdict::Failed(why) => println!("FAILED    {name} ({seconds} s): {why}"),
+            Verdict::TimedOut => println!("FAILED    {name} ({seconds} s): it exceeded its time limit"),
+            Verdict::Skipped(why) => println!("skipped   {name}: {why}"),
+        }
+        self.skipped_parts.iter().for_each(|part| println!("  skipped {part}"));
+        self.retried_parts.iter().for_each(|part| println!("  FLAKY   {part}"));
+    }
+}
+
+/// Prints the results. Fails if a check failed, and outside CI also if one was skipped in whole or in part.
+pub(super) fn summarize(level: Level, outcomes: &[Outcome], elapsed: Duration) -> Result<()> {
+    println!("\n=== summary after {} s", elapsed.as_secs());
+    outcomes.iter().for_each(Outcome::print);
+    let names = |wanted: fn(&Outcome) -> bool| -> Vec<&str> {
+        outcomes.iter().filter(|outcome| wanted(outcome)).map(|outcome| outcome.name.as_str()).collect()
+    };
+    let failed = names(Outcome::has_failed);
+    let incomplete = names(Outcome::is_incomplete);
+    let passed = outcomes.len() - failed.len() - incomplete.len();
+    println!("checks: {passed} passed, {} failed, {} skipped", failed.len(), incomplete.len());
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    ensure!(level == Level::Ci || incomplete.is_empty(), "a release check must run in full, but these did not: {}", incomplete.join(", "));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_fails_a_release_check_and_a_failure_fails_every_level() {
+        let partial = || Outcome { skipped_parts: vec!["b".to_owned()], ..Outcome::new("a", Verdict::Passed) };
+        let cases = [
+            (Outcome::new("a", Verdict::Passed), [true, true, true]),
+            (partial(), [true, false, false]),
+            (Outcome::new("a", Verdict::Skipped(String::new())), [true, false, false]),
+            (Outcome::new("a", Verdict::TimedOut), [false, false, false]),
+            (Outcome::new("a", Verdict::Failed(String::new())), [false, false, false]),
+        ];
+        for (outcome, expected) in cases {
+            let outcomes = [outcome, Outcome::new("other", Verdict::Passed)];
+            assert_eq!(Level::ALL.map(|level| summarize(level, &outcomes, Duration::ZERO).is_ok()), expected, "{outcomes:?}");
+        }
+        assert!(!partial().is_clean());
+    }
+}

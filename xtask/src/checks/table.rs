@@ -1,0 +1,145 @@
+//! Reads `tests/checks.toml`, whose header explains each key.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+
+pub(crate) const FILE: &str = "tests/checks.toml";
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct Table {
+    pub(crate) shared_inputs: Vec<String>,
+    pub(crate) suites_with_names: Vec<String>,
+    pub(crate) not_checks: Vec<String>,
+    #[serde(rename = "check")]
+    pub(crate) checks: Vec<Check>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Check {
+    pub(crate) name: String,
+    pub(crate) minutes: Option<u64>,
+    pub(crate) inputs: Option<Vec<String>>,
+    #[serde(default)]
+    pub(crate) lane: Lane,
+    ci: Option<String>,
+    release: Option<String>,
+    long: Option<String>,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Lane {
+    First,
+    #[default]
+    Foreground,
+    Background,
+    Last,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Level {
+    Ci,
+    Release,
+    Long,
+}
+
+impl Level {
+    pub(crate) const ALL: [Self; 3] = [Self::Ci, Self::Release, Self::Long];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Ci => "ci",
+            Self::Release => "release",
+            Self::Long => "long",
+        }
+    }
+}
+
+impl Check {
+    /// `None` if the check does not run at this level. Every check runs at the long level.
+    pub(crate) fn command(&self, level: Level) -> Option<&str> {
+        match level {
+            Level::Ci => self.ci.as_deref(),
+            Level::Release => self.release.as_deref(),
+            Level::Long => self.long.as_deref().or(self.release.as_deref()).or(self.ci.as_deref()),
+        }
+    }
+}
+
+impl Table {
+    pub(crate) fn read(root: &Path) -> Result<Self> {
+        let text = std::fs::read_to_string(root.join(FILE)).context(FILE)?;
+        Self::parse(&text).context(FILE)
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let table: Self = toml::from_str(text)?;
+        let mut names = BTreeSet::new();
+        for check in &table.checks {
+            let name = &check.name;
+            ensure!(names.insert(name), "two checks are called {name}");
+            ensure!(check.command(Level::Long).is_some(), "{name} has no level; give it a `ci`, `release` or `long` command");
+            ensure!(check.ci.is_none() || check.minutes.is_some(), "{name} runs in CI, so it needs `minutes`");
+            let has_ci_keys = check.minutes.is_some() || check.inputs.is_some() || check.lane != Lane::default();
+            ensure!(check.ci.is_some() || !has_ci_keys, "{name} has no `ci` command, so `minutes`, `inputs` and `lane` have no effect");
+        }
+        Ok(table)
+    }
+
+    /// The checks with these names in the order given, or all checks of the level if `names` is empty.
+    pub(crate) fn select(&self, level: Level, names: &[&str]) -> Result<Vec<&Check>> {
+        let available: Vec<&Check> = self.checks.iter().filter(|check| check.command(level).is_some()).collect();
+        if names.is_empty() {
+            return Ok(available);
+        }
+        let known: Vec<&str> = available.iter().map(|check| check.name.as_str()).collect();
+        let find = |name: &&str| {
+            let found = available.iter().copied().find(|check| check.name == *name);
+            found.with_context(|| format!("the level {} has no check called {name}; it has {}", level.name(), known.join(", ")))
+        };
+        names.iter().map(find).collect()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn table(checks: &str) -> Result<Table> {
+        Table::parse(&format!("shared-inputs = []\nsuites-with-names = []\nnot-checks = []\ncheck = [{checks}]"))
+    }
+
+    #[test]
+    fn the_long_level_runs_the_most_thorough_command_of_every_check() {
+        let table = table(
+            r#"{ name = "a", minutes = 1, ci = "a1" }, { name = "b", minutes = 1, ci = "b1", release = "b2" },
+               { name = "c", release = "c2", long = "c3" }"#,
+        )
+        .unwrap();
+        let commands = |level| table.select(level, &[]).unwrap().iter().map(|check| check.command(level).unwrap()).collect::<Vec<_>>();
+        assert_eq!(commands(Level::Ci), ["a1", "b1"]);
+        assert_eq!(commands(Level::Release), ["b2", "c2"]);
+        assert_eq!(commands(Level::Long), ["a1", "b2", "c3"]);
+        let error = table.select(Level::Release, &["a"]).unwrap_err();
+        assert_eq!(error.to_string(), "the level release has no check called a; it has b, c");
+    }
+
+    #[test]
+    fn a_row_that_would_be_ignored_is_refused() {
+        for (checks, reason) in [
+            (r#"{ name = "a" }"#, "has no level"),
+            (r#"{ name = "a", relase = "x" }"#, "unknown field `relase`"),
+            (r#"{ name = "a", ci = "x" }"#, "needs `minutes`"),
+            (r#"{ name = "a", long = "x", lane = "last" }"#, "have no effect"),
+            (r#"{ name = "a", long = "x" }, { name = "a", long = "y" }"#, "two checks"),
+        ] {
+            let error = table(checks).unwrap_err().to_string();
+            assert!(error.contains(reason), "{checks}: {error}");
+        }
+    }
+}

@@ -30,9 +30,18 @@ fn script(steps: &[(&str, Value, Value)]) {
 
 #[test]
 fn confluents_topic_is_taken_over() {
+    serves_recorded_topic(include_str!("../golden/takeover.jsonl"), 101);
+}
+
+#[test]
+fn the_topic_of_a_release_opens_whole() {
+    serves_recorded_topic(include_str!("../golden/afcace05.jsonl"), 53);
+}
+
+fn serves_recorded_topic(recording: &str, next_id: i32) {
     let cluster = Cluster::start(&[]);
     cluster.create_topic("_schemas", &[("cleanup.policy", "compact")]);
-    let lines: Vec<Value> = include_str!("../golden/takeover.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let lines: Vec<Value> = recording.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for line in lines.iter().filter(|line| line["key"].is_string()) {
         let record = ProducerRecord::new("_schemas").key(line["key"].as_str().unwrap());
         cluster.produce(line["value"].as_str().into_iter().fold(record, ProducerRecord::value)).unwrap();
@@ -43,7 +52,7 @@ fn confluents_topic_is_taken_over() {
         response.as_object_mut().and_then(|members| members.remove("ts"));
         assert_eq!(response, line["answer"], "{}", line["get"]);
     }
-    assert_eq!(node.call("POST /subjects/new/versions", record(&["z"]))["id"], 101);
+    assert_eq!(node.call("POST /subjects/new/versions", record(&["z"]))["id"], next_id);
 }
 
 #[test]

@@ -8,10 +8,11 @@ import time
 from pathlib import Path
 from typing import Any
 
-from objects import Seaweed
+from objects import Directory, Seaweed
 from servers import Rest, Site, packages, stop, until
 
 PYARROW, AVRO = "pyarrow==26.0.1", "avro==1.12.2"
+DUCKDB = "duckdb==2.0.1"
 KILLS = 5
 WORKER = {"scheduled.rebalance.max.delay.ms": 0, "session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
 WORKER |= {"consumer.session.timeout.ms": 6000, "consumer.heartbeat.interval.ms": 500}
@@ -115,6 +116,32 @@ def read_after_kills(site: Site, options: dict[str, str], library: str, script: 
     print(f"  {library} read {len(rows)} rows, each once, from {len(store.tags())} objects after {KILLS} kills and a replay")
 
 
+def objects_statistics(site: Site) -> None:
+    """Each object has decimals on both sides of a change in their number of bytes, and one NaN."""
+    objects = [[19.99, 450.00, 120.50, 399.00], [1.27, 1.28, 0.05, 2.55], [-1.28, -1.29, -327.68, -400.00], [83886.07, 83886.08, 0.0, 1e5]]
+    price = {"field": "price", "type": "bytes", "name": f"{LOGICAL}.Decimal", "parameters": {"scale": "2"}}
+    fields = [price, {"field": "nested", "type": "struct", "fields": [price]}, {"field": "ratio", "type": "string"}]
+    rows = [
+        {"price": value, "nested": {"price": value}, "ratio": "1" if index else "NaN"}
+        for values in objects
+        for index, value in enumerate(values)
+    ]
+    store = Directory(site)
+    bootstrap = site.broker()
+    site.tool(bootstrap, "produce --topic events", "\n".join(map(json.dumps, rows)))
+    sink = {"connector.class": "S3SinkConnector", "topics": "events", "format.class": "ParquetFormat", **store.options}
+    sink |= {"value.converter": "JsonConverter", "value.converter.schema.content": json.dumps({"type": "struct", "fields": fields})}
+    sink |= {"transforms": "cast", "transforms.cast.type": "org.apache.kafka.connect.transforms.Cast$Value"}
+    sink |= {"transforms.cast.spec": "ratio:float64", "flush.size": "4", "rotate.schedule.interval.ms": "-1"}
+    process, rest = site.worker("milena", bootstrap, "workers", WORKER)
+    assert rest.call("PUT", "/connectors/lake/config", sink)[0] == 201
+    until("all objects", lambda: committed(rest) == len(rows))
+    stop(process)
+    for requirement in (DUCKDB, PYARROW):
+        script = Path(__file__).with_name("query_parquet.py")
+        subprocess.run([python_with(requirement), script, requirement.partition("==")[0], store.root], check=True)
+
+
 def objects_multipart(site: Site) -> None:
     store, bootstrap, generator = Seaweed(site), site.broker(), random.Random(1)
     lines = [generator.randbytes(50_000).hex() for _ in range(240)]
@@ -136,4 +163,4 @@ def objects_multipart(site: Site) -> None:
     print(f"  two objects of three parts, written and found again in {time.monotonic() - started:.0f} s")
 
 
-CHECKS = {check.__name__: check for check in (objects_parquet, objects_avro, objects_multipart)}
+CHECKS = {check.__name__: check for check in (objects_parquet, objects_avro, objects_statistics, objects_multipart)}

@@ -3,17 +3,19 @@
 //! A value is *shredded* into its leaf columns. Its definition level counts the optional and repeated fields above it that are
 //! present, and its repetition level names the repeated field in which it starts a new element, or is 0 at the start of a row.
 
+mod statistics;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use milena_connect_api::{Config, Data, Error, Result, Schema, Struct, Type, Value};
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::column::writer::ColumnWriter;
+use parquet::column::writer::{ColumnCloseResult, ColumnWriter, get_column_writer};
 use parquet::data_type::ByteArray;
 use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 use parquet::file::reader::{FileReader, SerializedFileReader};
-use parquet::file::writer::SerializedFileWriter;
+use parquet::file::writer::{SerializedFileWriter, SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::{Type as Node, TypePtr};
 
 use super::{Lines, check_precision};
@@ -95,24 +97,15 @@ impl Encoder {
     }
 
     fn write(&self, schema: &Schema, columns: Vec<Column>) -> Result<Bytes, ParquetError> {
-        let properties = WriterProperties::builder().set_compression(self.codec).build();
-        let mut file = SerializedFileWriter::new(Vec::new(), message(schema)?, Arc::new(properties))?;
+        let properties = Arc::new(WriterProperties::builder().set_compression(self.codec).build());
+        let mut file = SerializedFileWriter::new(Vec::new(), message(schema)?, properties.clone())?;
+        let descriptors = file.schema_descr().columns().to_vec();
         let mut group = file.next_row_group()?;
-        for column in columns {
-            let mut writer = group.next_column()?.expect("the schema has a leaf for each column");
-            let (definitions, repetitions) = (Some(&column.definitions[..]), Some(&column.repetitions[..]));
-            match writer.untyped() {
-                ColumnWriter::BoolColumnWriter(typed) => typed.write_batch(&column.booleans, definitions, repetitions),
-                ColumnWriter::Int32ColumnWriter(typed) => typed.write_batch(&column.ints, definitions, repetitions),
-                ColumnWriter::Int64ColumnWriter(typed) => typed.write_batch(&column.longs, definitions, repetitions),
-                ColumnWriter::FloatColumnWriter(typed) => typed.write_batch(&column.floats, definitions, repetitions),
-                ColumnWriter::DoubleColumnWriter(typed) => typed.write_batch(&column.doubles, definitions, repetitions),
-                ColumnWriter::ByteArrayColumnWriter(typed) => typed.write_batch(&column.bytes, definitions, repetitions),
-                ColumnWriter::Int96ColumnWriter(_) | ColumnWriter::FixedLenByteArrayColumnWriter(_) => {
-                    unreachable!("no leaf has these types")
-                }
-            }?;
-            writer.close()?;
+        for (column, descriptor) in columns.into_iter().zip(descriptors) {
+            // The chunk is encoded apart from the file, because only then can its statistics be replaced.
+            let mut pages = TrackedWrite::new(Vec::new());
+            let chunk = column.write(get_column_writer(descriptor, properties.clone(), Box::new(SerializedPageWriter::new(&mut pages))))?;
+            group.append_column(&Bytes::from(pages.into_inner()?), statistics::correct(chunk, &column)?)?;
         }
         group.close()?;
         Ok(file.into_inner()?.into())
@@ -139,6 +132,21 @@ impl Rows {
 }
 
 impl Column {
+    fn write(&self, mut writer: ColumnWriter) -> Result<ColumnCloseResult, ParquetError> {
+        let definitions = Some(&self.definitions[..]);
+        let repetitions = Some(&self.repetitions[..]);
+        match &mut writer {
+            ColumnWriter::BoolColumnWriter(typed) => typed.write_batch(&self.booleans, definitions, repetitions),
+            ColumnWriter::Int32ColumnWriter(typed) => typed.write_batch(&self.ints, definitions, repetitions),
+            ColumnWriter::Int64ColumnWriter(typed) => typed.write_batch(&self.longs, definitions, repetitions),
+            ColumnWriter::FloatColumnWriter(typed) => typed.write_batch(&self.floats, definitions, repetitions),
+            ColumnWriter::DoubleColumnWriter(typed) => typed.write_batch(&self.doubles, definitions, repetitions),
+            ColumnWriter::ByteArrayColumnWriter(typed) => typed.write_batch(&self.bytes, definitions, repetitions),
+            ColumnWriter::Int96ColumnWriter(_) | ColumnWriter::FixedLenByteArrayColumnWriter(_) => unreachable!("no leaf has these types"),
+        }?;
+        writer.close()
+    }
+
     fn push(&mut self, levels: Levels, value: &Value) {
         self.definitions.push(levels.definition);
         self.repetitions.push(levels.repetition);

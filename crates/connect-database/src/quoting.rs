@@ -1,4 +1,4 @@
-//! Quotes SQL identifiers (D5).
+//! Quotes SQL identifiers (D5), and reads the quoted texts of MySQL's catalog.
 
 use milena_connect_api::{Error, Result};
 
@@ -18,4 +18,26 @@ pub(crate) fn mysql(name: &str) -> Result<String> {
         return Err(Error::data(format_args!("the name {name:?} must have 1 to {MAX_NAME_CHARS} characters and no NUL")));
     }
     Ok(format!("`{}`", name.replace('`', "``")))
+}
+
+/// The quoted texts in `enum('a','it''s')`.
+pub(crate) fn mysql_literals(declaration: &str) -> Vec<String> {
+    let (mut literals, mut characters) = (Vec::new(), declaration.chars().peekable());
+    while characters.any(|character| character == '\'') {
+        let mut literal = String::new();
+        while let Some(character) = characters.next() {
+            match character {
+                '\'' if characters.next_if_eq(&'\'').is_none() => break,
+                '\\' => literal.extend(characters.next().map(|escaped| match escaped {
+                    '0' => '\0',
+                    'n' => '\n',
+                    'r' => '\r',
+                    other => other,
+                })),
+                _ => literal.push(character),
+            }
+        }
+        literals.push(literal);
+    }
+    literals
 }

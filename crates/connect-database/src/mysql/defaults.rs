@@ -6,6 +6,7 @@ use mysql_async::Value as Sql;
 use super::charset::Charset;
 use super::values::{Calendar, SqlType, convert};
 use crate::capture::table::Column;
+pub(super) use crate::quoting::mysql_literals as literals;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Declared {
@@ -59,28 +60,6 @@ impl Declared {
         };
         convert(column, calendar, value).ok().filter(|value| *value != Value::Null)
     }
-}
-
-/// The quoted texts in `enum('a','it''s')`.
-pub(super) fn literals(declaration: &str) -> Vec<String> {
-    let (mut literals, mut characters) = (Vec::new(), declaration.chars().peekable());
-    while characters.any(|character| character == '\'') {
-        let mut literal = String::new();
-        while let Some(character) = characters.next() {
-            match character {
-                '\'' if characters.next_if_eq(&'\'').is_none() => break,
-                '\\' => literal.extend(characters.next().map(|escaped| match escaped {
-                    '0' => '\0',
-                    'n' => '\n',
-                    'r' => '\r',
-                    other => other,
-                })),
-                _ => literal.push(character),
-            }
-        }
-        literals.push(literal);
-    }
-    literals
 }
 
 #[cfg(test)]

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::connection::Connection;
 use super::operation::{Action, Operation};
+use super::sql::COLLISION_ERROR;
 
 /// The numbers of rows that a statement may have. Few sizes keep the prepared statements few.
 const STATEMENT_ROWS: [usize; 4] = [128, 32, 4, 1];
@@ -15,6 +17,11 @@ pub(super) const MAX_STATEMENT_BYTES: usize = 1 << 20;
 /// How many rows are tried as the only one that breaks a deferred constraint. Each try applies the whole batch.
 const MAX_SINGLE_SUSPECTS: usize = 100;
 const CHECK_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+const UNAVAILABLE: Alteration = Alteration {
+    change: "a row was inserted without a value that its change event lacks",
+    remedy: "copy the row with a snapshot, or set REPLICA IDENTITY FULL for the source table",
+};
+const NO_ROW: Alteration = Alteration { change: "an update matched no row, and was dropped", remedy: "set insert.mode=upsert" };
 
 /// An operation and the index of its record.
 pub(super) type Planned = (usize, Operation);
@@ -135,11 +142,30 @@ pub(super) fn statement_rows(operations: &[&Operation]) -> usize {
 /// Applies operations of the same shape with one statement.
 async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result<()> {
     let (first, dialect) = (operations[0], connection.dialect());
-    let values = || operations.iter().flat_map(|operation| &operation.cells).map(|cell| &cell.value).collect::<Vec<_>>();
-    let about = |error: Error| error.context(format_args!("table {}", first.target));
-    let matched = connection.execute(&dialect.statement(first.action, first, operations.len())?, values()).await.map_err(about)?;
+    let cells = Vec::from_iter(operations.iter().flat_map(|operation| &operation.cells));
+    let about = |error: Error| explain_collision(first, error).context(format_args!("table {}", first.target));
+    let matched = connection.execute(&dialect.statement(first.action, first, operations.len())?, &cells).await.map_err(about)?;
+    let is_new_row = first.action == Action::Insert || first.action == Action::Patch && matched == 0;
     if first.action == Action::Patch && matched == 0 {
-        connection.execute(&dialect.statement(Action::Upsert, first, 1)?, values()).await.map_err(about)?;
+        connection.execute(&dialect.statement(Action::Upsert, first, 1)?, &cells).await.map_err(about)?;
+    }
+    if first.action == Action::Update && matched == 0 {
+        let key = Vec::from_iter(first.key().map(|cell| cell.column.as_str()));
+        NO_ROW.report(Some(&first.target.table), &key.join(","));
+    }
+    for operation in operations.iter().filter(|_| is_new_row) {
+        operation.unavailable.iter().for_each(|field| UNAVAILABLE.report(Some(&operation.target.table), field));
     }
     Ok(())
+}
+
+fn explain_collision(operation: &Operation, error: Error) -> Error {
+    if !operation.may_collide || !error.to_string().contains(COLLISION_ERROR) {
+        return error;
+    }
+    let key = Vec::from_iter(operation.key().map(|cell| &cell.column));
+    Error::data(format_args!(
+        "the row would overwrite one with another key {key:?}, because both have the same values in a unique index; \
+         give the table a primary key with exactly those columns, or resolve the duplicate"
+    ))
 }

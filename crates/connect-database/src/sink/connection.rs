@@ -7,7 +7,8 @@ use milena_connect_api::{Error, ErrorKind, Result};
 #[cfg(feature = "mysql")]
 use mysql_async::prelude::Queryable;
 
-use super::naming::Target;
+use super::operation::Cell;
+#[cfg(feature = "mysql")]
 use super::parameter::Parameter;
 use super::sql::Dialect;
 use super::url::Url;
@@ -20,10 +21,6 @@ use crate::postgres::{self, client::Text};
 const MAX_PREPARED_STATEMENTS: usize = 256;
 /// The most that MySQL's protocol adds to a parameter.
 const PARAMETER_OVERHEAD_BYTES: usize = 24;
-/// A domain counts as its base type.
-const POSTGRES_COLUMNS: &str = "SELECT attname::text, COALESCE(base.typname, own.typname)::text FROM pg_attribute \
-    JOIN pg_type own ON own.oid = atttypid LEFT JOIN pg_type base ON base.oid = own.typbasetype \
-    WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
 pub(super) enum Connection {
     #[cfg(feature = "postgres")]
@@ -31,21 +28,6 @@ pub(super) enum Connection {
     #[cfg(feature = "mysql")]
     /// With the server's `max_allowed_packet`.
     MySql(mysql_async::Conn, usize),
-}
-
-pub(super) struct Column {
-    pub(super) name: String,
-    pub(super) kind: ColumnKind,
-}
-
-/// The types of PostgreSQL for which a value may need another spelling. MySQL converts values itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ColumnKind {
-    Integer,
-    /// Any other number, or a bit string.
-    Number,
-    Hstore,
-    Other,
 }
 
 impl Connection {
@@ -105,7 +87,8 @@ impl Connection {
     }
 
     /// Returns the number of rows that the statement matched.
-    pub(super) async fn execute(&mut self, sql: &str, parameters: Vec<&Parameter>) -> Result<u64> {
+    pub(super) async fn execute(&mut self, sql: &str, cells: &[&Cell]) -> Result<u64> {
+        let parameters = cells.iter().map(|cell| &cell.value);
         match self {
             #[cfg(feature = "postgres")]
             Self::Postgres(client, prepared) => {
@@ -115,16 +98,21 @@ impl Connection {
                     }
                     prepared.insert(sql.to_owned(), client.prepare(sql).await.map_err(postgres::client::error).map_err(no_data_error)?);
                 }
-                let texts: Vec<Text> = parameters.iter().map(|parameter| Text(parameter.text())).collect();
-                client.execute_raw(&prepared[sql], texts).await.map_err(write_error)
+                let texts: Vec<Text> = parameters.map(|parameter| Text(parameter.text())).collect();
+                client.execute_raw(&prepared[sql], texts).await.map_err(|error| {
+                    match refused_parameter(&error).and_then(|it| cells.get(it)) {
+                        Some(cell) => write_error(error).context(format_args!("column {:?}", cell.column)),
+                        None => write_error(error),
+                    }
+                })
             }
             #[cfg(feature = "mysql")]
             Self::MySql(connection, limit) => {
                 // The server would close the connection, which looks like an outage.
-                if parameters.iter().map(|parameter| parameter.size() + PARAMETER_OVERHEAD_BYTES).sum::<usize>() > *limit {
+                if parameters.clone().map(|parameter| parameter.size() + PARAMETER_OVERHEAD_BYTES).sum::<usize>() > *limit {
                     return Err(Error::data(format_args!("the row exceeds the server's max_allowed_packet of {limit} bytes")));
                 }
-                let values = parameters.into_iter().map(|parameter| match parameter {
+                let values = parameters.map(|parameter| match parameter {
                     Parameter::Null => mysql_async::Value::NULL,
                     Parameter::Integer(number) => number.into(),
                     Parameter::Text(text) => text.into(),
@@ -136,34 +124,10 @@ impl Connection {
             }
         }
     }
-
-    /// Empty if the table does not exist.
-    pub(super) async fn columns(&mut self, target: &Target) -> Result<Vec<Column>> {
-        let quoted = self.dialect().table(target)?;
-        let columns = match self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(client, _) => client.query(POSTGRES_COLUMNS, &[&quoted]).await.map_err(postgres::client::error).map(|rows| {
-                let kind = |name: &str| match name {
-                    "int2" | "int4" | "int8" => ColumnKind::Integer,
-                    "numeric" | "float4" | "float8" | "bit" | "varbit" => ColumnKind::Number,
-                    "hstore" => ColumnKind::Hstore,
-                    _ => ColumnKind::Other,
-                };
-                rows.iter().map(|row| Column { name: row.get(0), kind: kind(row.get(1)) }).collect()
-            }),
-            #[cfg(feature = "mysql")]
-            Self::MySql(connection, _) => match connection.query::<mysql_async::Row, _>(format!("SHOW COLUMNS FROM {quoted}")).await {
-                Err(mysql_async::Error::Server(reported)) if reported.code == 1146 => Ok(Vec::new()),
-                Err(error) => Err(mysql::client::error(error)),
-                Ok(rows) => Ok(rows.iter().filter_map(|row| Some(Column { name: row.get(0)?, kind: ColumnKind::Other })).collect()),
-            },
-        };
-        columns.map_err(no_data_error)
-    }
 }
 
 /// For a statement without a record's values.
-fn no_data_error(error: Error) -> Error {
+pub(super) fn no_data_error(error: Error) -> Error {
     if error.kind() == ErrorKind::Data { Error::failed(error) } else { error }
 }
 
@@ -173,6 +137,13 @@ fn write_error(error: tokio_postgres::Error) -> Error {
     let is_about_row = error.as_db_error().is_some_and(|reported| is_about_row(reported.code().code(), reported.routine()));
     let error = postgres::client::error(error);
     if is_about_row { Error::data(error) } else { no_data_error(error) }
+}
+
+/// The index of the parameter that the server could not parse. Its message has no column, but its context has `portal parameter $1`.
+#[cfg(feature = "postgres")]
+fn refused_parameter(error: &tokio_postgres::Error) -> Option<usize> {
+    let (_, rest) = error.as_db_error()?.where_()?.split_once("portal parameter $")?;
+    rest.split(|it: char| !it.is_ascii_digit()).next()?.parse::<usize>().ok()?.checked_sub(1)
 }
 
 /// `routine` is the server function that reports the SQLSTATE `code`.

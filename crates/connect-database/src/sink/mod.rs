@@ -4,18 +4,25 @@
 //! upserts and deletes tolerate.
 //!
 //! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` (values),
-//! `tables` (DDL), `batch` (transactions), `sql`, `connection`.
+//! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `widening`, `batch` (transactions), `sql`,
+//! `connection`.
 
 mod batch;
+mod catalog;
+mod column;
 mod connection;
+mod exact;
 mod naming;
 mod operation;
 mod options;
 mod parameter;
 mod sql;
 mod tables;
+mod tombstones;
 mod url;
+mod widening;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -26,10 +33,12 @@ use milena_connect_api::{
 
 use self::batch::{Planned, Refused};
 use self::connection::Connection;
+use self::naming::Target;
 use self::operation::{Action, Rules};
 use self::options::Settings;
 pub(super) use self::options::Vendor;
 use self::tables::Tables;
+use self::tombstones::Tombstones;
 use self::url::Url;
 
 const LOG_TARGET: &str = "milena_connect::database::sink";
@@ -47,6 +56,7 @@ struct Task {
     connection: Option<Connection>,
     /// They are looked up again after a failure.
     tables: Tables,
+    tombstones: Tombstones,
     /// The first offsets of a batch that was not written at all. The worker replaces the task after such a batch.
     unwritten: SinkOffsets,
 }
@@ -80,6 +90,7 @@ impl SinkConnector for JdbcSink {
             url,
             tolerates_errors: task.config.is("errors.tolerance", "all"),
             tables: Tables::default(),
+            tombstones: Tombstones::default(),
             unwritten: SinkOffsets::new(),
         }))
     }
@@ -115,12 +126,13 @@ impl Sink for Task {
 
 impl Task {
     async fn write(&mut self, connection: &mut Connection, records: &[SinkRecord], feedback: &mut Feedback) -> Result<()> {
-        let (mut planned, mut refused) = self.plan(connection, records).await?;
+        let orphans = self.tombstones.locate(&self.rules, records);
+        let (mut planned, mut refused) = self.plan(connection, records, &orphans).await?;
         if self.stops_at(&refused).is_some() || batch::commit(connection, &planned).await?.is_err() {
             // The cause may be a column whose type has changed.
             self.tables.clear();
             connection.forget_statements();
-            (planned, refused) = self.plan(connection, records).await?;
+            (planned, refused) = self.plan(connection, records, &orphans).await?;
             batch::apply_accepted(connection, &planned, &mut refused).await?;
             match self.stops_at(&refused) {
                 None => connection.run("COMMIT").await?,
@@ -139,11 +151,21 @@ impl Task {
         Ok(())
     }
 
-    /// Runs all DDL before the batch's transaction, which it would end in MySQL.
-    async fn plan(&mut self, connection: &mut Connection, records: &[SinkRecord]) -> Result<(Vec<Planned>, Refused)> {
+    /// Runs all DDL before the batch's transaction, which it would end in MySQL. `orphans` has the tables of tombstones.
+    async fn plan(
+        &mut self,
+        connection: &mut Connection,
+        records: &[SinkRecord],
+        orphans: &BTreeMap<usize, Target>,
+    ) -> Result<(Vec<Planned>, Refused)> {
+        self.tables.begin_batch();
         let (mut planned, mut refused) = (Vec::<Planned>::new(), Refused::new());
         for (index, record) in records.iter().enumerate() {
-            let bound = match self.rules.operation(record) {
+            let operation = match orphans.get(&index) {
+                Some(target) => self.rules.deletion(record, target.clone()),
+                None => self.rules.operation(record),
+            };
+            let bound = match operation {
                 Ok(Some(operation)) => self.tables.bind(connection, &self.rules.settings, operation).await,
                 other => other,
             };

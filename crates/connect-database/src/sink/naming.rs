@@ -60,6 +60,12 @@ impl NameFormat {
         Ok(Self::Debezium(Target { namespace, table }))
     }
 
+    /// Whether it has a variable that a tombstone lacks.
+    pub(super) fn needs_source(&self) -> bool {
+        let Self::Debezium(format) = self else { return false };
+        format.namespace.iter().chain([&format.table]).any(|part| part.contains("${source."))
+    }
+
     /// `None` if the format needs a field that `source` lacks. `catalog` is PostgreSQL's database, which may start a name of three parts.
     pub(super) fn target(&self, topic: &str, source: Option<&Struct>, catalog: Option<&str>) -> Result<Option<Target>> {
         let format = match self {

@@ -1,7 +1,7 @@
 //! Decides what a record does to which table.
 
 use milena_connect_api::support::Alteration;
-use milena_connect_api::{Data, Error, Result, Schema, SinkRecord, Struct, Type, Value};
+use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct, Type, Value};
 
 use super::naming::Target;
 use super::options::{KeyMode, Settings, Vendor};
@@ -36,6 +36,10 @@ pub(super) struct Operation {
     pub(super) action: Action,
     /// The key comes last, which is the order of the parameters in an update.
     pub(super) cells: Vec<Cell>,
+    /// The fields that have the placeholder of an unavailable value, and therefore no cell.
+    pub(super) unavailable: Vec<String>,
+    /// Whether MySQL's upsert could match a row with another key.
+    pub(super) may_collide: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -44,6 +48,14 @@ pub(super) struct Cell {
     pub(super) schema: Schema,
     pub(super) value: Parameter,
     pub(super) in_key: bool,
+    /// Whether `inexact.fields` lists it.
+    pub(super) may_change: bool,
+}
+
+/// A change event whose table is known.
+pub(super) struct Event {
+    pub(super) target: Target,
+    pub(super) is_delete: bool,
 }
 
 /// What a record's value asks for.
@@ -64,10 +76,27 @@ impl Rules {
         let Some(Request { action, row, source }) = self.request(&record.value.value)? else { return Ok(None) };
         let target = match self.settings.format.target(&record.topic, source, self.catalog.as_deref())? {
             Some(target) => target,
-            // A tombstone does not name its source table, but the delete before it did.
+            // A tombstone does not name its source table, so `Tombstones` looks for it.
             None if row.is_none() => return Ok(None),
             None => return Err(Error::data("the table name format needs a change event with that source field")),
         };
+        self.build(consumed, target, action, row)
+    }
+
+    /// The operation of a tombstone whose table the caller has found.
+    pub(super) fn deletion(&self, tombstone: &SinkRecord, target: Target) -> Result<Option<Operation>> {
+        self.build(tombstone, target, Action::Delete, None)
+    }
+
+    /// `None` for any other record, including those for which [`operation`](Self::operation) returns an error.
+    pub(super) fn event(&self, record: &Record) -> Option<Event> {
+        let request = self.request(&record.value.value).ok()??;
+        let target = self.settings.format.target(&record.topic, request.source, self.catalog.as_deref()).ok()??;
+        Some(Event { target, is_delete: request.action == Action::Delete })
+    }
+
+    fn build(&self, consumed: &SinkRecord, target: Target, action: Action, row: Option<&Struct>) -> Result<Option<Operation>> {
+        let record = &consumed.record;
         let key = if action == Action::Truncate { Vec::new() } else { self.key(consumed, row)? };
         let fields = row.into_iter().flat_map(|row| row.schema().fields().iter().zip(row.values()));
         let fields =
@@ -82,15 +111,19 @@ impl Rules {
         let action = match action {
             // Such an update has nothing to set.
             Action::Update if cells.is_empty() => return Ok(None),
-            Action::Upsert if !unchanged.is_empty() && !cells.is_empty() => Action::Patch,
-            Action::Upsert if !unchanged.is_empty() => return Ok(None),
+            Action::Upsert if !unchanged.is_empty() => Action::Patch,
             action => action,
         };
         cells.extend(key);
         if cells.is_empty() && action != Action::Truncate {
             return Err(Error::data("the record has no field to write"));
         }
-        Ok(Some(Operation { target, action, cells }))
+        let inexact = &self.settings.inexact;
+        for cell in &mut cells {
+            cell.may_change = inexact.iter().any(|entry| entry == "*") || lists(inexact, &record.topic, &cell.column);
+        }
+        let unavailable = unchanged.into_iter().map(|(field, _)| field.name.clone()).collect();
+        Ok(Some(Operation { target, action, cells, unavailable, may_collide: false }))
     }
 
     /// Takes a plain struct or, for Debezium's sink, a change event.
@@ -165,12 +198,18 @@ impl Rules {
             Vendor::Debezium => schema.clone(),
             Vendor::Confluent => physical(schema).map_err(about)?,
         };
-        Ok(Cell { column: name.to_owned(), value: Parameter::new(self.dialect, &schema, value).map_err(about)?, schema, in_key })
+        Ok(Cell {
+            column: name.to_owned(),
+            value: Parameter::new(self.dialect, &schema, value).map_err(about)?,
+            schema,
+            in_key,
+            may_change: false,
+        })
     }
 
     fn includes(&self, topic: &str, field: &str) -> bool {
-        let lists = |entries: &[String]| entries.iter().any(|entry| *entry == field || entry.split_once(':') == Some((topic, field)));
-        (self.settings.included.is_empty() || lists(&self.settings.included)) && !lists(&self.settings.excluded)
+        let Settings { included, excluded, .. } = &self.settings;
+        (included.is_empty() || lists(included, topic, field)) && !lists(excluded, topic, field)
     }
 
     fn is_placeholder(&self, value: &Value) -> bool {
@@ -216,6 +255,10 @@ fn physical(schema: &Schema) -> Result<Schema> {
         (_, None | Some(Schema::DECIMAL | Schema::DATE | Schema::TIME | Schema::TIMESTAMP)) => Ok(schema.clone()),
         (kind, Some(_)) => Ok(Schema::new(kind.clone())),
     }
+}
+
+fn lists(entries: &[String], topic: &str, field: &str) -> bool {
+    entries.iter().any(|entry| *entry == field || entry.split_once(':') == Some((topic, field)))
 }
 
 fn name(value: &Struct) -> &str {

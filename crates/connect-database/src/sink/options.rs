@@ -12,6 +12,10 @@ const PASSWORD: Key = Key::optional("connection.password", Kind::Password, "The 
 const INSERT_MODE: Key =
     Key::with_default("insert.mode", Kind::Choice(&["insert", "upsert", "update"]), "insert", "The statement that writes a row.");
 const DELETE: Key = Key::with_default("delete.enabled", Kind::Boolean, "false", "Whether deletes and tombstones delete rows.");
+const WIDEN: Key =
+    Key::with_default("widen.columns", Kind::Boolean, "false", "Whether a column gets a wider type for a value that it cannot hold.");
+const INEXACT: Key =
+    Key::optional("inexact.fields", Kind::List, "The fields whose values the database may round or cut, each as field, topic:field or *.");
 const KEY_MODES: &[&str] = &["none", "kafka", "record_key", "record_value", "record_header"];
 const KAFKA_KEY: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
 
@@ -33,6 +37,8 @@ const DEBEZIUM: &[Key] = &[
     Key::with_default("use.time.zone", Kind::String, "UTC", "The time zone of the session, which must be UTC."),
     Key::with_default("database.time_zone", Kind::String, "UTC", "An older name of use.time.zone."),
     PLACEHOLDER,
+    WIDEN,
+    INEXACT,
 ];
 
 const CONFLUENT: &[Key] = &[
@@ -55,6 +61,8 @@ const CONFLUENT: &[Key] = &[
     Key::optional("fields.whitelist", Kind::List, "The fields to write, besides the key."),
     Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null is written as its field's default."),
     PLACEHOLDER,
+    WIDEN,
+    INEXACT,
 ];
 
 pub(super) const UTC: &[&str] = &["UTC", "GMT", "Etc/UTC", "Etc/GMT", "Z", "+00:00"];
@@ -144,11 +152,13 @@ pub(super) struct Settings {
     pub(super) truncates: bool,
     pub(super) creates_tables: bool,
     pub(super) adds_columns: bool,
+    pub(super) widens_columns: bool,
     pub(super) format: NameFormat,
     pub(super) case: Case,
     /// Entries are `field` or `topic:field`.
     pub(super) included: Vec<String>,
     pub(super) excluded: Vec<String>,
+    pub(super) inexact: Vec<String>,
     pub(super) nulls_to_defaults: bool,
     pub(super) placeholder: String,
 }
@@ -218,10 +228,12 @@ impl Settings {
             truncates: vendor.choose(config.flag("truncate.enabled"), false),
             creates_tables: vendor.choose(evolves, config.flag("auto.create")),
             adds_columns: vendor.choose(evolves, config.flag("auto.evolve")),
+            widens_columns: config.flag(WIDEN.name),
             format: NameFormat::new(vendor, config)?,
             case: Case::new(vendor, config, is_legacy),
             included: list(vendor.choose("field.include.list", "fields.whitelist")),
             excluded: vendor.choose(list("field.exclude.list"), Vec::new()),
+            inexact: list(INEXACT.name),
             nulls_to_defaults: vendor.choose(false, config.flag("replace.null.with.default")),
             placeholder: config.string(PLACEHOLDER.name)?.to_owned(),
         })

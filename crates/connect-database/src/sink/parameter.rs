@@ -5,7 +5,7 @@ use std::fmt::Write;
 use chrono::{DateTime, Datelike};
 use milena_connect_api::{Decimal, Error, Json, Result, Schema, Struct, Type, Value};
 
-use super::connection::ColumnKind;
+use super::column::ColumnKind;
 use super::sql::Dialect;
 use crate::capture::mapping::{INFINITE_TIMESTAMPS, MICROS_PER_DAY, names};
 
@@ -38,7 +38,8 @@ impl Parameter {
             (Value::Decimal(value), _) => value.to_string(),
             (Value::String(text), names::ZONED_TIMESTAMP) if !text.ends_with("infinity") => {
                 let time = DateTime::parse_from_str(&text.replace('Z', "+00:00"), "%Y-%m-%dT%H:%M:%S%.f%:z");
-                instant(dialect, time.ok().map(|time| time.timestamp_micros()), DATE_TIME)?
+                let nanos = time.map_or(0, |time| time.timestamp_subsec_nanos() % 1000);
+                with_nanos(instant(dialect, time.ok().map(|time| time.timestamp_micros()), DATE_TIME)?, nanos.into())
             }
             (Value::String(text), _) => text.clone(),
             (Value::Bytes(bytes), names::BITS) if is_postgres => bit_string(schema, bytes),
@@ -53,8 +54,12 @@ impl Parameter {
         Ok(Self::Text(text))
     }
 
-    /// Respells the value where PostgreSQL would cast it to the column's type, but does not parse its text as that type.
+    /// Respells the value where PostgreSQL would cast it to the column's type, but does not parse its text as that type, and
+    /// where MySQL would misread it.
     pub(super) fn fit(&mut self, schema: &Schema, column: ColumnKind) {
+        if let (Self::Integer(number), ColumnKind::MySqlText) = (&self, column) {
+            *self = Self::Text(number.to_string());
+        }
         let Self::Text(text) = self else { return };
         let is_number = matches!(schema.kind(), Type::Float32 | Type::Float64)
             || matches!(schema.name(), Some(Schema::DECIMAL | names::VARIABLE_DECIMAL));
@@ -71,8 +76,14 @@ impl Parameter {
                     *text = hstore_literal(pairs);
                 }
             }
-            ColumnKind::Integer | ColumnKind::Number | ColumnKind::Other => {}
+            ColumnKind::Integer | ColumnKind::Number | ColumnKind::MySqlText | ColumnKind::Other => {}
         }
+    }
+
+    /// The shortest text of a float, which MySQL otherwise gets with all the digits of a double.
+    pub(super) fn shortest_float(&self, schema: &Schema) -> Option<Self> {
+        let (Self::Text(text), Type::Float32) = (self, schema.kind()) else { return None };
+        Some(Self::Text(format!("{:?}", text.parse::<f32>().ok()?)))
     }
 
     pub(super) fn size(&self) -> usize {
@@ -117,10 +128,10 @@ fn integer(dialect: Dialect, logical_type: &str, number: i64) -> Result<Paramete
         Schema::DATE | names::DATE => point([i32::MIN.into(), i32::MAX.into()], MICROS_PER_DAY, DATE)?,
         Schema::TIMESTAMP | names::TIMESTAMP => point(INFINITE_TIMESTAMPS, 1000, DATE_TIME)?,
         names::MICRO_TIMESTAMP => point(INFINITE_TIMESTAMPS, 1, DATE_TIME)?,
-        names::NANO_TIMESTAMP => instant(dialect, Some(number.div_euclid(1000)), DATE_TIME)?,
+        names::NANO_TIMESTAMP => with_nanos(instant(dialect, Some(number.div_euclid(1000)), DATE_TIME)?, number.rem_euclid(1000)),
         Schema::TIME | names::TIME => clock(number.saturating_mul(1000)),
         names::MICRO_TIME => clock(number),
-        names::NANO_TIME => clock(number / 1000),
+        names::NANO_TIME => with_nanos(clock(number / 1000), (number % 1000).abs()),
         names::MICRO_DURATION if dialect == Dialect::Postgres => clock(number),
         _ => return Ok(Parameter::Integer(number)),
     }))
@@ -133,6 +144,14 @@ fn instant(dialect: Dialect, micros: Option<i64>, format: &str) -> Result<String
         year @ ..=0 if dialect == Dialect::Postgres => format!("{:04}-{} BC", 1 - year, time.format(format)),
         year => format!("{year:04}-{}", time.format(format)),
     })
+}
+
+/// Extends six digits after the second to nine, unless `nanos` is 0. No column of a time holds them, which must not go unnoticed.
+fn with_nanos(mut text: String, nanos: i64) -> String {
+    if nanos != 0 {
+        text.insert_str(text.trim_end_matches(" BC").len(), &format!("{nanos:03}"));
+    }
+    text
 }
 
 /// It may be negative or exceed a day, as MySQL's times and PostgreSQL's intervals do.

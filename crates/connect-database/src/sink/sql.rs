@@ -8,6 +8,9 @@ use super::parameter::{bit_length, is_flat_array};
 use crate::capture::mapping::names;
 use crate::quoting;
 
+/// The start of the error for an integer overflow in MySQL.
+pub(super) const COLLISION_ERROR: &str = "ERROR 1690 ";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     Postgres,
@@ -64,8 +67,10 @@ impl Dialect {
                 format!("{} ON CONFLICT ({}) DO UPDATE SET {}", insert(), key.join(", "), assignments(|name| format!("EXCLUDED.{name}")))
             }
             (Action::Upsert, Self::MySql) => {
-                format!("{} ON DUPLICATE KEY UPDATE {}", insert(), assignments(|name| format!("VALUES({name})")))
+                let guard = if operation.may_collide { collision_guard(key) } else { String::new() };
+                format!("{} ON DUPLICATE KEY UPDATE {guard}{}", insert(), assignments(|name| format!("VALUES({name})")))
             }
+            (Action::Patch, _) if values.is_empty() => format!("UPDATE {table} SET {0} = {0} WHERE {1}", key[0], condition()),
             (Action::Update | Action::Patch, _) => {
                 format!("UPDATE {table} SET {} WHERE {}", equalities(0..values.len(), ", "), condition())
             }
@@ -96,7 +101,7 @@ impl Dialect {
         Ok(parts.map_err(|error| Error::failed(error).context("invalid table name"))?.join("."))
     }
 
-    fn quote(self, name: &str) -> Result<String> {
+    pub(super) fn quote(self, name: &str) -> Result<String> {
         match self {
             Self::Postgres => quoting::postgres(name),
             Self::MySql => quoting::mysql(name),
@@ -133,6 +138,13 @@ impl Dialect {
         };
         Ok(format!("{} {column_type}", self.quote(&cell.column)?))
     }
+}
+
+/// An assignment that changes nothing, but fails with [`COLLISION_ERROR`] if the row that MySQL is about to overwrite has another key.
+/// MySQL has no function that raises an error, so it overflows the largest integer.
+fn collision_guard(key: &[String]) -> String {
+    let is_same = key.iter().map(|name| format!("{name} <=> VALUES({name})")).collect::<Vec<_>>().join(" AND ");
+    format!("{0} = IF(~0 + (NOT ({is_same})), {0}, {0}), ", key[0])
 }
 
 fn postgres_type(schema: &Schema) -> String {

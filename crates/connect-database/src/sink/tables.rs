@@ -1,18 +1,27 @@
-//! Finds, creates and extends the tables that the sink writes to.
+//! Finds, creates and extends the tables that the sink writes to, and checks that they hold each value and key.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::LOG_TARGET;
-use super::connection::{Column, Connection};
+use super::catalog::{Description, Keys, UniqueIndex};
+use super::column::Column;
+use super::connection::{Connection, no_data_error};
 use super::naming::{Case, Target};
 use super::operation::{Action, Cell, Operation};
 use super::options::Settings;
 use super::sql::Dialect;
+use super::widening::wider_type;
 
 /// Each statement that loses a race with another task is followed by a new look-up.
 const MAX_DDL_ATTEMPTS: usize = 8;
+/// After this time, a table is described again, because its owner may have narrowed a column.
+const MAX_DESCRIPTION_AGE: Duration = Duration::from_secs(5);
+const INEXACT: Alteration =
+    Alteration { change: "the database converted a value that its column cannot hold", remedy: "change the type of the column" };
 
 /// The tables written so far, by the name that their records ask for.
 #[derive(Default)]
@@ -22,6 +31,10 @@ struct Table {
     name: Target,
     /// Empty if the table does not exist.
     columns: Vec<Column>,
+    keys: Keys,
+    described_at: Instant,
+    /// Whether it was described during the current batch.
+    is_fresh: bool,
     /// Whether new columns get lower-case names.
     folds: bool,
 }
@@ -29,6 +42,10 @@ struct Table {
 impl Tables {
     pub(super) fn clear(&mut self) {
         self.0.clear();
+    }
+
+    pub(super) fn begin_batch(&mut self) {
+        self.0.values_mut().for_each(|table| table.is_fresh = false);
     }
 
     /// Gives `operation` the names and types of its table, after creating what is missing. `None` if there is nothing to delete from.
@@ -40,33 +57,49 @@ impl Tables {
     ) -> Result<Option<Operation>> {
         if !self.0.get(&operation.target).is_some_and(|table| table.holds(&operation)) {
             let Some(table) = prepare(connection, settings, &operation).await? else { return Ok(None) };
+            connection.forget_statements();
             self.0.insert(operation.target.clone(), table);
         }
-        let table = &self.0[&operation.target];
+        let table = self.0.get_mut(&operation.target).expect("the table is known");
+        if !table.is_fresh && (table.described_at.elapsed() > MAX_DESCRIPTION_AGE || !table.fits(&operation)) {
+            table.refresh(connection).await?;
+            // A column or the whole table may be gone.
+            return Box::pin(self.bind(connection, settings, operation)).await;
+        }
         operation.target.clone_from(&table.name);
+        operation.may_collide = table.may_collide(&operation)?;
         for cell in &mut operation.cells {
-            let column = table.column(&cell.column).expect("the table holds the operation");
-            cell.column.clone_from(&column.name);
-            cell.value.fit(&cell.schema, column.kind);
+            table.respell(cell)?;
+            if settings.widens_columns && !cell.may_change {
+                table.widen(connection, cell).await?;
+            }
+            table.bind(settings, cell)?;
         }
         Ok(Some(operation))
     }
 }
 
 impl Table {
+    fn new(name: Target, description: Description, folds: bool) -> Self {
+        Self { name, columns: description.columns, keys: description.keys, described_at: Instant::now(), is_fresh: true, folds }
+    }
+
     async fn find(connection: &mut Connection, settings: &Settings, target: &Target) -> Result<Self> {
-        let (columns, folded) = (connection.columns(target).await?, target.folded());
+        let description = connection.describe(target).await?;
+        let columns = &description.columns;
+        let folded = target.folded();
         let case = if connection.dialect() == Dialect::Postgres { settings.case } else { Case::Exact };
         if case == Case::Exact || folded == *target {
             // A table that already has mixed-case columns gets more of them.
             let is_mixed = columns.iter().any(|column| column.name.contains(|it: char| it.is_ascii_uppercase()));
             let folds = !matches!(case, Case::Exact | Case::Legacy) && !is_mixed;
-            return Ok(Self { name: target.clone(), columns, folds });
+            return Ok(Self::new(target.clone(), description, folds));
         }
-        let folded_columns = connection.columns(&folded).await?;
+        let folded_description = connection.describe(&folded).await?;
+        let folded_columns = &folded_description.columns;
         // Debezium's offsets look like those of an earlier release, so a table that it may have created is used in any case.
         if columns.is_empty() && (case != Case::Legacy || !folded_columns.is_empty()) {
-            return Ok(Self { name: folded, columns: folded_columns, folds: true });
+            return Ok(Self::new(folded, folded_description, true));
         }
         let quoting = settings.vendor.choose("quote.identifiers=true", "quote.sql.identifiers=always");
         let switch = if columns.is_empty() { "quote.identifiers=false" } else { "rename that table" };
@@ -75,7 +108,16 @@ impl Table {
             return Err(Error::failed(format_args!("both {target} and {folded} exist; {remedy}")));
         }
         tracing::warn!(target: LOG_TARGET, table = %target, remedy, "sink_table_case_kept");
-        Ok(Self { name: target.clone(), columns, folds: false })
+        Ok(Self::new(target.clone(), description, false))
+    }
+
+    async fn refresh(&mut self, connection: &mut Connection) -> Result<()> {
+        let description = connection.describe(&self.name).await?;
+        if description.columns != self.columns {
+            connection.forget_statements();
+        }
+        *self = Self::new(self.name.clone(), description, self.folds);
+        Ok(())
     }
 
     /// The column with exactly this name, or else one that differs in case.
@@ -86,6 +128,89 @@ impl Table {
 
     fn holds(&self, operation: &Operation) -> bool {
         !self.columns.is_empty() && operation.cells.iter().all(|cell| self.column(&cell.column).is_some())
+    }
+
+    /// Whether each column holds its value. A doubt only costs a new description.
+    fn fits(&self, operation: &Operation) -> bool {
+        operation.cells.iter().all(|cell| self.column(&cell.column).is_some_and(|column| column.holds(&cell.schema, &cell.value)))
+    }
+
+    fn respell(&self, cell: &mut Cell) -> Result<()> {
+        let column = self.existing_column(cell)?;
+        cell.value.fit(&cell.schema, column.kind);
+        if let Some(shortest) = cell.value.shortest_float(&cell.schema)
+            && !column.holds(&cell.schema, &cell.value)
+        {
+            cell.value = shortest;
+        }
+        Ok(())
+    }
+
+    /// Gives `cell` the name of its column. It is a data error if the column would change the value.
+    fn bind(&self, settings: &Settings, cell: &mut Cell) -> Result<()> {
+        let column = self.existing_column(cell)?;
+        let is_exact = column.holds(&cell.schema, &cell.value);
+        if !is_exact && !cell.may_change {
+            let widen = if settings.widens_columns { "" } else { ", set widen.columns=true" };
+            return Err(Error::data(format_args!(
+                "the column {:?} of {} has the type {:.80}, which cannot hold the value exactly; \
+                 change the type{widen}, or add {} to inexact.fields to let the database convert it",
+                column.name, self.name, column.declared, cell.column
+            )));
+        }
+        if !is_exact {
+            INEXACT.report(Some(&self.name.table), &cell.column);
+        }
+        cell.column.clone_from(&column.name);
+        Ok(())
+    }
+
+    /// Gives the column of `cell` a wider type, if it needs one and one exists.
+    async fn widen(&mut self, connection: &mut Connection, cell: &Cell) -> Result<()> {
+        let dialect = connection.dialect();
+        if wider_type(dialect, self.existing_column(cell)?, cell).is_none() {
+            return Ok(());
+        }
+        let changed = async {
+            connection.lock_types().await?;
+            self.refresh(connection).await?;
+            let column = self.existing_column(cell)?;
+            if let Some(wider) = wider_type(dialect, column, cell) {
+                let statement = connection.type_change(&self.name, column, &wider).await?;
+                connection.run(&statement).await?;
+                tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+            }
+            connection.unlock_types().await
+        };
+        // As in `prepare`, failed DDL is not the record's fault.
+        let about = |error| no_data_error(error).context(format_args!("cannot widen the column {:?}", cell.column));
+        changed.await.map_err(about)?;
+        self.refresh(connection).await
+    }
+
+    fn existing_column(&self, cell: &Cell) -> Result<&Column> {
+        let dropped = || Error::retriable(format_args!("the column {:?} of {} has been dropped", cell.column, self.name));
+        self.column(&cell.column).ok_or_else(dropped)
+    }
+
+    /// Whether MySQL's upsert could match a row with another key. Fails if it could miss the row with the same key.
+    fn may_collide(&self, operation: &Operation) -> Result<bool> {
+        let indexes = match &self.keys {
+            _ if !matches!(operation.action, Action::Upsert | Action::Patch) => return Ok(false),
+            Keys::Named => return Ok(false),
+            Keys::Unknown => return Ok(true),
+            Keys::Indexes(indexes) => indexes,
+        };
+        let is_in_key = |name: &String| operation.key().any(|cell| cell.column.eq_ignore_ascii_case(name));
+        let is_within_key = |index: &UniqueIndex| index.columns.iter().all(is_in_key);
+        if !indexes.iter().any(is_within_key) {
+            let key = Vec::from_iter(operation.key().map(|cell| &cell.column));
+            return Err(Error::failed(format_args!(
+                "{} has no unique index on the key {key:?}, so an upsert would add a second row; create one, or choose other key fields",
+                self.name
+            )));
+        }
+        Ok(!indexes.iter().all(|index| is_within_key(index) && !index.has_prefix && index.columns.len() == operation.key().count()))
     }
 
     /// The DDL after which the table holds `operation`.

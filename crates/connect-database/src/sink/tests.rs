@@ -2,7 +2,8 @@ use milena_connect_api::support::properties;
 use milena_connect_api::{Data, ErrorKind, Record, Schema, Struct, TopicPartition, Transform, Type, Value};
 
 use super::batch::{MAX_STATEMENT_BYTES, statement_rows};
-use super::connection::{ColumnKind, is_about_row};
+use super::column::ColumnKind;
+use super::connection::is_about_row;
 use super::operation::Operation;
 use super::parameter::Parameter;
 use super::sql::Dialect;
@@ -275,4 +276,33 @@ async fn a_stored_option_that_is_refused_fails_the_task_unless_an_earlier_releas
     };
     assert!(start(("use.time.zone", "Asia/Seoul"), false).await.contains("times are written in UTC"));
     assert!(start(("hibernate.default_schema", "a"), true).await.contains("invalid connection.url"));
+}
+
+#[test]
+fn a_tombstone_without_its_delete_event_gets_the_table_of_its_key_schema() {
+    let rules = rules(Dialect::Postgres, Vendor::Debezium, &config(&[("collection.name.format", "${source.db}")]));
+    let [insert, delete, tombstone] = &records(&orders(), vec![Change::Insert(row(1, "a")), Change::Delete(row(2, "b"))])[..] else {
+        panic!("expected three records")
+    };
+    let other_table = table("other", &[("id", Mapping::Int64, true)]);
+    let mut other = records(&other_table, vec![Change::Delete(vec![2i64.into()])]).pop().unwrap();
+    other.topic.clone_from(&tombstone.topic);
+    let mut tombstones = Tombstones::default();
+    let mut locate = |batch: &[&Record]| {
+        let located = tombstones.locate(&rules, &Vec::from_iter(batch.iter().copied().map(consumed)));
+        Vec::from_iter(located.into_iter().map(|(index, target)| format!("{index} {}", target.table)))
+    };
+    assert_eq!(locate(&[tombstone]), [""; 0], "no table is known yet");
+    assert_eq!(locate(&[tombstone, insert, delete]), ["0 shop"]);
+    assert_eq!(locate(&[tombstone, &other, tombstone]), ["2 shop"]);
+}
+
+#[test]
+fn nanoseconds_are_not_cut_before_the_column_is_known() {
+    let text = |name, number: i64| {
+        Parameter::new(Dialect::Postgres, &Schema::new(Type::Int64).with_name(name), &number.into()).unwrap().text().unwrap()
+    };
+    assert_eq!(text("io.debezium.time.NanoTimestamp", -1), "1969-12-31 23:59:59.999999999");
+    assert_eq!(text("io.debezium.time.NanoTimestamp", 1000), "1970-01-01 00:00:00.000001");
+    assert_eq!(text("io.debezium.time.NanoTime", 1001), "00:00:00.000001001");
 }

@@ -1,0 +1,164 @@
+//! Reads the columns and keys of a target table, and changes the type of a column.
+
+#[cfg(feature = "mysql")]
+use milena_connect_api::Error;
+use milena_connect_api::Result;
+#[cfg(feature = "mysql")]
+use mysql_async::prelude::Queryable;
+
+use super::column::Column;
+#[cfg(feature = "postgres")]
+use super::column::{Capacity, ColumnKind};
+use super::connection::{Connection, no_data_error};
+use super::naming::Target;
+#[cfg(feature = "mysql")]
+use crate::mysql;
+#[cfg(feature = "postgres")]
+use crate::postgres;
+
+/// It follows domains and arrays to their base type.
+const POSTGRES_COLUMNS: &str = "WITH RECURSIVE steps (number, name, declared, type, modifier, is_array, is_domain, depth) AS ( \
+    SELECT attnum, attname::text, format_type(atttypid, atttypmod), atttypid, atttypmod, false, false, 0 FROM pg_attribute \
+    WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped \
+    UNION ALL SELECT number, name, declared, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
+    CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd', is_domain OR typtype = 'd', depth + 1 \
+    FROM steps JOIN pg_type ON oid = type WHERE typtype = 'd' OR typinput = 'array_in'::regproc) \
+    SELECT DISTINCT ON (number) name, declared, typname::text, format_type(type, modifier), is_array, is_domain \
+    FROM steps JOIN pg_type ON oid = type ORDER BY number, depth DESC";
+const MYSQL_IS_VIEW: &str =
+    "SELECT 1 FROM information_schema.VIEWS WHERE TABLE_SCHEMA = COALESCE(?, DATABASE()) AND TABLE_NAME = ? LIMIT 1";
+const MYSQL_NO_SUCH_TABLE: u16 = 1146;
+
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Description {
+    /// Empty if the table does not exist.
+    pub(super) columns: Vec<Column>,
+    pub(super) keys: Keys,
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(super) enum Keys {
+    /// PostgreSQL's upsert names its key, and the server checks it.
+    #[default]
+    Named,
+    /// MySQL's upsert replaces a row that matches in any of these unique indexes.
+    Indexes(Vec<UniqueIndex>),
+    /// A view of MySQL.
+    Unknown,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct UniqueIndex {
+    /// An expression has an empty name.
+    pub(super) columns: Vec<String>,
+    /// Whether it has only the first characters of a column.
+    pub(super) has_prefix: bool,
+}
+
+impl Connection {
+    pub(super) async fn describe(&mut self, target: &Target) -> Result<Description> {
+        let quoted = self.dialect().table(target)?;
+        let description = match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(client, _) => {
+                let rows = client.query(POSTGRES_COLUMNS, &[&quoted]).await.map_err(postgres::client::error);
+                rows.map(|rows| Description { columns: rows.iter().map(postgres_column).collect(), keys: Keys::Named })
+            }
+            #[cfg(feature = "mysql")]
+            Self::MySql(connection, _) => match describe_mysql(connection, target, &quoted).await {
+                Err(mysql_async::Error::Server(reported)) if reported.code == MYSQL_NO_SUCH_TABLE => Ok(Description::default()),
+                described => described.map_err(mysql::client::error),
+            },
+        };
+        description.map_err(no_data_error)
+    }
+
+    /// Waits until no other sink changes a type. Otherwise a task with an older description could narrow a column again.
+    pub(super) async fn lock_types(&mut self) -> Result<()> {
+        match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(..) => self.run("BEGIN; SELECT pg_advisory_xact_lock(hashtext('milena_widen_columns'))").await,
+            #[cfg(feature = "mysql")]
+            Self::MySql(connection, _) => {
+                let granted = connection.query_first("SELECT GET_LOCK('milena_widen_columns', 200) <=> 1").await;
+                match granted.map_err(mysql::client::error)? {
+                    Some(true) => Ok(()),
+                    _ => Err(Error::retriable("another task is still changing the type of a column")),
+                }
+            }
+        }
+    }
+
+    /// After a failure, closing the connection has the same effect.
+    pub(super) async fn unlock_types(&mut self) -> Result<()> {
+        match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(..) => self.run("COMMIT").await,
+            #[cfg(feature = "mysql")]
+            Self::MySql(..) => self.run("DO RELEASE_LOCK('milena_widen_columns')").await,
+        }
+    }
+
+    /// The statement that changes only the type of `column`.
+    pub(super) async fn type_change(&mut self, target: &Target, column: &Column, new_type: &str) -> Result<String> {
+        let table = self.dialect().table(target)?;
+        let name = self.dialect().quote(&column.name)?;
+        match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(..) => Ok(format!("ALTER TABLE {table} ALTER COLUMN {name} TYPE {new_type}")),
+            #[cfg(feature = "mysql")]
+            Self::MySql(connection, _) => {
+                // MODIFY drops every attribute that it does not repeat, such as a default or a check.
+                let row: Option<mysql_async::Row> =
+                    connection.query_first(format!("SHOW CREATE TABLE {table}")).await.map_err(mysql::client::error)?;
+                let definition = row.and_then(|row| row.get_opt::<String, _>(1)?.ok()).unwrap_or_default();
+                let attributes = mysql_attributes(&definition, column);
+                let attributes = attributes.ok_or_else(|| Error::failed("SHOW CREATE TABLE does not list the column"))?;
+                Ok(format!("ALTER TABLE {table} MODIFY {name} {new_type}{attributes}"))
+            }
+        }
+    }
+}
+
+#[cfg(feature = "postgres")]
+fn postgres_column(row: &tokio_postgres::Row) -> Column {
+    let is_array = row.get(4);
+    Column {
+        name: row.get(0),
+        declared: row.get(1),
+        kind: if is_array { ColumnKind::Other } else { ColumnKind::of_postgres(row.get(2)) },
+        capacity: Capacity::of_postgres(row.get(3)),
+        is_array,
+        is_domain: row.get(5),
+    }
+}
+
+#[cfg(feature = "mysql")]
+async fn describe_mysql(connection: &mut mysql_async::Conn, target: &Target, quoted: &str) -> mysql_async::Result<Description> {
+    let text = |row: &mysql_async::Row, name: &str| {
+        milena_connect_api::support::lossy_text(&row.get::<Option<Vec<u8>>, _>(name).flatten().unwrap_or_default())
+    };
+    let rows: Vec<mysql_async::Row> = connection.query(format!("SHOW COLUMNS FROM {quoted}")).await?;
+    let columns = Vec::from_iter(rows.iter().map(|row| Column::of_mysql(text(row, "Field"), text(row, "Type"))));
+
+    let mut parts: Vec<mysql_async::Row> = connection.query(format!("SHOW INDEX FROM {quoted}")).await?;
+    if parts.is_empty() && connection.exec_first::<u8, _, _>(MYSQL_IS_VIEW, (&target.namespace, &target.table)).await?.is_some() {
+        return Ok(Description { columns, keys: Keys::Unknown });
+    }
+    // MariaDB adds the hidden `row_end` to each unique index of a system-versioned table.
+    let is_hidden = |name: String| name == "row_end" && columns.iter().all(|column| column.name != name);
+    parts.retain(|part| text(part, "Non_unique") == "0" && !is_hidden(text(part, "Column_name")));
+    let indexes = parts.chunk_by(|a, b| text(a, "Key_name") == text(b, "Key_name")).map(|index| UniqueIndex {
+        columns: index.iter().map(|part| text(part, "Column_name")).collect(),
+        has_prefix: index.iter().any(|part| !text(part, "Sub_part").is_empty()),
+    });
+    let keys = Keys::Indexes(indexes.collect());
+    Ok(Description { columns, keys })
+}
+
+/// What follows the column's type in the result of `SHOW CREATE TABLE`, whose quotes depend on `sql_mode`.
+fn mysql_attributes<'a>(definition: &'a str, column: &Column) -> Option<&'a str> {
+    let starts = ["`", "\""].map(|quote| format!("  {quote}{}{quote} {}", column.name.replace(quote, &quote.repeat(2)), column.declared));
+    let rest = definition.lines().find_map(|line| starts.iter().find_map(|start| line.strip_prefix(start)))?;
+    Some(rest.strip_suffix(',').unwrap_or(rest))
+}

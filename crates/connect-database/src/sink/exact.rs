@@ -1,0 +1,144 @@
+//! Decides whether a column stores a value unchanged. Both databases round, cut and reinterpret many values without an error.
+//!
+//! The checks read the text that the server gets, so they also cover numbers and times that a record has as strings. Text that is no
+//! value of the type at all is left for the server to refuse.
+
+mod clock;
+mod number;
+
+use milena_connect_api::{Schema, Type};
+
+use self::clock::{Moment, interval_fits};
+pub(super) use self::number::Number;
+use super::column::{Capacity, Column, ColumnKind};
+use super::parameter::Parameter;
+use crate::capture::mapping::names;
+
+impl Column {
+    pub(super) fn holds(&self, schema: &Schema, value: &Parameter) -> bool {
+        match (value, &self.capacity) {
+            (Parameter::Text(literal), _) if self.is_array => self.holds_items(schema, literal),
+            // PostgreSQL stores the hexadecimal form.
+            (Parameter::Bytes(_), Capacity::Text { .. } | Capacity::ShortText { .. }) if self.kind != ColumnKind::MySqlText => {
+                self.capacity.holds_text(schema, &value.text().unwrap_or_default())
+            }
+            _ => self.capacity.holds(schema, value),
+        }
+    }
+
+    fn holds_items(&self, schema: &Schema, literal: &str) -> bool {
+        let item_schema = if let Type::Array(item) = schema.kind() { item } else { schema };
+        self.capacity == Capacity::Unchecked || array_items(literal).iter().all(|item| self.capacity.holds_text(item_schema, item))
+    }
+}
+
+impl Capacity {
+    pub(super) fn holds(&self, schema: &Schema, value: &Parameter) -> bool {
+        match (value, self) {
+            (Parameter::Null, _) | (_, Self::Unchecked) => true,
+            (Parameter::Integer(number), Self::Integer { min, max }) => (*min..=*max).contains(&i128::from(*number)),
+            (Parameter::Integer(number), Self::BitField { bits }) => *number >= 0 && i64::BITS - number.leading_zeros() <= *bits,
+            // The server would read 10 as the two bits 1 and 0.
+            (Parameter::Integer(number), Self::BitString { min, .. }) => matches!(number, 0 | 1) && *min <= 1,
+            // As text, 0 stands for the year 2000.
+            (Parameter::Integer(0), Self::Year) => true,
+            (Parameter::Integer(number), _) => self.holds_text(schema, &number.to_string()),
+            (Parameter::Text(text), _) => self.holds_text(schema, text),
+            (Parameter::Bytes(bytes), Self::FixedBytes { bytes: length }) => bytes.len() == *length,
+            (Parameter::Bytes(bytes), Self::Text { .. } | Self::Enum(_) | Self::Set(_)) => {
+                // The server refuses bytes that are not text.
+                str::from_utf8(bytes).map_or(matches!(self, Self::Text { .. }), |text| self.holds_text(schema, text))
+            }
+            (Parameter::Bytes(_), Self::BitField { .. }) => true,
+            // MySQL would read the bytes as the text of a number or a date.
+            (Parameter::Bytes(_), _) => false,
+        }
+    }
+
+    fn holds_text(&self, schema: &Schema, text: &str) -> bool {
+        match self {
+            Self::Integer { .. } | Self::Decimal { .. } | Self::AnyNumber | Self::Float { .. } | Self::Double { .. } | Self::Year => {
+                // The server would read a bit string as a decimal number.
+                schema.name() != Some(names::BITS) && self.holds_number(schema, text)
+            }
+            Self::Date => Moment::parse(text).is_some_and(|moment| moment.has_date && moment.is_midnight && moment.is_utc),
+            Self::Time { digits, has_zone } => {
+                Moment::parse(text).is_some_and(|moment| !moment.has_date && moment.digits <= *digits && (*has_zone || moment.is_utc))
+            }
+            Self::Timestamp { digits, has_zone } => {
+                Moment::parse(text).is_some_and(|moment| moment.has_date && moment.digits <= *digits && (*has_zone || moment.is_utc))
+            }
+            Self::Interval { finest, digits } => interval_fits(text, *finest, *digits),
+            Self::Text { chars, is_padded } => {
+                let text = if *is_padded { text.trim_end_matches(' ') } else { text };
+                text.len() <= *chars || text.chars().count() <= *chars
+            }
+            Self::ShortText { bytes } => text.len() <= *bytes,
+            Self::FixedBytes { bytes } => text.len() == *bytes,
+            Self::BitString { min, max } => (*min..=*max).contains(&text.len()) && text.bytes().all(|bit| matches!(bit, b'0' | b'1')),
+            // The server would store the text's bytes.
+            Self::BitField { .. } => false,
+            Self::Enum(labels) => has_label(labels, text),
+            Self::Set(labels) => text.is_empty() || text.split(',').all(|member| has_label(labels, member)),
+            Self::Unchecked => true,
+        }
+    }
+
+    fn holds_number(&self, schema: &Schema, text: &str) -> bool {
+        match (self, schema.kind()) {
+            (Self::AnyNumber, _) | (Self::Float { scale: None }, Type::Float32) => return true,
+            (Self::Double { scale: None }, Type::Float32 | Type::Float64) => return true,
+            _ => {}
+        }
+        let Some(number) = Number::parse(text) else { return true };
+        let has_scale = |scale: &Option<i64>| scale.is_none_or(|scale| number.scale() <= scale);
+        match self {
+            Self::Integer { min, max } => number.to_integer().is_some_and(|integer| (*min..=*max).contains(&integer)),
+            Self::Decimal { precision, scale } => {
+                number.is_zero() || number.scale() <= *scale && number.whole_digits() <= precision - scale
+            }
+            Self::Float { scale } => has_scale(scale) && number.is_float(),
+            Self::Double { scale } => has_scale(scale) && number.is_double(),
+            Self::Year => number.to_integer().is_some_and(|year| (1901..=2155).contains(&year)),
+            _ => true,
+        }
+    }
+}
+
+/// MySQL's catalog shows a character beyond U+FFFF as `?`. Without a match, the server would pick a label that differs in case, or
+/// take a number for a label's position.
+fn has_label(labels: &[String], text: &str) -> bool {
+    let shown = || text.chars().map(|character| if character > '\u{ffff}' { '?' } else { character });
+    labels.iter().any(|label| label == text || label.chars().eq(shown()))
+}
+
+/// The items of one of PostgreSQL's array literals, at any depth and without its nulls.
+fn array_items(literal: &str) -> Vec<String> {
+    let mut items = Vec::new();
+    // Bounds such as `[0:1]=` may precede the first brace.
+    let mut characters = literal.chars().skip_while(|character| *character != '{').peekable();
+    while let Some(first) = characters.next() {
+        let mut item = String::new();
+        match first {
+            '{' | '}' | ',' | ' ' => continue,
+            '"' => {
+                while let Some(character) = characters.next().filter(|character| *character != '"') {
+                    item.extend(if character == '\\' { characters.next() } else { Some(character) });
+                }
+            }
+            _ => {
+                item.push(first);
+                item.extend(std::iter::from_fn(|| characters.next_if(|character| !matches!(character, ',' | '}'))));
+                item.truncate(item.trim_end().len());
+                if item.eq_ignore_ascii_case("NULL") {
+                    continue;
+                }
+            }
+        }
+        items.push(item);
+    }
+    items
+}
+
+#[cfg(test)]
+mod tests;

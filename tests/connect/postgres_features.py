@@ -360,10 +360,12 @@ def postgres_configurations(site: Site) -> None:
 
 
 class Postgres17(Postgres):
+    version = 17
+
     def initialize(self) -> None:
         # The programs have their prefix built in, and the account that runs them may be unable to reach the cache.
         prefix = self.directory / "programs"
-        subprocess.run(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", "postgresql=17"], check=True)
+        subprocess.run(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", f"postgresql={self.version}"], check=True)
         self.initdb = prefix / "bin" / "initdb"
         super().initialize()
 

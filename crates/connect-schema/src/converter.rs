@@ -10,7 +10,7 @@ use milena_schema::wire::{Part, SchemaId};
 use milena_schema::{Definition, ErrorKind, Format, SubjectNameStrategy};
 
 use crate::protobuf::Numbering;
-use crate::{avro, json, protobuf, units};
+use crate::{avro, json, protobuf, relax, units};
 
 /// A full cache is emptied.
 const MAX_CACHED: usize = 1000;
@@ -271,7 +271,10 @@ impl RegistryConverter {
         let numbering = (is_derived && self.format == Format::Protobuf).then(|| Numbering::of_subject(&self.client, &subject));
         let numbering = numbering.transpose().map_err(about_subject)?.unwrap_or_default();
         let id = match self.choice {
-            Choice::Register => self.client.register(&subject, &derived(&numbering)?, self.normalizes),
+            Choice::Register => {
+                let registered = self.client.register(&subject, &derived(&numbering)?, self.normalizes);
+                registered.or_else(|refusal| self.register_relaxed(&subject, source, refusal))
+            }
             Choice::LookUp => self.client.look_up(&subject, &derived(&numbering)?, self.normalizes),
             Choice::Latest => self.client.version(&subject, None).map(|latest| latest.id),
             Choice::Id(id) => Ok(id),
@@ -291,6 +294,19 @@ impl RegistryConverter {
         }
         self.writers.entry(topic.to_owned()).or_default().push(Writer { source: source.clone(), id, target: Arc::clone(&target) });
         Ok((id, target))
+    }
+
+    /// Tries a captured table's Avro schema again, with the optional fields of the subject's latest version. Otherwise returns `refusal`.
+    fn register_relaxed(&self, subject: &str, source: &Schema, refusal: milena_schema::Error) -> milena_schema::Result<i32> {
+        if self.format != Format::Avro || !relax::is_captured(source) || !matches!(refusal.kind(), ErrorKind::Registry(409 | 40901)) {
+            return Err(refusal);
+        }
+        let latest = self.client.parse(&self.client.version(subject, None)?.definition)?;
+        let relaxed = avro::connect_schema(&latest).map(|latest| relax::relaxed(source, &latest, self.style.scrubs_names));
+        let Ok(text) = relaxed.and_then(|relaxed| avro::derive(&relaxed, self.style)) else { return Err(refusal) };
+        let id = self.client.register(subject, &Definition::new(Format::Avro, text), self.normalizes)?;
+        tracing::info!(target: "milena_connect::convert", subject, id, "schema_fields_kept_optional");
+        Ok(id)
     }
 
     fn check_format(&self, schema: &milena_schema::Schema, id: SchemaId) -> Result<()> {

@@ -7,6 +7,7 @@ mod avro;
 mod converter;
 mod json;
 mod protobuf;
+mod relax;
 mod units;
 
 pub use self::converter::{OPTIONS, RegistryConverter};

@@ -310,3 +310,31 @@ fn a_json_number_is_rounded_only_on_request() {
     let reports = || logged(&["value_altered", r#"schema="Numbers""#, "does not declare"]);
     assert_eq!((reports(), read("exact", r#"{"other":1}"#).unwrap(), reports()), (0, vec![Value::Null; 2], 1));
 }
+
+#[test]
+fn every_history_of_required_columns_stays_compatible_in_avro() {
+    let int = Schema::new(Type::Int32);
+    let states = [None, Some(int.clone()), Some(int.clone().optional()), Some(int.clone().with_default(1.into()))];
+    let event = |name: &str, column: &Option<Schema>| {
+        let fields = Vec::from_iter([("id", int.clone())].into_iter().chain(column.clone().map(|schema| ("n", schema))));
+        let values = vec![Value::Int32(7); fields.len()];
+        let row = Struct::new(Schema::structure(fields).with_name("t.Value").optional(), values).unwrap();
+        let envelope = Schema::structure([("before", row.schema().clone()), ("after", row.schema().clone())]).with_name(name);
+        Data::from(Struct::new(envelope, vec![Value::Null, row.into()]).unwrap())
+    };
+    let mut avro = converter(Format::Avro, &[]).unwrap();
+    for history in 0..states.len().pow(3) {
+        let topic = format!("history{history}");
+        for step in 0..3 {
+            let written = event("t.Envelope", &states[history / states.len().pow(step) % states.len()]);
+            let bytes = encode(&mut avro, &topic, &written).unwrap_or_else(|error| panic!("{topic}, step {step}: {error}"));
+            assert_eq!(avro.decode(&topic, Some(bytes)).unwrap().value.to_string(), written.value.to_string());
+        }
+    }
+
+    // Another type, and a record that is no change event, are still refused.
+    let text = Struct::new(Schema::structure([("after", Schema::new(Type::String))]).with_name("t.Envelope"), vec!["a".into()]);
+    assert_eq!(encode(&mut avro, "history0", &text.unwrap().into()).unwrap_err().kind(), ErrorKind::Failed);
+    encode(&mut avro, "uncaptured", &event("Order", &states[2])).unwrap();
+    assert_eq!(encode(&mut avro, "uncaptured", &event("Order", &states[1])).unwrap_err().kind(), ErrorKind::Failed);
+}

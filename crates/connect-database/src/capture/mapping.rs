@@ -153,6 +153,14 @@ impl Modes {
         self.format == Format::Legacy
     }
 
+    /// For MariaDB's `UUID`.
+    pub(crate) fn uuid(self) -> Mapping {
+        match self.format {
+            Format::Debezium => Mapping::Named(names::UUID),
+            Format::Legacy | Format::BinaryUuids => Mapping::Bytes,
+        }
+    }
+
     pub(crate) fn date(self) -> Mapping {
         Mapping::Date(self.unit(0))
     }

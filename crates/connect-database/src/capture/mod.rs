@@ -4,13 +4,14 @@
 //! grow with a table or a transaction.
 //!
 //! Reading order: this file; `options` and `settings`; `offset` and `progress` (resuming); `mapping`, `table`, `rewrite`, `naming`,
-//! `source` and `transaction` (the parts of a record); `output`; `signal` and `signal_topic`; `metrics`.
+//! `source` and `transaction` (the parts of a record); `outbox`; `output`; `signal` and `signal_topic`; `metrics`.
 
 pub(super) mod mapping;
 pub(super) mod metrics;
 pub(super) mod naming;
 pub(super) mod offset;
 mod options;
+mod outbox;
 pub(super) mod output;
 pub(super) mod progress;
 mod rewrite;
@@ -53,6 +54,11 @@ pub(super) trait Position: Serialize + DeserializeOwned + Clone + PartialEq + Se
     const REQUIRED_SOURCE_FIELDS: &[&str] = &[];
     /// A member that every offset of the first release has, and that neither Debezium's nor an operator's has.
     const LEGACY_MEMBER: &str;
+
+    /// Whether a snapshot can read a table's rows in the order of the transactions that wrote them.
+    const KNOWS_WRITE_ORDER: bool = false;
+    /// Whether an earlier release sent this database's UUIDs as bytes.
+    const HAD_BINARY_UUIDS: bool = false;
 
     /// Replaces `CONNECTOR` in Debezium's format.
     fn connector(_config: &Config) -> &'static str {
@@ -192,7 +198,7 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
     async fn start(&self, task: TaskContext, offsets: SourceOffsets) -> Result<Box<dyn Source>> {
         let partition = serde_json::json!({ "server": task.config.string("topic.prefix")? });
         let mut stored = offsets.get(&partition).map(Offset::<D::Position>::parse).transpose()?;
-        let format = Format::choose(&task.config, stored.as_ref().map(|offset| offset.format));
+        let format = Format::choose(&task.config, stored.as_ref().map(|offset| offset.format))?;
         if format == Format::Legacy && !task.config.is("record.format", "legacy") {
             tracing::warn!(target: LOG_TARGET, option = "record.format", "legacy_record_format_kept");
         }

@@ -9,6 +9,10 @@ use super::progress::{Progress, Replay};
 use super::signal::Agenda;
 use super::transaction::Counts;
 
+const UUID_MODE: &str = "uuid.handling.mode";
+/// The member that tells `Format::Debezium` from `Format::BinaryUuids`. The release that wrote the latter ignores it.
+const UUID_MEMBER: &str = "uuid";
+
 /// The layout of keys and values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -17,6 +21,9 @@ pub(crate) enum Format {
     Debezium,
     /// That of the first release with change capture. A connector keeps it, because other keys would go to other partitions.
     Legacy,
+    /// Debezium's, except that MariaDB's `UUID` is bytes. It is stored as `debezium` without the member `uuid`.
+    #[serde(skip)]
+    BinaryUuids,
 }
 
 /// Offsets have only primitive members, so each part besides the position is stored as JSON text.
@@ -33,11 +40,17 @@ pub(super) struct Offset<P> {
 
 impl Format {
     /// `stored` is the format of the records so far.
-    pub(super) fn choose(config: &Config, stored: Option<Self>) -> Self {
-        match () {
-            () if config.is("record.format", "debezium") => Self::Debezium,
-            () if config.is("record.format", "legacy") => Self::Legacy,
-            () => stored.unwrap_or_default(),
+    pub(super) fn choose(config: &Config, stored: Option<Self>) -> Result<Self> {
+        let format = match stored.unwrap_or_default() {
+            _ if config.is("record.format", "legacy") => Self::Legacy,
+            Self::Legacy if config.is("record.format", "debezium") => Self::Debezium,
+            stored => stored,
+        };
+        match format {
+            Self::Legacy if config.is(UUID_MODE, "string") => Err(Error::config("uuid.handling.mode=string needs record.format=debezium")),
+            Self::BinaryUuids if config.is(UUID_MODE, "string") => Ok(Self::Debezium),
+            Self::Debezium if config.is(UUID_MODE, "bytes") => Ok(Self::BinaryUuids),
+            format => Ok(format),
         }
     }
 }
@@ -54,7 +67,10 @@ impl<P: Position> Offset<P> {
     pub(super) fn to_json(&self) -> Result<Json> {
         let write = || -> serde_json::Result<Json> {
             let mut json = serde_json::to_value(&self.position)?;
-            json["format"] = serde_json::to_value(self.format)?;
+            json["format"] = serde_json::to_value(if self.format == Format::BinaryUuids { Format::Debezium } else { self.format })?;
+            if P::HAD_BINARY_UUIDS && self.format == Format::Debezium {
+                json[UUID_MEMBER] = "string".into();
+            }
             let members = [
                 ("snapshot", self.snapshot.as_ref().map(serde_json::to_string)),
                 ("transaction", self.transaction.as_ref().map(serde_json::to_string)),
@@ -82,10 +98,11 @@ impl<P: Position> Offset<P> {
             let snapshot = is_copying.then(|| Progress::new(Replay::Everything));
             return Ok(Self { agenda: Agenda::of_debezium(json), ..Self::new(position, Format::Debezium, snapshot) });
         }
+        let has_binary_uuids = P::HAD_BINARY_UUIDS && format == Some(Format::Debezium) && json.get(UUID_MEMBER).is_none();
         let unmarked = if json.get(P::LEGACY_MEMBER).is_some() { Format::Legacy } else { Format::Debezium };
         Ok(Self {
             position: P::deserialize(json).map_err(Error::config)?,
-            format: format.unwrap_or(unmarked),
+            format: if has_binary_uuids { Format::BinaryUuids } else { format.unwrap_or(unmarked) },
             snapshot: member(json, "snapshot")?,
             transaction: member(json, "transaction")?,
             agenda: member(json, "signals")?.unwrap_or_default(),

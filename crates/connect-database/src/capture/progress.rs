@@ -79,6 +79,13 @@ impl Progress {
         self.check_key(table)
     }
 
+    /// Lets the rows of the current table come in any order, unless some are already copied. It then counts as copied only as a whole.
+    pub(super) fn forget_order(&mut self) {
+        if self.key.is_empty() {
+            self.columns.clear();
+        }
+    }
+
     /// Counts the current table as copied. The name with a NUL appended is its successor in the order of names.
     pub(super) fn leave(&mut self) {
         self.table.table.push('\0');

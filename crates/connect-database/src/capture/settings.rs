@@ -155,7 +155,7 @@ impl Settings {
     }
 
     /// The patterns of the columns that `message.key.columns` gives `table`, in key order.
-    pub(super) fn key_patterns(&self, table: &TableName) -> Vec<&Regex> {
+    pub(crate) fn key_patterns(&self, table: &TableName) -> Vec<&Regex> {
         self.keys.iter().filter(|(tables, _)| tables.is_match(&table.to_string())).flat_map(|(_, columns)| columns).collect()
     }
 

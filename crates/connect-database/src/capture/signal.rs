@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use milena_connect_api::support::stable_hash;
 use milena_connect_api::{Error, Json, Result};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -34,7 +35,14 @@ pub(crate) struct Request {
     /// `Chunk::cursor` of the last chunk that was sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cursor: Option<String>,
+    /// `Chunk::ordering` of that chunk. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ordering: Option<Ordering>,
 }
+
+/// Identifies the order of a table's rows, in which alone a cursor has a meaning.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ordering(String);
 
 /// It is part of the offset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -49,6 +57,25 @@ pub(super) struct Agenda {
     /// Identifies the topic that the offset belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) topic: Option<String>,
+}
+
+impl Request {
+    /// The request to continue with when the table has `ordering`. It starts over unless its cursor is known to have the same.
+    pub(crate) fn in_order(&self, ordering: &Ordering) -> Self {
+        if self.cursor.is_none() || self.ordering.as_ref() == Some(ordering) {
+            return self.clone();
+        }
+        let reason = if self.ordering.is_some() { "its key has changed" } else { "an earlier release did not store its key" };
+        tracing::warn!(target: LOG_TARGET, table = ?self.table.to_string(), reason, "incremental_snapshot_restarted");
+        Self { cursor: None, ..self.clone() }
+    }
+}
+
+impl Ordering {
+    /// `parts` has whatever decides the order, such as the name, type and collation of each key column.
+    pub(crate) fn new(parts: &[String]) -> Self {
+        Self(format!("{:016x}", stable_hash(parts.iter().map(String::as_bytes))))
+    }
 }
 
 impl Agenda {
@@ -133,7 +160,7 @@ fn requests(data: &Json, captured: &[TableName]) -> Result<Vec<Request>> {
         for table in tables.filter(|table| requests.iter().all(|request| request.table != **table)).collect::<Vec<_>>() {
             let own = filters.iter().find(|(pattern, _)| pattern.is_match(&table.to_string())).map(|(_, filter)| filter.as_str());
             let filter = own.or(data["additional-condition"].as_str()).filter(|filter| !filter.trim().is_empty());
-            requests.push(Request { table: table.clone(), filter: filter.map(str::to_owned), cursor: None });
+            requests.push(Request { table: table.clone(), filter: filter.map(str::to_owned), cursor: None, ordering: None });
         }
     }
     if requests.is_empty() { Err(Error::data("it has no data-collections")) } else { Ok(requests) }

@@ -4,7 +4,7 @@ use milena_connect_api::Value;
 
 use super::mapping::Mapping;
 use super::output::{Change, Chunk};
-use super::signal::{Agenda, Request, Signal};
+use super::signal::{Agenda, Ordering, Request, Signal};
 use super::table::{Table, TableName};
 use super::tests::{Counter, drain, orders, origin, row, settings, summary, table_with};
 use super::*;
@@ -23,10 +23,11 @@ impl Queries<Counter> for Rows {
     }
 
     async fn read_chunk(&mut self, request: &Request, limit: usize) -> Result<Option<Chunk<Counter>>> {
-        let after: i64 = request.cursor.as_ref().map_or(0, |cursor| cursor.parse().unwrap());
+        let ordering = Ordering::new(&[]);
+        let after: i64 = request.in_order(&ordering).cursor.as_ref().map_or(0, |cursor| cursor.parse().unwrap());
         let last = (after + limit as i64).min(8);
         let (rows, cursor) = ((after + 1..=last).map(|id| Ok(row(id, "read"))).collect(), (last < 8).then(|| last.to_string()));
-        Ok(Some(Chunk { table: Arc::new(orders()), rows, cursor, end_of_log: Counter { next: 1 }, origin: origin() }))
+        Ok(Some(Chunk { table: Arc::new(orders()), rows, cursor, ordering, end_of_log: Counter { next: 1 }, origin: origin() }))
     }
 }
 
@@ -102,4 +103,14 @@ fn signals_cannot_grow_the_offset_beyond_a_record() {
     assert!((1..64).contains(&accepted) && agenda.pending.len() == accepted);
     let offset = Offset { agenda, ..Offset::new(Counter { next: 0 }, Format::Debezium, None) };
     assert!(offset.to_json().unwrap().to_string().len() < 600_000);
+}
+
+#[test]
+fn a_cursor_continues_only_in_the_order_that_it_was_stored_with() {
+    let [stored, swapped] = [["id", "tenant"], ["tenant", "id"]].map(|key| Ordering::new(&key.map(str::to_owned)));
+    let earlier_release: Request = serde_json::from_str(r#"{"table":{"namespace":"shop","table":"orders"},"cursor":"3"}"#).unwrap();
+    assert_eq!(earlier_release.in_order(&stored).cursor, None);
+    let request = Request { ordering: Some(stored.clone()), ..earlier_release };
+    assert_eq!(request.in_order(&stored).cursor.as_deref(), Some("3"));
+    assert_eq!(request.in_order(&swapped).cursor, None);
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Position;
 use super::mapping::{Mapping, SortOrder};
 use super::metrics::Metrics;
+use super::outbox;
 use super::rewrite::{BinaryText, Mask};
 use super::settings::Settings;
 use super::source::{SourceBlock, timestamps};
@@ -51,6 +52,8 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<Column>,
     pub(super) topic: Arc<str>,
     pub(super) is_signal_table: bool,
+    /// Whether it is an outbox whose key does not order its events.
+    pub(super) is_unordered_outbox: bool,
     /// The schema of the record key, and the indexes of its columns.
     key: Option<(Schema, Vec<usize>)>,
     declared: Shape,
@@ -153,6 +156,7 @@ impl Table {
             lenient: shape(true),
             key: (!key.is_empty()).then(|| (key_schema.with_name(schema_name("Key")), key)),
             is_signal_table: settings.is_signal_table(&name),
+            is_unordered_outbox: outbox::has_random_key(&settings.config, &columns),
             placeholder: settings.config.get(PLACEHOLDER.name).map(str::to_owned),
             dropped_values: (!settings.config.is("event.converting.failure.handling.mode", "fail")).then(|| settings.metrics.clone()),
             topic: topic.into(),

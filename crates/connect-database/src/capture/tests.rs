@@ -27,7 +27,7 @@ impl Position for Counter {
 pub(super) fn settings(options: &[(&str, &str)], exactly_once: bool) -> Arc<Settings> {
     let options = [&[("topic.prefix", "db"), ("skipped.operations", "none"), ("extended.headers.enabled", "false")], options].concat();
     let config = Config::new(properties(&options), &[options::OPTIONS, &[crate::PLACEHOLDER]].concat());
-    Arc::new(Settings::new(config.clone(), "schema", exactly_once, Format::choose(&config, None)).unwrap())
+    Arc::new(Settings::new(config.clone(), "schema", exactly_once, Format::choose(&config, None).unwrap()).unwrap())
 }
 
 /// Each column has a name, a type, and whether it is in the key.

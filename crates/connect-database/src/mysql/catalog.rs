@@ -15,6 +15,7 @@ use super::defaults;
 use super::values::{Calendar, SqlType, convert};
 use super::{BinlogPosition, MySql};
 use crate::capture::output::{Origin, Unreadable};
+use crate::capture::signal::Ordering;
 use crate::capture::table::{Column, Row, Table, TableName};
 
 const TABLES: &str = "SELECT t.TABLE_SCHEMA, t.TABLE_NAME, t.TABLE_TYPE = 'BASE TABLE', e.TRANSACTIONS <=> 'YES' \
@@ -22,13 +23,14 @@ const TABLES: &str = "SELECT t.TABLE_SCHEMA, t.TABLE_NAME, t.TABLE_TYPE = 'BASE 
     WHERE t.TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
 const COLUMNS: &str = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, COALESCE(DATETIME_PRECISION, NUMERIC_SCALE, NUMERIC_PRECISION, 0), \
     COALESCE(NUMERIC_PRECISION, CHARACTER_MAXIMUM_LENGTH, 0), CHARACTER_SET_NAME, COLUMN_KEY = 'PRI', IS_NULLABLE = 'NO', COLUMN_DEFAULT, \
-    EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? ORDER BY ORDINAL_POSITION";
+    EXTRA, COALESCE(COLLATION_NAME, '') FROM information_schema.COLUMNS \
+    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? ORDER BY ORDINAL_POSITION";
 const UNIQUE_INDEXES: &str = "SELECT INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS \
     WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND NON_UNIQUE = 0 ORDER BY INDEX_NAME <> 'PRIMARY', INDEX_NAME, SEQ_IN_INDEX";
 /// MariaDB logs these types as the bytes that a cast to binary yields.
 pub(super) const LOGGED_AS_BYTES: &[&str] = &["uuid", "inet4", "inet6"];
 
-type Listed = (String, String, String, u64, u64, Option<String>, bool, bool, Option<Vec<u8>>, String);
+type Listed = (String, String, String, u64, u64, Option<String>, bool, bool, Option<Vec<u8>>, String, String);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
@@ -41,6 +43,8 @@ pub(super) struct Definition {
     pub(super) name: String,
     pub(super) data_type: String,
     pub(super) sql_type: SqlType,
+    /// What decides the order of its values.
+    ordering: String,
     in_key: bool,
     required: bool,
     /// Of `CHAR` and `VARCHAR`.
@@ -68,13 +72,14 @@ pub(super) async fn captured_tables(server: &MySql, connection: &mut Conn) -> Re
 /// Empty if the table does not exist.
 pub(super) async fn definitions(server: &MySql, connection: &mut Conn, name: &TableName) -> Result<Vec<Definition>> {
     let listed: Vec<Listed> = connection.exec(COLUMNS, (&name.namespace, &name.table)).await.map_err(error)?;
-    let define = |(name, data_type, declaration, digits, size, charset, in_key, required, default, extra): Listed| {
+    let define = |(name, data_type, declaration, digits, size, charset, in_key, required, default, extra, collation): Listed| {
         let charset = charset.map_or(Charset::Binary, |name| server.charsets.named(&name));
         let [digits, precision] = [digits, size].map(|number| number.try_into().unwrap_or(u8::MAX));
         Definition {
             sql_type: sql_type(&data_type, &declaration, (digits, precision), charset),
             length: size.try_into().ok().filter(|_| data_type.ends_with("char")),
             default: default.and_then(|text| defaults::Declared::parse(server.is_mariadb, &lossy_text(&text), &extra)),
+            ordering: format!("{name} {declaration} {collation}"),
             name,
             data_type,
             in_key,
@@ -138,6 +143,10 @@ impl Described {
         Ok(Self { table, definitions, key, calendar: server.calendar })
     }
 
+    pub(super) fn ordering(&self) -> Ordering {
+        Ordering::new(&Vec::from_iter(self.key.iter().map(|index| self.definitions[*index].ordering.clone())))
+    }
+
     /// For each column, the expression that selects it.
     pub(super) fn expressions(&self) -> Result<Vec<String>> {
         let columns = self.table.columns.iter().zip(&self.definitions);
@@ -190,6 +199,7 @@ fn sql_type(data_type: &str, declaration: &str, (digits, precision): (u8, u8), c
         "enum" => SqlType::Enum(defaults::literals(declaration)),
         "set" => SqlType::Set(defaults::literals(declaration)),
         "json" => SqlType::Json,
+        "uuid" => SqlType::Uuid,
         "point" => SqlType::Point,
         _ if ["geom", "point", "linestring", "polygon"].iter().any(|part| data_type.contains(part)) => SqlType::Geometry,
         _ => SqlType::String(charset),

@@ -54,6 +54,8 @@ impl Chunks {
     async fn read(&mut self, request: &Request, limit: usize) -> Result<Chunk<BinlogPosition>> {
         let (Self { server, connection, .. }, name) = (self, &request.table);
         let described = catalog::describe(server, connection, name.clone()).await?;
+        let ordering = described.ordering();
+        let request = &request.in_order(&ordering);
         let (query, parameters) = select(&described, request, limit)?;
         let mut result = connection.exec_iter(query, parameters).await.map_err(error)?;
         let (mut rows, mut last, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -74,7 +76,7 @@ impl Chunks {
         }
         let end_of_log = status::end_of_log(connection).await?;
         let origin = described.origin(&end_of_log, chrono::Utc::now().timestamp_micros());
-        Ok(Chunk { table: described.table.into(), rows, cursor, end_of_log, origin })
+        Ok(Chunk { table: described.table.into(), rows, cursor, ordering, end_of_log, origin })
     }
 }
 
@@ -126,7 +128,7 @@ impl Cursor {
             // MySQL would read a parameter such as `00:00:01.000000` as a date. The number has the form HHMMSS.ffffff.
             SqlType::Time => (format!("CAST({column} AS DECIMAL(13, 6))"), "CAST(CAST(? AS DECIMAL(13, 6)) AS TIME(6))".to_owned()),
             SqlType::String(Charset::Binary) | SqlType::Point | SqlType::Geometry => (format!("HEX({column})"), "UNHEX(?)".to_owned()),
-            SqlType::Date | SqlType::DateTime { .. } | SqlType::Timestamp { .. } | SqlType::String(_) | SqlType::Json => {
+            SqlType::Date | SqlType::DateTime { .. } | SqlType::Timestamp { .. } | SqlType::String(_) | SqlType::Json | SqlType::Uuid => {
                 (column.clone(), "?".to_owned())
             }
         };

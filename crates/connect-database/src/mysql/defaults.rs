@@ -5,6 +5,7 @@ use mysql_async::Value as Sql;
 
 use super::charset::Charset;
 use super::values::{Calendar, SqlType, convert};
+use crate::capture::mapping::Mapping;
 use crate::capture::table::Column;
 pub(super) use crate::quoting::mysql_literals as literals;
 
@@ -56,6 +57,7 @@ impl Declared {
                 let bytes = (2..text.len()).step_by(2).map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok());
                 Sql::Bytes(bytes.collect::<Option<_>>()?)
             }
+            SqlType::Uuid if column.mapping != Mapping::Bytes => return Some(text.as_str().into()),
             _ => text.into(),
         };
         convert(column, calendar, value).ok().filter(|value| *value != Value::Null)

@@ -5,12 +5,13 @@
 //!
 //! Reading order: this file, `options`; `position`, `gtid`, `status` and `resume` (places in the log); `catalog`, `privileges`,
 //! `defaults`, `view`, `snapshot` and `chunks` (reading tables); `dump`, `stream`, `lookahead`, `statement` and `rows` (reading the log);
-//! `values`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
+//! `values`, `compressed`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
 
 mod catalog;
 mod charset;
 mod chunks;
 pub(super) mod client;
+mod compressed;
 mod defaults;
 mod dump;
 mod gtid;

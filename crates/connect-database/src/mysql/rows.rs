@@ -17,6 +17,7 @@ use mysql_common::io::ParseBuf;
 
 use super::catalog::{self, Definition};
 use super::charset::Charset;
+use super::compressed::{PlainMap, decompress};
 use super::values::{Calendar, SqlType, convert};
 use super::{BinlogPosition, MySql, privileges};
 use crate::capture::table::{Column, Row, Table, TableName};
@@ -36,6 +37,7 @@ struct Encoding {
     /// Lengths or precisions, as the type defines them.
     metadata: Vec<u8>,
     sql_type: SqlType,
+    is_compressed: bool,
 }
 
 /// The labels of each enum or set, in its character set.
@@ -44,6 +46,7 @@ type Labels = std::vec::IntoIter<Vec<Vec<u8>>>;
 impl Layout {
     /// Fails with a data error if the table's changes cannot be read.
     pub(super) async fn load(server: &MySql, connection: &mut Conn, name: TableName, map: &TableMapEvent<'_>) -> Result<Self> {
+        let PlainMap { map, is_compressed } = PlainMap::new(map)?;
         let collations = {
             let metadata = OptionalMetaExtractor::new(map.iter_optional_meta()).map_err(malformed)?;
             let count = usize::try_from(map.columns_count()).unwrap_or(usize::MAX);
@@ -59,7 +62,9 @@ impl Layout {
             let hint = "unless the table has been dropped, the user lacks SELECT on it, and snapshots omit its rows";
             tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), hint, "captured_table_hidden");
         }
-        Self::new(server, &definitions, name, map)
+        let mut layout = Self::new(server, &definitions, name, &map)?;
+        layout.encodings.iter_mut().zip(is_compressed).for_each(|(encoding, is_compressed)| encoding.is_compressed = is_compressed);
+        Ok(layout)
     }
 
     fn new(server: &MySql, definitions: &[Definition], name: TableName, map: &TableMapEvent<'_>) -> Result<Self> {
@@ -93,6 +98,9 @@ impl Layout {
             match (&encoding.sql_type, definition.map(|definition| &definition.sql_type)) {
                 (SqlType::Geometry, _) if shapes.next() == Some(GeometryType::GEOM_POINT) => encoding.sql_type = SqlType::Point,
                 (SqlType::Float { .. }, Some(declared @ SqlType::Float { .. })) => encoding.sql_type = declared.clone(),
+                (SqlType::String(Charset::Binary), Some(SqlType::Uuid)) if encoding.fixed_length() == Some(16) => {
+                    encoding.sql_type = SqlType::Uuid
+                }
                 _ => {}
             }
             let mut described = Column::new(&server.settings, &name, column.clone(), key.contains(&index));
@@ -156,7 +164,13 @@ impl Encoding {
             (MYSQL_TYPE_GEOMETRY, [_]) => SqlType::Geometry,
             _ => return Err(Error::data(format_args!("{wire_type:?} is not supported; ALTER TABLE with FORCE upgrades an old format"))),
         };
-        Ok(Self { wire_type, metadata: metadata.to_vec(), sql_type })
+        Ok(Self { wire_type, metadata: metadata.to_vec(), sql_type, is_compressed: false })
+    }
+
+    /// The bytes of `BINARY(n)`.
+    fn fixed_length(&self) -> Option<usize> {
+        let (ColumnType::MYSQL_TYPE_STRING, &[_, length]) = (self.wire_type, &self.metadata[..]) else { return None };
+        Some(length.into())
     }
 
     fn read<'a>(&'a self, data: &mut ParseBuf<'a>) -> io::Result<BinlogValue<'a>> {
@@ -190,6 +204,7 @@ impl Encoding {
     /// The value as a query returns it, except that Debezium's JSON from the log has no spaces.
     fn as_queried(&self, value: BinlogValue<'_>, is_legacy: bool) -> Result<Sql> {
         let value = match value {
+            BinlogValue::Value(Sql::Bytes(stored)) if self.is_compressed => Sql::Bytes(decompress(&stored)?),
             BinlogValue::Value(value) => value,
             BinlogValue::Jsonb(json) => {
                 json_text(json.parse().map_err(|error| Error::data(malformed(error)))?, if is_legacy { " " } else { "" }).into()
@@ -207,11 +222,9 @@ impl Encoding {
                     labels.iter().enumerate().filter(|(index, _)| bits.get(index / 8).is_some_and(|byte| (byte >> (index % 8)) & 1 == 1));
                 members.map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(",").into()
             }
-            (SqlType::String(Charset::Binary), Sql::Bytes(mut bytes)) => {
+            (SqlType::String(Charset::Binary) | SqlType::Uuid, Sql::Bytes(mut bytes)) => {
                 // The log omits the padding of `BINARY(n)`.
-                if let (ColumnType::MYSQL_TYPE_STRING, &[_, length]) = (self.wire_type, &self.metadata[..]) {
-                    bytes.resize(bytes.len().max(length.into()), 0);
-                }
+                bytes.resize(bytes.len().max(self.fixed_length().unwrap_or(0)), 0);
                 Sql::Bytes(bytes)
             }
             (SqlType::String(charset), Sql::Bytes(bytes)) if *charset != Charset::Utf8 => charset.decode(bytes)?.into(),

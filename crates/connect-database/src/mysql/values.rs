@@ -42,6 +42,8 @@ pub(super) enum SqlType {
     Enum(Vec<String>),
     Set(Vec<String>),
     Json,
+    /// MariaDB's, whose values are delivered as 16 bytes.
+    Uuid,
     Point,
     Geometry,
 }
@@ -107,6 +109,7 @@ impl SqlType {
             Self::Enum(labels) => Mapping::Labels(names::ENUM, escaped(labels)),
             Self::Set(labels) => Mapping::Labels(names::ENUM_SET, labels.clone()),
             Self::Json => Mapping::Named(names::JSON),
+            Self::Uuid => modes.uuid(),
             Self::Point => Mapping::Point,
             // Debezium ignores `NOT NULL` for this type.
             Self::Geometry => Mapping::Other(mapping::EXTENDED_GEOMETRY.clone().optional()),
@@ -142,10 +145,16 @@ pub(super) fn convert(column: &Column, calendar: Calendar, value: Sql) -> Result
         (Mapping::Boolean, Sql::Bytes(bytes)) => Ok(Value::Boolean(bytes != [0])),
         (Mapping::Bits(_), Sql::Bytes(bytes)) => Ok(Value::Bytes(bytes.into_iter().rev().collect())),
         (Mapping::Geometry | Mapping::Point | Mapping::Other(_), Sql::Bytes(bytes)) => spatial(mapping, &bytes),
+        (Mapping::Named(names::UUID), Sql::Bytes(bytes)) => uuid(&bytes).ok_or_else(|| mapping.mismatch()),
         (Mapping::String | Mapping::Named(_) | Mapping::Labels(..), Sql::Bytes(bytes)) => Charset::Utf8.decode(bytes).map(Value::String),
         (_, Sql::Bytes(bytes)) => mapping.number(&Charset::Utf8.decode(bytes)?),
         _ => Err(mapping.mismatch()),
     }
+}
+
+fn uuid(bytes: &[u8]) -> Option<Value> {
+    let hex = format!("{:032x}", u128::from_be_bytes(bytes.try_into().ok()?));
+    Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-").into())
 }
 
 /// The server stores the SRID, followed by the little-endian well-known binary form.

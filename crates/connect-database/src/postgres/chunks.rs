@@ -15,7 +15,7 @@ use super::relation::{Definition, Relation};
 use super::snapshot::{Published, parse_row};
 use super::{WalPosition, origin, parse_lsn};
 use crate::capture::output::{Chunk, MAX_BATCH_BYTES, Queries};
-use crate::capture::signal::Request;
+use crate::capture::signal::{Ordering, Request};
 use crate::capture::table::TableName;
 
 /// A transaction is invisible only while its session waits after the commit record, so few can be at a time.
@@ -112,7 +112,8 @@ impl Chunks {
     }
 
     async fn read(&mut self, published: &Published, request: &Request, limit: usize) -> Result<Chunk<WalPosition>> {
-        let relation = self.describe(published).await?;
+        let (relation, ordering) = self.describe(published).await?;
+        let request = &request.in_order(&ordering);
         let (client, table) = (&self.catalog.client, &relation.table);
         let key = relation.identity.iter().map(|index| quote(&table.columns[*index].name)).collect::<Result<Vec<_>>>()?;
         let mut cursor = match &request.cursor {
@@ -144,19 +145,20 @@ impl Chunks {
         let end = parse_lsn(client.query_one(END_OF_LOG, &[]).await.map_err(error)?.get(0))?;
         self.max_rows = if bytes >= MAX_BATCH_BYTES { rows.len() } else { self.max_rows.saturating_mul(2) };
         let origin = origin(&self.catalog.settings, &table.name, chrono::Utc::now().timestamp_micros(), [end, end], None, None);
-        Ok(Chunk { table: table.clone(), rows, cursor, end_of_log: WalPosition { lsn: end, ..WalPosition::default() }, origin })
+        Ok(Chunk { table: table.clone(), rows, cursor, ordering, end_of_log: WalPosition { lsn: end, ..WalPosition::default() }, origin })
     }
 
-    async fn describe(&mut self, published: &Published) -> Result<Arc<Relation>> {
+    async fn describe(&mut self, published: &Published) -> Result<(Arc<Relation>, Ordering)> {
         let definition = self.catalog.definition(published.oid, published.name.clone()).await?;
         let relation = match self.known.take() {
             Some((known, relation)) if known == definition => relation,
             _ => Arc::new(published.relation(&self.catalog, &definition).await?),
         };
+        let ordering = definition.ordering();
         self.known = Some((definition, relation.clone()));
         match relation.identity.is_empty() {
             true => Err(Error::failed("it needs a primary key or REPLICA IDENTITY USING INDEX")),
-            false => Ok(relation),
+            false => Ok((relation, ordering)),
         }
     }
 }

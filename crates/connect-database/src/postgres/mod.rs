@@ -96,6 +96,7 @@ impl Position for WalPosition {
     const LEGACY_SOURCE_FIELDS: usize = 5;
     const REQUIRED_SOURCE_FIELDS: &[&str] = &["schema", "table"];
     const LEGACY_MEMBER: &str = "system";
+    const KNOWS_WRITE_ORDER: bool = true;
 
     /// Debezium's `lsn` is that of a change, so it resumes after the last complete transaction and repeats the interrupted one.
     fn of_debezium(offset: &Json) -> Result<Option<Self>> {

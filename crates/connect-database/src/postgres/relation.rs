@@ -14,6 +14,7 @@ use super::client::error;
 use super::codec::Codec;
 use super::{WalPosition, defaults};
 use crate::capture::mapping::{Mapping, names};
+use crate::capture::signal::Ordering;
 use crate::capture::table::{Column, Table, TableName};
 
 const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
@@ -24,11 +25,12 @@ const MAX_TYPE_DEPTH: usize = 16;
 /// Generated columns are published only since PostgreSQL 18.
 const ATTRIBUTES: &str = "SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, \
     attgenerated <> '' AND current_setting('server_version_num')::int < 180000, \
-    CASE WHEN attgenerated = '' THEN pg_get_expr(adbin, adrelid) END FROM pg_attribute LEFT JOIN pg_attrdef \
+    CASE WHEN attgenerated = '' THEN pg_get_expr(adbin, adrelid) END, attcollation FROM pg_attribute LEFT JOIN pg_attrdef \
     ON (adrelid, adnum) = (attrelid, attnum) WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-/// Each with whether it identifies rows. The first is Debezium's record key.
+/// Each with whether it identifies rows, and whether it is deferrable. The first is Debezium's record key.
 const UNIQUE_INDEXES: &str = "SELECT ARRAY (SELECT unnest((indkey::int2[])[0:indnkeyatts - 1])), \
-    CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END FROM pg_index JOIN pg_class c ON c.oid = indrelid \
+    CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END, NOT indimmediate \
+    FROM pg_index JOIN pg_class c ON c.oid = indrelid \
     JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = $1 AND indisunique AND indexprs IS NULL ORDER BY NOT indisprimary, i.relname";
 const TYPE: &str = "SELECT typtype::text, typbasetype, typtypmod, CASE WHEN typinput = 'array_in'::regproc AND typdelim = ',' \
     THEN typelem END, ARRAY (SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder), typname::text \
@@ -51,6 +53,8 @@ pub(super) struct Definition {
     attributes: Vec<Attribute>,
     /// The numbers of each unique index's columns, and whether it identifies rows.
     indexes: Vec<(Vec<i16>, bool)>,
+    /// Whether two rows can have the same record key within a transaction.
+    is_key_deferrable: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -62,6 +66,7 @@ struct Attribute {
     required: bool,
     is_unlogged: bool,
     default: Option<String>,
+    collation: u32,
 }
 
 impl Catalog {
@@ -74,10 +79,13 @@ impl Catalog {
             required: row.get(4),
             is_unlogged: row.get(5),
             default: row.get(6),
+            collation: row.get(7),
         };
         let attributes = self.client.query(ATTRIBUTES, &[&oid]).await.map_err(error)?.iter().map(attribute).collect();
         let indexes = self.client.query(UNIQUE_INDEXES, &[&oid]).await.map_err(error)?;
-        Ok(Definition { oid, name, attributes, indexes: indexes.iter().map(|row| (row.get(0), row.get(1))).collect() })
+        let is_key_deferrable = indexes.first().is_some_and(|row| row.get(2));
+        let indexes = indexes.iter().map(|row| (row.get(0), row.get(1))).collect();
+        Ok(Definition { oid, name, attributes, indexes, is_key_deferrable })
     }
 
     /// Describes a table with the given columns. Without `flags_are_key`, the identifying columns come from the catalog.
@@ -110,6 +118,11 @@ impl Catalog {
         let table = Table::with_key::<WalPosition>(&self.settings, name.clone(), columns, key)?;
         if !table.has_record_key() {
             tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), "table_has_no_key");
+        }
+        if definition.is_key_deferrable && table.has_record_key() && self.settings.key_patterns(name).is_empty() {
+            let risk = "if a statement gives a row the key that another row then gives up, a copy by key loses that row";
+            let remedy = "name columns that are always unique in message.key.columns, or make the key NOT DEFERRABLE";
+            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy, "table_key_deferrable");
         }
         Ok(Relation { table: Arc::new(table), codecs, identity, oid: *oid })
     }
@@ -146,6 +159,14 @@ impl Catalog {
 }
 
 impl Definition {
+    /// The order of the identifying index. Another table under the same name has another one.
+    pub(super) fn ordering(&self) -> Ordering {
+        let numbers = self.indexes.iter().filter(|(_, identifies)| *identifies).flat_map(|(numbers, _)| numbers);
+        let key = numbers.filter_map(|number| self.attributes.iter().find(|attribute| attribute.number == *number));
+        let parts = key.map(|it| format!("{} {} {} {} {}", self.oid, it.number, it.type_id, it.modifier, it.collation));
+        Ordering::new(&Vec::from_iter(parts))
+    }
+
     /// The columns of a snapshot. `published` lists those of the publication. Debezium adds the generated ones, which the log lacks.
     pub(super) fn columns(&self, published: Option<&[String]>, with_generated: bool) -> Vec<ColumnInfo> {
         let is_published = |attribute: &Attribute| published.is_none_or(|names| names.contains(&attribute.name));
@@ -207,10 +228,11 @@ mod tests {
             required: false,
             is_unlogged: *is_unlogged,
             default: None,
+            collation: 0,
         };
         let (attributes, indexes) = ((1..).zip(columns).map(attribute).collect(), vec![(key.to_vec(), true)]);
         let logged: Vec<_> = logged.iter().map(|(name, flags)| ColumnInfo::new(*flags, (*name).into(), 23, -1)).collect();
-        Definition { oid: 1, name: TableName::default(), attributes, indexes }.keys(&logged, flags_are_key).1
+        Definition { oid: 1, name: TableName::default(), attributes, indexes, is_key_deferrable: false }.keys(&logged, flags_are_key).1
     }
 
     #[test]

@@ -16,6 +16,8 @@ use crate::endpoint::Endpoint;
 const QUEUED_MESSAGES: usize = 16;
 /// Creating a slot waits for all open transactions.
 const NO_LOCK_TIMEOUT: &str = "SET lock_timeout = 0";
+/// A role's own setting could hide the warning about a missing publication.
+const SEND_WARNINGS: &str = "SET client_min_messages = warning";
 const SENDER_TIMEOUT: &str = "SELECT setting FROM pg_settings WHERE name = 'wal_sender_timeout'";
 /// The fewest status requests that must stay unanswered before the server counts as gone.
 const MIN_UNANSWERED: u32 = 3;
@@ -43,6 +45,7 @@ impl Replication {
             connection.query(client::SESSION).await?;
             connection.query(client::NO_TIMEOUTS).await?;
             connection.query(NO_LOCK_TIMEOUT).await?;
+            connection.query(SEND_WARNINGS).await?;
             Ok(Self(connection))
         };
         endpoint.connect_within(Box::pin(connecting)).await

@@ -29,6 +29,8 @@ const TABLES: &str = "SELECT schemaname::text, tablename::text, c.oid, c.relkind
 const CHANGED_TABLE: &str = "SELECT relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' \
     AND c.oid >= 16384 AND (c.oid = ANY ($1) OR c.oid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid())) \
     AND (relfilenode, c.oid) IS DISTINCT FROM (pg_relation_filenode(c.oid), to_regclass(format('%I.%I', nspname, relname))::oid) LIMIT 1";
+/// By transaction ID, then by statement. A row's place alone would not do, because new rows fill the space of deleted ones.
+const WRITE_ORDER: &str = " ORDER BY age(xmin) DESC, cmin::text::bigint, ctid";
 
 /// An open transaction that holds a lock on each captured table.
 pub(crate) struct Snapshot {
@@ -73,7 +75,11 @@ impl Snapshot {
                 continue;
             }
             let origin = origin(&self.catalog.settings, &table.name, started, [lsn, lsn], None, Some(lsn));
-            let query = select(table, &published.from, published.row_filter.as_deref(), output.lower_bound())?;
+            let row_filter = published.row_filter.as_deref();
+            let query = match output.needs_write_order(table) {
+                true => select_unordered(table, &published.from, row_filter)? + WRITE_ORDER,
+                false => select(table, &published.from, row_filter, output.lower_bound())?,
+            };
             let mut messages = std::pin::pin!(self.catalog.client.simple_query_raw(&query).await.map_err(error)?);
             while let Some(message) = messages.try_next().await.map_err(error)? {
                 let SimpleQueryMessage::Row(row) = message else { continue };
@@ -145,10 +151,13 @@ async fn lock_tables(catalog: &Catalog) -> Result<Vec<(Published, Relation)>> {
     Ok(tables)
 }
 
-fn select(table: &Table, from: &str, row_filter: Option<&str>, lower_bound: Option<i64>) -> Result<String> {
+fn select_unordered(table: &Table, from: &str, row_filter: Option<&str>) -> Result<String> {
     let columns = table.columns.iter().map(|column| if column.is_used() { quote(&column.name) } else { Ok("NULL".to_owned()) });
-    let mut query =
-        format!("SELECT {} FROM {from} WHERE ({})", columns.collect::<Result<Vec<_>>>()?.join(", "), row_filter.unwrap_or("true"));
+    Ok(format!("SELECT {} FROM {from} WHERE ({})", columns.collect::<Result<Vec<_>>>()?.join(", "), row_filter.unwrap_or("true")))
+}
+
+fn select(table: &Table, from: &str, row_filter: Option<&str>, lower_bound: Option<i64>) -> Result<String> {
+    let mut query = select_unordered(table, from, row_filter)?;
     for (index, (column, order)) in table.sort_key().into_iter().enumerate() {
         let name = quote(&column.name)?;
         if let (0, Some(bound)) = (index, lower_bound) {

@@ -13,11 +13,13 @@ use milena_connect_api::{Error, Result};
 use milena_security::tls::ClientStream;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
-use postgres_protocol::message::backend::{ErrorResponseBody, Header, Message};
+use postgres_protocol::message::backend::{ErrorFields, ErrorResponseBody, Header, Message, NoticeResponseBody};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
+use super::LOG_TARGET;
+use crate::capture::Gap;
 use crate::endpoint::{Endpoint, TlsMode};
 use crate::transport::{self, error};
 
@@ -29,6 +31,9 @@ const COPY_BOTH_RESPONSE: u8 = b'W';
 /// The errors that are permanent: a missing or invalid slot, a refused login, missing rights or
 /// database, an invalid command or parameter, and an invalid server configuration.
 const FATAL_STATES: &[&str] = &["55000", "42704", "28000", "28P01", "42501", "3D000", "42601", "22023", "F0000"];
+/// The server functions that report a missing publication: with an error before PostgreSQL 18, and since then only with a warning.
+/// Unlike the messages, their names are not translated.
+const PUBLICATION_LOOKUPS: &[&str] = &["get_publication_oid", "LoadPublications"];
 
 pub(super) struct Connection {
     stream: ClientStream,
@@ -157,7 +162,8 @@ impl Connection {
                 self.received = BytesMut::from(&self.received[..]);
             }
             match message {
-                None | Some(Message::NoticeResponse(_) | Message::ParameterStatus(_)) => {}
+                None | Some(Message::ParameterStatus(_)) => {}
+                Some(Message::NoticeResponse(body)) => on_notice(&body)?,
                 Some(Message::ErrorResponse(body)) => return Err(reported(&body)),
                 Some(message) => return Ok(Some(message)),
             }
@@ -193,11 +199,32 @@ async fn negotiate(endpoint: &Endpoint) -> Result<ClientStream> {
     transport::encrypt(stream, endpoint).await
 }
 
+/// After the warning about a missing publication, the server omits changes, and its keepalives would move the offset past them.
+fn on_notice(body: &NoticeResponseBody) -> Result<()> {
+    let field = |tag| find_field(body.fields(), tag).unwrap_or_default();
+    if PUBLICATION_LOOKUPS.contains(&field(b'R').as_str()) {
+        return Err(missing_publication(&field(b'M')));
+    }
+    if field(b'V') == "WARNING" {
+        tracing::warn!(target: LOG_TARGET, code = ?field(b'C'), text = ?field(b'M'), detail = ?field(b'D'), "database_warning");
+    }
+    Ok(())
+}
+
+fn missing_publication(message: &str) -> Error {
+    Gap(format!("the publication was missing when a change was logged ({message}), so its replication slot is unusable; drop the slot"))
+        .into()
+}
+
+fn find_field(mut fields: ErrorFields<'_>, tag: u8) -> Option<String> {
+    fields.find(|field| Ok(field.type_() == tag)).ok().flatten().map(|field| lossy_text(field.value_bytes()))
+}
+
 fn reported(body: &ErrorResponseBody) -> Error {
-    let field = |tag| {
-        let found = body.fields().find(|field| Ok(field.type_() == tag)).ok().flatten();
-        found.map(|field| lossy_text(field.value_bytes()))
-    };
+    let field = |tag| find_field(body.fields(), tag);
+    if field(b'R').is_some_and(|routine| PUBLICATION_LOOKUPS.contains(&routine.as_str())) {
+        return missing_publication(&field(b'M').unwrap_or_default());
+    }
     let (code, detail) = (field(b'C').unwrap_or_default(), field(b'D').map(|detail| format!(": {detail}")).unwrap_or_default());
     let message = format!("{}{detail} (SQLSTATE {code})", field(b'M').unwrap_or_default());
     if FATAL_STATES.contains(&code.as_str()) { Error::failed(message) } else { Error::retriable(message) }

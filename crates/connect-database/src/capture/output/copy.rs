@@ -28,6 +28,13 @@ impl<P: Position> Output<P> {
             () => "first_in_data_collection",
         };
         self.progress().enter(table)?;
+        if table.is_unordered_outbox && P::KNOWS_WRITE_ORDER {
+            self.progress().forget_order();
+        }
+        if table.is_unordered_outbox && self.progress().is_keyed() {
+            let remedy = "give the table an auto-increment primary key, or start the connector before the first event is written";
+            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), remedy, "outbox_backlog_unordered");
+        }
         if self.settings.exactly_once && !self.progress().is_keyed() {
             let limit = "producer.override.transaction.timeout.ms";
             tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), limit, "snapshot_table_needs_one_transaction");
@@ -36,12 +43,17 @@ impl<P: Position> Output<P> {
         Ok(true)
     }
 
+    /// Whether the rows of `table`, which is the current one, must come in the order in which they were written.
+    pub(crate) fn needs_write_order(&self, table: &Table) -> bool {
+        table.is_unordered_outbox && self.progress.as_ref().is_some_and(|progress| !progress.is_keyed())
+    }
+
     /// The value of the first key column below which all rows of the current table are copied.
     pub(crate) fn lower_bound(&self) -> Option<i64> {
         self.progress.as_ref()?.lower_bound()
     }
 
-    /// Adds a row of the current table. Rows arrive in the order of [`Table::sort_key`].
+    /// Adds a row of the current table. Rows arrive in the order of [`Table::sort_key`], unless they need their write order.
     pub(crate) async fn copy_row(&mut self, table: &Table, row: Row, origin: &Origin) -> Result<()> {
         if self.is_full() {
             self.flush().await?;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{LOG_TARGET, Origin, Output, size};
 use crate::capture::Position;
-use crate::capture::signal::{Request, Signal};
+use crate::capture::signal::{Ordering, Request, Signal};
 use crate::capture::signal_topic::{self, Delivered};
 use crate::capture::table::{Row, Table, TableName};
 
@@ -45,6 +45,8 @@ pub(crate) struct Chunk<P> {
     pub(crate) rows: Vec<Result<Row, Unreadable>>,
     /// Where the next chunk starts, in a form of the database's choice; `None` after the last.
     pub(crate) cursor: Option<String>,
+    /// The order in which the rows were read. The reader passes it to [`Request::in_order`] first.
+    pub(crate) ordering: Ordering,
     /// The end of the log after the read.
     pub(crate) end_of_log: P,
     pub(crate) origin: Origin,
@@ -63,6 +65,7 @@ pub(super) struct Window<P> {
     /// The index in `rows` by `identity`.
     indexes: BTreeMap<String, usize>,
     cursor: Option<String>,
+    ordering: Ordering,
     end_of_log: P,
     origin: Origin,
 }
@@ -153,7 +156,7 @@ impl<P: Position> Output<P> {
     }
 
     fn open(&mut self, chunk: Chunk<P>) -> Result<()> {
-        let Chunk { table, rows: read, cursor, end_of_log, origin } = chunk;
+        let Chunk { table, rows: read, cursor, ordering, end_of_log, origin } = chunk;
         self.claim_topic(&table)?;
         let (mut rows, mut indexes) = (Vec::with_capacity(read.len()), BTreeMap::new());
         for row in read {
@@ -165,12 +168,12 @@ impl<P: Position> Output<P> {
                 Err(Unreadable { id, error }) => self.reject(&id, error)?,
             }
         }
-        self.window = Some(Window { table, rows, indexes, cursor, end_of_log, origin });
+        self.window = Some(Window { table, rows, indexes, cursor, ordering, end_of_log, origin });
         Ok(())
     }
 
     fn close(&mut self, window: Window<P>) -> Result<()> {
-        let Window { table, rows, cursor, origin, .. } = window;
+        let Window { table, rows, cursor, ordering, origin, .. } = window;
         let source = self.source.build(if self.settings.modes.is_legacy() { "true" } else { "incremental" }, origin)?;
         let bytes = rows.iter().flatten().flatten().map(size).sum();
         let record = |row: Row| {
@@ -181,7 +184,10 @@ impl<P: Position> Output<P> {
         self.settings.metrics.snapshot_rows.add(records.len() as u64);
         self.push_rows(records, bytes);
         match self.agenda.requests.front_mut().filter(|_| cursor.is_some()) {
-            Some(request) => request.cursor = cursor,
+            Some(request) => {
+                request.cursor = cursor;
+                request.ordering = Some(ordering);
+            }
             None => {
                 self.agenda.requests.pop_front();
                 self.commit_at = Instant::now();

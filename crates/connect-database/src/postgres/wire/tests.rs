@@ -128,3 +128,14 @@ async fn login_failures_are_classified() {
         assert_fails(&server.endpoint, until_login(&server, &response), kind, reason).await;
     }
 }
+
+#[tokio::test]
+async fn the_warning_about_a_missing_publication_ends_the_stream_before_the_next_keepalive() {
+    let server = Server::new("127.0.0.1", TlsMode::VerifyFull).await;
+    let warning = |routine: &str| message(b'N', format!("VWARNING\0C55000\0Mtext\0R{routine}\0\0").as_bytes());
+    let messages = [logged_in(), warning("other"), message(b'd', b"change"), warning("LoadPublications"), message(b'd', b"k")].concat();
+    let (mut connection, _stream) = tokio::join!(open(&server.endpoint), until_login(&server, &messages));
+    assert_eq!(connection.next().await.unwrap(), "change");
+    let error = connection.next().await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Failed && error.to_string().contains("changes may be missing"), "{error:?}");
+}

@@ -1,6 +1,7 @@
 """Capture under changes of keys, publications and columns, and of tables whose keys or types need care."""
 import json
 import re
+import uuid
 from collections.abc import Callable
 
 from capture import Pipeline, series
@@ -43,7 +44,7 @@ def change_the_key_during_an_incremental_snapshot(pipeline: Pipeline) -> None:
     capture(pipeline, "keys", "orders", options | {"snapshot.mode": "no_data"})
     until("the first offset", lambda: pipeline.rest.call("GET", "/connectors/keys/offsets")[1].get("offsets"))
     table = f"{database.namespace}.orders"
-    sleep = "(SELECT pg_sleep(seconds) FROM gate)::text = $q$$q$" if is_postgres else "(SELECT SLEEP(seconds / 20) FROM gate) = 0"
+    sleep = "(SELECT pg_sleep(seconds) FROM gate)::text = $q$$q$" if is_postgres else "(SELECT SLEEP(seconds / 20) FROM source.gate) = 0"
     signal = {"data-collections": [table], "additional-conditions": [{"data-collection": table, "filter": sleep}]}
     database.sql(f"INSERT INTO signals VALUES ('1', 'execute-snapshot', '{json.dumps(signal)}')")
     until("the first chunk", lambda: pipeline.site.end_offset(pipeline.bootstrap, f"keys.{table}"))
@@ -60,7 +61,7 @@ def route_an_outbox_backlog(pipeline: Pipeline) -> None:
     is_postgres = isinstance(database, Postgres)
 
     def insert(numbers: range) -> str:
-        return "".join(f"INSERT INTO outbox VALUES (CAST(md5('{n}') AS uuid), 'Order', '7', '{n}');" for n in numbers)
+        return "".join(f"INSERT INTO outbox VALUES ('{uuid.uuid5(uuid.NAMESPACE_OID, str(n))}', 'Order', '7', '{n}');" for n in numbers)
 
     database.sql("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, payload text);" + insert(range(-9, 10)))
     database.sql(f"DELETE FROM outbox WHERE payload LIKE '-%'; {'VACUUM outbox;' * is_postgres} BEGIN; {insert(range(10, 25))} COMMIT")

@@ -73,7 +73,7 @@ pub fn confluent_jdbc_sink_connector() -> impl SinkConnector {
 
 /// The transform that replaces a change event by its row, in place of Debezium's `ExtractNewRecordState`.
 pub fn unwrap_transform(config: &Config) -> Result<impl Transform + use<>> {
-    transform::unwrap::ExtractNewRecordState::new(config)
+    transform::unwrap::build(config)
 }
 
 /// The transform that turns the rows of an outbox table into events, in place of Debezium's `EventRouter`.

@@ -29,7 +29,7 @@ mod time;
 mod upload;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{ForeignOption, simple_name};
+use milena_connect_api::support::{ForeignOption, OutputVersion, simple_name};
 use milena_connect_api::{Config, Connector, Error, Key, Kind, Problem, Result, Sink, SinkConnector, TaskContext};
 
 use self::task::Task;
@@ -91,6 +91,11 @@ impl Connector for ObjectSink {
 #[async_trait]
 impl SinkConnector for ObjectSink {
     async fn start(&self, TaskContext { config, is_legacy, .. }: TaskContext) -> Result<Box<dyn Sink>> {
+        // Output version 1 had no other format.
+        let may_be_original = Dialect::of(&config).is_none() && class(&config, "format.class") == "JsonFormat";
+        if may_be_original && !is_legacy && OutputVersion::of(&config) == OutputVersion::Unknown {
+            return Err(OutputVersion::undecided("the paths and decimals of objects"));
+        }
         let dialect = Dialect::of(&config).unwrap_or(if is_legacy { Dialect::Original } else { Dialect::Confluent });
         // A Java worker may have stored the configuration, and placeholders may resolve differently by now.
         for Problem { option, message, .. } in self.validate(&config).await {

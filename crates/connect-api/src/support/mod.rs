@@ -4,6 +4,7 @@ mod alteration;
 pub mod avro;
 mod foreign;
 pub mod json_value;
+mod output_version;
 mod partitions;
 mod rewrite;
 mod source_metrics;
@@ -14,6 +15,7 @@ use std::path::Path;
 
 pub use self::alteration::Alteration;
 pub use self::foreign::ForeignOption;
+pub use self::output_version::OutputVersion;
 pub use self::partitions::{Outcome, PartitionState, Progress};
 pub use self::rewrite::Rewrite;
 pub use self::source_metrics::{SourceMetrics, SourceSample};

@@ -75,6 +75,11 @@ impl TimeFormat {
     pub fn parse(&self, text: &str) -> Result<i64> {
         parse::parse(&self.0, text, super::wall_clock_ms())
     }
+
+    /// As [`parse`](Self::parse), but fails unless the time has every field as the text gives it. 30 February is then an error.
+    pub fn parse_strictly(&self, text: &str) -> Result<i64> {
+        parse::parse_strictly(&self.0, text, super::wall_clock_ms())
+    }
 }
 
 /// `None` if the field is a number. `time` is in milliseconds since midnight.

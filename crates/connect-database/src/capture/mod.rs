@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{ForeignOption, OwnedTask, SourceMetrics};
+use milena_connect_api::support::{ForeignOption, OutputVersion, OwnedTask, SourceMetrics};
 use milena_connect_api::{
     Config, Connector, Error, Json, Key, Planner, Problem, Properties, Result, Source, SourceBatch, SourceConnector, SourceOffsets,
     TaskContext, Type,
@@ -224,6 +224,11 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
 
     fn defines_transactions(&self, _: &Config) -> bool {
         true
+    }
+
+    fn output_version(&self, config: &Config, offsets: &SourceOffsets) -> OutputVersion {
+        let partition = serde_json::json!({ "server": config.get("topic.prefix") });
+        offsets.get(&partition).map_or(OutputVersion::Unknown, Offset::<D::Position>::output_version)
     }
 
     fn check_offset(&self, _: &Config, _: &Json, offset: &Json) -> Result<()> {

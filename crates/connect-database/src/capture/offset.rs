@@ -1,5 +1,6 @@
 //! What a source stores as its offset, and how it reads the offsets of the first release and of Debezium.
 
+use milena_connect_api::support::OutputVersion;
 use milena_connect_api::{Config, Error, Json, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -41,12 +42,22 @@ pub(super) struct Offset<P> {
 impl Format {
     /// `stored` is the format of the records so far.
     pub(super) fn choose(config: &Config, stored: Option<Self>) -> Result<Self> {
-        let format = match stored.unwrap_or_default() {
+        let version = OutputVersion::of(config);
+        let is_chosen = stored.is_some() || config.is("record.format", "legacy") || config.is("record.format", "debezium");
+        if version == OutputVersion::Unknown && !is_chosen {
+            return Err(OutputVersion::undecided("the keys and schemas of change events"));
+        }
+        let default = if version == OutputVersion::First { Self::Legacy } else { Self::Debezium };
+        let format = match stored.unwrap_or(default) {
             _ if config.is("record.format", "legacy") => Self::Legacy,
             Self::Legacy if config.is("record.format", "debezium") => Self::Debezium,
             stored => stored,
         };
         match format {
+            // The keys would differ from Debezium's in the order of a decimal's parameters.
+            Self::Debezium | Self::BinaryUuids if version == OutputVersion::First => {
+                Err(Error::config("Debezium's record format needs milena.output.version=2"))
+            }
             Self::Legacy if config.is(UUID_MODE, "string") => Err(Error::config("uuid.handling.mode=string needs record.format=debezium")),
             Self::BinaryUuids if config.is(UUID_MODE, "string") => Ok(Self::Debezium),
             Self::Debezium if config.is(UUID_MODE, "bytes") => Ok(Self::BinaryUuids),
@@ -62,6 +73,14 @@ impl<P: Position> Offset<P> {
 
     pub(super) fn parse(json: &Json) -> Result<Self> {
         Self::read(json).map_err(|error| Error::config(format_args!("invalid offset {json}: {error}")))
+    }
+
+    /// Only the first release stored legacy offsets without their format.
+    pub(super) fn output_version(json: &Json) -> OutputVersion {
+        match Self::read(json) {
+            Ok(offset) if offset.format == Format::Legacy && json.get("format").is_none() => OutputVersion::First,
+            _ => OutputVersion::Second,
+        }
     }
 
     pub(super) fn to_json(&self) -> Result<Json> {

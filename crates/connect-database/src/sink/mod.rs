@@ -3,7 +3,7 @@
 //! Each batch is one database transaction, and its offsets are committed afterwards. A crash in between repeats the batch, which
 //! upserts and deletes tolerate.
 //!
-//! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` (values),
+//! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
 //! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `widening`, `batch` (transactions), `sql`,
 //! `connection`.
 
@@ -12,6 +12,7 @@ mod catalog;
 mod column;
 mod connection;
 mod exact;
+mod first;
 mod naming;
 mod operation;
 mod options;

@@ -1,6 +1,6 @@
 //! The options of Debezium's and Confluent's JDBC sinks, and the settings that either set of names yields.
 
-use milena_connect_api::support::ForeignOption;
+use milena_connect_api::support::{ForeignOption, OutputVersion};
 use milena_connect_api::{Config, Error, Key, Kind, Problem, Result};
 
 use super::naming::{Case, NameFormat};
@@ -145,6 +145,7 @@ pub(super) enum KeyMode {
 
 pub(super) struct Settings {
     pub(super) vendor: Vendor,
+    pub(super) version: OutputVersion,
     pub(super) write: Action,
     pub(super) key_mode: KeyMode,
     pub(super) key_fields: Vec<String>,
@@ -218,6 +219,8 @@ impl Settings {
         let evolves = config.is("schema.evolution", "basic");
         Ok(Self {
             vendor,
+            // Output version 1 had only Debezium's class.
+            version: vendor.choose(OutputVersion::of(config), OutputVersion::Second),
             write: writes.into_iter().find(|(mode, _)| config.is("insert.mode", mode)).map_or(Action::Insert, |(_, action)| action),
             key_mode,
             key_fields: match list(fields) {

@@ -1,4 +1,4 @@
-use milena_connect_api::support::properties;
+use milena_connect_api::support::{OutputVersion, properties};
 use milena_connect_api::{Data, ErrorKind, Record, Schema, Struct, TopicPartition, Transform, Type, Value};
 
 use super::batch::{MAX_STATEMENT_BYTES, statement_rows};
@@ -8,7 +8,7 @@ use super::operation::Operation;
 use super::parameter::Parameter;
 use super::sql::Dialect;
 use super::*;
-use crate::capture::mapping::{Mapping, Unit};
+use crate::capture::mapping::{Mapping, Unit, point};
 use crate::capture::output::Change;
 use crate::capture::tests::{orders, records, row, table};
 use crate::endpoint::{Endpoint, TlsMode};
@@ -305,4 +305,30 @@ fn nanoseconds_are_not_cut_before_the_column_is_known() {
     assert_eq!(text("io.debezium.time.NanoTimestamp", -1), "1969-12-31 23:59:59.999999999");
     assert_eq!(text("io.debezium.time.NanoTimestamp", 1000), "1970-01-01 00:00:00.000001");
     assert_eq!(text("io.debezium.time.NanoTime", 1001), "00:00:00.000001001");
+}
+
+#[test]
+fn each_output_version_keeps_its_values_and_column_types() {
+    let cases: [(Mapping, Value, &str, &str); 6] = [
+        (Mapping::Int32, 1.into(), "integer 1", "integer 1"),
+        (Mapping::Boolean, true.into(), "boolean 1", "boolean true"),
+        (Mapping::Array(Mapping::Boolean.into()), Value::Array(vec![false.into()]), r#"boolean[] {"0"}"#, r#"boolean[] {"false"}"#),
+        (Mapping::Named("io.debezium.data.Json"), "[1]".into(), "jsonb [1]", "json [1]"),
+        (Mapping::Bits(i32::MAX), Value::Bytes(vec![5, 0].into()), "varbit 0000000000000101", "varbit 101"),
+        (Mapping::Point, point(1.5, 2.0, 0).unwrap(), r#"jsonb {"#, "point (1.5,2.0)"),
+    ];
+    for (mapping, value, first, second) in cases {
+        let record = &records(&table("t", &[("c", mapping, false)]), vec![Change::Insert(vec![value])])[0];
+        let written = |version: OutputVersion| {
+            let config = version.pass_to(config(&[("primary.key.mode", "none")]));
+            let Operation { target, cells, .. } =
+                rules(Dialect::Postgres, Vendor::Debezium, &config).operation(&consumed(record))?.unwrap();
+            let statement = Dialect::Postgres.create_table(&target, &cells).unwrap();
+            Ok::<_, Error>(format!("{} {}", statement.rsplit(' ').next().unwrap().trim_end_matches(')'), cells[0].value.text().unwrap()))
+        };
+        assert!(written(OutputVersion::First).unwrap().starts_with(first), "{first}");
+        assert_eq!(written(OutputVersion::Second).unwrap(), second);
+        let expected = if first == second { Ok(second.to_owned()) } else { Err(ErrorKind::Config) };
+        assert_eq!(written(OutputVersion::Unknown).map_err(|error| error.kind()), expected);
+    }
 }

@@ -1,8 +1,10 @@
 //! `ExtractNewRecordState`: replaces a change event with the row that it contains.
 
+mod first;
+
 use std::sync::Arc;
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Alteration, OutputVersion};
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
 use super::{DerivedSchemas, LOG_TARGET, add_field, change_event, field, member, required};
@@ -56,6 +58,23 @@ enum Tombstones {
 struct Addition {
     path: String,
     name: String,
+}
+
+/// The transform of one output version.
+pub(crate) struct Versioned(Box<dyn Transform>);
+
+pub(crate) fn build(config: &Config) -> Result<Versioned> {
+    Ok(Versioned(match OutputVersion::of(config) {
+        OutputVersion::First => Box::new(first::ExtractNewRecordState::new(config)?),
+        OutputVersion::Second => Box::new(ExtractNewRecordState::new(config)?),
+        OutputVersion::Unknown => return Err(OutputVersion::undecided("the schemas and tombstones of ExtractNewRecordState")),
+    }))
+}
+
+impl Transform for Versioned {
+    fn apply(&mut self, record: Record) -> Result<Option<Record>> {
+        self.0.apply(record)
+    }
 }
 
 impl ExtractNewRecordState {

@@ -70,6 +70,13 @@ pub(super) async fn status(State(shared): Worker, Path(name): Name) -> Reply {
     ok(connector_status(&shared, &name, None)?)
 }
 
+/// Kafka's responses get no further member, because Java's clients refuse one that they do not know.
+pub(super) async fn output(State(shared): Worker, Path(name): Name) -> Reply {
+    refresh(&shared).await;
+    shared.connector_config(&name)?;
+    ok(json!({ "version": shared.configs.read(|state| state.output(&name)?.number()) }))
+}
+
 pub(super) async fn restart(State(shared): Worker, Path(name): Name, query: Query) -> Reply {
     let restart =
         Restart { include_tasks: has(&query, "includeTasks", "true"), only_failed: has(&query, "onlyFailed", "true"), task: None };

@@ -1,12 +1,14 @@
 //! Creates, changes and deletes connectors by writing to the config topic.
 
+use milena_connect_api::support::OutputVersion;
 use serde_json::Value as Json;
 use tokio::sync::MutexGuard;
 
 use super::Shared;
+use super::settings::Mode;
 use super::setup::Setup;
 use crate::config::properties_from_json;
-use crate::storage::configs::{Restart, Target, connector_entry, restart_entry, target_entry, task_entries};
+use crate::storage::configs::{Restart, Target, connector_entry, output_entry, restart_entry, target_entry, task_entries};
 use crate::storage::statuses::status_entry;
 use crate::storage::{Entry, Job};
 use crate::{Error, ErrorKind, Properties};
@@ -84,8 +86,7 @@ impl Shared {
         if self.connector_config(&name).is_ok() {
             return Err(Refusal::Exists(name));
         }
-        // The state comes first, so that the connector does not start in between.
-        Ok(self.configs.apply(&[target_entry(&name, target), connector_entry(&name, Some(&config))]).await?)
+        Ok(self.configs.apply(&self.creation(&name, &config, target)).await?)
     }
 
     /// Creates or replaces a connector, and returns whether it was created. An unchanged configuration restarts nothing.
@@ -93,9 +94,10 @@ impl Shared {
         let config = self.validated(name, config).await?;
         let _turn = self.take_turn().await?;
         let old = self.connector_config(name).ok();
-        if old.as_ref() != Some(&config) {
-            let fresh_state = old.is_none().then(|| target_entry(name, None));
-            self.configs.apply(&fresh_state.into_iter().chain([connector_entry(name, Some(&config))]).collect::<Vec<_>>()).await?;
+        match &old {
+            None => self.configs.apply(&self.creation(name, &config, None)).await?,
+            Some(old) if *old != config => self.configs.apply(&[connector_entry(name, Some(&config))]).await?,
+            Some(_) => {}
         }
         Ok(old.is_none())
     }
@@ -109,9 +111,12 @@ impl Shared {
         Ok(self.configs.apply(&[connector_entry(name, Some(&self.validated(name, config).await?))]).await?)
     }
 
-    /// Offsets are kept, as in Kafka.
+    /// Offsets are kept, as in Kafka. So is output version 1, for a connector that is created again and continues at them.
     pub(crate) async fn delete_connector(&self, name: &str) -> Result<(), Refusal> {
-        self.change(name, vec![connector_entry(name, None), target_entry(name, None)]).await?;
+        self.configs.read_to_end().await?;
+        let mut entries = vec![connector_entry(name, None), target_entry(name, None)];
+        entries.extend((!self.has_first_output(name)).then(|| output_entry(name, None)));
+        self.change(name, entries).await?;
         let entries: Vec<_> =
             self.statuses.read(|state| state.of(name).map(|(job, _)| status_entry(job, None)).chain(state.forget_topics(name)).collect());
         Ok(self.statuses.apply(&entries).await?)
@@ -150,6 +155,21 @@ impl Shared {
         let turn = self.control.lock().await;
         self.configs.read_to_end().await?;
         Ok(turn)
+    }
+
+    /// The connector's own record comes last, so that it does not start in between.
+    fn creation(&self, name: &str, config: &Properties, target: Option<Target>) -> Vec<Entry> {
+        let mut entries = vec![target_entry(name, target)];
+        // A standalone worker creates its connectors at each start.
+        if self.settings.mode != Mode::Standalone && !self.has_first_output(name) {
+            entries.push(output_entry(name, Some(OutputVersion::Second)));
+        }
+        entries.push(connector_entry(name, Some(config)));
+        entries
+    }
+
+    fn has_first_output(&self, name: &str) -> bool {
+        self.configs.read(|state| state.output(name)) == Some(OutputVersion::First)
     }
 
     /// Writes `entries` if the connector exists.

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_connect_api::support::PartitionState;
+use milena_connect_api::support::{OutputVersion, PartitionState};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -124,9 +124,9 @@ impl JobContext {
         }
     }
 
-    pub(super) fn task_context(&self, setup: &Setup) -> TaskContext {
+    pub(super) fn task_context(&self, setup: &Setup, version: OutputVersion) -> TaskContext {
         let (connector, task) = (self.job.connector.clone(), self.job.task.unwrap_or_default());
-        let mut context = TaskContext::new(connector, task, setup.config.clone());
+        let mut context = TaskContext::new(connector, task, version.pass_to(setup.config.clone()));
         context.exactly_once = self.shared.settings.exactly_once();
         context
     }

@@ -91,7 +91,7 @@ async fn alter_sink(shared: &Shared, setup: &Setup, changes: Option<Offsets>) ->
     }
     if !committed.is_empty() {
         // Offsets without a stamp stay so, because only a task can tell where they come from.
-        let stamp = Stamp::is_legacy(&admin.list_group_offsets(&group).await?).map(|is_legacy| Stamp { topic: None, is_legacy });
+        let stamp = Stamp::of_group(&admin.list_group_offsets(&group).await?);
         let metadata = stamp.map(|stamp| stamp.to_string()).unwrap_or_default();
         let offsets = committed.into_iter().map(|(partition, offset)| (partition, offset, metadata.clone()));
         sink_task::clients(shared, setup, setup.name())?.consumer.commit_for(&group, offsets).await??;

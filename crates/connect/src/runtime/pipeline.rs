@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_connect_api::support::OutputVersion;
 use tokio::time::Instant;
 
 use super::Shared;
@@ -63,7 +64,8 @@ impl Pipeline {
     pub(super) fn converter(shared: &Shared, connector: &Config, option: &str) -> Result<Stage> {
         let config = if connector.get(option).is_some() { connector } else { &shared.settings.config };
         let factory = shared.plugins.converter(config.string(option)?).map_err(|error| error.context(option))?;
-        let mut converter = factory.build(config.section(&format!("{option}."))).map_err(|error| error.context(option))?;
+        let options = OutputVersion::of(connector).pass_to(config.section(&format!("{option}.")));
+        let mut converter = factory.build(options).map_err(|error| error.context(option))?;
         let (name, role) = match option {
             "key.converter" => ("KEY_CONVERTER", Role::Key),
             "value.converter" => ("VALUE_CONVERTER", Role::Value),

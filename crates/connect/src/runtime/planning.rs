@@ -2,13 +2,14 @@
 
 use std::future::pending;
 
+use milena_connect_api::support::OutputVersion;
 use tokio::sync::watch;
 
 use super::Shared;
 use super::job::JobContext;
 use super::setup::Setup;
 use super::stamp::TAKEN_OVER;
-use crate::storage::configs::{Target, fencing_entry, task_config, task_entries};
+use crate::storage::configs::{Target, fencing_entry, output_entry, task_config, task_entries};
 use crate::storage::statuses::State;
 use crate::{Error, Planner, Properties, Result};
 
@@ -16,6 +17,10 @@ use crate::{Error, Planner, Properties, Result};
 pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
     let (shared, name) = (&*context.shared, &context.job.connector);
     let has_stale_tasks = || shared.configs.read(|state| !state.task_configs(name).is_empty() && state.current_tasks(name).is_none());
+    // The new plan replaces the tasks that show it.
+    if is_taken_over(context) && shared.configs.read(|state| state.output(name).is_none()) {
+        shared.configs.apply(&[output_entry(name, Some(OutputVersion::Second))]).await?;
+    }
     match context.spec.target {
         Target::Started => {
             for option in context.raw.keys().filter(|name| !super::ignored::is_read(setup, &shared.plugins, name)) {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use milena_connect_api::support::OutputVersion;
+
 use super::halts::{Halts, SKIP_RECORDS};
 use super::pipeline::Pipeline;
 use super::settings::{ALLOWED_LOCATIONS, Mode};
@@ -41,6 +43,7 @@ const COMMON: &[Key] = &[
     Key::optional("header.converter", Kind::Class, "Replaces the worker's converter for headers."),
     Key::with_default("transforms", Kind::List, "", "The aliases of the transforms, in order."),
     Key::with_default("predicates", Kind::List, "", "The aliases of the predicates."),
+    OutputVersion::KEY,
     Key::with_default("errors.tolerance", Kind::Choice(&["none", "all"]), "none", "Whether a bad record fails the task or is skipped."),
     Key::with_default("errors.retry.timeout", Kind::Integer(-1, i64::MAX), "0", "How many milliseconds a retriable call is retried."),
     Key::with_default("errors.retry.delay.max.ms", Kind::POSITIVE, "60000", "The longest delay between those retries."),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::Admin;
 use milena_client::{CommittedOffset, Consumer, Rebalance, RebalanceKind, SeekTo, Uuid};
+use milena_connect_api::support::OutputVersion;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -41,6 +42,7 @@ struct SinkTask<'a> {
     /// The hash of the ID of the consumer's cluster.
     cluster: u64,
     is_legacy: bool,
+    version: OutputVersion,
     halts: Halts,
     /// The records that the sink has rejected and `errors.skip.records` lists.
     skipped: BTreeSet<(TopicPartition, i64)>,
@@ -89,8 +91,8 @@ pub(super) fn clients(shared: &super::Shared, setup: &Setup, client_id: &str) ->
     Ok(clients)
 }
 
-fn task_context(context: &JobContext, setup: &Setup, is_legacy: bool) -> TaskContext {
-    let mut task = context.task_context(setup);
+fn task_context(context: &JobContext, setup: &Setup, version: OutputVersion, is_legacy: bool) -> TaskContext {
+    let mut task = context.task_context(setup, version);
     task.is_legacy = is_legacy;
     task
 }
@@ -106,7 +108,12 @@ impl<'a> SinkTask<'a> {
         }
         let (admin, group) = (clients.consumer.only_connection().admin()?, clients.consumer.get("group.id").unwrap_or_default().to_owned());
         let is_taken_over = config.flag(TAKEN_OVER) || config.get("task.class").is_some();
-        let is_legacy = Stamp::is_legacy(&admin.list_group_offsets(&group).await?).unwrap_or(!is_taken_over);
+        let offsets = admin.list_group_offsets(&group).await?;
+        let stamp =
+            Stamp::of_group(&offsets).unwrap_or(Stamp { topic: None, is_legacy: !is_taken_over, may_have_first_output: !is_taken_over });
+        let evidence = if offsets.is_empty() && !is_taken_over { OutputVersion::Unknown } else { stamp.output_version() };
+        let version = super::output::decide(context, config, evidence).await?;
+        let is_legacy = stamp.is_legacy || version == OutputVersion::First;
         Ok(Self {
             context,
             setup,
@@ -115,14 +122,15 @@ impl<'a> SinkTask<'a> {
             admin,
             group,
             is_legacy,
+            version,
             halts: Halts::new(config)?,
             skipped: BTreeSet::new(),
             topic_ids: BTreeMap::new(),
-            pipeline: Pipeline::new(shared, config)?,
+            pipeline: Pipeline::new(shared, &version.pass_to(config.clone()))?,
             tolerance: Tolerance::new(config, context.metrics.clone())?,
             consumer,
             dead_letters: DeadLetters::open(config, &clients).await?,
-            sink: connector.start(task_context(context, setup, is_legacy)).await?,
+            sink: connector.start(task_context(context, setup, version, is_legacy)).await?,
             durable: SinkOffsets::new(),
             consumed: SinkOffsets::new(),
             committed: SinkOffsets::new(),
@@ -278,7 +286,9 @@ impl<'a> SinkTask<'a> {
         let stamped = offsets.iter().filter_map(|(partition, offset)| {
             let (own, current) = (self.topic_ids.get(partition), ids.get(partition.topic())?);
             let mut committed = CommittedOffset::new(*offset);
-            committed.metadata = Stamp { topic: own.map(|id| (self.cluster, *id)), is_legacy: self.is_legacy }.to_string();
+            let may_have_first_output = self.version != OutputVersion::Second;
+            committed.metadata =
+                Stamp { topic: own.map(|id| (self.cluster, *id)), is_legacy: self.is_legacy, may_have_first_output }.to_string();
             own.zip(current.as_ref()).is_none_or(|(own, current)| own == current).then(|| (partition.clone(), committed))
         });
         let stamped: Vec<_> = stamped.collect();

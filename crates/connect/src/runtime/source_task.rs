@@ -95,14 +95,17 @@ impl<'a> SourceTask<'a> {
         };
         let clients = setup.clients(shared, |defaults| guarantee.client_defaults(context, defaults))?;
         let rules = if shared.settings.config.flag("topic.creation.enable") { TopicCreation::rules(config)? } else { Vec::new() };
-        let (pipeline, store) = (Pipeline::new(shared, config)?, setup.offset_store(shared).await?);
+        let store = setup.offset_store(shared).await?;
         let max_request_size = clients.producer.get("max.request.size").and_then(|size| size.parse().ok());
         let isolates = connector.isolates_partitions();
         let producer = match guarantee {
             Guarantee::AtLeastOnce(_) => producer(clients.producer.without("transactional.id"), connector)?,
             Guarantee::Transactions(_) | Guarantee::ConnectorTransactions => transactional_producer(context, &clients, connector).await?,
         };
-        let source = connector.start(context.task_context(setup), store.read(&context.job.connector).await?).await?;
+        let offsets = store.read(&context.job.connector).await?;
+        let version = super::output::decide(context, config, connector.output_version(config, &offsets)).await?;
+        let pipeline = Pipeline::new(shared, &version.pass_to(config.clone()))?;
+        let source = connector.start(context.task_context(setup, version), offsets).await?;
         Ok(Self {
             context,
             source,

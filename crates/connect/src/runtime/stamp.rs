@@ -1,4 +1,5 @@
-//! The metadata of a sink's committed offset: `milena`, then `topic=<hash of the cluster ID>/<topic ID>` and `legacy` where they apply, separated by spaces.
+//! The metadata of a sink's committed offset: `milena`, then `topic=<hash of the cluster ID>/<topic ID>`, `legacy` and `output=1` where they
+//! apply, separated by spaces.
 //!
 //! A commit names its topic only by name, so it can reach a topic that was recreated meanwhile. The ID reveals that. An offset that was
 //! copied from another cluster is for a copy of the topic, whose ID differs anyway.
@@ -8,6 +9,7 @@ use std::fmt;
 
 use milena_client::admin::GroupOffset;
 use milena_client::{TopicPartition, Uuid};
+use milena_connect_api::support::OutputVersion;
 
 /// The task option that marks a sink whose tasks a Java worker had planned. Its offsets have no stamp either.
 pub(super) const TAKEN_OVER: &str = "task.taken.over";
@@ -18,6 +20,8 @@ pub(super) struct Stamp {
     pub(super) topic: Option<(u64, Uuid)>,
     /// The connector began on a release that wrote no stamps.
     pub(super) is_legacy: bool,
+    /// It has output version 1, or may have it. A standalone worker has no other place for that.
+    pub(super) may_have_first_output: bool,
 }
 
 impl Stamp {
@@ -26,19 +30,27 @@ impl Stamp {
         words.next().filter(|word| *word == "milena")?;
         let ids = words.clone().find_map(|word| word.strip_prefix("topic=")?.split_once('/'));
         let topic = ids.and_then(|(cluster, id)| u64::from_str_radix(cluster, 16).ok().zip(id.parse().ok()));
-        Some(Self { topic, is_legacy: words.any(|word| word == "legacy") })
+        let has = |wanted: &str| words.clone().any(|word| word == wanted);
+        Some(Self { topic, is_legacy: has("legacy"), may_have_first_output: has("output=1") })
     }
 
-    /// Whether the connector with these offsets began on a release that wrote no stamps. `None` if it has offsets, but no stamp.
-    pub(super) fn is_legacy(offsets: &BTreeMap<TopicPartition, GroupOffset>) -> Option<bool> {
-        let stamps = offsets.values().filter_map(|offset| Self::parse(&offset.metadata));
-        stamps.map(|stamp| stamp.is_legacy).max().or(offsets.is_empty().then_some(false))
+    /// What these offsets say about their connector, without a topic. `None` if there are offsets, but none has a stamp.
+    pub(super) fn of_group(offsets: &BTreeMap<TopicPartition, GroupOffset>) -> Option<Self> {
+        let stamps = Vec::from_iter(offsets.values().filter_map(|offset| Self::parse(&offset.metadata)));
+        let is_legacy = stamps.iter().any(|stamp| stamp.is_legacy);
+        let may_have_first_output = stamps.iter().any(|stamp| stamp.may_have_first_output);
+        (offsets.is_empty() || !stamps.is_empty()).then_some(Self { topic: None, is_legacy, may_have_first_output })
+    }
+
+    pub(super) fn output_version(&self) -> OutputVersion {
+        if self.may_have_first_output { OutputVersion::First } else { OutputVersion::Second }
     }
 }
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.topic.map(|(cluster, id)| format!(" topic={cluster:x}/{id}")).unwrap_or_default();
-        write!(f, "milena{id}{}", if self.is_legacy { " legacy" } else { "" })
+        let legacy = if self.is_legacy { " legacy" } else { "" };
+        write!(f, "milena{id}{legacy}{}", if self.may_have_first_output { " output=1" } else { "" })
     }
 }

@@ -8,10 +8,12 @@
 //! | `target-state-<name>` | `{"state": "STARTED" or "PAUSED", "state.v2": the same, or "STOPPED"}` |
 //! | `tasks-fencing-<name>` | `{"task-count": n}`: the producers of earlier tasks are fenced, and `n` tasks may start |
 //! | `restart-connector-<name>` | `{"include-tasks": bool, "only-failed": bool}`; Milena adds `"task": n` to restart one task |
+//! | `output-version-<name>` | `{"version": 1, 2 or null}`, where null is unknown. Only Milena has it; other workers log and skip it. |
 //! | `logger-cluster-<logger>` | `{"level": "DEBUG"}` |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use milena_connect_api::support::OutputVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -35,6 +37,7 @@ pub(crate) struct ConfigState {
     uncommitted: BTreeMap<String, BTreeMap<u32, Properties>>,
     /// The task count and offset of the last fencing record. It outlives the connector, whose name may be used again.
     fenced: BTreeMap<String, (u32, i64)>,
+    outputs: BTreeMap<String, OutputVersion>,
     pub(crate) requests: VecDeque<(i64, Request)>,
 }
 
@@ -85,6 +88,11 @@ impl Restart {
 impl ConfigState {
     pub(crate) fn target(&self, connector: &str) -> Target {
         self.targets.get(connector).copied().unwrap_or_default()
+    }
+
+    /// `None` until a task of a connector from an earlier release has started.
+    pub(crate) fn output(&self, connector: &str) -> Option<OutputVersion> {
+        self.outputs.get(connector).copied()
     }
 
     pub(crate) fn task_configs(&self, connector: &str) -> &[Properties] {
@@ -142,6 +150,8 @@ impl Replay for ConfigState {
                 self.uncommitted.remove(name);
             } else if let Some(name) = key.strip_prefix("target-state-") {
                 self.targets.remove(name);
+            } else if let Some(name) = key.strip_prefix("output-version-") {
+                self.outputs.remove(name);
             }
             return Ok(());
         };
@@ -160,6 +170,13 @@ impl Replay for ConfigState {
             self.fenced.insert(name.to_owned(), (field::<u16>(&value, "task-count")?.into(), offset));
         } else if let Some(name) = key.strip_prefix("restart-connector-") {
             self.request(offset, Request::Restart(name.to_owned(), parse_json(bytes)?));
+        } else if let Some(name) = key.strip_prefix("output-version-") {
+            let version = match field(&value, "version")? {
+                Some(1_u32) => OutputVersion::First,
+                Some(2) => OutputVersion::Second,
+                _ => OutputVersion::Unknown,
+            };
+            self.outputs.insert(name.to_owned(), version);
         } else if let Some(logger) = key.strip_prefix("logger-cluster-") {
             self.request(offset, Request::LogLevel { logger: logger.to_owned(), level: field(&value, "level")? });
         } else if key != "session-key" {
@@ -176,6 +193,10 @@ pub(crate) fn connector_entry(name: &str, config: Option<&Properties>) -> Entry 
 pub(crate) fn target_entry(name: &str, target: Option<Target>) -> Entry {
     let value = |target| json!({ "state": if target == Target::Stopped { Target::Paused } else { target }, "state.v2": target });
     Entry::json(format!("target-state-{name}"), &target.map_or(Json::Null, value))
+}
+
+pub(crate) fn output_entry(name: &str, version: Option<OutputVersion>) -> Entry {
+    Entry::json(format!("output-version-{name}"), &version.map_or(Json::Null, |version| json!({ "version": version.number() })))
 }
 
 pub(crate) fn task_entries(name: &str, configs: &[Properties]) -> Vec<Entry> {

@@ -1,16 +1,19 @@
 //! `TimestampConverter`: converts between text, Unix times and the logical date and time types.
 
+mod first;
+mod pattern;
+
+use self::pattern::Pattern;
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
 use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
-use milena_connect_api::support::TimeFormat;
 
 const NANOS_PER_MILLI: i128 = 1_000_000;
 
 pub(super) struct TimestampConverter {
     field: Option<String>,
     target: Schema,
-    format: Option<TimeFormat>,
+    format: Option<Pattern>,
     /// The unit of Unix times.
     unit_nanos: i128,
     null_to_default: bool,
@@ -22,6 +25,7 @@ impl Sided for TimestampConverter {
         Key::required("target.type", Kind::Choice(&["string", "unix", "Date", "Time", "Timestamp"]), "The new representation."),
         Key::with_default("field", Kind::String, "", "The field to convert. If empty, the whole value is converted."),
         Key::with_default("format", Kind::String, "", "The date pattern with which text is written and read."),
+        Key::with_default("lenient", Kind::Boolean, "false", "Whether text such as 30 February is read as a later date, as in Java."),
         Key::with_default(
             "unix.precision",
             Kind::Choice(&["seconds", "milliseconds", "microseconds", "nanoseconds"]),
@@ -46,7 +50,7 @@ impl Sided for TimestampConverter {
             _ => NANOS_PER_MILLI,
         };
         let has_format = config.get("format").is_some() || *target.kind() == Type::String;
-        let format = has_format.then(|| TimeFormat::new(config, "format")).transpose()?;
+        let format = has_format.then(|| Pattern::new(config)).transpose()?;
         Ok(Self {
             field: config.get("field").map(str::to_owned),
             target,

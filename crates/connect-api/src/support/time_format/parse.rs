@@ -2,7 +2,7 @@
 //! thing, the later one wins.
 
 use super::calendar::{CUTOVER, Calendar, Date, weekday};
-use super::{MONTHS, PatternItem, WEEKDAYS};
+use super::{MONTHS, PatternItem, WEEKDAYS, number};
 use crate::{Error, Result, Value};
 
 /// The zone names that are read, with their offsets in hours. Java knows more, but many of those are ambiguous.
@@ -31,8 +31,41 @@ const ZONES: &[(&str, i64)] = &[
 #[derive(Default)]
 struct Fields(Vec<(char, i64)>);
 
-/// A year of two digits is the one within 80 years before and 20 after `now`.
 pub(super) fn parse(items: &[PatternItem], text: &str, now: i64) -> Result<i64> {
+    read(items, text, now)?.millis().ok_or_else(out_of_range)
+}
+
+pub(super) fn parse_strictly(items: &[PatternItem], text: &str, now: i64) -> Result<i64> {
+    let fields = read(items, text, now)?;
+    let millis = fields.millis().ok_or_else(out_of_range)?;
+    let local = millis.checked_add(fields.get('z', 0) * 60_000).ok_or_else(out_of_range)?;
+    match fields.0.iter().find(|(letter, _)| *letter != 'z' && fields.get(*letter, 0) != field_of(local, *letter)) {
+        None => Ok(millis),
+        Some(_) => {
+            Err(Error::data("the text is no valid date or time; with lenient=true, a field beyond its range carries over, as in Java"))
+        }
+    }
+}
+
+/// The value that `read` gives the field `letter` in the valid text of `millis`.
+fn field_of(millis: i64, letter: char) -> i64 {
+    let date = Date::of(millis.div_euclid(Value::MILLIS_PER_DAY));
+    let time = millis.rem_euclid(Value::MILLIS_PER_DAY);
+    match letter {
+        'G' => (date.year > 0).into(),
+        'M' => date.month,
+        'E' => weekday(date.day),
+        'a' => (time >= Value::MILLIS_PER_DAY / 2).into(),
+        _ => number(letter, 4, date, time),
+    }
+}
+
+fn out_of_range() -> Error {
+    Error::data("the timestamp is out of range")
+}
+
+/// A year of two digits is the one within 80 years before and 20 after `now`.
+fn read(items: &[PatternItem], text: &str, now: i64) -> Result<Fields> {
     let (today, mut fields, mut rest) = (Date::of(now.div_euclid(Value::MILLIS_PER_DAY)), Fields::default(), text);
     let (first_year, mut is_borderline) = (today.year - 80, false);
     for (index, item) in items.iter().enumerate() {
@@ -70,7 +103,7 @@ pub(super) fn parse(items: &[PatternItem], text: &str, now: i64) -> Result<i64> 
     if is_borderline && fields.millis().is_some_and(|millis| millis < now + (first_day - today.day) * Value::MILLIS_PER_DAY) {
         fields.0.push(('y', first_year + 100));
     }
-    fields.millis().ok_or_else(|| Error::data("the timestamp is out of range"))
+    Ok(fields)
 }
 
 fn is_number(item: &PatternItem) -> bool {

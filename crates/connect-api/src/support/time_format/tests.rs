@@ -40,3 +40,33 @@ fn no_text_or_time_causes_a_panic() {
     }
     assert!(TimeFormat::from_pattern("y M d H").unwrap().parse("2147483647 2147483647 2147483647 2147483647").is_err());
 }
+
+#[test]
+fn strict_reading_takes_exactly_the_dates_of_the_calendar() {
+    let format = TimeFormat::from_pattern("yyyy-MM-dd").unwrap();
+    for year in [1900, 2000, 2024, 2026] {
+        for (month, day) in (0..=13).flat_map(|month| (0..=32).map(move |day| (month, day))) {
+            let valid = chrono::NaiveDate::from_ymd_opt(year, month, day).map(|date| date.and_time(chrono::NaiveTime::MIN));
+            let read = format.parse_strictly(&format!("{year}-{month:02}-{day:02}")).ok();
+            assert_eq!(read, valid.map(|time| time.and_utc().timestamp_millis()), "{year}-{month}-{day}");
+        }
+    }
+    let invalid = [("HH:mm", "24:00"), ("HH:mm", "10:60"), ("ss.SSS", "01.123456"), ("hh a", "13 PM"), ("yyyy-DDD", "2026-366")];
+    for (pattern, text) in invalid.into_iter().chain([("EEE yyyy-MM-dd", "Mon 2026-01-01"), ("YYYY-MM-dd", "2026-06-15")]) {
+        let format = TimeFormat::from_pattern(pattern).unwrap();
+        assert!(format.parse(text).is_ok() && format.parse_strictly(text).is_err(), "{pattern} {text}");
+    }
+}
+
+#[test]
+fn strict_reading_takes_whatever_a_pattern_writes() {
+    let patterns = ["G yyyy-MM-dd HH:mm:ss.SSS Z", "EEE, d MMM yyyy hh:mm a", "YYYY-'W'ww-u", "yyyyDDD kk", "yyyy MM W F E K a", "HH:mm"];
+    for format in patterns.map(|pattern| TimeFormat::from_pattern(pattern).unwrap()) {
+        for millis in (0..2000).map(|step| NOW + step * 37_000_123) {
+            let text = format.format(millis).unwrap();
+            assert_eq!(format.parse_strictly(&text), format.parse(&text), "{text}");
+        }
+    }
+    let zoned = TimeFormat::from_pattern("yyyy-MM-dd HH:mm XXX").unwrap();
+    assert_eq!(zoned.parse_strictly("1970-01-01 00:30 +01:00"), Ok(-1_800_000));
+}

@@ -147,7 +147,7 @@ impl SinkTask<'_> {
     async fn replace_sink(&mut self) -> Result<()> {
         self.close().await?;
         self.tainted = true;
-        self.sink = self.connector.start(super::task_context(self.context, self.setup, self.is_legacy)).await?;
+        self.sink = self.connector.start(super::task_context(self.context, self.setup, self.version, self.is_legacy)).await?;
         self.durable.extend(self.sink.open(&self.consumer.assignment()).await?);
         for (partition, offset) in &self.durable {
             if self.consumed.insert(partition.clone(), *offset) != Some(*offset) {

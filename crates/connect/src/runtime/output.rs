@@ -1,0 +1,42 @@
+//! Decides a connector's output version once, and stores it in the config topic.
+//!
+//! Earlier releases stored none, so the first task of such a connector reads it from the offsets. They are no lasting evidence: the
+//! task rewrites them, and an operator can reset them.
+
+use milena_connect_api::support::OutputVersion;
+
+use super::job::JobContext;
+use super::settings::Mode;
+use crate::storage::configs::output_entry;
+use crate::{Config, Result};
+
+/// The version for a task. `evidence` is what the offsets say, and must have been read before this call.
+pub(super) async fn decide(context: &JobContext, config: &Config, evidence: OutputVersion) -> Result<OutputVersion> {
+    let (shared, name) = (&context.shared, &context.job.connector);
+    let stored = || shared.configs.read(|state| state.output(name));
+    if stored().is_none() {
+        // Another task may have stored its decision, and then committed the offsets that `evidence` is from.
+        shared.configs.read_to_end().await?;
+    }
+    let version = match (config.get(OutputVersion::KEY.name), stored()) {
+        (Some(_), _) => OutputVersion::of(config),
+        (None, Some(stored)) => stored,
+        (None, None) if shared.settings.mode == Mode::Standalone => standalone(evidence),
+        (None, None) => evidence,
+    };
+    if stored() != Some(version) {
+        shared.configs.apply(&[output_entry(name, Some(version))]).await?;
+        tracing::info!(version = version.number(), "output_version_stored");
+    }
+    Ok(version)
+}
+
+/// A standalone worker stores no connectors, so the offsets are all that it has.
+fn standalone(evidence: OutputVersion) -> OutputVersion {
+    match evidence {
+        // A Java worker leaves the same offsets for a sink, and a source's evidence would be gone at the next start.
+        OutputVersion::First => OutputVersion::Unknown,
+        // Without offsets, the connector counts as new.
+        OutputVersion::Second | OutputVersion::Unknown => OutputVersion::Second,
+    }
+}

@@ -1,0 +1,156 @@
+"""Connectors that an earlier release has stored keep its output. The check writes their records and offsets as that release did."""
+import json
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from capture import Pipeline
+from databases import PASSWORD, USER, Postgres
+from formats import committed
+from servers import Rest, Site, broker, stop, until
+from sink_cases import produce, wait_for_rows
+from sink_exactness import decimal
+
+OPTION = "milena.output.version"
+ROW = {"id": 1, "price": decimal("12.34")}
+FIRST, SECOND = '{"id":1,"price":12.34}', '{"id":1,"price":"BNI="}'
+
+
+def store(pipeline: Pipeline, name: str, config: Mapping[str, object]) -> None:
+    """An earlier release wrote only this record."""
+    properties = {option: str(value) for option, value in {"name": name, **config}.items()}
+    line = f"connector-{name}\t{json.dumps({'properties': properties})}"
+    pipeline.site.tool(pipeline.bootstrap, "produce --topic workers-config --reader-property parse.key=true", line)
+
+
+def commit_without_stamp(pipeline: Pipeline, name: str) -> None:
+    """Release 0.2.0 committed offsets without metadata. The topic has the connector's name."""
+    pipeline.site.tool(pipeline.bootstrap, f"consumer-groups --reset-offsets --group connect-{name} --topic {name} --to-earliest --execute")
+
+
+def version(rest: Rest, name: str) -> int | None:
+    status, body = rest.call("GET", f"/connectors/{name}/output")
+    assert status == 200, body
+    return body["version"]
+
+
+def lake(pipeline: Pipeline, name: str) -> dict[str, object]:
+    (pipeline.site.directory / "lake").mkdir(exist_ok=True)
+    return {"connector.class": "S3SinkConnector", "topics": name, "store.url": f"file://{pipeline.site.directory}/lake", "flush.size": 1}
+
+
+def last_object(pipeline: Pipeline, name: str, count: int) -> str:
+    def objects() -> list[Path]:
+        return sorted((pipeline.site.directory / "lake" / "topics" / name).rglob("*.json"))
+
+    until(f"{count} objects of {name}", lambda: len(objects()) == count)
+    return objects()[-1].read_text().strip()
+
+
+def stop_a_sink_without_offsets_until_the_option_decides(pipeline: Pipeline) -> None:
+    produce(pipeline, "idle", [ROW])
+    store(pipeline, "idle", lake(pipeline, "idle") | {"errors.tolerance": "all"})
+    pipeline.wait_for_failure("idle", f"set {OPTION} to 1")
+    assert version(pipeline.rest, "idle") is None
+    pipeline.put("idle", lake(pipeline, "idle") | {OPTION: 1})
+    assert last_object(pipeline, "idle", 1) == FIRST
+    pipeline.put("idle", lake(pipeline, "idle"))
+    until("the task without the option", lambda: OPTION not in pipeline.rest.call("GET", "/connectors/idle/tasks")[1][0]["config"])
+    produce(pipeline, "idle", [ROW])
+    assert last_object(pipeline, "idle", 2) == FIRST and version(pipeline.rest, "idle") == 1
+
+
+def keep_the_version_without_offsets(pipeline: Pipeline) -> None:
+    """The offsets show the version once. It outlasts their reset, the connector's deletion and the worker."""
+    rest = pipeline.rest
+    produce(pipeline, "busy", [ROW])
+    commit_without_stamp(pipeline, "busy")
+    store(pipeline, "busy", lake(pipeline, "busy"))
+    assert last_object(pipeline, "busy", 1) == FIRST
+    rest.call("PUT", "/connectors/busy/stop")
+    until("the offsets to be reset", lambda: rest.call("DELETE", "/connectors/busy/offsets")[0] == 200)
+    assert rest.call("DELETE", "/connectors/busy")[0] == 204
+    stop(pipeline.worker)
+    pipeline.start_worker()
+    produce(pipeline, "again", [ROW])
+    pipeline.put("busy", lake(pipeline, "again"))
+    assert last_object(pipeline, "again", 1) == FIRST and version(pipeline.rest, "busy") == 1
+
+
+def give_new_and_stamped_sinks_the_second_version(pipeline: Pipeline) -> None:
+    produce(pipeline, "fresh", [ROW])
+    pipeline.put("fresh", lake(pipeline, "fresh"))
+    assert version(pipeline.rest, "fresh") == 2 and last_object(pipeline, "fresh", 1) == SECOND
+    until("the commit", lambda: committed(pipeline.rest, "fresh") == 1)
+    # What remains is what the release after 0.2.0 left: offsets with a stamp, and no version.
+    assert pipeline.rest.call("DELETE", "/connectors/fresh")[0] == 204
+    store(pipeline, "fresh", lake(pipeline, "fresh"))
+    until("the version", lambda: pipeline.rest.call("GET", "/connectors/fresh/output")[1] == {"version": 2})
+    produce(pipeline, "fresh", [ROW])
+    assert last_object(pipeline, "fresh", 2) == SECOND
+
+
+def keep_a_boolean_key(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql("CREATE TABLE totals (paid varchar(5) PRIMARY KEY, amount int); INSERT INTO totals VALUES ('1', 100)", "target")
+    produce(pipeline, "totals", [{"paid": ({"type": "boolean"}, True), "amount": 250}])
+    commit_without_stamp(pipeline, "totals")
+    sink = {"connector.class": "JdbcSinkConnector", "topics": "totals", "insert.mode": "upsert", "primary.key.mode": "record_key"}
+    store(pipeline, "totals", sink | {"connection.url": database.url(), "connection.username": USER, "connection.password": PASSWORD})
+    wait_for_rows(pipeline, "SELECT * FROM totals", ["1|250"])
+
+
+def keep_dropping_deletes(pipeline: Pipeline) -> None:
+    """With only `drop.tombstones`, version 1 drops deletes. The second run starts from an offset that this release has written."""
+    database = pipeline.database
+    database.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION dbz_publication FOR TABLE t")
+    lsn = int(database.sql("SELECT lsn - '0/0' FROM pg_create_logical_replication_slot('debezium', 'pgoutput')")[0])
+    system = database.sql("SELECT system_identifier FROM pg_control_system()")[0]
+    offset = f"{json.dumps(['in', {'server': 'db'}], separators=(',', ':'))}\t{json.dumps({'lsn': lsn, 'changes': 0, 'system': system})}"
+    pipeline.site.tool(pipeline.bootstrap, "produce --topic workers-offset --reader-property parse.key=true", offset)
+    unwrap = {"transforms": "row", "transforms.row.type": "ExtractNewRecordState", "transforms.row.drop.tombstones": "true"}
+    source = database.source_options() | unwrap | {"topic.prefix": "db"}
+    store(pipeline, "in", source)
+    for count in (1, 2):
+        database.sql(f"DELETE FROM t; INSERT INTO t VALUES ({count})")
+        until("the row", lambda count=count: len(pipeline.records("db.public.t")) >= count)  # type: ignore[misc]
+        until("the offset's format", lambda: pipeline.offset().get("format") == "legacy")
+        stop(pipeline.worker)
+        pipeline.start_worker()
+    assert [record and record["payload"] for record in pipeline.records("db.public.t")] == [{"id": 1}, {"id": 2}]
+    assert version(pipeline.rest, "in") == 1
+    store(pipeline, "unstarted", database.source_options() | {"topic.prefix": "other", "slot.name": "other"})
+    pipeline.wait_for_failure("unstarted", f"set {OPTION} to 1")
+
+
+def ask_a_standalone_worker_for_the_version(pipeline: Pipeline) -> None:
+    """Java's offsets look like those of 0.2.0. The doubt must outlast the first commit, which the first record does not depend on."""
+    site = pipeline.site
+    site.tool(pipeline.bootstrap, "produce --topic days", "2026-01-01")
+    commit_without_stamp(pipeline, "days")
+    rest = Rest(f"http://127.0.0.1:{broker.free_port()}")
+    worker = {"bootstrap.servers": pipeline.bootstrap, "key.converter": "String", "value.converter": "String", "listeners": rest.url}
+    worker |= {"offset.storage.file.filename": "offsets", "offset.flush.interval.ms": 100}
+    sink = {"name": "days", "connector.class": "FileStreamSink", "topics": "days", "file": "days.txt", "errors.tolerance": "all"}
+    sink |= {"transforms": "t", "transforms.t.type": "TimestampConverter$Value", "transforms.t.format": "yyyy-MM-dd"}
+    files = [site.properties("standalone", worker), site.properties("days", sink | {"transforms.t.target.type": "unix"})]
+    process = site.start(site.command("milena", "connect-standalone", *files))
+    until("the commit", lambda: committed(rest, "days") == 1)
+    stop(process)
+    site.tool(pipeline.bootstrap, "produce --topic days", "2026-01-02 12:00")
+    process = site.start(site.command("milena", "connect-standalone", *files))
+    until("the failure", lambda: any(f"set {OPTION} to 1" in job.get("trace", "") for job in rest.jobs("days")))
+    stop(process)
+    assert (site.directory / "days.txt").read_text().split() == ["1767225600000"]
+
+
+def output_versions(site: Site) -> None:
+    pipeline = Pipeline(site, Postgres(site))
+    cases = [stop_a_sink_without_offsets_until_the_option_decides, keep_the_version_without_offsets]
+    cases += [give_new_and_stamped_sinks_the_second_version, keep_a_boolean_key, keep_dropping_deletes]
+    for case in [*cases, ask_a_standalone_worker_for_the_version]:
+        case(pipeline)
+        print(f"  {case.__name__}", flush=True)
+    stop(pipeline.worker)
+
+
+CHECKS: dict[str, Callable[[Site], None]] = {"output_versions": output_versions}

@@ -186,9 +186,12 @@ def run(site: Site, database: Database, cases: list[Callable[[Pipeline], None]])
 
 
 SHARED = [change_the_key_during_an_incremental_snapshot, route_an_outbox_backlog]
-POSTGRES = [lose_the_publication, *SHARED, report_a_deferrable_key, migrate_under_avro]
+POSTGRES = [*SHARED, report_a_deferrable_key]
+# The crates' own tests cover these in CI.
+MIGRATIONS = [lose_the_publication, migrate_under_avro]
 CHECKS: dict[str, Callable[[Site], None]] = {
     "postgres_changes": lambda site: run(site, Postgres(site), POSTGRES),
-    "postgres18_changes": lambda site: run(site, Postgres18(site), POSTGRES),
+    "postgres_migrations": lambda site: run(site, Postgres(site), MIGRATIONS),
+    "postgres18_changes": lambda site: run(site, Postgres18(site), [*MIGRATIONS, *POSTGRES]),
     "mariadb_changes": lambda site: run(site, MariaDb(site), [*SHARED, read_uuids, read_compressed_columns]),
 }

@@ -13,8 +13,20 @@ use crate::{codegen, docs, tidy};
 /// Linting the oracle would compile its large dependency a second time.
 const LINTED: [&str; 3] = ["--workspace", "--exclude", "milena-oracle"];
 
-/// A test with this text in its name or module path runs many seeded cases.
-const SWEEP: &str = "seeded_sweep";
+/// Filters for the tests that take long because they run many seeds or crash points.
+const SWEEPS: [&str; 11] = [
+    "_world::tests::",
+    "a_crash_at_any_",
+    "a_power_loss_in_any_operation",
+    "a_topic_made_again",
+    "any_schedule_keeps_owners_apart",
+    "cut_short_anywhere",
+    "model::crashes::",
+    "nothing_acknowledged_is_lost_under_faults",
+    "only_durable_records_are_acknowledged",
+    "reference::output_equals_javas",
+    "the_newest_frames_are_written_over",
+];
 
 /// Runs every step in order and ends with the first that fails.
 pub fn run(root: &Path) -> Result<()> {
@@ -34,12 +46,13 @@ pub fn clippy(root: &Path) -> Result<()> {
 
 /// Runs every test except the seeded sweeps. Cargo reports its progress, because the first build takes minutes.
 pub fn test(root: &Path) -> Result<()> {
-    cargo(root, &["test", "--workspace", "--no-fail-fast", "--", "--quiet", "--skip", SWEEP])
+    let skips: Vec<&str> = SWEEPS.into_iter().flat_map(|sweep| ["--skip", sweep]).collect();
+    cargo(root, &[&["test", "--workspace", "--no-fail-fast", "--", "--quiet"], &skips[..]].concat())
 }
 
 /// Runs the tests that [`test`] leaves out.
 pub fn sweeps(root: &Path) -> Result<()> {
-    cargo(root, &["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "--", SWEEP])
+    cargo(root, &[&["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "--"], &SWEEPS[..]].concat())
 }
 
 /// Builds every binary with the features that the tests use, so that both share their compiled crates.

@@ -84,6 +84,7 @@ proptest! {
                         // What was cut or expired is not known here: the state in the log says what comes next.
                         let next = partition.log.producers().get(ProducerId(id)).and_then(|known| known.last_batch());
                         let next = next.map_or(sequences.get(&id).copied().unwrap_or(0), |batch| batch.last_sequence.get() + 1);
+                        let next = if partition.log.reserved_end() == Offset::ZERO { 0 } else { next };
                         producing = BatchOptions { producer_id: id, producer_epoch: 0, base_sequence: next, ..producing };
                         sequences.insert(id, next + count);
                     }

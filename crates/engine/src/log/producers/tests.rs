@@ -15,12 +15,12 @@ fn sequences() {
         ("the first may be any", vec![], (0, 100), Ok(())),
         ("the next", vec![(0, 0)], (0, 2), Ok(())),
         ("a gap", vec![(0, 0)], (0, 3), out(1, 3)),
-        ("the same again", vec![(0, 0)], (0, 0), again(0)),
-        ("the fifth back", vec![(0, 0), (0, 2), (0, 4), (0, 6), (0, 8)], (0, 0), again(0)),
+        ("the same again", vec![(0, 0)], (0, 0), again(2)),
+        ("the fifth back", vec![(0, 0), (0, 2), (0, 4), (0, 6), (0, 8)], (0, 0), again(2)),
         ("the sixth back", vec![(0, 0), (0, 2), (0, 4), (0, 6), (0, 8), (0, 10)], (0, 0), out(11, 0)),
         ("over the top", vec![(0, max - 1)], (0, 0), Ok(())),
         ("a batch that wraps", vec![(0, max - 2), (0, max)], (0, 1), Ok(())),
-        ("a batch that wraps, again", vec![(0, max - 2), (0, max)], (0, max), again(2)),
+        ("a batch that wraps, again", vec![(0, max - 2), (0, max)], (0, max), again(4)),
         ("a new epoch begins at 0", vec![(0, 4)], (1, 0), Ok(())),
         ("a new epoch elsewhere", vec![(0, 4)], (1, 6), out(5, 6)),
         (
@@ -32,6 +32,8 @@ fn sequences() {
     ];
     for (name, before, (epoch, sequence), expected) in cases {
         let mut partition = Partition::new(small());
+        // Only a log that has had a record takes any first sequence.
+        partition.append(idempotent(1, 0, 0, 2)).unwrap();
         for (epoch, sequence) in before {
             partition.append(idempotent(7, epoch, sequence, 2)).unwrap();
         }

@@ -18,7 +18,7 @@ pub struct TierStart {
     pub is_doubtful: bool,
     /// The marks on disk may still say that the log is unchecked.
     is_check_unrecorded: bool,
-    /// The log was opened without marks.
+    /// The log was opened without marks, or with those of a release that has no tiered storage and so drops the start in the tier.
     pub(crate) is_unmarked: bool,
 }
 
@@ -33,7 +33,8 @@ impl TierStart {
             is_unchecked,
             is_doubtful: false,
             is_check_unrecorded: false,
-            is_unmarked,
+            // Every release with tiered storage writes this checksum, and no earlier one does.
+            is_unmarked: marks.epochs_crc.is_none(),
         }
     }
 

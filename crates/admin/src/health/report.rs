@@ -52,6 +52,24 @@ pub struct NodeReport {
     /// The partitions that the broker does not want to lead, because its disk was slow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub slow_partitions: Vec<String>,
+    /// The partitions in which the broker keeps records beyond their retention, by reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retention_waits: Vec<RetentionWait>,
+    /// The broker's defaults for the topic options that decide which records are kept. Older releases report none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub retention_defaults: BTreeMap<String, String>,
+}
+
+/// Partitions whose retention waits for the same reason.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RetentionWait {
+    /// Such as `no_replica`.
+    pub reason: String,
+    pub count: usize,
+    /// The first few, such as `orders-7`.
+    pub examples: Vec<String>,
 }
 
 /// A listener that one node cannot connect to.

@@ -273,3 +273,23 @@ fn a_node_cannot_stop_if_the_others_cannot_reach_each_other() {
     check_stop(3, |view| cut(view, 3, 2, false), &["partitions_at_risk"], &["partitions_at_risk"]);
     check_stop(3, |view| cut(view, 2, 1, true), &[], &[]);
 }
+
+#[test]
+fn retention_that_waits_and_defaults_that_differ_are_warnings() {
+    let set = |view: &mut ClusterView, id, value: &str| report(view, id).retention_defaults.insert("retention.ms".into(), value.into());
+    // Broker 3 is of a release that reports no defaults.
+    check(|view| (1..=2).for_each(|id| drop(set(view, id, "5"))), Status::Healthy, &[]);
+    let mut view = cluster(3);
+    for (id, value) in [(1, "5"), (2, "-1"), (3, "-1")] {
+        set(&mut view, id, value);
+    }
+    let wait = RetentionWait { reason: "options_differ".to_owned(), count: 2, examples: vec!["t-0".to_owned()] };
+    report(&mut view, 1).retention_waits.push(wait);
+    let health = assess(&view);
+    let messages: Vec<&str> = health.findings.iter().map(|finding| finding.message.as_str()).collect();
+    let expected = [
+        "broker 1 keeps records beyond their retention in 2 partitions (t-0, ...), because the other replicas' options keep them",
+        "the brokers have different defaults for retention.ms: -1 on broker 2, 3; 5 on broker 1",
+    ];
+    assert_eq!((health.status, messages.as_slice()), (Status::Healthy, expected.as_slice()));
+}

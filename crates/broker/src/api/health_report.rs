@@ -7,6 +7,7 @@ use milena_admin::health::{
     ClusterReport, ClusterView, Contact, DiskReport, HealthResponse, NodeReport, PartitionView, QuorumView, Registration, TopicView,
     VoterProbe,
 };
+use milena_config::TopicConfig;
 use milena_config::settings::Settings;
 use milena_engine::metadata::{ConfigKind, ConfigResource, Image, ImpairedReplica, Topic};
 use milena_engine::types::BrokerId;
@@ -61,6 +62,8 @@ fn node_report(broker: &Broker) -> NodeReport {
         let name = |(topic, index, _): ImpairedReplica| Some(format!("{}-{}", image.topic_by_id(topic)?.name, index.get()));
         report.slow_partitions = broker.replicas.slow_replicas().into_iter().filter_map(name).collect();
         report.storage = Some(super::storage_extension::report(broker));
+        report.retention_waits = broker.maintenance.housekeeping.waits.report();
+        report.retention_defaults = retention_defaults(&broker.node.options.config().topic_defaults());
         report.disks = disks(&broker.replicas);
         report.offsets_replication_factor = usize::try_from(cluster.topic_on_first_use(OFFSETS_TOPIC).replication_factor).ok();
         for (partition, has_failed) in broker.coordinator.unloaded() {
@@ -69,6 +72,23 @@ fn node_report(broker: &Broker) -> NodeReport {
     }
     report.disks.extend(cluster.controller.metadata_disk());
     report
+}
+
+fn retention_defaults(defaults: &TopicConfig) -> BTreeMap<String, String> {
+    let policies = [("compact", defaults.cleanup_policy.compact), ("delete", defaults.cleanup_policy.delete)];
+    let policies: Vec<&str> = policies.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)).collect();
+    let values = [
+        ("cleanup.policy", format!("[{}]", policies.join(","))),
+        ("retention.ms", defaults.retention_ms.unwrap_or(-1).to_string()),
+        ("retention.bytes", defaults.retention_bytes.unwrap_or(-1).to_string()),
+        ("delete.retention.ms", defaults.delete_retention_ms.to_string()),
+        ("min.compaction.lag.ms", defaults.min_compaction_lag_ms.to_string()),
+        ("max.compaction.lag.ms", defaults.max_compaction_lag_ms.to_string()),
+        ("message.timestamp.type", format!("{:?}", defaults.message_timestamp_type)),
+        ("message.timestamp.before.max.ms", defaults.message_timestamp_before_max_ms.to_string()),
+        ("message.timestamp.after.max.ms", defaults.message_timestamp_after_max_ms.to_string()),
+    ];
+    values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn disks(replicas: &Replicas) -> Vec<DiskReport> {

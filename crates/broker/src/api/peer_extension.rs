@@ -20,9 +20,8 @@ pub(super) async fn handle(maintenance: &Maintenance, body: &[u8]) -> Option<Pee
         Action::Clock => Some(PeerResponse { now_ms: replicas.node.now().wall.get(), ..PeerResponse::default() }),
         Action::Expired { cutoff_ms } => {
             // Always responds, because a broker that declines is taken for an earlier release.
-            let found = async { partition?.expired_to(replicas, Timestamp(cutoff_ms)).await }.await;
-            let (expired_to, has_young_record) = found.unwrap_or_default();
-            Some(PeerResponse { expired_to: expired_to.get(), has_young_record, ..PeerResponse::default() })
+            let judged = async { partition?.judge_expiry(replicas, Timestamp(cutoff_ms)).await }.await;
+            Some(judged.unwrap_or_else(|| PeerResponse { lacks_replica: true, ..PeerResponse::default() }))
         }
         Action::Witness { probe } => partition?.peer_status(Offset(probe)),
         Action::Scrub => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::second_opinion::{self, Permits};
 use super::{Maintenance, retention};
 use crate::replica::Replicas;
 
@@ -15,13 +16,17 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
     let replicas = &maintenance.replicas;
     loop {
         for check in (0_u64..).take_while(|_| replicas.full_directories().next().is_some()) {
-            if check.is_multiple_of(CHECKS_PER_SLOW_STEP) {
+            let is_slow_step = check.is_multiple_of(CHECKS_PER_SLOW_STEP);
+            if is_slow_step {
                 Box::pin(maintenance.housekeeping.second_clock.refresh(&maintenance.node)).await;
-                queue_trims(replicas);
+            }
+            let permits = Box::pin(second_opinion::collect(&maintenance, maintenance.node.now())).await.permits;
+            if is_slow_step {
+                queue_trims(replicas, &permits);
             }
             let working = Arc::clone(&maintenance);
             let free_space = move || {
-                retention::free_space_now(&working);
+                retention::free_space_now(&working, &permits);
                 let replicas = &working.replicas;
                 replicas.full_directories().for_each(|directory| replicas.check_space(directory));
             };
@@ -33,11 +38,9 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
 }
 
 /// Retention deletes only whole segments, which frees nothing while one segment holds most of a partition.
-fn queue_trims(replicas: &Replicas) {
+fn queue_trims(replicas: &Replicas, permits: &Permits) {
     let partitions = replicas.full_directories().flat_map(|directory| replicas.partitions_in(directory));
-    for partition in partitions
-        .filter(|partition| !partition.follows_source() && partition.look(|log, _| log.bytes_to_trim().is_some()).unwrap_or(false))
-    {
+    for partition in partitions.filter(|partition| partition.may_trim(replicas, retention::permit_of(partition, permits))) {
         replicas.replication.to_trim.push(partition);
     }
 }

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use milena_config::TopicConfig;
 use milena_config::broker::LOG_SEGMENT_DELETE_DELAY_MS;
+use milena_engine::log::agreement::Permit;
 use milena_engine::log::{Durability, Effects, Log};
 use milena_engine::types::{Monotonic, Now, Offset, Timestamp};
 use milena_os::Os;
@@ -30,7 +31,7 @@ use milena_os::disk::Disk;
 use crate::log::PartitionFiles;
 use crate::maintenance::Maintenance;
 use crate::maintenance::second_clock::ClockReading;
-use crate::maintenance::second_opinion::{self, Agreed};
+use crate::maintenance::second_opinion::{self, Permits, Waits};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::runtime::background::Background;
@@ -59,6 +60,7 @@ pub struct Housekeeping {
     pub(crate) background: Arc<Background>,
     retired: Mutex<Vec<Retired>>,
     pub(super) second_clock: ClockReading,
+    pub(crate) waits: Waits,
 }
 
 impl Housekeeping {
@@ -68,6 +70,7 @@ impl Housekeeping {
             background: Arc::new(Background::start(os)?),
             retired: Mutex::default(),
             second_clock: ClockReading::default(),
+            waits: Waits::default(),
         })
     }
 
@@ -157,7 +160,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
             // The next write stirs again.
             maintenance.housekeeping.written.clear();
         }
-        let mut agreed = Agreed::new();
+        let mut permits = Permits::new();
         if round.retention {
             let ask_peers = async {
                 maintenance.housekeeping.second_clock.refresh(&maintenance.node).await;
@@ -166,11 +169,14 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
             tokio::select! {
                 biased;
                 _ = maintenance.node.stopping.begun() => return,
-                collected = Box::pin(ask_peers) => agreed = collected,
+                opinions = Box::pin(ask_peers) => {
+                    permits = opinions.permits;
+                    due.unchecked |= opinions.is_incomplete;
+                }
             }
         }
         let working = Arc::clone(&maintenance);
-        if maintenance.replicas.background.run(move || round.perform(&working, now, &agreed)).await.is_none() {
+        if maintenance.replicas.background.run(move || round.perform(&working, now, &permits)).await.is_none() {
             tracing::error!("housekeeping_round_lost");
         }
     }
@@ -223,14 +229,19 @@ struct Round {
 }
 
 /// Applies retention, and removes the retired files of full directories without waiting for `file.delete.delay.ms`.
-pub(super) fn free_space_now(maintenance: &Maintenance) {
+pub(super) fn free_space_now(maintenance: &Maintenance, permits: &Permits) {
     let now = maintenance.node.now();
-    Round { retention: true, ..Round::default() }.perform(maintenance, now, &Agreed::new());
+    Round { retention: true, ..Round::default() }.perform(maintenance, now, permits);
     remove_retired(maintenance, now);
 }
 
+/// A partition that became due after the replicas were asked waits for the next round.
+pub(super) fn permit_of(partition: &Partition, permits: &Permits) -> Permit {
+    if partition.is_replicated() { permits.get(&partition.key()).copied().unwrap_or_default() } else { Permit::UNLIMITED }
+}
+
 impl Round {
-    fn perform(self, maintenance: &Maintenance, now: Now, agreed: &Agreed) {
+    fn perform(self, maintenance: &Maintenance, now: Now, permits: &Permits) {
         let hosted = maintenance.replicas.partitions.hosted();
         let partitions = || hosted.topics().flat_map(|topic| topic.partitions().map(move |partition| (topic, partition)));
         let mut done = Ok(());
@@ -238,8 +249,8 @@ impl Round {
         if self.retention {
             let (replicas, second) = (&maintenance.replicas, maintenance.housekeeping.second_clock.at(now));
             let over = |(topic, partition): (_, &Arc<Partition>)| {
-                let agreed_to = agreed.get(&partition.key()).copied().unwrap_or_default();
-                Some((topic, Arc::clone(partition), partition.note_retention(replicas, now, second, agreed_to)?))
+                let permit = permit_of(partition, permits);
+                Some((topic, Arc::clone(partition), partition.note_retention(replicas, now, second, permit)?))
             };
             let over: Vec<_> = partitions().filter_map(over).collect();
             // First of all: see `Standing::log_start`.

@@ -1,74 +1,171 @@
-//! Asks another replica before retention expires records by age, so that one wrong segment or file time expires nothing.
+//! Asks the other replicas before retention deletes records, so that one wrong option, clock, segment or file time deletes nothing.
+//! `engine/log/agreement` judges their answers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_admin::health::RetentionWait;
 use milena_engine::journal::Key;
+use milena_engine::log::agreement::{self, Answer, Permit, Wait};
+use milena_engine::log::reserve::Pressure;
+use milena_engine::log::retain::RetentionOptions;
+use milena_engine::metadata::Image;
 use milena_engine::types::{BrokerId, Now, Offset, Timestamp};
 
 use super::Maintenance;
 use crate::replica::partition::Partition;
 use crate::replica::peers::{Action, Peers, Unanswered};
 
-/// For each replicated partition with expired segments, the offset up to which another replica agrees.
-pub(super) type Agreed = BTreeMap<Key, Offset>;
+/// The partitions that a report names for each reason.
+const EXAMPLES_MAX: usize = 5;
+
+/// A replicated partition without an entry deletes nothing by retention.
+pub(super) type Permits = BTreeMap<Key, Permit>;
+
+/// The partitions whose retention waited in the last round, by reason.
+#[derive(Debug, Default)]
+pub(crate) struct Waits(Mutex<BTreeMap<Wait, RetentionWait>>);
+
+impl Waits {
+    fn last(&self) -> MutexGuard<'_, BTreeMap<Wait, RetentionWait>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn report(&self) -> Vec<RetentionWait> {
+        self.last().values().cloned().collect()
+    }
+
+    /// Logs each reason that is new, or that applies to another number of partitions.
+    fn replace(&self, waits: BTreeMap<Wait, RetentionWait>) {
+        let mut last = self.last();
+        for (reason, wait) in &waits {
+            if last.get(reason).is_none_or(|before| before.count != wait.count) {
+                let hint = "`milena cluster status` gives the remedy";
+                tracing::warn!(partitions = wait.count, reason = reason.name(), hint, "retention_waits_for_peer");
+            }
+        }
+        *last = waits;
+    }
+}
+
+/// The result of asking about all partitions.
+#[derive(Debug, Default)]
+pub(super) struct Opinions {
+    pub(super) permits: Permits,
+    /// Some partition may not delete all that it wants to, so another round is needed even if nothing is written.
+    pub(super) is_incomplete: bool,
+}
 
 /// Uses one connection for each broker, and gives up on a broker after its first failure.
-pub(super) async fn collect(maintenance: &Maintenance, now: Now) -> Agreed {
-    let (node, mut agreed) = (&maintenance.node, Agreed::new());
-    let Some(wall) = maintenance.housekeeping.second_clock.at(now).retention_time(now.wall, true) else { return agreed };
+pub(super) async fn collect(maintenance: &Maintenance, now: Now) -> Opinions {
     let hosted = Arc::clone(&maintenance.replicas.partitions.hosted());
-    let (image, mut peers, mut unanswered) = (node.image(), None, 0);
-    let others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != node.id()).collect();
-    let replicated: Vec<_> = hosted
-        .topics()
-        .flat_map(|topic| topic.partitions())
-        .filter(|partition| partition.is_replicated() && !partition.follows_source())
-        .collect();
-    for partition in replicated {
-        let Some((cutoff, wanted)) = expiring(partition, Now { wall, ..now }) else { continue };
-        let Some(published) = image.partition(&partition.topic, partition.index) else { continue };
-        let peers = peers.get_or_insert_with(|| Peers::among(node, partition.key(), &others));
-        peers.switch_to(partition.key());
-        let (mut best, mut is_contradicted) = (None, false);
-        for id in published.replicas.iter().filter(|id| **id != node.id()) {
-            match peers.try_call(*id, Action::Expired { cutoff_ms: cutoff.get() }).await {
-                Ok(response) => {
-                    best = best.max(Some(Offset(response.expired_to)));
-                    is_contradicted |= response.has_young_record;
-                }
-                // An earlier release cannot tell, and must not stop retention during an upgrade.
-                Err(Unanswered::Declined) => best = Some(wanted),
-                Err(Unanswered::Unreachable) => {}
+    let mut round = Round { maintenance, now, image: maintenance.node.image(), peers: None };
+    let mut opinions = Opinions::default();
+    let mut waits: BTreeMap<Wait, RetentionWait> = BTreeMap::new();
+    for partition in hosted.topics().flat_map(|topic| topic.partitions()) {
+        let Some(opinion) = round.consult(partition).await else { continue };
+        opinions.permits.insert(partition.key(), opinion.permit);
+        opinions.is_incomplete |= opinion.is_incomplete;
+        if let Some(reason) = opinion.wait {
+            let wait = waits.entry(reason).or_default();
+            reason.name().clone_into(&mut wait.reason);
+            wait.count += 1;
+            if wait.examples.len() < EXAMPLES_MAX {
+                wait.examples.push(format!("{}-{}", partition.topic, partition.index.get()));
             }
-            if best >= Some(wanted) {
+        }
+    }
+    maintenance.housekeeping.waits.replace(waits);
+    opinions
+}
+
+struct Opinion {
+    permit: Permit,
+    is_incomplete: bool,
+    wait: Option<Wait>,
+}
+
+struct Round<'a> {
+    maintenance: &'a Maintenance,
+    now: Now,
+    image: Arc<Image>,
+    /// Connected at the first question.
+    peers: Option<Peers>,
+}
+
+impl Round<'_> {
+    /// `None` if the partition's own options and clock delete nothing.
+    async fn consult(&mut self, partition: &Partition) -> Option<Opinion> {
+        let replicas = &self.maintenance.replicas;
+        let own_time = self.now.wall;
+        let wanted = partition.due_for_retention(replicas, own_time, Permit::UNLIMITED)?;
+        let is_disk_full = partition.pressure() > Pressure::None;
+        let second_clock = self.maintenance.housekeeping.second_clock.at(self.now);
+        let agreed_time = second_clock.retention_time(own_time, partition.is_replicated() && !is_disk_full);
+        let due = |time: Timestamp, permit: Permit| partition.due_for_retention(replicas, time, permit);
+        let is_granted = |time: Timestamp, permit: Permit| due(time, permit).is_some_and(|due| due.includes(wanted));
+        let options = partition.look(|log, _| log.retention_options()).ok()?;
+
+        let witnesses = self.witnesses(partition)?;
+        let mut answers = Vec::new();
+        let mut permit = if witnesses.is_empty() { Permit::UNLIMITED } else { agreement::permit(&[], is_disk_full) };
+        for &witness in &witnesses {
+            answers.extend(self.ask(partition, witness, options.at(agreed_time.unwrap_or(own_time)).cutoff).await);
+            permit = agreement::permit(&answers, is_disk_full);
+            if !answers.is_empty() && is_granted(own_time, permit) {
                 break;
             }
         }
-        match best {
-            Some(best) if best < wanted && is_contradicted => report_contradiction(maintenance, partition, best),
-            Some(_) => {}
-            None => unanswered += 1,
-        }
-        agreed.extend(best.map(|best| (partition.key(), best)));
-    }
-    if unanswered > 0 {
-        tracing::warn!(partitions = unanswered, hint = "no other replica is available to confirm the age", "retention_waits_for_peer");
-    }
-    agreed
-}
 
-/// The cutoff time and the end of the last segment that is older.
-fn expiring(partition: &Partition, now: Now) -> Option<(Timestamp, Offset)> {
-    let found = partition.look(|log, view| {
-        let last = log.expired_segments(now, view.high_watermark).last()?;
-        Some((log.expiry_cutoff(now.wall)?, log.extent_at(last.base)?.offsets.end))
-    });
-    found.ok().flatten()
+        let wait = if is_granted(own_time, permit) {
+            match agreed_time {
+                Some(time) if is_granted(time, permit) => return Some(Opinion { permit, is_incomplete: false, wait: None }),
+                Some(_) => Some(Wait::ClocksDiffer),
+                // Only retention by age needs the second clock, and the next round reads it again.
+                None => None,
+            }
+        } else if agreed_time.is_some_and(|time| time != own_time) {
+            Some(Wait::ClocksDiffer)
+        } else {
+            let lacks_records = due(own_time, Permit { aged_to: Permit::UNLIMITED.aged_to, ..permit }) != due(own_time, permit);
+            agreement::wait(options, own_time, &answers, lacks_records)
+        };
+        if wait == Some(Wait::RecordsDiffer) {
+            report_contradiction(self.maintenance, partition, permit);
+        }
+        Some(Opinion { permit, is_incomplete: true, wait })
+    }
+
+    /// The replicas that can confirm a deletion. One that a reassignment is adding has yet to copy the records.
+    fn witnesses(&self, partition: &Partition) -> Option<Vec<BrokerId>> {
+        let published = self.image.topic_by_id(partition.topic_id)?.partitions.get(&partition.index)?;
+        let others = published.replicas.iter().filter(|id| **id != self.maintenance.node.id() && !published.adding.contains(id));
+        Some(others.copied().collect())
+    }
+
+    /// `None` if the replica is unavailable.
+    async fn ask(&mut self, partition: &Partition, witness: BrokerId, cutoff: Option<Timestamp>) -> Option<Answer> {
+        let node = &self.maintenance.node;
+        let brokers = self.image.brokers().map(|broker| &broker.id).filter(|id| **id != node.id());
+        let peers = self.peers.get_or_insert_with(|| Peers::among(node, partition.key(), brokers));
+        peers.switch_to(partition.key());
+        let cutoff_ms = cutoff.map_or(i64::MIN, Timestamp::get);
+        match peers.try_call(witness, Action::Expired { cutoff_ms }).await {
+            Ok(response) if response.lacks_replica => None,
+            Ok(response) => Some(Answer {
+                policy: response.retention.map(|it| (RetentionOptions { ms: it.ms, bytes: it.bytes }, Timestamp(response.now_ms))),
+                expired_to: Offset(response.expired_to),
+                has_young_record: response.has_young_record,
+            }),
+            Err(Unanswered::Declined) => Some(Answer::UNCHECKED),
+            Err(Unanswered::Unreachable) => None,
+        }
+    }
 }
 
 /// The scrub compares the replicas and repairs the one that is outvoted. Compaction can cause such a difference without damage.
-fn report_contradiction(maintenance: &Maintenance, partition: &Partition, offset: Offset) {
+fn report_contradiction(maintenance: &Maintenance, partition: &Partition, permit: Permit) {
+    let offset = permit.aged_to;
     let is_due = partition.integrity(|integrity| integrity.scrubbed_at() == Timestamp::default());
     if partition.cleaned_to().is_none() {
         let hint = "another replica has a newer record at this offset; the records are kept and the scrub compares the replicas";

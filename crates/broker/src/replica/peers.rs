@@ -57,7 +57,8 @@ pub(crate) enum Action {
     Scrub,
     /// Returns the wall clock. It concerns no partition.
     Clock,
-    /// Returns the offset below which all records are older than `cutoff_ms`.
+    /// Returns the offset below which all records are older than `cutoff_ms` and beyond the receiver's own `retention.ms`, with the
+    /// receiver's retention options and clock.
     Expired {
         cutoff_ms: i64,
     },
@@ -92,8 +93,19 @@ pub(crate) struct PeerResponse {
     pub(crate) expired_to: i64,
     /// The record at `expired_to` has a timestamp that is too recent.
     pub(crate) has_young_record: bool,
+    /// Absent from the responses of earlier releases.
+    pub(crate) retention: Option<PeerRetention>,
+    /// The broker has no online replica of the partition, and so no opinion on its retention.
+    pub(crate) lacks_replica: bool,
     #[serde(skip)]
     pub(crate) batches: Bytes,
+}
+
+/// The wire form of `RetentionOptions`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct PeerRetention {
+    pub(crate) ms: Option<i64>,
+    pub(crate) bytes: Option<u64>,
 }
 
 impl PeerResponse {

@@ -37,8 +37,7 @@ impl SecondClock {
 impl Log {
     /// Records with an earlier timestamp are beyond `retention.ms` at `now`. `None` if records never expire.
     pub fn expiry_cutoff(&self, now: Timestamp) -> Option<Timestamp> {
-        let retention_ms = self.options.retention_ms.filter(|_| self.options.delete)?;
-        Some(Timestamp(now.get().saturating_sub(retention_ms)))
+        self.retention_options().at(now).cutoff
     }
 
     /// The base of the first segment that has no timestamps and a file time at or after `cutoff`, or else the log end.

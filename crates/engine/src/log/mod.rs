@@ -26,6 +26,7 @@
 
 mod aborted;
 pub mod age;
+pub mod agreement;
 pub mod append;
 pub mod audit;
 pub mod checkpoint;

@@ -6,7 +6,57 @@ use super::segment::TimeOffset;
 use super::{Effects, Log, Segment};
 use crate::types::{Now, Offset, Timestamp};
 
+/// `retention.ms` and `retention.bytes`, where `cleanup.policy` lets them delete. `None` sets no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetentionOptions {
+    pub ms: Option<i64>,
+    pub bytes: Option<u64>,
+}
+
+impl RetentionOptions {
+    /// What they give up when the clock shows `now`.
+    pub fn at(self, now: Timestamp) -> RetentionLimits {
+        RetentionLimits { cutoff: self.ms.map(|ms| Timestamp(now.get().saturating_sub(ms))), bytes: self.bytes }
+    }
+}
+
+/// What a log gives up: segments older than `cutoff`, and the oldest ones beyond a size of `bytes`. The default keeps everything.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RetentionLimits {
+    pub cutoff: Option<Timestamp>,
+    pub bytes: Option<u64>,
+}
+
+impl RetentionLimits {
+    pub(super) const KEEP_NOTHING: Self = Self { cutoff: Some(Timestamp(i64::MAX)), bytes: Some(0) };
+
+    /// Gives up only what both give up.
+    pub fn and(self, other: Self) -> Self {
+        Self { cutoff: self.cutoff.min(other.cutoff), bytes: self.bytes.zip(other.bytes).map(|(own, other)| own.max(other)) }
+    }
+
+    /// Gives up what either gives up.
+    pub(super) fn or(self, other: Self) -> Self {
+        Self { cutoff: self.cutoff.max(other.cutoff), bytes: self.bytes.into_iter().chain(other.bytes).min() }
+    }
+
+    /// Whether a segment whose newest record has this time is given up.
+    pub fn is_expired(self, newest: Timestamp) -> bool {
+        self.cutoff.is_some_and(|cutoff| newest < cutoff)
+    }
+
+    /// The bytes by which `size` exceeds the limit.
+    pub fn excess(self, size: u64) -> u64 {
+        self.bytes.map_or(0, |limit| size.saturating_sub(limit))
+    }
+}
+
 impl Log {
+    pub fn retention_options(&self) -> RetentionOptions {
+        let applies = self.options.delete;
+        RetentionOptions { ms: self.options.retention_ms.filter(|_| applies), bytes: self.options.retention_bytes.filter(|_| applies) }
+    }
+
     /// Moves the log start to `to`; whether it moved. At or below the present start nothing happens (rule 22).
     ///
     /// `to`: at most the log end. Segments that lie wholly below go with the next [`Log::retain_from`].
@@ -34,7 +84,12 @@ impl Log {
     ///
     /// It is to be on disk as the log start before [`Log::retain_from`] makes it that of the log: what readers were told is gone stays gone.
     pub fn retained_from(&self, now: Now, high_watermark: Offset) -> Option<Offset> {
-        let over = self.segments_over(now, high_watermark);
+        self.retained_within(self.retention_options().at(now.wall), high_watermark)
+    }
+
+    /// As [`Log::retained_from`], with `limits` in place of the log's options.
+    pub fn retained_within(&self, limits: RetentionLimits, high_watermark: Offset) -> Option<Offset> {
+        let over = self.segments_over(limits, high_watermark);
         (over > 0).then(|| self.segments.get(over).map_or(self.next, |first| first.base))
     }
 
@@ -59,10 +114,10 @@ impl Log {
         Some(Timestamp(first.age_from().get().saturating_add(retention).saturating_add(1)))
     }
 
-    /// The segments that [`Log::retained_from`] would remove because of their age.
-    pub fn expired_segments(&self, now: Now, high_watermark: Offset) -> impl Iterator<Item = &Segment> {
-        let over = self.segments.iter().take(self.segments_over(now, high_watermark)).skip(self.segment_of(self.start));
-        over.filter(move |segment| self.is_over_age(now, segment.age_from()))
+    /// The segments that [`Log::retained_within`] would remove because of their age.
+    pub fn expired_segments(&self, limits: RetentionLimits, high_watermark: Offset) -> impl Iterator<Item = &Segment> {
+        let over = self.segments.iter().take(self.segments_over(limits, high_watermark)).skip(self.segment_of(self.start));
+        over.filter(move |segment| limits.is_expired(segment.age_from()))
     }
 
     /// Raises the largest timestamp of a segment, which came from its time index, to one that its batches have.
@@ -82,12 +137,12 @@ impl Log {
 
     /// The bytes by which the log exceeds `retention.bytes`.
     fn excess_bytes(&self) -> u64 {
-        self.options.retention_bytes.filter(|_| self.options.delete).map_or(0, |limit| self.size().saturating_sub(limit))
+        self.retention_options().bytes.map_or(0, |limit| self.size().saturating_sub(limit))
     }
 
     /// How many of the oldest segments are not kept.
-    fn segments_over(&self, now: Now, high_watermark: Offset) -> usize {
-        let mut too_many = self.excess_bytes();
+    fn segments_over(&self, limits: RetentionLimits, high_watermark: Offset) -> usize {
+        let mut too_many = limits.excess(self.size());
         let mut over = 0usize;
         for (at, segment) in self.segments.iter().enumerate() {
             let next = self.segments.get(at.saturating_add(1)).map(|next| next.base);
@@ -95,7 +150,7 @@ impl Log {
             let below_start = next.is_some_and(|next| next <= self.start);
             let size = u64::from(segment.size);
             let by_size = too_many > 0 && size <= too_many;
-            let by_age = self.is_over_age(now, segment.age_from());
+            let by_age = limits.is_expired(segment.age_from());
             let empty_active = next.is_none() && segment.size == 0;
             if !committed || empty_active || !(below_start || by_size || by_age) {
                 break;
@@ -104,10 +159,5 @@ impl Log {
             over = over.saturating_add(1);
         }
         over
-    }
-
-    fn is_over_age(&self, now: Now, newest: Timestamp) -> bool {
-        let retention = self.options.retention_ms.filter(|_| self.options.delete);
-        retention.is_some_and(|retention| now.wall.get().saturating_sub(newest.get()) > retention)
     }
 }

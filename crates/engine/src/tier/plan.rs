@@ -5,6 +5,7 @@ use std::ops::Range;
 use milena_config::tiering::TopicTiering;
 
 use super::Manifest;
+use crate::log::retain::RetentionLimits;
 use crate::log::{Log, Segment};
 use crate::planted::Planted;
 use crate::types::{Offset, Timestamp};
@@ -99,15 +100,20 @@ pub fn evictable_to(now: Timestamp, log: &Log, tiering: &TopicTiering, stored_en
 
 /// The log start that `retention.ms` and `retention.bytes` call for among the tier segments. Bytes in both tiers count once.
 pub fn expired_to(now: Timestamp, manifest: &Manifest, log: &Log, start: Offset) -> Offset {
-    let (agreed_end, cutoff) = (manifest.agreed_end(log), log.expiry_cutoff(now));
+    expired_within(log.retention_options().at(now), manifest, log, start)
+}
+
+/// As [`expired_to`], with `limits` in place of the log's options.
+pub fn expired_within(limits: RetentionLimits, manifest: &Manifest, log: &Log, start: Offset) -> Offset {
+    let agreed_end = manifest.agreed_end(log);
     let kept = || manifest.segments().iter().filter(|segment| segment.end > start && segment.end <= agreed_end);
     let local = log.segments().iter().filter(|segment| segment.base >= agreed_end).map(|segment| u64::from(segment.size));
     let total = kept().map(|segment| segment.bytes).chain(local).fold(0, u64::saturating_add);
-    let mut excess = log.options().retention_bytes.filter(|_| log.options().delete).map_or(0, |limit| total.saturating_sub(limit));
+    let mut excess = limits.excess(total);
     let expired = kept().take_while(|segment| {
         let is_excess = segment.bytes <= excess;
         excess = excess.saturating_sub(segment.bytes);
-        is_excess || cutoff.is_some_and(|cutoff| segment.age_from() < cutoff)
+        is_excess || limits.is_expired(segment.age_from())
     });
     expired.last().map_or(start, |segment| segment.end)
 }

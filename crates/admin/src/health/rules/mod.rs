@@ -5,6 +5,7 @@ pub(super) mod links;
 mod partitions;
 pub(super) mod quorum;
 pub(super) mod resources;
+mod retention;
 
 use self::links::Links;
 use super::finding::{Finding, Health, Severity, Status};
@@ -30,7 +31,9 @@ pub fn assess(view: &ClusterView) -> Health {
         findings.extend(quorum::voter(node));
         findings.extend(resources::findings(node));
         findings.extend(brokers::maintenance(node));
+        findings.extend(retention::waits(node));
     }
+    findings.extend(retention::differing_defaults(view));
     findings.extend(partitions::findings(view, !links.is_empty()));
     findings.extend(unknowns(view));
     findings.sort_by_key(|finding| finding.severity);

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_engine::log::age::{AgeCheck, SecondClock};
+use milena_engine::log::agreement::Permit;
 use milena_engine::log::audit::Stale;
 use milena_engine::log::reserve::Pressure;
+use milena_engine::log::retain::RetentionLimits;
 use milena_engine::log::scan::Scanned;
 use milena_engine::log::{Segment, TimeOffset};
 use milena_engine::replica::view::Isolation;
@@ -15,33 +17,84 @@ use milena_engine::types::{Now, Offset, Timestamp};
 
 use super::{Partition, State};
 use crate::replica::Replicas;
+use crate::replica::peers::{PeerResponse, PeerRetention};
 
 /// Nothing is old at this time.
 const BEFORE_EVERYTHING: Timestamp = Timestamp(i64::MIN);
 
+/// What retention would delete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Due {
+    /// The partition's first offset afterwards.
+    start: Offset,
+    /// On a full disk, the head of the first segment goes too.
+    trims: bool,
+}
+
+impl Due {
+    pub(crate) fn includes(self, other: Self) -> bool {
+        self.start >= other.start && (self.trims || !other.trims)
+    }
+}
+
+impl State {
+    /// A copy's options can be older than its source's, so only the source's log start deletes its records.
+    fn decides_local_start(&self) -> bool {
+        self.first_offset() >= self.log.start() && !self.replica.link().follows_source()
+    }
+
+    /// Segments below `age_limit` may go for their age, and those below `limit` for the log's size.
+    fn retained_from(&self, limits: RetentionLimits, age_limit: Offset, limit: Offset) -> Option<Offset> {
+        let by_size = RetentionLimits { cutoff: None, ..limits };
+        self.log.retained_within(limits, age_limit).max(self.log.retained_within(by_size, limit))
+    }
+}
+
 impl Partition {
+    /// What its options would delete at `time`, as far as `permit` allows. `None` if that is nothing.
+    pub(crate) fn due_for_retention(&self, replicas: &Replicas, time: Timestamp, permit: Permit) -> Option<Due> {
+        let is_disk_full = self.pressure() > Pressure::None;
+        let state = self.lock().ok()?;
+        let own = state.log.retention_options().at(time);
+        let limits = own.and(permit.limits);
+        let committed = state.replica.high_watermark();
+        let start = if state.decides_local_start() {
+            state.retained_from(limits, committed.min(permit.aged_to), committed).unwrap_or_default()
+        } else {
+            self.expired_in_tier(replicas, &state, limits)
+        };
+        let may_trim = is_disk_full && limits.bytes == own.bytes && !state.replica.link().follows_source();
+        let trims = may_trim && state.log.bytes_to_trim().is_some();
+        let first = state.first_offset();
+        (start > first || trims).then_some(Due { start: start.max(first), trims })
+    }
+
+    /// Whether a full disk may make it give up the head of its first segment.
+    pub(crate) fn may_trim(&self, replicas: &Replicas, permit: Permit) -> bool {
+        self.due_for_retention(replicas, BEFORE_EVERYTHING, permit).is_some_and(|due| due.trims)
+    }
+
     /// Notes where retention lets the log begin. `None` if it keeps everything. Reads the end of each segment that it expires.
     ///
-    /// Another replica agrees that the records below `agreed_to` are beyond `retention.ms`.
-    pub(crate) fn note_retention(&self, replicas: &Replicas, now: Now, second: SecondClock, agreed_to: Offset) -> Option<Offset> {
+    /// `permit` is what the other replicas allow.
+    pub(crate) fn note_retention(&self, replicas: &Replicas, now: Now, second: SecondClock, permit: Permit) -> Option<Offset> {
         let can_wait = self.is_replicated() && self.pressure() == Pressure::None;
         let now = Now { wall: second.retention_time(now.wall, can_wait).unwrap_or(BEFORE_EVERYTHING), ..now };
         loop {
             // Out of service, nothing of it is touched.
             let mut state = self.lock().ok()?;
-            // A copy's options can be older than its source's, so only the source's log start deletes its records.
-            if state.first_offset() < state.log.start() || state.replica.link().follows_source() {
-                return self.note_tier_retention(replicas, &mut state, now);
+            let limits = state.log.retention_options().at(now.wall).and(permit.limits);
+            if !state.decides_local_start() {
+                return self.note_tier_retention(replicas, &mut state, now, limits);
             }
             // The age and size of a damaged segment are unknown, and the other replicas would follow the new log start.
             let damaged = state.integrity.next_segment(Offset::ZERO).filter(|_| can_wait);
             let limit = damaged.unwrap_or(Offset(i64::MAX)).min(state.replica.high_watermark());
-            let age_limit = if can_wait { limit.min(agreed_to) } else { limit };
-            let undated = state.log.expired_segments(now, age_limit).find(|segment| state.undated.contains(&segment.base)).cloned();
+            let age_limit = limit.min(permit.aged_to);
+            let undated = state.log.expired_segments(limits, age_limit).find(|segment| state.undated.contains(&segment.base)).cloned();
             let Some(segment) = undated else {
                 state.log.expire_producers(now);
-                let timeless = Now { wall: BEFORE_EVERYTHING, ..now };
-                let from = state.log.retained_from(now, age_limit).max(state.log.retained_from(timeless, limit))?;
+                let from = state.retained_from(limits, age_limit, limit)?;
                 self.note_start(&mut state, from);
                 return Some(from);
             };
@@ -60,18 +113,37 @@ impl Partition {
         }
     }
 
-    /// The offset below which all records are older than `cutoff`, and whether a record's timestamp sets it. `None` if that is unknown.
-    pub(crate) async fn expired_to(self: &Arc<Self>, replicas: &Replicas, cutoff: Timestamp) -> Option<(Offset, bool)> {
+    /// Answers a replica whose retention would delete the records before `asked`, from this replica's own options and clock.
+    pub(crate) async fn judge_expiry(self: &Arc<Self>, replicas: &Replicas, asked: Timestamp) -> Option<PeerResponse> {
+        let options = self.look(|log, _| log.retention_options()).ok()?;
+        let now = replicas.node.now().wall;
+        let mut response = PeerResponse {
+            retention: Some(PeerRetention { ms: options.ms, bytes: options.bytes }),
+            now_ms: now.get(),
+            ..PeerResponse::default()
+        };
+        if let Some(own) = options.at(now).cutoff.filter(|_| asked > BEFORE_EVERYTHING)
+            && let Some((offset, timestamp)) = self.expired_to(replicas, own.min(asked)).await
+        {
+            response.expired_to = offset.get();
+            response.has_young_record = timestamp >= Some(asked);
+        }
+        Some(response)
+    }
+
+    /// The offset below which all records are older than `cutoff`, with the timestamp of the record there if that sets it. `None` if it
+    /// is unknown.
+    async fn expired_to(self: &Arc<Self>, replicas: &Replicas, cutoff: Timestamp) -> Option<(Offset, Option<Timestamp>)> {
         if self.log_start() < self.local_start() {
             let manifest = replicas.tier.as_ref()?.known_manifest(self.key())?;
             let young = manifest.segments().iter().find(|segment| segment.age_from() >= cutoff).map_or(manifest.end(), |it| it.id.base);
             if young < self.local_start() {
-                return Some((young, false));
+                return Some((young, None));
             }
         }
         let undated = self.look(|log, _| log.first_undated_since(cutoff)).ok()?;
         let young = self.find_local_time(replicas, cutoff.max(Timestamp(0)), Isolation::Replica).await.ok()?;
-        Some(young.filter(|young| young.offset <= undated).map_or((undated, false), |young| (young.offset, true)))
+        Some(young.filter(|young| young.offset <= undated).map_or((undated, None), |young| (young.offset, Some(young.timestamp))))
     }
 
     /// Notes a start that retention has chosen inside the first segment.

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milena_engine::log::retain::RetentionLimits;
 use milena_engine::log::{self, AbortedTransaction, Log};
 use milena_engine::replica::follower::{Fetched, Truncation};
 use milena_engine::replica::view::View;
@@ -86,17 +87,22 @@ impl Partition {
     }
 
     /// Retention of a replica that starts in the tier, or whose start a link's source sets. Returns the offset below which local segments are to be removed.
-    pub(super) fn note_tier_retention(&self, replicas: &Replicas, state: &mut State, now: Now) -> Option<Offset> {
+    pub(super) fn note_tier_retention(&self, replicas: &Replicas, state: &mut State, now: Now, limits: RetentionLimits) -> Option<Offset> {
         state.log.expire_producers(now);
-        let start = state.first_offset();
-        let decides = state.replica.is_leader() && !state.replica.link().follows_source();
-        let manifest = replicas.tier.as_ref().and_then(|tier| tier.known_manifest(self.key())).filter(|_| decides);
-        let expired = manifest.map_or(start, |manifest| plan::expired_to(now.wall, &manifest, &state.log, start));
-        let has_moved = state.advance_start(expired.min(state.replica.high_watermark()));
+        let has_moved = state.advance_start(self.expired_in_tier(replicas, state, limits));
         let log = &state.log;
         let first_end = log.segments().get(1).map_or(log.reserved_end(), |next| next.base);
         let has_evicted = first_end <= log.start() && log.segments().front().is_some_and(|first| first.base < first_end);
         (has_moved || has_evicted).then(|| state.start_on_disk())
+    }
+
+    /// The first offset that `limits` keep in the tier. Only a leader decides that.
+    pub(super) fn expired_in_tier(&self, replicas: &Replicas, state: &State, limits: RetentionLimits) -> Offset {
+        let start = state.first_offset();
+        let decides = state.replica.is_leader() && !state.replica.link().follows_source();
+        let manifest = replicas.tier.as_ref().and_then(|tier| tier.known_manifest(self.key())).filter(|_| decides);
+        let expired = manifest.map_or(start, |manifest| plan::expired_within(limits, &manifest, &state.log, start));
+        expired.min(state.replica.high_watermark())
     }
 
     /// Moves the local start to the offset that `decide` returns, and keeps the partition's start.

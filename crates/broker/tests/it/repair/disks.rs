@@ -5,7 +5,7 @@ use milena_testkit::simulate;
 
 use super::*;
 
-const SMALL_DISK: [(&str, &str); 5] = [
+pub(super) const SMALL_DISK: [(&str, &str); 5] = [
     ("milena.disk.reserve.bytes", "4194304"),
     ("log.segment.bytes", "1048576"),
     ("log.retention.check.interval.ms", "1000"),
@@ -24,7 +24,7 @@ async fn send_large(cluster: &TestCluster) -> ErrorCode {
 }
 
 /// Returns the number of records that were acknowledged.
-async fn fill_disks(cluster: &TestCluster) -> usize {
+pub(super) async fn fill_disks(cluster: &TestCluster) -> usize {
     ALL.into_iter().for_each(|node| cluster.disk(node).set_free(20 << 20));
     let mut written = 0;
     for _ in 0..400 {

@@ -7,6 +7,7 @@ mod disks;
 mod metadata;
 mod partitions;
 mod queues;
+mod second_opinion;
 mod strays;
 
 use std::path::{Path, PathBuf};

@@ -1,5 +1,8 @@
 //! A store that is down, slow or has lost objects, and replicas that have lost files or records.
 
+use milena_engine::log::marks;
+use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+
 use super::*;
 
 /// Aiven #596: uploads stopped in silence. apache/kafka#21049: local segments outlived the total retention.
@@ -192,6 +195,49 @@ fn an_idle_topic_completes_an_upload_that_a_crash_interrupted() {
             wait_for_eviction(&cluster).await;
             assert_serves(&cluster, 0..20).await;
             cluster.wait_for("the removal of orphans", async || (stored_bytes(&cluster) == 20 * 170).then_some(())).await;
+        });
+    }
+}
+
+/// Such a release writes the marks again without the start in the tier, and without the fields that it does not know.
+#[test]
+fn marks_of_a_release_without_tiering_delete_nothing_from_the_tier() {
+    for (seed, nodes) in [(41, 1), (42, 3)] {
+        simulate(seed, async move {
+            let mut cluster = evicted(nodes, &[], 20).await;
+            let (ids, path) = (cluster.ids(), Path::new(LOG_DIR).join(marks::LOG_MARKS));
+            for &node in &ids {
+                cluster.stop(node).await;
+                let mut stored = marks::parse(&cluster.disk(node).peek(&path).unwrap()).unwrap();
+                assert!(stored.values().any(|marks| marks.tier_start.is_some()));
+                stored.values_mut().for_each(|marks| (marks.tier_start, marks.epochs_crc) = (None, None));
+                cluster.write_file(node, &path, &marks::to_bytes(&stored));
+            }
+            cluster.restart_all(&ids).await;
+            sleep(&cluster, 5).await;
+            assert_serves(&cluster, 0..20).await;
+        });
+    }
+}
+
+#[test]
+fn a_leader_with_a_wrong_default_deletes_nothing_from_the_tier() {
+    for (seed, wrong) in [(43, ("log.retention.ms", "1000")), (44, ("log.retention.bytes", "1"))] {
+        simulate(seed, async move {
+            let mut cluster = evicted(3, &[], 20).await;
+            let leader = cluster.wait_for_leader(TOPIC, 0).await;
+            cluster.set_options(leader, &[wrong]);
+            cluster.stop(leader).await;
+            cluster.restart(leader).await;
+            let leads = async || {
+                let request = ElectLeadersRequest { topic_partitions: None, timeout_ms: 5000, ..Default::default() };
+                cluster.client(leader).await.call(&request, 2).await.unwrap();
+                (cluster.wait_for_leader(TOPIC, 0).await == leader).then_some(())
+            };
+            cluster.wait_for("the preferred leader", leads).await;
+            cluster.wait_for("the report", async || cluster.health(leader, false).await?.node.retention_waits.pop()).await;
+            sleep(&cluster, 3).await;
+            assert_serves(&cluster, 0..20).await;
         });
     }
 }

@@ -52,7 +52,8 @@ pub fn test(root: &Path) -> Result<()> {
 
 /// Runs the tests that [`test`] leaves out.
 pub fn sweeps(root: &Path) -> Result<()> {
-    cargo(root, &[&["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "--"], &SWEEPS[..]].concat())
+    // One command for each, because the test programs that use `libtest-mimic` accept only one filter.
+    SWEEPS.into_iter().try_for_each(|sweep| cargo(root, &["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", sweep]))
 }
 
 /// Builds every binary with the features that the tests use, so that both share their compiled crates.

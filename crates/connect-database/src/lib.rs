@@ -1,4 +1,5 @@
 //! Change capture for PostgreSQL and MySQL, and the SQL sink, with Debezium's class names, options and record formats.
+//! The JDBC source has Confluent's.
 //!
 //! There is no schema history: both logs describe a table's columns next to its rows.
 //!
@@ -11,7 +12,8 @@
 //! - D4: a log that does not continue at the stored position is an error.
 //! - D5: names reach SQL only as quoted identifiers, and record values only as parameters.
 //!
-//! Reading order: `endpoint`, `tls`, `transport`; `capture` (what both sources share), then `postgres` or `mysql`; `sink`; `transform`.
+//! Reading order: `endpoint`, `tls`, `transport`; `capture` (what both sources share), then `postgres` or `mysql`; `sink`; `polling`;
+//! `transform`.
 //!
 //! Events are logged under `milena_connect::database`, the logger that operators configure.
 
@@ -23,6 +25,7 @@ mod capture;
 mod endpoint;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod polling;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod quoting;
@@ -59,6 +62,11 @@ pub fn postgres_connector() -> impl SourceConnector {
 #[cfg(feature = "mysql")]
 pub fn mysql_connector() -> impl SourceConnector {
     CaptureConnector::<mysql::MySql>::new()
+}
+
+/// The source that polls tables or a query, in place of Confluent's `JdbcSourceConnector`.
+pub fn jdbc_source_connector() -> impl SourceConnector {
+    polling::JdbcSource
 }
 
 /// The SQL sink, in place of Debezium's `JdbcSinkConnector`.

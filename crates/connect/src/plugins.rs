@@ -13,7 +13,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("spooldir", "LogFileSourceConnector"),
     ("filepulse", "LogFileSourceConnector"),
     ("replicator", "MirrorSourceConnector"),
-    ("jdbcsource", "PostgresConnector or MySqlConnector, which read the database's log"),
+    ("jdbcsource", "JdbcSourceConnector"),
     ("unwrapfromenvelope", "ExtractNewRecordState"),
     ("binarydataconverter", "ByteArrayConverter, with heartbeats and schema changes off"),
     ("bytebufferconverter", "ByteArrayConverter, with heartbeats and schema changes off"),
@@ -36,6 +36,7 @@ const OPTIONAL: &[(&str, &str, bool)] = &[
     ("Postgres", "postgres", cfg!(feature = "postgres")),
     ("MySql", "mysql", cfg!(feature = "mysql")),
     ("MariaDb", "mysql", cfg!(feature = "mysql")),
+    ("JdbcSource", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
     ("JdbcSink", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
     ("ExtractNewRecordState", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
     ("EventRouter", "postgres or mysql", cfg!(any(feature = "mysql", feature = "postgres"))),
@@ -147,6 +148,7 @@ impl Plugins {
         for class in ["io.debezium.connector.mysql.MySqlConnector", "io.debezium.connector.mariadb.MariaDbConnector"] {
             self.add_source(class, database::mysql_connector());
         }
+        self.add_source("io.confluent.connect.jdbc.JdbcSourceConnector", database::jdbc_source_connector());
         // Debezium's class comes later, and so keeps the short name.
         self.add_sink("io.confluent.connect.jdbc.JdbcSinkConnector", database::confluent_jdbc_sink_connector());
         self.add_sink("io.debezium.connector.jdbc.JdbcSinkConnector", database::jdbc_sink_connector());

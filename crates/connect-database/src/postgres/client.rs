@@ -18,7 +18,7 @@ pub(super) use crate::quoting::postgres as quote;
 pub(super) const SESSION: &str = "SET DateStyle = ISO; SET TimeZone = 'UTC'; SET IntervalStyle = iso_8601; SET extra_float_digits = 3; \
     SET bytea_output = hex; SET lc_monetary = 'C'";
 /// A snapshot is one long transaction, and a paused task leaves its connections idle. Older servers lack the last two settings.
-pub(super) const NO_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
+pub(crate) const NO_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
     WHERE name IN ('statement_timeout', 'idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout')";
 
 pub(crate) struct Client {

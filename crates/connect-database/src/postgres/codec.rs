@@ -76,8 +76,8 @@ impl Codec {
     /// A built-in type. `modifier` is the column's `atttypmod`, which is -1 without a length or precision.
     pub(super) fn of_type(name: &str, modifier: i32, types: Types) -> Self {
         let (modes, digits) = (types.modes, usize::try_from(modifier).unwrap_or(6));
-        // After a header of 4, the high 16 bits are the precision, and the low 11 bits the signed scale.
-        let scale = (name == "numeric" && modifier >= 4).then(|| (((modifier - 4) & 0x7ff) ^ 0x400) - 0x400);
+        let size = numeric_digits(modifier).filter(|_| name == "numeric");
+        let scale = size.map(|(_, scale)| scale);
         let mapping = match name {
             "bool" => Mapping::Boolean,
             "int2" => Mapping::Int16,
@@ -85,7 +85,7 @@ impl Codec {
             "int8" | "oid" => Mapping::Int64,
             "float4" => Mapping::Float32,
             "float8" => Mapping::Float64,
-            "numeric" => scale.map_or_else(|| modes.decimal(None), |scale| modes.sized_decimal(scale, (modifier - 4) >> 16)),
+            "numeric" => size.map_or_else(|| modes.decimal(None), |(precision, scale)| modes.sized_decimal(scale, precision)),
             "money" => modes.decimal(Some(types.money_scale)),
             "bytea" => Mapping::Bytes,
             "varbit" | "tsvector" if modes.is_legacy() => Mapping::String,
@@ -207,6 +207,11 @@ impl Codec {
             }
         }
     }
+}
+
+/// The precision and the scale of a `numeric`. After a header of 4, they are the high 16 bits and, with a sign, the low 11 bits.
+pub(crate) fn numeric_digits(modifier: i32) -> Option<(i32, i32)> {
+    (modifier >= 4).then(|| ((modifier - 4) >> 16, (((modifier - 4) & 0x7ff) ^ 0x400) - 0x400))
 }
 
 /// The values that differ from the legacy format's.

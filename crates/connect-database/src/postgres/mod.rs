@@ -9,7 +9,7 @@
 mod catalog;
 mod chunks;
 pub(super) mod client;
-mod codec;
+pub(super) mod codec;
 mod defaults;
 mod message;
 mod options;
@@ -20,7 +20,7 @@ mod shapes;
 mod slot;
 mod snapshot;
 mod stream;
-mod text;
+pub(super) mod text;
 mod tuple;
 mod wire;
 

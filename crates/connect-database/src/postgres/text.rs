@@ -7,7 +7,7 @@ use crate::capture::mapping::{INFINITE_TIMESTAMPS, MICROS_PER_DAY, Mapping, Unit
 /// Debezium's length of a month in an interval: a twelfth of 365.25 days.
 const MICROS_PER_MONTH: i64 = MICROS_PER_DAY * 36525 / 1200;
 
-pub(super) fn parse_scalar(mapping: &Mapping, text: &str) -> Result<Value> {
+pub(crate) fn parse_scalar(mapping: &Mapping, text: &str) -> Result<Value> {
     let micros = match mapping {
         Mapping::Boolean => return Ok(Value::Boolean(matches!(text, "t" | "1"))),
         Mapping::Named(names::ZONED_TIME) => return Ok(zoned_time(text).into()),

@@ -22,7 +22,7 @@ const MAX_PREPARED_STATEMENTS: usize = 256;
 /// The most that MySQL's protocol adds to a parameter.
 const PARAMETER_OVERHEAD_BYTES: usize = 24;
 
-pub(super) enum Connection {
+pub(crate) enum Connection {
     #[cfg(feature = "postgres")]
     Postgres(postgres::client::Client, BTreeMap<String, tokio_postgres::Statement>),
     #[cfg(feature = "mysql")]
@@ -31,7 +31,7 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(url: &Url) -> Result<Self> {
+    pub(crate) async fn open(url: &Url) -> Result<Self> {
         Ok(match url.dialect {
             #[cfg(feature = "postgres")]
             Dialect::Postgres => {

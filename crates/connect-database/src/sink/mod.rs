@@ -10,17 +10,17 @@
 mod batch;
 mod catalog;
 mod column;
-mod connection;
+pub(super) mod connection;
 mod exact;
 mod first;
 mod naming;
 mod operation;
-mod options;
+pub(super) mod options;
 mod parameter;
-mod sql;
+pub(super) mod sql;
 mod tables;
 mod tombstones;
-mod url;
+pub(super) mod url;
 mod widening;
 
 use std::collections::BTreeMap;

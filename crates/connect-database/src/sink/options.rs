@@ -65,8 +65,8 @@ const CONFLUENT: &[Key] = &[
     INEXACT,
 ];
 
-pub(super) const UTC: &[&str] = &["UTC", "GMT", "Etc/UTC", "Etc/GMT", "Z", "+00:00"];
-pub(super) const IN_UTC: &str = "times are written in UTC; use a column type with a time zone, or convert them in queries";
+pub(crate) const UTC: &[&str] = &["UTC", "GMT", "Etc/UTC", "Etc/GMT", "Z", "+00:00"];
+const IN_UTC: &str = "times are written in UTC; use a column type with a time zone, or convert them in queries";
 const BATCHES: &str = "each poll is one transaction, and consumer.override.max.poll.records sets its size";
 const RETRIES: &str = "an outage is retried without limit";
 const ONE_CONNECTION: &str = "each task has one connection";

@@ -12,7 +12,7 @@ use crate::quoting;
 pub(super) const COLLISION_ERROR: &str = "ERROR 1690 ";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(crate) enum Dialect {
     Postgres,
     MySql,
 }
@@ -101,7 +101,7 @@ impl Dialect {
         Ok(parts.map_err(|error| Error::failed(error).context("invalid table name"))?.join("."))
     }
 
-    pub(super) fn quote(self, name: &str) -> Result<String> {
+    pub(crate) fn quote(self, name: &str) -> Result<String> {
         match self {
             Self::Postgres => quoting::postgres(name),
             Self::MySql => quoting::mysql(name),

@@ -21,7 +21,10 @@ fn config(options: &[(&str, &str)]) -> Config {
 
 fn rules(dialect: Dialect, vendor: Vendor, config: &Config) -> Rules {
     let endpoint = Endpoint { database: Some("db".to_owned()), ..Endpoint::default() };
-    Rules::new(&Url { dialect, endpoint, session: Vec::new() }, Settings::new(vendor, config, false).unwrap())
+    Rules::new(
+        &Url { dialect, endpoint, session: Vec::new(), parameters: Config::default() },
+        Settings::new(vendor, config, false).unwrap(),
+    )
 }
 
 fn consumed(record: &Record) -> SinkRecord {

@@ -4,13 +4,15 @@ use http::Uri;
 use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Config, Error, Properties, Result};
 
-use super::options::{IN_UTC, UTC, Vendor};
+use super::options::{UTC, Vendor};
 use super::sql::Dialect;
 use crate::endpoint::{Endpoint, Identity, TlsMode};
 
 const NON_VALIDATING: &str = "org.postgresql.ssl.NonValidatingFactory";
-/// Values are sent in the formats that these variables select.
-const FIXED_VARIABLES: &[&str] = &["timezone", "time_zone", "datestyle", "client_encoding", "character_set", "collation", "autocommit"];
+const SESSION_IN_UTC: &str = "times are written in UTC, and a source takes its zone from db.timezone; remove the parameter";
+/// Values are sent in the formats that these variables select, and results must be complete.
+const FIXED_VARIABLES: &[&str] =
+    &["timezone", "time_zone", "datestyle", "client_encoding", "character_set", "collation", "autocommit", "sql_select_limit"];
 
 /// Parameters are compared in lower case.
 const COMMON_HONOURED: &[&str] = &["user", "password", "sslmode"];
@@ -34,26 +36,32 @@ const LIMITED: &[ForeignOption] = &[
     ForeignOption::only("channelbinding", &["disable", "prefer"], "set sslmode=verify-full to authenticate the server"),
     ForeignOption::only("characterencoding", &["UTF-8", "utf8", "utf8mb4"], "text is sent as UTF-8, and the server converts it"),
     ForeignOption::refused("clientcertificatekeystore*", "log in with a password"),
-    ForeignOption::only("connectiontimezone", UTC, IN_UTC),
+    ForeignOption::only("connectiontimezone", UTC, SESSION_IN_UTC),
     ForeignOption::only("createdatabaseifnotexist", &["false"], "create the database, and remove the parameter"),
     ForeignOption::only("gssencmode", &["disable", "allow", "prefer"], "encrypt with sslmode"),
     ForeignOption::only("jdbccomplianttruncation", &["true"], "a value that does not fit is refused; widen its column"),
-    ForeignOption::only("servertimezone", UTC, IN_UTC),
+    ForeignOption::only("servertimezone", UTC, SESSION_IN_UTC),
     ForeignOption::only("sslfactory", &[NON_VALIDATING, "org.postgresql.ssl.LibPQFactory"], "name a PEM file in sslrootcert"),
     ForeignOption::refused("sslpassword", "name an unencrypted key in sslkey"),
-    ForeignOption::only("targetservertype", &["any", "primary", "master", "preferPrimary"], "the sink needs a primary"),
+    ForeignOption::only(
+        "targetservertype",
+        &["any", "primary", "master", "preferPrimary"],
+        "name the server in the URL, and remove the parameter",
+    ),
     ForeignOption::refused("trustcertificatekeystore*", "name a PEM file in serverSslCert"),
 ];
 
-pub(super) struct Url {
-    pub(super) dialect: Dialect,
-    pub(super) endpoint: Endpoint,
+pub(crate) struct Url {
+    pub(crate) dialect: Dialect,
+    pub(crate) endpoint: Endpoint,
+    /// With their names in lower case.
+    pub(crate) parameters: Config,
     /// The variables to set on each connection.
     pub(super) session: Vec<(String, String)>,
 }
 
 impl Url {
-    pub(super) fn parse(vendor: Vendor, config: &Config) -> Result<Self> {
+    pub(crate) fn parse(vendor: Vendor, config: &Config) -> Result<Self> {
         let malformed = || invalid("expected jdbc:postgresql://host:port/database with one host, or the same with mysql or mariadb");
         let text = config.string("connection.url")?.strip_prefix("jdbc:").ok_or_else(malformed)?;
         let (address, query) = text.split_once('?').unwrap_or((text, ""));
@@ -94,7 +102,7 @@ impl Url {
             }
             _ => return Err(invalid("a client certificate needs sslcert, sslkey, and an sslmode with TLS")),
         };
-        Ok(Self { dialect, endpoint: endpoint.checked(roots_parameter)?, session: session(&parameters)? })
+        Ok(Self { dialect, endpoint: endpoint.checked(roots_parameter)?, session: session(&parameters)?, parameters })
     }
 }
 
@@ -164,7 +172,7 @@ fn session(parameters: &Config) -> Result<Vec<(String, String)>> {
         let (name, value) = assignment.split_once('=').ok_or_else(|| invalid("a session variable has no value"))?;
         let name = name.trim().to_ascii_lowercase().replace('-', "_");
         if let Some(fixed) = FIXED_VARIABLES.iter().find(|fixed| name.starts_with(**fixed)) {
-            return Err(invalid(format_args!("the sink sets {fixed} itself; remove that session variable")));
+            return Err(invalid(format_args!("the connector sets {fixed} itself; remove that session variable")));
         }
         session.push((name, value.trim().trim_matches('\'').to_owned()));
     }

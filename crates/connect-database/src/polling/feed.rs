@@ -1,0 +1,238 @@
+//! One table or the query: its cursor, and the queries that read its new rows.
+
+use std::sync::Arc;
+
+use milena_connect_api::{Error, Json, Result, SourceBatch, SourceOffsets, Value};
+use tokio::sync::mpsc::Sender;
+
+use super::batch::Batcher;
+use super::cursor::{self, Cursor, Ordering};
+use super::options::{INCREMENTING, Mode, Settings, TIMESTAMP};
+use super::server::{Cell, Collected, Column, ColumnType, Definition, Doubt, Generator, Server};
+use super::{LOG_TARGET, selection};
+use crate::capture::table::TableName;
+
+const SECOND: i64 = 1_000_000;
+
+const NULLABLE: Doubt = Doubt {
+    reason: "a column of the cursor can be null, and such rows are never read",
+    remedy: "make it NOT NULL, or list a second timestamp column that is",
+};
+const APPLICATION_COUNTER: Doubt = Doubt {
+    reason: "the database does not assign the incrementing column, so a new row can have a lower value than an earlier one",
+    remedy: "use an identity or AUTO_INCREMENT column, or change capture",
+};
+const UNORDERED_COUNTER: Doubt = Doubt {
+    reason: "the sequence of the incrementing column caches values, cycles or descends",
+    remedy: "alter the sequence to CACHE 1 NO CYCLE",
+};
+const APPLICATION_CLOCK: Doubt = Doubt {
+    reason: "the database does not assign the timestamp column, so a row can have a time from before its transaction",
+    remedy: "let a default or trigger assign it, or set timestamp.delay.interval.ms above the writers' delay and clock error",
+};
+const OTHER_ZONE: Doubt = Doubt {
+    reason: "the timestamp column has no time zone, and the server's differs from db.timezone",
+    remedy: "set db.timezone to the zone in which the column is written",
+};
+
+pub(super) struct Feed {
+    pub(super) settings: Arc<Settings>,
+    /// `None` for the query.
+    pub(super) table: Option<TableName>,
+    /// Names it in messages.
+    pub(super) subject: String,
+    pub(super) topic: Arc<str>,
+    pub(super) ordering: Ordering,
+    /// That of the last row sent.
+    cursor: Cursor,
+    /// What follows `FROM`.
+    from: String,
+    is_offset_ahead: bool,
+}
+
+impl Feed {
+    pub(super) fn new(settings: Arc<Settings>, table: Option<TableName>) -> Result<Self> {
+        let dialect = settings.url.dialect;
+        let prefix = settings.config.get("topic.prefix").unwrap_or_default();
+        let (subject, topic, from) = match &table {
+            Some(name) => {
+                let from = format!("{}.{}", dialect.quote(&name.namespace)?, dialect.quote(&name.table)?);
+                (format!("table {:?}", name.to_string()), format!("{prefix}{}", name.table), from)
+            }
+            // The line break ends a comment.
+            None => ("the query".to_owned(), prefix.to_owned(), format!("({}\n) AS polled", settings.query.as_deref().unwrap_or_default())),
+        };
+        let ordering = Ordering::new(dialect, Vec::new(), None, settings.conversions.zone)?;
+        Ok(Self { settings, table, subject, topic: topic.into(), ordering, cursor: Cursor::default(), from, is_offset_ahead: false })
+    }
+
+    /// Finds the cursor's columns and the stored offset. Returns why rows could be missed.
+    pub(super) async fn open(&mut self, server: &mut dyn Server, offsets: &SourceOffsets) -> Result<Vec<Doubt>> {
+        if self.settings.mode == Mode::Bulk {
+            return Ok(Vec::new());
+        }
+        let columns = collect(server, &format!("SELECT * FROM {} LIMIT 0", self.from), self.table.as_ref()).await?.columns;
+        let definition = match &self.table {
+            Some(table) => server.describe(table).await?,
+            None => Definition { generated: Vec::new(), doubt: Some(Doubt::DERIVED) },
+        };
+        self.ordering = self.choose_ordering(&columns, &definition)?;
+        if let Some(offset) = self.partitions().iter().find_map(|partition| offsets.get(partition)) {
+            self.cursor = self.ordering.resume(offset)?;
+        }
+        let mut doubts = self.doubts(&definition)?;
+        if self.ordering.timestamps.iter().any(|column| column.kind == ColumnType::Timestamp { has_zone: false }) {
+            let now = server.clock().await?;
+            doubts.extend((server.zone_offset().await? != self.ordering.zone.offset(now)).then_some(OTHER_ZONE));
+        }
+        Ok(doubts)
+    }
+
+    /// Applies `timestamp.initial` if there is no offset, and returns the offset to store.
+    pub(super) async fn start_at_initial_timestamp(&mut self, server: &mut dyn Server) -> Result<Option<SourceOffsets>> {
+        let config = &self.settings.config;
+        if !self.settings.mode.has_timestamp() || self.cursor.timestamp.is_some() || config.get("timestamp.initial").is_none() {
+            return Ok(None);
+        }
+        let instant = match config.number::<i64>("timestamp.initial")? {
+            // A column with whole seconds gives a later row the start of this second.
+            -1 => server.clock().await?.div_euclid(SECOND) * SECOND - 1,
+            millis => millis * 1000,
+        };
+        self.cursor = Cursor { timestamp: Some(self.ordering.zone.clock(instant)), id: None };
+        self.offsets(self.cursor).map(Some)
+    }
+
+    pub(super) fn offsets(&self, cursor: Cursor) -> Result<SourceOffsets> {
+        let mut offsets = SourceOffsets::default();
+        offsets.set(self.partitions().swap_remove(0), self.ordering.offset(cursor)?);
+        Ok(offsets)
+    }
+
+    pub(super) async fn copy_all(&self, server: &mut dyn Server, batches: &Sender<SourceBatch>) -> Result<()> {
+        let query = self.settings.query.clone().unwrap_or_else(|| format!("SELECT * FROM {}", self.from));
+        let query = format!("{query}\n{}", self.settings.config.get("query.suffix").unwrap_or_default());
+        Batcher::new(self, batches).copy(server, &query).await.map(drop)
+    }
+
+    /// The highest ID, if it is above the cursor.
+    pub(super) async fn last_new_id(&mut self, server: &mut dyn Server) -> Result<Option<i64>> {
+        let query = format!("SELECT max({}) FROM {}", self.ordering.sort_key()?, self.from);
+        let cell = collect(server, &query, None).await?.rows.into_iter().flatten().next();
+        let Some(last) = cell.filter(|cell| *cell != Cell::Value(Value::Null)).as_ref().map(cursor::integer).transpose()? else {
+            return Ok(None);
+        };
+        let is_offset_ahead = self.cursor.id.is_some_and(|id| id > last);
+        if is_offset_ahead && !self.is_offset_ahead {
+            let remedy = "if its numbers have started again, reset the offset; rows up to the offset are not read";
+            tracing::warn!(target: LOG_TARGET, subject = self.subject, offset = self.cursor.id, last, remedy, "source_offset_ahead");
+        }
+        self.is_offset_ahead = is_offset_ahead;
+        Ok((Some(last) > self.cursor.id).then_some(last))
+    }
+
+    pub(super) async fn copy_through_id(&mut self, server: &mut dyn Server, id: i64, batches: &Sender<SourceBatch>) -> Result<()> {
+        self.copy_through(server, Cursor { timestamp: None, id: Some(id) }, batches).await
+    }
+
+    /// Copies the rows whose timestamps were assigned before the instant `horizon`.
+    ///
+    /// The bound is one to two seconds earlier. A column or writer can cut a later time to the start of its second, and a server takes
+    /// the time of a transaction a moment before it lists that transaction.
+    pub(super) async fn copy_before(&mut self, server: &mut dyn Server, horizon: i64, batches: &Sender<SourceBatch>) -> Result<()> {
+        let clock = self.ordering.zone.earliest_clock(horizon - SECOND);
+        self.copy_through(server, Cursor { timestamp: Some(clock.div_euclid(SECOND) * SECOND - 1), id: None }, batches).await
+    }
+
+    async fn copy_through(&mut self, server: &mut dyn Server, mut bound: Cursor, batches: &Sender<SourceBatch>) -> Result<()> {
+        // A plain `LIMIT` could end among the rows of one cursor (P2).
+        if let Some(limit) = self.settings.row_limit {
+            let query = format!("{} LIMIT 1 OFFSET {}", self.select(bound)?, limit - 1);
+            let last = collect(server, &query, None).await?;
+            if let Some(cells) = last.rows.first() {
+                bound = self.ordering.places(&last.columns)?.cursor(cells)?;
+            }
+        }
+        let last = Batcher::new(self, batches).copy(server, &self.select(bound)?).await?;
+        self.cursor = last.unwrap_or(self.cursor);
+        Ok(())
+    }
+
+    fn select(&self, bound: Cursor) -> Result<String> {
+        let (after, through) = (self.ordering.after(self.cursor)?, self.ordering.through(bound)?);
+        Ok(format!("SELECT * FROM {} WHERE {after} AND {through} ORDER BY {}", self.from, self.ordering.sort_key()?))
+    }
+
+    /// Offsets are stored under the first. Confluent's source has also used the others.
+    fn partitions(&self) -> Vec<Json> {
+        let Some(table) = &self.table else { return vec![serde_json::json!({ "query": "query" })] };
+        let names = selection::qualified_names(&self.settings, table).into_iter();
+        let qualified = names.map(|name| serde_json::json!({ "protocol": "1", "table": name }));
+        qualified.chain([serde_json::json!({ "table": table.table })]).collect()
+    }
+
+    fn choose_ordering(&self, columns: &[Column], definition: &Definition) -> Result<Ordering> {
+        let Settings { config, mode, url, conversions, .. } = &*self.settings;
+        let names = self.table.as_ref().map(|table| selection::qualified_names(&self.settings, table)).unwrap_or_default();
+        let mut timestamps = Vec::new();
+        if mode.has_timestamp() {
+            for name in TIMESTAMP.columns(config, &names)? {
+                timestamps.push(find(columns, &name)?);
+            }
+        }
+        let mut id = None;
+        if mode.has_incrementing() {
+            let counter = definition.generated.iter().find(|(_, generator)| *generator != Generator::Clock);
+            id = Some(match (&INCREMENTING.columns(config, &names)?[..], counter) {
+                ([name], _) | ([], Some((name, _))) => find(columns, name)?,
+                _ => {
+                    return Err(Error::config(format_args!(
+                        "{} must name one column, unless the database generates one",
+                        INCREMENTING.name
+                    )));
+                }
+            });
+        }
+        Ordering::new(url.dialect, timestamps, id, conversions.zone)
+    }
+
+    fn doubts(&self, definition: &Definition) -> Result<Vec<Doubt>> {
+        let Ordering { timestamps, id, .. } = &self.ordering;
+        // The catalog does not describe the columns of a query or view.
+        if definition.doubt == Some(Doubt::DERIVED) {
+            return Ok(vec![Doubt::DERIVED]);
+        }
+        let has_required_timestamp = timestamps.iter().any(|column| column.is_required);
+        let nullable = id.iter().find(|column| !column.is_required).or(timestamps.first().filter(|_| !has_required_timestamp));
+        if let Some(column) = nullable.filter(|_| self.settings.config.flag("validate.non.null")) {
+            return Err(Error::config(format_args!(
+                "the column {:?} can be null, and such rows would never be read; make it NOT NULL, or set validate.non.null=false",
+                column.name
+            )));
+        }
+        let generator = |column: &Column| definition.generated.iter().find(|(name, _)| *name == column.name).map(|(_, it)| *it);
+        let assignment = match id.as_ref().filter(|_| timestamps.is_empty()).map(generator) {
+            None => timestamps.iter().any(|column| generator(column) != Some(Generator::Clock)).then_some(APPLICATION_CLOCK),
+            Some(Some(Generator::Counter)) => None,
+            Some(Some(Generator::UnorderedCounter)) => Some(UNORDERED_COUNTER),
+            Some(Some(Generator::Clock) | None) => Some(APPLICATION_COUNTER),
+        };
+        Ok([definition.doubt, nullable.map(|_| NULLABLE), assignment].into_iter().flatten().collect())
+    }
+}
+
+async fn collect(server: &mut dyn Server, query: &str, table: Option<&TableName>) -> Result<Collected> {
+    let mut collected = Collected::default();
+    server.read(query, table, &mut collected).await?;
+    Ok(collected)
+}
+
+/// A name in another case counts only if no column has the exact one.
+fn find(columns: &[Column], name: &str) -> Result<Column> {
+    let exact = columns.iter().find(|column| column.name == name);
+    let found = exact.or_else(|| columns.iter().find(|column| column.name.eq_ignore_ascii_case(name)));
+    found.cloned().ok_or_else(|| {
+        let names = Vec::from_iter(columns.iter().map(|column| &column.name));
+        Error::config(format_args!("there is no column {name:?} among {names:?}"))
+    })
+}

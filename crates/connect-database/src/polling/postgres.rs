@@ -1,0 +1,208 @@
+//! Polls PostgreSQL. Values are read as text, as change capture reads them.
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use milena_connect_api::{Decimal, Result, Type, Value};
+use tokio_postgres::SimpleQueryMessage;
+use tokio_postgres::types::Type as SqlType;
+
+use super::server::{Cell, Column, ColumnType, CursorKind, Definition, Doubt, Generator, Open, Rows, Server};
+use crate::capture::mapping::{Mapping, Unit};
+use crate::capture::table::TableName;
+use crate::postgres::client::{Client, NO_TIMEOUTS, error};
+use crate::postgres::text::parse_scalar;
+
+/// The advisory lock marks the transactions of JDBC sources. They are read-only, so no source waits for another.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SELECT pg_try_advisory_xact_lock_shared(1835625573, 1784963683)";
+const RUNNING: &str = "WITH locks AS (SELECT * FROM pg_locks) \
+    SELECT 'the transaction ' || coalesce(own.virtualxid, '') || ' of the process ' || a.pid, \
+        CASE WHEN $1 THEN (extract(epoch FROM started) * 1000000)::int8 END \
+    FROM pg_stat_activity a \
+    LEFT JOIN locks own ON own.pid = a.pid AND own.virtualxid = own.virtualtransaction, \
+    LATERAL (SELECT least(a.xact_start, CASE WHEN a.state = 'active' THEN a.query_start END)) AS times (started) \
+    WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL \
+    AND coalesce(a.backend_type, '') NOT IN ('walsender', 'parallel worker') \
+    AND a.pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum) \
+    AND NOT EXISTS (SELECT FROM locks WHERE pid = a.pid AND locktype = 'advisory' AND classid = 1835625573 AND objid = 1784963683) \
+    AND CASE WHEN $1 THEN own.virtualxid IS NOT NULL OR started IS NOT NULL \
+        ELSE EXISTS (SELECT FROM locks WHERE pid = a.pid AND mode = 'RowExclusiveLock') END";
+const PREPARED: &str = "SELECT 'the prepared transaction ' || quote_literal(gid) || ' with the ID ' || transaction \
+    FROM pg_prepared_xacts WHERE database = current_database()";
+const TABLES: &str = "SELECT nspname::text, relname::text, CASE relkind WHEN 'r' THEN 'TABLE' WHEN 'p' THEN 'PARTITIONED TABLE' \
+    WHEN 'v' THEN 'VIEW' WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'FOREIGN TABLE' END \
+    FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f') \
+    AND nspname !~ '^pg_|^information_schema$' AND current_database() LIKE $1::text AND nspname LIKE $2::text";
+const RELATION: &str = "SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname = $2";
+/// A trigger of the kind 3 runs before each row. It counts for the columns that its function names, in its code or as an argument.
+const GENERATED: &str = "SELECT attname::text, \
+    (SELECT seqcache = 1 AND seqincrement > 0 AND NOT seqcycle FROM pg_sequence WHERE seqrelid IN ( \
+        SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = d.oid UNION ALL \
+        SELECT objid FROM pg_depend WHERE refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i') LIMIT 1), \
+    coalesce(pg_get_expr(adbin, adrelid) ~* 'now\\(\\)|(current|clock|statement|transaction)_timestamp|localtimestamp', false) \
+    OR EXISTS (SELECT FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE tgrelid = attrelid AND tgtype & 3 = 3 \
+        AND strpos(lower(prosrc || encode(tgargs, 'escape')), lower(attname)) > 0) \
+    FROM pg_attribute LEFT JOIN pg_attrdef d ON adrelid = attrelid AND adnum = attnum \
+    WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+const STORAGE: &str = "SELECT relkind IN ('v', 'm'), relkind = 'f', EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = $1) \
+    FROM pg_class WHERE oid = $1";
+/// The connection's own time zone and currency are fixed.
+const DEFAULTS: &str = "BEGIN; SET LOCAL TimeZone TO DEFAULT; SET LOCAL lc_monetary TO DEFAULT";
+/// The digits of the int64 that stores `money`.
+const MONEY_PRECISION: i32 = 19;
+
+const HIDDEN_STARTS: Doubt = Doubt {
+    reason: "the user cannot see when other statements began, and now() is earlier than its transaction if one message to the server \
+        has several transactions",
+    remedy: "grant pg_read_all_stats to the user",
+};
+
+pub(super) struct Postgres {
+    client: Client,
+    zone_offset: i64,
+    /// The decimals of the database's currency. The session prints two, whatever it has.
+    currency_scale: i32,
+}
+
+impl Postgres {
+    pub(super) async fn new(client: Client) -> Result<Self> {
+        client.batch_execute(NO_TIMEOUTS).await.map_err(error)?;
+        client.batch_execute(DEFAULTS).await.map_err(error)?;
+        let query = "SELECT extract(timezone FROM now())::int8 * 1000000, scale(0::money::numeric)";
+        let defaults = client.query_one(query, &[]).await.map_err(error)?;
+        client.batch_execute("COMMIT").await.map_err(error)?;
+        Ok(Self { client, zone_offset: defaults.get(0), currency_scale: defaults.get(1) })
+    }
+
+    async fn required_columns(&self, table: Option<&TableName>) -> Result<Vec<String>> {
+        let Some(table) = table else { return Ok(Vec::new()) };
+        let query = format!("SELECT attname::text FROM pg_attribute WHERE attnotnull AND attrelid = ({RELATION})");
+        let rows = self.client.query(&query, &[&table.namespace, &table.table]).await.map_err(error)?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+
+    /// A domain is described as its base type. The types that Confluent's source leaves out are sent as their text.
+    fn column_type(&self, column: &tokio_postgres::Column) -> ColumnType {
+        let modifier = column.type_modifier();
+        ColumnType::Plain(match *column.type_() {
+            SqlType::BOOL => Type::Boolean,
+            SqlType::BIT if modifier == 1 => Type::Boolean,
+            SqlType::INT2 => Type::Int16,
+            SqlType::INT4 => Type::Int32,
+            SqlType::INT8 | SqlType::OID => Type::Int64,
+            SqlType::FLOAT4 => Type::Float32,
+            SqlType::FLOAT8 => Type::Float64,
+            SqlType::BYTEA => Type::Bytes,
+            SqlType::NUMERIC => return ColumnType::Decimal { digits: crate::postgres::codec::numeric_digits(modifier), is_mapped: true },
+            SqlType::MONEY => return ColumnType::Decimal { digits: Some((MONEY_PRECISION, self.currency_scale)), is_mapped: false },
+            SqlType::DATE => return ColumnType::Date,
+            SqlType::TIME => return ColumnType::Time,
+            SqlType::TIMESTAMP => return ColumnType::Timestamp { has_zone: false },
+            SqlType::TIMESTAMPTZ => return ColumnType::Timestamp { has_zone: true },
+            _ => Type::String,
+        })
+    }
+
+    fn cell(&self, kind: &ColumnType, text: &str) -> Cell {
+        let mapping = match kind {
+            ColumnType::Decimal { is_mapped: true, .. } => return Cell::Number(text.to_owned()),
+            ColumnType::Decimal { is_mapped: false, .. } => {
+                let amount = format!("{}e-{}", text.replace(['$', ',', '.'], ""), self.currency_scale).parse::<Decimal>();
+                return amount.map_or(Cell::Unreadable("the amount is malformed"), |amount| Cell::Number(amount.to_string()));
+            }
+            ColumnType::Date | ColumnType::Timestamp { .. } if text.ends_with("infinity") => {
+                return Cell::Unreadable("a date or timestamp cannot be infinite");
+            }
+            ColumnType::Date | ColumnType::Timestamp { .. } => Mapping::Timestamp(Unit::Micros),
+            ColumnType::Time => Mapping::Time(Unit::Micros),
+            ColumnType::Plain(Type::Boolean) => Mapping::Boolean,
+            ColumnType::Plain(Type::Int16) => Mapping::Int16,
+            ColumnType::Plain(Type::Int32) => Mapping::Int32,
+            ColumnType::Plain(Type::Int64) => Mapping::Int64,
+            ColumnType::Plain(Type::Float32) => Mapping::Float32,
+            ColumnType::Plain(Type::Float64) => Mapping::Float64,
+            ColumnType::Plain(Type::Bytes) => Mapping::Bytes,
+            ColumnType::Plain(_) => Mapping::String,
+        };
+        match (parse_scalar(&mapping, text), kind) {
+            (Ok(value), ColumnType::Plain(_)) => Cell::Value(value),
+            (Ok(Value::Int64(micros)), _) => Cell::Micros(micros),
+            _ => Cell::Unreadable("the value is out of range"),
+        }
+    }
+}
+
+#[async_trait]
+impl Server for Postgres {
+    async fn tables(&mut self, catalog: Option<&str>, schema: Option<&str>) -> Result<Vec<(TableName, String)>> {
+        let rows = self.client.query(TABLES, &[&catalog.unwrap_or("%"), &schema.unwrap_or("%")]).await.map_err(error)?;
+        Ok(rows.iter().map(|row| (TableName { namespace: row.get(0), table: row.get(1) }, row.get(2))).collect())
+    }
+
+    async fn read(&mut self, query: &str, table: Option<&TableName>, rows: &mut dyn Rows) -> Result<()> {
+        self.client.batch_execute(BEGIN).await.map_err(error)?;
+        // Preparing refuses a second statement. It also locks the tables, so the description holds until the commit.
+        let statement = self.client.prepare(query).await.map_err(error)?;
+        let required = self.required_columns(table).await?;
+        let mut columns = Vec::new();
+        for column in statement.columns() {
+            let name = column.name().to_owned();
+            columns.push(Column { is_required: required.contains(&name), kind: self.column_type(column), name });
+        }
+        rows.begin(columns.clone())?;
+        let mut messages = std::pin::pin!(self.client.simple_query_raw(query).await.map_err(error)?);
+        while let Some(message) = messages.try_next().await.map_err(error)? {
+            let SimpleQueryMessage::Row(row) = message else { continue };
+            let mut cells = Vec::with_capacity(columns.len());
+            for (index, column) in columns.iter().enumerate() {
+                cells.push(row.try_get(index).map_err(error)?.map_or(Cell::Value(Value::Null), |text| self.cell(&column.kind, text)));
+            }
+            rows.push(cells).await?;
+        }
+        self.client.batch_execute("COMMIT").await.map_err(error)
+    }
+
+    async fn describe(&mut self, table: &TableName) -> Result<Definition> {
+        let oid: u32 = self.client.query_one(RELATION, &[&table.namespace, &table.table]).await.map_err(error)?.get(0);
+        let storage = self.client.query_one(STORAGE, &[&oid]).await.map_err(error)?;
+        let mut doubts = [Doubt::DERIVED, Doubt::FOREIGN, Doubt::REPLICA].into_iter().enumerate();
+        let doubt = doubts.find(|(index, _)| storage.get(*index)).map(|(_, doubt)| doubt);
+        let mut definition = Definition { generated: Vec::new(), doubt };
+        for row in self.client.query(GENERATED, &[&oid]).await.map_err(error)? {
+            let generator = match (row.get(1), row.get(2)) {
+                (Some(true), _) => Generator::Counter,
+                (Some(false), _) => Generator::UnorderedCounter,
+                (None, true) => Generator::Clock,
+                (None, false) => continue,
+            };
+            definition.generated.push((row.get(0), generator));
+        }
+        Ok(definition)
+    }
+
+    async fn clock(&mut self) -> Result<i64> {
+        Ok(self.client.query_one("SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::int8", &[]).await.map_err(error)?.get(0))
+    }
+
+    async fn zone_offset(&mut self) -> Result<i64> {
+        Ok(self.zone_offset)
+    }
+
+    async fn blind_spots(&mut self, kind: CursorKind) -> Result<Vec<Doubt>> {
+        let query = "SELECT pg_is_in_recovery(), pg_has_role('pg_read_all_stats', 'USAGE')";
+        let server = self.client.query_one(query, &[]).await.map_err(error)?;
+        let lacks_starts = kind == CursorKind::Clock && !server.get::<_, bool>(1);
+        Ok([server.get::<_, bool>(0).then_some(Doubt::REPLICA), lacks_starts.then_some(HIDDEN_STARTS)].into_iter().flatten().collect())
+    }
+
+    /// `now()` is the start of a transaction, so for a clock, even one that has only read so far counts. Every user sees its lock,
+    /// but not its start. `nextval` and `INSERT` both take a `RowExclusiveLock` first, so for a counter, only its holders count.
+    async fn running(&mut self, kind: CursorKind) -> Result<Vec<Open>> {
+        let rows = self.client.query(RUNNING, &[&(kind == CursorKind::Clock)]).await.map_err(error)?;
+        Ok(rows.iter().map(|row| Open { name: row.get(0), started: row.get(1) }).collect())
+    }
+
+    async fn uncommitted(&mut self) -> Result<Vec<Open>> {
+        let rows = self.client.query(PREPARED, &[]).await.map_err(error)?;
+        Ok(rows.iter().map(|row| Open { name: row.get(0), started: None }).collect())
+    }
+}

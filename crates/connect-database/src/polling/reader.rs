@@ -1,0 +1,100 @@
+//! Polls a task's tables in turn, on one connection.
+
+use std::sync::Arc;
+
+use milena_connect_api::{Result, SourceBatch, SourceOffsets};
+use tokio::sync::mpsc::Sender;
+
+use super::barrier::Barrier;
+use super::feed::Feed;
+use super::options::{self, Mode, Settings};
+use super::server::{self, CursorKind, Doubt, Server};
+use super::{LOG_TARGET, batch, selection};
+
+/// Returns only with an error.
+pub(super) async fn run(settings: Arc<Settings>, offsets: SourceOffsets, batches: Sender<SourceBatch>) -> Result<()> {
+    let mut server = server::connect(&settings.url).await?;
+    let server = &mut *server;
+    let interval = settings.config.millis("poll.interval.ms")?;
+    let kind = if settings.mode.has_timestamp() { CursorKind::Clock } else { CursorKind::Counter };
+    for option in options::unused(&settings.config) {
+        tracing::warn!(target: LOG_TARGET, option, reason = "the mode does not use it", "connector_option_ignored");
+    }
+    if settings.mode != Mode::Bulk {
+        server.blind_spots(kind).await?.into_iter().for_each(|doubt| report(None, doubt));
+    }
+    let mut feeds = open_feeds(&settings, server, &offsets, &batches).await?;
+    let mut barrier = Barrier::new(kind, settings.wait_limit);
+    loop {
+        poll(&settings, server, &mut feeds, &mut barrier, &batches).await?;
+        tokio::time::sleep(interval).await;
+    }
+}
+
+async fn open_feeds(
+    settings: &Arc<Settings>,
+    server: &mut dyn Server,
+    offsets: &SourceOffsets,
+    batches: &Sender<SourceBatch>,
+) -> Result<Vec<Feed>> {
+    let tables = match settings.query {
+        Some(_) => vec![None],
+        None => selection::assigned(&settings.config)?.into_iter().map(Some).collect(),
+    };
+    let mut feeds = Vec::new();
+    for table in tables {
+        let mut feed = Feed::new(settings.clone(), table)?;
+        let doubts = feed.open(server, offsets).await.map_err(|error| error.context(&feed.subject))?;
+        doubts.into_iter().for_each(|doubt| report(Some(&feed.subject), doubt));
+        // Otherwise a restart would move the start of `timestamp.initial=-1`.
+        if let Some(initial) = feed.start_at_initial_timestamp(server).await? {
+            let mut first = SourceBatch::default();
+            first.offsets = initial;
+            first.commit = true;
+            batch::send(batches, first).await?;
+        }
+        feeds.push(feed);
+    }
+    Ok(feeds)
+}
+
+async fn poll(
+    settings: &Settings,
+    server: &mut dyn Server,
+    feeds: &mut [Feed],
+    barrier: &mut Barrier,
+    batches: &Sender<SourceBatch>,
+) -> Result<()> {
+    match settings.mode {
+        Mode::Bulk => {
+            for feed in feeds {
+                feed.copy_all(server, batches).await.map_err(|error| error.context(&feed.subject))?;
+            }
+        }
+        Mode::Incrementing => {
+            // Each bound must be read before the barrier lists the open transactions (P1).
+            let mut grown = Vec::new();
+            for feed in feeds {
+                let last = feed.last_new_id(server).await.map_err(|error| error.context(&feed.subject))?;
+                grown.extend(last.map(|last| (feed, last)));
+            }
+            if !grown.is_empty() {
+                barrier.pass(server).await?;
+            }
+            for (feed, last) in grown {
+                feed.copy_through_id(server, last, batches).await.map_err(|error| error.context(&feed.subject))?;
+            }
+        }
+        Mode::Timestamp | Mode::TimestampAndIncrementing => {
+            let horizon = barrier.pass(server).await? - settings.delay_micros;
+            for feed in feeds {
+                feed.copy_before(server, horizon, batches).await.map_err(|error| error.context(&feed.subject))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn report(subject: Option<&str>, Doubt { reason, remedy }: Doubt) {
+    tracing::warn!(target: LOG_TARGET, subject, reason, remedy, "late_rows_possible");
+}

@@ -177,6 +177,16 @@ def read_compressed_columns(pipeline: Pipeline) -> None:
     assert found == found[: len(values)] * 3 and found[-1]["body"] == "é" * 765
 
 
+def ignore_the_select_limit(pipeline: Pipeline) -> None:
+    """The server's limit also applies to queries of its catalog."""
+    database = pipeline.database
+    database.sql("CREATE TABLE limited (id int PRIMARY KEY, a int, b int); INSERT INTO limited (id) VALUES (1), (2), (3)")
+    database.sql("SET GLOBAL sql_select_limit = 2")
+    capture(pipeline, "limit", "limited", {})
+    until("every row", lambda: len(rows(pipeline, "limit", "limited")) == 3)
+    database.sql("SET GLOBAL sql_select_limit = DEFAULT")
+
+
 def run(site: Site, database: Database, cases: list[Callable[[Pipeline], None]]) -> None:
     pipeline = Pipeline(site, database)
     for case in cases:
@@ -193,5 +203,5 @@ CHECKS: dict[str, Callable[[Site], None]] = {
     "postgres_changes": lambda site: run(site, Postgres(site), POSTGRES),
     "postgres_migrations": lambda site: run(site, Postgres(site), MIGRATIONS),
     "postgres18_changes": lambda site: run(site, Postgres18(site), [*MIGRATIONS, *POSTGRES]),
-    "mariadb_changes": lambda site: run(site, MariaDb(site), [*SHARED, read_uuids, read_compressed_columns]),
+    "mariadb_changes": lambda site: run(site, MariaDb(site), [*SHARED, read_uuids, read_compressed_columns, ignore_the_select_limit]),
 }

@@ -14,9 +14,10 @@ pub(super) use crate::quoting::mysql as quote;
 
 /// The protocol's limit. An event of the binary log can exceed the server's `max_allowed_packet`.
 const MAX_PACKET_BYTES: usize = 1 << 30;
-/// The timeouts let a task pause, or wait for its broker, in the middle of a result.
+/// The timeouts let a task pause, or wait for its broker, in the middle of a result. A global `sql_select_limit` would end
+/// every result early, without an error.
 const SESSION: &str = "SET time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION', \
-    net_write_timeout = 86400, wait_timeout = 86400";
+    net_write_timeout = 86400, wait_timeout = 86400, sql_select_limit = 18446744073709551615";
 
 pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Conn> {
     let options = OptsBuilder::default().ip_or_hostname(&endpoint.host).tcp_port(endpoint.port).prefer_socket(false);

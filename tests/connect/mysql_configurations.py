@@ -61,7 +61,7 @@ def check(site: Site) -> None:
         "row", UNWRAP
     )
     refused: list[tuple[Options, str]] = [
-        (flat, "topic.prefix is required"),
+        (flat, "it has replaced database.server.name"),
         (outbox | {"table.whitelist": "source.outbox"}, ".include.list"),
         (outbox | {"value.converter": "io.debezium.converters.BinaryDataConverter"}, "Use ByteArrayConverter"),
         (merged | {"use.time.zone": "America/Bogota"}, "times are written in UTC"),

@@ -342,7 +342,7 @@ def postgres_configurations(site: Site) -> None:
         until("the heartbeat query", lambda name=name: site.end_offset(pipeline.bootstrap, f"{name}.public.beats") > 3)  # type: ignore[misc]
         assert [record["payload"]["after"] for record in pipeline.records(f"{name}.public.t")] == [row]
     refused = [
-        ({"table.whitelist": "public.t", "snapshot.mode": "never"}, "use the option that ends in .include.list"),
+        ({"table.whitelist": "public.t", "snapshot.mode": "never"}, "rename it to table.include.list"),
         ({"value.converter": "io.confluent.connect.avro.AvroConverter", "tombstones.on.delete": "false"}, "JsonConverter"),
         ({"plugin.name": "wal2json"}, "pgoutput"),
         (

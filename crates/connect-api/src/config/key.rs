@@ -42,6 +42,8 @@ pub struct Key {
     pub required: bool,
     #[doc(hidden)]
     pub doc: &'static str,
+    /// An option of earlier versions that this required one has replaced.
+    predecessor: Option<&'static str>,
 }
 
 /// Why the value of an option is rejected.
@@ -78,19 +80,32 @@ impl Kind {
 
 impl Key {
     pub const fn required(name: &'static str, kind: Kind, doc: &'static str) -> Self {
-        Self { name, kind, default: None, required: true, doc }
+        Self { name, kind, default: None, required: true, doc, predecessor: None }
     }
 
     pub const fn optional(name: &'static str, kind: Kind, doc: &'static str) -> Self {
-        Self { name, kind, default: None, required: false, doc }
+        Self { name, kind, default: None, required: false, doc, predecessor: None }
     }
 
     pub const fn with_default(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Self {
-        Self { name, kind, default: Some(default), required: false, doc }
+        Self { name, kind, default: Some(default), required: false, doc, predecessor: None }
+    }
+
+    /// If this option is missing and `predecessor` is set, the problem says to rename that one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn replacing(self, predecessor: &'static str) -> Self {
+        Self { predecessor: Some(predecessor), ..self }
     }
 
     fn check(&self, config: &Config) -> Result<()> {
         let Some(value) = config.get(self.name) else {
+            if let Some(old) = self.predecessor.filter(|old| config.get(old).is_some()) {
+                return Err(Error::config(format_args!(
+                    "the option {} is required: it has replaced {old}, so rename that option",
+                    self.name
+                )));
+            }
             return if self.required { config.string(self.name).map(drop) } else { Ok(()) };
         };
         let invalid = |expected| config.invalid(self.name, expected);

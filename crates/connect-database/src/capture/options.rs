@@ -9,7 +9,8 @@ const ADJUSTMENTS: Kind = Kind::Choice(&["none", "avro", "avro_unicode"]);
 const FAILURE_MODES: Kind = Kind::Choice(&["fail", "warn", "skip", "ignore"]);
 
 pub(super) const OPTIONS: &[Key] = &[
-    Key::required("topic.prefix", Kind::String, "Starts the name of each topic, and identifies the offsets."),
+    Key::required("topic.prefix", Kind::String, "Starts the name of each topic, and identifies the offsets.")
+        .replacing("database.server.name"),
     Key::required("database.hostname", Kind::String, "The server's host name or IP address."),
     Key::required("database.user", Kind::String, "The user to log in as."),
     Key::optional("database.password", Kind::Password, "The user's password."),
@@ -55,7 +56,6 @@ const NO_JMX: &str = "metrics are on the worker's /metrics route";
 const ONE_READER: &str = "a snapshot streams one table at a time, in the order of their names";
 const NO_WATERMARKS: &str = "an incremental snapshot writes nothing to the database";
 const NO_JAVA: &str = "Java classes cannot be loaded; remove the option";
-const NEW_NAMES: &str = "use the option that ends in .include.list or .exclude.list";
 const NO_SOURCE_TYPES: &str = "schemas do not carry the database's type names; remove it, and create the sink's tables beforehand";
 
 /// A database's own table precedes this one.
@@ -108,7 +108,7 @@ pub(super) const FOREIGN: &[ForeignOption] = &[
     ForeignOption::harmless("guardrail.collections.max", "it only causes a warning"),
     ForeignOption::only("table.ignore.builtin", &["true"], "system tables are never captured; remove the option"),
     ForeignOption::only("include.schema.comments", &["false"], "schemas do not carry comments; remove the option"),
-    ForeignOption::only("heartbeat.topics.prefix", &["__debezium-heartbeat"], "use topic.heartbeat.prefix"),
+    ForeignOption::only("heartbeat.topics.prefix", &["__debezium-heartbeat"], "rename it to topic.heartbeat.prefix"),
     ForeignOption::only("transaction.metadata.factory", &["io.debezium.pipeline.txmetadata.DefaultTransactionMetadataFactory"], NO_JAVA),
     ForeignOption::refused("sourceinfo.struct.maker", NO_JAVA),
     ForeignOption::refused("converters", "Java classes cannot be loaded; convert fields with the Cast or TimestampConverter transform"),
@@ -116,16 +116,24 @@ pub(super) const FOREIGN: &[ForeignOption] = &[
     ForeignOption::refused("column.propagate.source.type", NO_SOURCE_TYPES),
     ForeignOption::refused("datatype.propagate.source.type", NO_SOURCE_TYPES),
     ForeignOption::refused("database.initial.statements", "make the settings defaults of the database user"),
+    ForeignOption::only("source.struct.version", &["v2"], "the source block always has that form; remove the option"),
+    ForeignOption::only("toasted.value.placeholder", &["__debezium_unavailable_value"], "rename it to unavailable.value.placeholder"),
+    ForeignOption::only(
+        "transaction.topic",
+        &["${database.server.name}.transaction"],
+        "put the part after the prefix in topic.transaction",
+    ),
+    ForeignOption::only("truncate.handling.mode", &["skip"], "use skipped.operations=none"),
     ForeignOption::only("sanitize.field.names", &["false"], "use field.name.adjustment.mode=avro"),
     ForeignOption::harmless("database.server.name", "topic.prefix has replaced it, and Debezium 2 and later ignore it too"),
-    ForeignOption::refused("column.blacklist", NEW_NAMES),
-    ForeignOption::refused("column.whitelist", NEW_NAMES),
-    ForeignOption::refused("database.blacklist", NEW_NAMES),
-    ForeignOption::refused("database.whitelist", NEW_NAMES),
-    ForeignOption::refused("schema.blacklist", NEW_NAMES),
-    ForeignOption::refused("schema.whitelist", NEW_NAMES),
-    ForeignOption::refused("table.blacklist", NEW_NAMES),
-    ForeignOption::refused("table.whitelist", NEW_NAMES),
+    ForeignOption::refused("column.blacklist", "rename it to column.exclude.list"),
+    ForeignOption::refused("column.whitelist", "rename it to column.include.list"),
+    ForeignOption::refused("database.blacklist", "rename it to database.exclude.list"),
+    ForeignOption::refused("database.whitelist", "rename it to database.include.list"),
+    ForeignOption::refused("schema.blacklist", "rename it to schema.exclude.list"),
+    ForeignOption::refused("schema.whitelist", "rename it to schema.include.list"),
+    ForeignOption::refused("table.blacklist", "rename it to table.exclude.list"),
+    ForeignOption::refused("table.whitelist", "rename it to table.include.list"),
     ForeignOption::refused("database.*", "there is no JDBC driver to pass it to; remove it, or make it a default of the database user"),
     ForeignOption::refused("driver.*", "there is no JDBC driver to pass it to; remove it, or make it a default of the database user"),
 ];

@@ -4,7 +4,7 @@
 
 use super::merge::Merge;
 use super::{bitnami, exposure, images, listeners};
-use crate::dynamic::base_row;
+use crate::dynamic::{LISTENER_PREFIX, base_row};
 use crate::environment::{self, Names, is_option};
 use crate::properties::Properties;
 use crate::security::{ALLOW_EVERYONE, URL_ENCODE};
@@ -31,11 +31,13 @@ pub(super) fn apply(merge: &mut Merge<'_>) {
         let higher = merge.properties.clone();
         for (variable, value) in remaining.extract_if(.., |(variable, _)| variable.starts_with(prefix)) {
             let name = merge.names.option(&variable[prefix.len()..]);
+            // An empty variable requests nothing, so it must not hide one with a value.
+            let has_other_value = merge.variable(&format!("KAFKA_{}", &variable[prefix.len()..])).is_some();
             if is_image_variable(&variable) || jvm::VARIABLES.contains(&variable.as_str()) {
                 continue;
             } else if !is_kafka_option(&name) {
                 merge.ignore(&variable, "it is not a Kafka broker option");
-            } else if value.trim().is_empty() && !takes_empty(&name) {
+            } else if value.trim().is_empty() && (has_other_value || !takes_empty(&name)) {
                 merge.ignore(&variable, "it is empty");
             } else {
                 merge.offer_below(&higher, &variable, &name, &value);
@@ -68,7 +70,9 @@ fn is_kafka_option(name: &str) -> bool {
 pub(super) fn takes_empty(name: &str) -> bool {
     // Numbers, booleans and choices have no empty value.
     let is_invalid = name == ALLOW_EVERYONE || name.ends_with(URL_ENCODE) || base_row(name).is_some_and(|row| row.parse("").is_err());
-    exposure::is_security_option(name) && !is_invalid
+    // A listener's empty option would hide the value that all listeners share, such as the key store or the expected audience.
+    let hides_shared = name.starts_with(LISTENER_PREFIX) && !name.ends_with("ssl.endpoint.identification.algorithm");
+    exposure::is_security_option(name) && !is_invalid && !hides_shared && name != broker::PRINCIPAL_BUILDER_CLASS.row.name
 }
 
 /// Removes the empty `MILENA_*` variables that would change a default or prevent startup. The others clear the file's value.

@@ -85,6 +85,26 @@ fn no_empty_variable_changes_a_default_or_prevents_startup() {
 }
 
 #[test]
+fn no_empty_kafka_variable_fails_to_load_or_hides_a_value() {
+    let secured = "KAFKA_CFG_LISTENERS=SSL://:1 KAFKA_INTER_BROKER_LISTENER_NAME=SSL";
+    let shared = "KAFKA_SSL_KEYSTORE_LOCATION=/k KAFKA_SSL_KEYSTORE_PASSWORD=p KAFKA_SASL_ENABLED_MECHANISMS=PLAIN \
+        KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE=a KAFKA_SSL_TRUSTSTORE_LOCATION=/t";
+    let options = |variables: &str| {
+        let mut options = Levels::of_file(config(IMAGE, variables).settings).security_options("ssl", None);
+        options.retain(|_, value| !value.is_empty());
+        options
+    };
+    let unset = options(&format!("{secured} {shared}"));
+    for row in broker::rows() {
+        let name = row.name.replace('.', "_").to_uppercase();
+        config(IMAGE, &format!("KAFKA_{name}="));
+        for prefix in ["KAFKA_CFG_", "KAFKA_LISTENER_NAME_SSL_"].into_iter().filter(|_| crate::security::is_known(row.name)) {
+            assert_eq!(options(&format!("{secured} {shared} {prefix}{name}=")), unset, "{prefix}{name}");
+        }
+    }
+}
+
+#[test]
 fn the_shortest_bitnami_set_up_advertises_the_host_name() {
     let is_local = |variables| config(IMAGE, variables).settings.is_given(broker::ADVERTISED_LISTENERS);
     assert!(is_local("") && !is_local("KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181 ALLOW_PLAINTEXT_LISTENER=yes"));

@@ -5,8 +5,7 @@ use super::{CONTROLLERS, Options, SERVERS};
 use crate::arguments::join;
 use crate::context::Context;
 
-const APPLICATION: [&str; 6] =
-    ["group.id", "group.instance.id", "transactional.id", "enable.auto.commit", "auto.commit.interval.ms", "auto.offset.reset"];
+const IDENTITY: [&str; 3] = ["group.id", "group.instance.id", "transactional.id"];
 const CONNECTION_PREFIXES: [&str; 13] = [
     "client.dns.",
     "config.providers",
@@ -23,9 +22,9 @@ const CONNECTION_PREFIXES: [&str; 13] = [
     "ssl.",
 ];
 
-/// Whether the option identifies an application or decides about its offsets.
+/// Whether the option identifies an application. Options for committing and resetting offsets affect only the command's own group.
 pub(crate) fn is_of_application(name: &str) -> bool {
-    APPLICATION.contains(&name)
+    IDENTITY.contains(&name)
 }
 
 /// Whether the option says how to reach a cluster and log in.

@@ -146,6 +146,15 @@ fn a_conflict_about_the_cluster_is_reported() {
 }
 
 #[test]
+fn the_environment_supplies_the_offset_reset_of_a_named_group() {
+    let site = Site::start();
+    site.open.pipe("produce t", b"a\nb\n").succeeded();
+    site.open.write("client.properties", format!("bootstrap.servers={}\nauto.offset.reset=earliest\n", site.open.address));
+    let read = site.run("consume t --group export --max-messages 2 --timeout-ms 20000", &[("MILENA_COMMAND_CONFIG", "client.properties")]);
+    assert_eq!(read.succeeded().stdout, "a\nb\n");
+}
+
+#[test]
 fn a_profile_never_supplies_the_group_of_an_application() {
     let site = Site::start();
     site.open.pipe("produce t", b"a\nb\n").succeeded();

@@ -26,6 +26,14 @@ pub(super) struct Scope {
     partition: Option<i32>,
 }
 
+/// The partitions of a [`Scope`].
+#[derive(Default)]
+struct Partitions {
+    served: Vec<TopicPartition>,
+    /// A request for these would be retried until it times out.
+    leaderless: Vec<TopicPartition>,
+}
+
 /// A transaction that is open in a partition.
 struct Open {
     partition: TopicPartition,
@@ -115,7 +123,12 @@ impl Scope {
     /// The open transactions by partition and offset, and an error if some partitions could not be searched.
     async fn search(&self, admin: &Admin, context: &mut Context) -> Result<(Vec<Open>, Result<()>)> {
         let (mut open, mut complete) = (Vec::new(), Ok(()));
-        for (partition, producers) in describe_producers(admin, self.broker_id, &self.partitions(admin, context).await?).await? {
+        let Partitions { served, leaderless } = self.partitions(admin, context).await?;
+        for partition in leaderless {
+            context.error(format!("{partition}: it has no leader"));
+            complete = rejected("some partitions could not be searched");
+        }
+        for (partition, producers) in describe_producers(admin, self.broker_id, &served).await? {
             let producers = producers.unwrap_or_else(|error| {
                 context.error(format!("{partition}: {}", context.explain(&error)));
                 complete = rejected("some partitions could not be searched");
@@ -129,9 +142,11 @@ impl Scope {
         Ok((open, complete))
     }
 
-    async fn partitions(&self, admin: &Admin, context: &mut Context) -> Result<Vec<TopicPartition>> {
+    async fn partitions(&self, admin: &Admin, context: &mut Context) -> Result<Partitions> {
         let names = match (&self.topic, self.partition) {
-            (Some(topic), Some(index)) => return Ok(vec![TopicPartition::new(topic, index)]),
+            (Some(topic), Some(index)) => {
+                return Ok(Partitions { served: vec![TopicPartition::new(topic, index)], leaderless: Vec::new() });
+            }
             (Some(topic), None) => vec![topic.clone()],
             (None, _) => {
                 let mut names = Vec::from_iter(admin.list_topics().await?.into_iter().map(|topic| topic.name));
@@ -140,7 +155,7 @@ impl Scope {
                 names
             }
         };
-        let mut partitions = Vec::new();
+        let mut partitions = Partitions::default();
         for (name, topic) in admin.describe_topics(&names).await? {
             let topic = match topic {
                 // Deleted since it was listed.
@@ -148,7 +163,11 @@ impl Scope {
                 topic => topic?,
             };
             let hosted = topic.partitions.iter().filter(|it| self.broker_id.is_none_or(|broker| it.replicas.contains(&broker)));
-            partitions.extend(hosted.map(|it| TopicPartition::new(&name, it.index)));
+            for it in hosted {
+                let is_served = it.leader.is_some() || self.broker_id.is_some();
+                let list = if is_served { &mut partitions.served } else { &mut partitions.leaderless };
+                list.push(TopicPartition::new(&name, it.index));
+            }
         }
         Ok(partitions)
     }

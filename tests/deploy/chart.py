@@ -47,6 +47,11 @@ def values(work: Path) -> None:
         r"config.log\.retention\.ms=604800000": "log.retention.ms=604800000",
     }.items():
         check(expected in run(*template, "--set", setting) and expected not in run(*template), f"{setting} has no effect")
+    # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.
+    for release in (RELEASE, "19791f09", "afcace05"):
+        reused = shutil.copytree(CHART, work / f"values-of-{release}")
+        (reused / "values.yaml").write_text(run("git", "-C", REPOSITORY, "show", f"{release}:deploy/helm/milena/values.yaml"))
+        run(HELM, "template", "events", reused, "--set", "image.repository=milena")
     version = run(image(work) / "usr/bin/milena", "--version").split()[1]
     check(f'"milena:{version}"' in run(*template), "the chart's default tag is not the binary's version")
     manual = (REPOSITORY / "docs/manual/installing.md").read_text()

@@ -78,7 +78,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- define "milena.properties" -}}
 {{- $copies := min 3 (int .Values.replicas) -}}
 {{- $defaults := dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1)) -}}
-{{- if .Values.registry.enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
+{{- if (.Values.registry).enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
 {{- $protocols := .Values.protocols -}}
 log.dirs=/var/lib/milena/data
 metrics.listener=:9404

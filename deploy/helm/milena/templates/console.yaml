@@ -8,7 +8,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- $qualified := printf "%s.%s" $name .Release.Namespace }}
 {{- $hosts := concat (list $name $qualified (print $qualified ".svc") (print $qualified ".svc." .Values.clusterDomain)) .Values.console.allowedHosts }}
 {{- $defaults := dict "bootstrap.servers" (include "milena.bootstrapServers" .) "security.protocol" .Values.protocols.client "console.allowed.hosts" (join "," $hosts) }}
-{{- if .Values.registry.enabled }}
+{{- if (.Values.registry).enabled }}
 {{- $scheme := ternary "https" "http" (contains " registry.ssl." (print " " (keys .Values.config | join " "))) }}
 {{- $defaults = set $defaults "console.registry.url" (printf "%s://%s:8081" $scheme (include "milena.name" .)) }}
 {{- end }}

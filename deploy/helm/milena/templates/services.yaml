@@ -28,7 +28,7 @@ spec:
   selector: {{- include "milena.labels" . | nindent 4 }}
   ports:
     - { name: client, port: 9092 }
-    {{- if .Values.registry.enabled }}
+    {{- if (.Values.registry).enabled }}
     - { name: registry, port: 8081 }
     {{- end }}
 {{- $external := .Values.external }}

@@ -97,7 +97,7 @@ spec:
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: 9095 }
             {{- end }}
-            {{- if .Values.registry.enabled }}
+            {{- if (.Values.registry).enabled }}
             - { name: registry, containerPort: 8081 }
             {{- end }}
             - { name: metrics, containerPort: 9404 }

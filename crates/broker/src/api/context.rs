@@ -60,6 +60,11 @@ impl Facts {
         (self.peer, self.local)
     }
 
+    /// Whether the client is Milena's Rust library, of any release.
+    pub(crate) fn is_milena_client(&self) -> bool {
+        self.software.get().is_some_and(|(name, _)| name == "milena-client")
+    }
+
     /// Whether the client is librdkafka, or built on it: the clients of other languages name it in their version.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| name.contains("librdkafka") || version.contains("librdkafka"))

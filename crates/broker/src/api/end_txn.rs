@@ -4,6 +4,8 @@
 //! - The response means that the outcome is durable. The markers follow, and consumers see the records once they are committed.
 //! - A retry with the same outcome succeeds; the other outcome, or no transaction to commit, is INVALID_TXN_STATE.
 //! - An unknown transactional or producer ID: INVALID_PRODUCER_ID_MAPPING. Another epoch: PRODUCER_FENCED.
+//! - A version 5 commit of a transaction that has timed out: PRODUCER_FENCED, from which Kafka Streams recovers (KAFKA-20785). Milena's
+//!   own client takes that code as fatal, so it gets INVALID_TXN_STATE, after which it aborts and continues.
 //!
 //! Versions
 //! - 2: PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH. 3: flexible encoding. 4: TRANSACTION_ABORTABLE.
@@ -38,6 +40,10 @@ pub(super) async fn handle(context: &Context<'_>, request: EndTxnRequest) -> End
             EndTxnResponse { producer_id: next.id.get(), producer_epoch: next.epoch.get(), ..EndTxnResponse::default() }
         }
         Ok(_) => EndTxnResponse::default(),
+        Err(ErrorCode::TransactionAbortable) => {
+            let code = if context.facts.is_milena_client() { ErrorCode::InvalidTxnState } else { ErrorCode::ProducerFenced };
+            EndTxnResponse { error_code: code.code(), ..EndTxnResponse::default() }
+        }
         Err(code) => EndTxnResponse { error_code: fenced_as(code, context.version >= 2).code(), ..EndTxnResponse::default() },
     }
 }

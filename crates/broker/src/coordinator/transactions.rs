@@ -115,6 +115,8 @@ pub(super) fn transaction_code(error: TransactionError) -> ErrorCode {
         TransactionError::Fenced => ErrorCode::ProducerFenced,
         TransactionError::Concurrent => ErrorCode::ConcurrentTransactions,
         TransactionError::InvalidState => ErrorCode::InvalidTxnState,
+        // `api/end_txn` chooses the code that the client recovers from.
+        TransactionError::Aborted => ErrorCode::TransactionAbortable,
         // Kafka's code for a state that does not fit a batch.
         TransactionError::TooManyPartitions { .. } => ErrorCode::UnknownServerError,
         TransactionError::NeedsProducerId => ErrorCode::CoordinatorLoadInProgress,

@@ -301,7 +301,7 @@ fn a_new_producer_or_the_timeout_aborts_and_fences() {
         world.write(V2, &second, (0, 0), "times out").await;
         assert_eq!(world.read_at(1, 0).await, Some((vec![], 1)));
         assert_eq!(world.read(0).await, [""; 0]);
-        assert_eq!(world.try_end(V2, &mut second, true).await, ErrorCode::InvalidTxnState);
+        assert_eq!(world.try_end(V2, &mut second, true).await, ErrorCode::ProducerFenced, "KAFKA-20785");
         world.end(V2, &mut second, false).await;
         world.write(V2, &second, (0, 0), "recovered").await;
         world.end(V2, &mut second, true).await;

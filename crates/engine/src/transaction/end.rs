@@ -92,6 +92,7 @@ fn retry_v2(known: &Transaction, producer: Identity, outcome: Outcome, fresh_id:
     match known.state {
         State::Ongoing if Planted::AcceptDelayedEndTxn.is_on() => end_v1(known, known.producer, outcome),
         State::Empty | State::Ongoing => Err(TransactionError::Fenced),
+        State::Prepare(Outcome::Abort) | State::Complete(Outcome::Abort) if outcome == Outcome::Commit => Err(TransactionError::Aborted),
         State::Prepare(decided) | State::Complete(decided) if decided != outcome => Err(TransactionError::InvalidState),
         State::Prepare(_) => Err(TransactionError::Concurrent),
         // The coordinator's abort took the last epoch.

@@ -52,6 +52,8 @@ pub enum TransactionError {
     /// Not for clients: the broker repeats the request with a `fresh_id`.
     #[error("a new producer ID is needed")]
     NeedsProducerId,
+    #[error("the coordinator has aborted the transaction that the producer wants to commit")]
+    Aborted,
 }
 
 /// The markers that end one transaction. The broker writes them once the decision is committed (T2).

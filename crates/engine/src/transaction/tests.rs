@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::Outcome::{Abort, Commit};
 use super::Protocol::{V1, V2};
 use super::State::{Complete, Empty, Ongoing, Prepare};
-use super::TransactionError::{Concurrent, Fenced, InvalidState, UnknownProducer};
+use super::TransactionError::{Aborted, Concurrent, Fenced, InvalidState, UnknownProducer};
 use super::*;
 use crate::types::{Now, PartitionIndex, ProducerId, Timestamp, Waiter};
 
@@ -139,9 +139,9 @@ fn end_txn_v2_follows_the_table() {
         (Empty, [Err(InvalidState), bumped, Err(Fenced), Err(Fenced)]),
         (Ongoing, [bumped, bumped, Err(Fenced), Err(Fenced)]),
         (Prepare(Commit), [Err(Concurrent), Err(Concurrent), Err(Concurrent), Err(InvalidState)]),
-        (Prepare(Abort), [Err(Concurrent), Err(Concurrent), Err(InvalidState), Err(Concurrent)]),
+        (Prepare(Abort), [Err(Concurrent), Err(Concurrent), Err(Aborted), Err(Concurrent)]),
         (Complete(Commit), [Err(InvalidState), bumped, same, Err(InvalidState)]),
-        (Complete(Abort), [Err(InvalidState), bumped, Err(InvalidState), same]),
+        (Complete(Abort), [Err(InvalidState), bumped, Err(Aborted), same]),
     ];
     for (state, expected) in table {
         let end = |(epoch, outcome)| Harness::in_state(state, 5, V2).end(at(1, epoch), outcome, V2);
@@ -242,7 +242,7 @@ fn a_transaction_times_out_from_its_first_partition() {
     harness.pass(Duration::from_secs(7));
     assert_eq!(harness.markers[0].partitions, partitions(&[0, 1]));
     assert_eq!(harness.deliver(), [(at(1, 1), Abort)]);
-    assert_eq!([harness.end(producer, Commit, V1), harness.end(producer, Commit, V2)], [Err(Fenced), Err(InvalidState)]);
+    assert_eq!([harness.end(producer, Commit, V1), harness.end(producer, Commit, V2)], [Err(Fenced), Err(Aborted)]);
     assert_eq!([harness.end(producer, Abort, V2), harness.init(Some(producer))], [Ok(at(1, 1)), Ok(at(1, 2))]);
 }
 

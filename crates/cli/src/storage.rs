@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use milena_broker::storage::{Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, format_with_credentials, info};
+use milena_broker::storage::{
+    Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, allow_downgrade, format_with_credentials, info,
+};
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
 use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramUser, releases};
@@ -26,6 +28,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    AllowDowngrade(DowngradeArguments),
     Format(FormatArguments),
     Info(InfoArguments),
     RecoverQuorum(crate::recover_quorum::Arguments),
@@ -67,6 +70,17 @@ struct FormatArguments {
     add_scram: Vec<String>,
 }
 
+/// Let an earlier release start on a stopped node, if it has every feature that the node has used.
+#[derive(Debug, clap::Args)]
+struct DowngradeArguments {
+    /// The node's properties file, as for `milena server`.
+    #[arg(short, long, value_name = "FILE")]
+    config: PathBuf,
+    /// The release that will start.
+    #[arg(long, value_name = "RELEASE", value_parser = ["afcace05", "0.2.0"])]
+    to: String,
+}
+
 /// Describe the data directories of a node. For Kafka's directories, show what startup would adopt, or why it cannot.
 #[derive(Debug, clap::Args)]
 struct InfoArguments {
@@ -95,6 +109,14 @@ struct DependenciesArguments {
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let os = Os::real();
     match &arguments.command {
+        Command::AllowDowngrade(DowngradeArguments { config, to }) => {
+            if allow_downgrade(&os, &load(config)?, to)? {
+                println!("Release {to} can now start on this node. Do not start any other earlier release on it.");
+            } else {
+                println!("This node does not bar release {to}; nothing was changed.");
+            }
+            Ok(())
+        }
         Command::Format(arguments) => format_directories(&os, arguments),
         Command::Info(arguments) => tell(&info(&os, &load(&arguments.config)?)),
         Command::RecoverQuorum(arguments) => crate::recover_quorum::run(&os, arguments),

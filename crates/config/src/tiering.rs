@@ -45,6 +45,7 @@ pub enum TieringError {
     DisabledWithoutDeletion,
     #[error("internal topics cannot be tiered")]
     Internal,
+    /// Not produced: the controller reports this for every gated feature alike.
     #[error("broker {0} runs a release without tiered storage; upgrade it first")]
     OldBroker(i32),
 }

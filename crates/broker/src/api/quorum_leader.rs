@@ -58,7 +58,7 @@ pub(super) fn check_voter(context: &Context<'_>, cluster_id: Option<&str>, voter
 pub(super) fn failure(error: &VoterError) -> Failure {
     let code = match error {
         VoterError::NotLeader => ErrorCode::NotLeaderOrFollower,
-        VoterError::Static { .. } => ErrorCode::UnsupportedVersion,
+        VoterError::Static { .. } | VoterError::OldRelease { .. } => ErrorCode::UnsupportedVersion,
         VoterError::Duplicate { .. } => ErrorCode::DuplicateVoter,
         VoterError::NotFound { .. } => ErrorCode::VoterNotFound,
         VoterError::OtherNode { .. } | VoterError::NoMajority | VoterError::NoOwnAddress | VoterError::Standalone => {

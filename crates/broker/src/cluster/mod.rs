@@ -24,12 +24,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use milena_config::{BrokerConfig, broker, listener};
-use milena_engine::metadata::links::LINK_FEATURE;
 use milena_engine::metadata::{
-    AlterConfigsError, BrokerFeature, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, RegisterBroker,
-    RegisterBrokerError, SUPPORTED_FEATURES, SecurityProtocol,
+    AlterConfigsError, ConfigChange, ConfigSetting, CreateTopic, DirectoryId, Endpoint, Image, RegisterBroker, RegisterBrokerError,
+    SecurityProtocol, advertised_features,
 };
-use milena_engine::tier::TIER_FEATURE;
 use milena_engine::types::{BrokerId, TopicId};
 use milena_os::Os;
 
@@ -43,6 +41,7 @@ use crate::cluster::producer_ids::ProducerIds;
 use crate::controller::{Controller, ControllerError, Node, Running, StartError, stopped};
 use crate::runtime::image::Published;
 use crate::runtime::security::Security;
+use crate::startup::barrier;
 use crate::startup::lifecycle::Home;
 
 /// What `segment.bytes` of a topic takes at least; the options for the cluster's own topics take less, as Kafka's do.
@@ -92,6 +91,7 @@ impl Cluster {
         let published = Arc::new(Published::default());
         let options = crate::controller::options_of(config);
         let (cluster_id, directory) = (home.cluster_id.clone(), home.metadata_directory.clone());
+        barrier::follow(os, &directory, &published);
         let credentials = Credentials::load(os, config, &security, &directory, &published)?;
         security.follow(home.node, &published);
         let directory_id = home.metadata_directory_id().0;
@@ -148,11 +148,7 @@ impl Cluster {
             id: self.node,
             incarnation: self.incarnation,
             endpoints: endpoints(&self.config.listeners, ports),
-            features: SUPPORTED_FEATURES
-                .iter()
-                .map(|feature| BrokerFeature { name: feature.name.to_owned(), lowest: feature.lowest, highest: feature.highest })
-                .chain([LINK_FEATURE, TIER_FEATURE].map(|name| BrokerFeature { name: name.to_owned(), lowest: 0, highest: 1 }))
-                .collect(),
+            features: advertised_features(),
             rack: self.config.rack.clone(),
             directories,
             clean_stop_of: self.clean_stop_of,

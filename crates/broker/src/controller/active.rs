@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request};
+use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request, VoterFeatures};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waiter};
 use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
@@ -220,7 +220,10 @@ impl<'a> Term<'a> {
                 },
                 () = quorum.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => self.on_timer().await,
                 ask = asked.recv(), if has_room => match ask {
-                    Some(Ask::Decide(request, observed, answer)) => self.on_request(request, observed, answer).await,
+                    Some(Ask::Decide(request, observed, voters, answer)) => {
+                        self.report_voters(voters);
+                        self.on_request(request, observed, answer).await
+                    }
                     Some(Ask::ChangeVoters(change, answer)) => self.change_voters(change, answer).await,
                     Some(Ask::End) => {
                         asked.close();
@@ -242,6 +245,13 @@ impl<'a> Term<'a> {
 
     fn is_alone(&self) -> bool {
         self.quorum.applied.borrow().membership.membership().nodes().count() == 1
+    }
+
+    /// A voter that was not probed for this request counts as silent.
+    fn report_voters(&mut self, mut probed: VoterFeatures) {
+        let membership = self.quorum.membership();
+        let others = membership.membership().voter_ids().filter(|id| *id != self.quorum.node()).map(broker_id);
+        self.metadata.report_voters(others.map(|id| (id, probed.remove(&id).flatten())).collect());
     }
 
     async fn on_request(&mut self, request: Request, observed: Observations, answer: oneshot::Sender<Answer>) -> Result<(), End> {

@@ -15,7 +15,7 @@
 //! - K5: a node that has lost acknowledged entries neither leads nor votes for a log that may lack them.
 //!
 //! Reading order: this file, `active`, `quorum` with `types`; `election`, `watchdog`, `observer`, `founding`, `voters`, `trimming`,
-//! `scrubbing`, `succession`, `discovery`, `clones`; `rpc` with `network` and `service`; `report` with `probe`; `machine` with `publisher`;
+//! `scrubbing`, `succession`, `discovery`, `clones`; `rpc` with `network` and `service`; `report` with `probe` and `releases`; `machine` with `publisher`;
 //! `store` with its formats `entry`, `log_file`, `promise`, `state_files` and `snapshot`.
 
 mod active;
@@ -37,6 +37,7 @@ mod publisher;
 mod quorum;
 mod raft_runtime;
 mod relay;
+mod releases;
 mod report;
 mod rpc;
 mod scrubbing;
@@ -60,7 +61,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
-use milena_engine::metadata::{Options, Reply, Request};
+use milena_engine::metadata::{Options, Reply, Request, VoterFeatures};
 use milena_engine::types::{BrokerId, Offset, TopicId};
 use milena_os::Os;
 use milena_os::thread::run_apart;
@@ -159,8 +160,8 @@ pub struct Controller {
 
 #[derive(Debug)]
 enum Ask {
-    /// A heartbeat comes with its broker's observations.
-    Decide(Request, Observations, oneshot::Sender<Answer>),
+    /// A heartbeat comes with its broker's observations, and the first use of a gated feature with the features of the voters.
+    Decide(Request, Observations, VoterFeatures, oneshot::Sender<Answer>),
     ChangeVoters(Change, oneshot::Sender<Result<(), VoterError>>),
     /// No more requests will come.
     End,
@@ -247,7 +248,8 @@ impl Controller {
     /// As [`Controller::ask`], for a heartbeat that carries observations.
     pub(crate) async fn ask_with(&self, request: Request, observed: Observations) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
-        self.requests.send(Ask::Decide(request, observed, answer)).await.map_err(|_| ControllerError::NotController)?;
+        let voters = self.voters_for(&request).await;
+        self.requests.send(Ask::Decide(request, observed, voters, answer)).await.map_err(|_| ControllerError::NotController)?;
         let (reply, offset) = answered.await.unwrap_or(Err(ControllerError::Unknown))?;
         let is_in_cluster = !self.is_sole_member() || !self.quorum.config.is_standalone();
         tokio::select! {
@@ -276,6 +278,14 @@ impl Controller {
     pub(crate) fn has_published_committed(&self) -> bool {
         let has_applied = self.is_sole_member() || self.quorum.has_applied_committed();
         has_applied && self.published.image().offset() >= self.quorum.applied.borrow().image.offset()
+    }
+
+    /// Whether the published image is at most one fetch timeout behind the active controller.
+    pub(crate) fn has_current_metadata(&self) -> bool {
+        let quorum = &*self.quorum;
+        let last_contact = quorum.state().last_contact;
+        let hears_leader = quorum.active_term().is_some() || quorum.now() < last_contact + quorum.fetch_timeout();
+        hears_leader && quorum.active.borrow().is_some() && self.has_published_committed()
     }
 
     /// Whether the quorum consists of this node alone.

@@ -22,10 +22,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 type QuorumState = (QuorumView, BTreeMap<i32, VoterProbe>);
 
 #[derive(Default)]
-struct Outcome {
-    contact: Contact,
+pub(super) struct Outcome {
+    pub(super) contact: Contact,
     /// `None` for an older release.
-    report: Option<VoterReport>,
+    pub(super) report: Option<VoterReport>,
     /// From the Status response, which older releases send too.
     is_leader: bool,
 }
@@ -76,7 +76,7 @@ impl Controller {
         Outcome { contact, report: Some(self.voter_report()), is_leader: false }
     }
 
-    async fn probe(&self, id: BrokerId, address: &Address) -> Outcome {
+    pub(super) async fn probe(&self, id: BrokerId, address: &Address) -> Outcome {
         // Without a receiver, so that a node with a new disk responds too.
         let is_active = self.quorum.active.borrow().as_ref().is_some_and(|active| active.node == id);
         let mut link = match self.quorum.relays.route.borrow().clone().filter(|_| is_active) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use milena_admin::health::{DiskReport, NodeReport};
+use milena_engine::metadata::advertised_features;
 use serde::{Deserialize, Serialize};
 
 use super::Controller;
@@ -16,6 +17,8 @@ pub(super) struct VoterReport {
     pub(super) is_repairing: bool,
     /// Present on the active controller.
     pub(super) leadership: Option<Leadership>,
+    /// The lowest and highest supported level of each feature. Empty in the report of an earlier release.
+    pub(super) features: BTreeMap<String, (i16, i16)>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -67,6 +70,7 @@ impl Controller {
             });
             Leadership { epoch: description.epoch, voters: voters.collect() }
         });
-        VoterReport { node, is_repairing: !quorum.may_elect(quorum.store.last_log_id()), leadership }
+        let features = advertised_features().into_iter().map(|feature| (feature.name, (feature.lowest, feature.highest))).collect();
+        VoterReport { node, is_repairing: !quorum.may_elect(quorum.store.last_log_id()), leadership, features }
     }
 }

@@ -40,6 +40,8 @@ pub(crate) enum VoterError {
     OtherNode { address: String, id: u64, directory: Uuid },
     #[error("node {id} has not caught up with the metadata log; check that it can reach the active controller")]
     Lagging { id: u64 },
+    #[error("node {id} runs a release without {title}, which the cluster uses; upgrade it first")]
+    OldRelease { id: u64, title: &'static str },
     #[error("the change would leave the quorum without a reachable majority")]
     NoMajority,
     #[error("the active controller has no address for other voters; add its controller listener to advertised.listeners")]
@@ -78,7 +80,7 @@ impl Controller {
         if let Some(voter) = quorum.membership().membership().get_node(&id) {
             return Err(VoterError::Duplicate { id, directory: Uuid(voter.identity.directory) });
         }
-        let voter = probe(quorum, id, directory, endpoint).await?;
+        let voter = self.candidate(id, directory, endpoint).await?;
         until_caught_up(quorum, id, &voter, timeout).await?;
         self.change_voters(Change::Add(id, voter)).await
     }
@@ -92,7 +94,7 @@ impl Controller {
     pub(super) async fn join(&self, id: u64, directory: [u8; 16], endpoint: VoterEndpoint) -> Result<(), VoterError> {
         let quorum = &*self.quorum;
         check_leader(quorum, id, true)?;
-        let voter = probe(quorum, id, directory, endpoint).await?;
+        let voter = self.candidate(id, directory, endpoint).await?;
         let existing = quorum.membership().membership().get_node(&id).cloned();
         if let Some(existing) = &existing {
             if existing.identity == voter.identity {
@@ -111,6 +113,15 @@ impl Controller {
             self.change_voters(Change::Remove { id, directory: existing.identity.directory }).await?;
         }
         self.change_voters(Change::Add(id, voter)).await
+    }
+
+    /// The node as the membership would record it, if it may be a voter.
+    async fn candidate(&self, id: u64, directory: [u8; 16], endpoint: VoterEndpoint) -> Result<Voter, VoterError> {
+        let voter = probe(&self.quorum, id, directory, endpoint).await?;
+        if let Some(endpoint) = &voter.endpoint {
+            self.check_release(id, &endpoint.address).await?;
+        }
+        Ok(voter)
     }
 
     async fn change_voters(&self, change: Change) -> Result<(), VoterError> {

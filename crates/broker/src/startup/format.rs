@@ -16,6 +16,7 @@ use milena_os::Os;
 use crate::controller::store::Bootstrap;
 use crate::runtime::peer::Address;
 use crate::startup::adoption;
+pub use crate::startup::barrier::{DowngradeError, allow_downgrade};
 use crate::startup::lifecycle::{self, HomeError, META, NewLog};
 pub use crate::startup::lost_quorum::{Recovery, recover_quorum};
 

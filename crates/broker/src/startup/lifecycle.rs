@@ -3,6 +3,7 @@
 //! Files, in every directory of `log.dirs` (and of the metadata log), all by Kafka's names:
 //! - `meta.properties`: `version=1`, `cluster.id`, `node.id`, `directory.id`. It is written last: a directory that has it is formatted.
 //!   With `version=0` the node is `broker.id`: a Kafka wrote it that had ZooKeeper, and that may have been migrated since.
+//!   `version=2` keeps earlier releases out (`barrier`).
 //! - `.lock`: held by the one process that uses the directory.
 //! - `.kafka_cleanshutdown`: `{"version":0,"brokerEpoch":N}`, written as the last thing of an orderly stop, and gone before anything is
 //!   written by the next life: without it every log is recovered and leadership is in doubt (rules 83, 110). Kafka before 3.7 leaves it empty:
@@ -31,6 +32,7 @@ use milena_protocol::Uuid;
 
 use crate::controller::store::{self, Bootstrap, METADATA_FOLDER, StoreError};
 use crate::startup::adoption::{self, AdoptError, Place, Whose};
+use crate::startup::barrier;
 
 pub(crate) const META: &str = "meta.properties";
 const CLEAN_STOP: &str = ".kafka_cleanshutdown";
@@ -99,6 +101,8 @@ pub enum HomeError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Adopt(#[from] AdoptError),
+    #[error("{} lists {name} at level {level}, which this release lacks; start the later release that has used this node", path.display())]
+    LaterRelease { path: PathBuf, name: String, level: i16 },
 }
 
 impl HomeError {
@@ -366,8 +370,10 @@ pub(crate) fn read_meta(os: &Os, directory: &Path, node: BrokerId) -> Result<Opt
     let of_zookeeper = match property("version")? {
         "1" => false,
         "0" => true,
-        other => return Err(wrong(format!("version={other}, but only 0 and 1 are supported"))),
+        other if other.split(' ').next() == Some(barrier::VERSION) => false,
+        other => return Err(wrong(format!("version={other}, but only 0, 1 and 2 are supported"))),
     };
+    barrier::check(&path, &properties)?;
     let found = property(if of_zookeeper { "broker.id" } else { "node.id" })?;
     if found != node.to_string() {
         return Err(HomeError::OtherNode { path: directory.to_owned(), found: found.to_owned(), node });

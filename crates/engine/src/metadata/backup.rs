@@ -213,7 +213,8 @@ impl Metadata {
         }
         records.extend(backup.topic_records(topic).into_iter().filter(|record| matches!(record, Record::Config { .. })));
         let options = backup.topic_configs(&topic.name).cloned().unwrap_or_default();
-        records.extend(self.image.change_tiering(&topic.name, &Default::default(), &options).map_err(|error| error.to_string())?);
+        super::tiering::check_change(&topic.name, &Default::default(), &options).map_err(|error| error.to_string())?;
+        records.extend(self.open_topic_gates(&self.image, &Default::default(), &options).map_err(|error| error.to_string())?);
         Ok(records)
     }
 }

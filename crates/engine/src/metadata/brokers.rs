@@ -103,14 +103,12 @@ impl Metadata {
         if ask.endpoints.is_empty() {
             return Err(RegisterBrokerError::NoListener { id });
         }
-        // The local broker is the controller's own build.
-        if self.sessions.is_local(id) {
-            return Ok(());
-        }
-        if before.is_some_and(|known| known.incarnation != ask.incarnation && self.may_be_running(known, ask)) {
+        let is_duplicate = before.is_some_and(|known| known.incarnation != ask.incarnation && self.may_be_running(known, ask));
+        if is_duplicate && !self.sessions.is_local(id) {
             return Err(RegisterBrokerError::Duplicate { id });
         }
-        for (name, level) in self.image.features() {
+        let lacking = self.image.gates_in_use().filter(|gate| !gate.is_among(&ask.features));
+        for (name, level) in self.image.features().chain(lacking.map(|gate| (gate.feature, gate.level))) {
             if let Some((lowest, highest)) = features::range_without(&ask.features, name, level) {
                 return Err(RegisterBrokerError::UnsupportedFeature { id, name: name.to_owned(), level, lowest, highest });
             }

@@ -103,6 +103,17 @@ pub enum ConfigChange {
     Replace(Vec<(String, String)>),
 }
 
+impl ConfigChange {
+    /// The options that it names.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let (each, replace) = match self {
+            Self::Each(changes) => (changes.as_slice(), &[][..]),
+            Self::Replace(options) => (&[][..], options.as_slice()),
+        };
+        each.iter().map(|(name, _)| name.as_str()).chain(replace.iter().map(|(name, _)| name.as_str()))
+    }
+}
+
 /// Why a resource's settings stay as they were.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum AlterConfigsError {
@@ -136,6 +147,8 @@ pub enum AlterConfigsError {
     TooMany { count: usize },
     #[error("link `{link}` copies {name} from its source; change it there")]
     Linked { link: String, name: String },
+    #[error(transparent)]
+    Gate(#[from] super::GateError),
 }
 
 type Texts = BTreeMap<String, String>;
@@ -193,8 +206,13 @@ impl Metadata {
             ConfigKind::ClientMetrics if resource.name.is_empty() => return Err(AlterConfigsError::NoSubscription),
             ConfigKind::ClientMetrics => check_subscription(&held)?,
         }
-        let feature = if resource.kind == ConfigKind::Topic { self.image.change_tiering(&resource.name, old, &new)? } else { None };
-        Ok(feature.into_iter().chain(difference(resource, old, &new)).collect())
+        let mut records = Vec::new();
+        if resource.kind == ConfigKind::Topic {
+            super::tiering::check_change(&resource.name, old, &new)?;
+            records = self.open_topic_gates(&self.image, old, &new)?;
+        }
+        records.extend(difference(resource, old, &new));
+        Ok(records)
     }
 
     /// A link would undo the change.

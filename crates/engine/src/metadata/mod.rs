@@ -17,7 +17,7 @@
 //!
 //! Reading order: `record`, `image`, `topics`, `placement`, `more_partitions`, `partitions`, `isr`, `elections`, `reassignments`,
 //! `brokers`, `sessions`, `heartbeats`, `recovery`, `impairments`, `suspicions`, `cuts`, `restore`, `timers`, `balancer`,
-//! `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `producer_ids`, `links`;
+//! `directories`, `configs`, `acls`, `quotas`, `scram`, `tokens`, `features`, `gates`, `producer_ids`, `links`;
 //! apart from all: `adoption`.
 
 mod acls;
@@ -30,6 +30,7 @@ mod cuts;
 mod directories;
 mod elections;
 mod features;
+mod gates;
 mod heartbeats;
 mod image;
 mod impairments;
@@ -79,6 +80,7 @@ pub use features::{
     FeatureDirection, FeatureFault, FeatureUpdate, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES, SupportedFeature,
     UpdateFeatures, UpdateFeaturesError,
 };
+pub use gates::{GATES, Gate, GateError, VoterFeatures, advertised_features, features_of_release};
 pub use heartbeats::{BrokerEpochError, BrokerStatus, ConnectionLoss, Heartbeat, WantedState};
 pub use image::{Broker, Delta, Image, Partition, Topic};
 pub use impairments::{ImpairedReplica, Impairment};
@@ -235,6 +237,7 @@ pub struct Metadata {
     schedule: timers::Schedule,
     /// The brokers that reported all their log directories as cordoned.
     cordoned: BTreeSet<BrokerId>,
+    voters: VoterFeatures,
 }
 
 impl Metadata {
@@ -250,6 +253,7 @@ impl Metadata {
             balancer: Default::default(),
             schedule: Default::default(),
             cordoned: BTreeSet::new(),
+            voters: VoterFeatures::new(),
         }
     }
 

@@ -61,7 +61,7 @@ fn no_history_elects_a_leader_without_the_committed_records() {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let replicas: &[i32] = [&[1, 2, 3][..], &[1, 2], &[3, 2, 1]][(seed % 3) as usize];
+        let replicas: &[i32] = if seed % 11 == 5 { &[1] } else { [&[1, 2, 3][..], &[1, 2], &[3, 2, 1]][(seed % 3) as usize] };
         let mut fixture = Fixture::new(replicas, 1 + (seed / 3 % 2) as usize);
         if seed.is_multiple_of(7) {
             fixture.metadata.replay(&Record::FeatureLevel { name: features::ELR.to_owned(), level: 0 });

@@ -25,9 +25,9 @@ use crate::types::{BrokerId, PartitionIndex, TopicId};
 
 impl Image {
     /// The ISR size below which the leader of `partition` must not advance the high watermark: `min.insync.replicas`, at most the number
-    /// of replicas (rule 98). `settings` are the node's static options.
+    /// of [established replicas](Partition::established_replicas) (rule 98). `settings` are the node's static options.
     pub fn min_insync_replicas(&self, topic: &str, partition: &Partition, settings: &Settings) -> usize {
-        self.configured_min_isr(topic, settings).min(partition.replicas.len())
+        self.configured_min_isr(topic, settings).min(partition.established_replicas())
     }
 
     fn configured_min_isr(&self, topic: &str, settings: &Settings) -> usize {
@@ -40,6 +40,21 @@ impl Image {
         let stored = |resource, key: &Key<T>| T::from_value(key.row.parse(self.configs(&resource)?.get(key.row.name)?).ok()?);
         let stored = stored(ConfigResource::topic(topic), &of_topic).or_else(|| stored(ConfigResource::cluster(), &of_broker));
         stored.unwrap_or_else(|| settings.get(of_broker))
+    }
+}
+
+impl Partition {
+    /// The replicas, without those that a reassignment is adding and that have not caught up yet. A copy in progress therefore does
+    /// not stop the writes of a partition with fewer replicas than `min.insync.replicas`.
+    ///
+    /// An added replica still counts after it has left the ISR, because it is then eligible for election and must not fall behind.
+    pub fn established_replicas(&self) -> usize {
+        self.replicas.iter().filter(|id| self.is_established(**id)).count().max(1)
+    }
+
+    /// Whether `replica` counts among the [established replicas](Self::established_replicas).
+    pub fn is_established(&self, replica: BrokerId) -> bool {
+        !self.adding.contains(&replica) || [&self.isr, &self.elr, &self.last_known_elr].iter().any(|holders| holders.contains(&replica))
     }
 }
 

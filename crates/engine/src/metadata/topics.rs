@@ -118,6 +118,8 @@ pub enum CreateTopicError {
     Config(#[from] TopicConfigError),
     #[error("{setting} has {length} bytes; a setting has at most {MAX_TEXT}")]
     SettingTooLong { setting: String, length: usize },
+    #[error(transparent)]
+    Gate(#[from] super::GateError),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -238,7 +240,8 @@ impl Metadata {
         let mut records = vec![Record::Topic { name: ask.name.clone(), topic_id: ask.topic_id }];
         records.extend(configs);
         let overrides = ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect();
-        records.extend(image.change_tiering(&ask.name, &Default::default(), &overrides)?);
+        super::tiering::check_change(&ask.name, &Default::default(), &overrides)?;
+        records.extend(self.open_topic_gates(image, &Default::default(), &overrides)?);
         for (index, replicas) in (0..).map(PartitionIndex).zip(placed) {
             records.push(Record::Partition(new_partition(image, ask.topic_id, index, replicas)));
         }

@@ -145,10 +145,6 @@ impl Isr {
         }
     }
 
-    pub(super) fn replicas(&self) -> usize {
-        1 + self.followers.len()
-    }
-
     pub(super) fn in_sync(&self) -> usize {
         1 + self.followers.iter().filter(|follower| follower.progress.in_sync).count()
     }

@@ -20,7 +20,7 @@ use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch, Wai
 pub struct Assignment<'a> {
     pub me: BrokerId,
     pub published: &'a Partition,
-    /// `min.insync.replicas`, capped by the number of replicas.
+    /// `min.insync.replicas`, capped by the number of established replicas.
     pub min_isr: usize,
 }
 
@@ -132,7 +132,7 @@ impl Replica {
         let Role::Leader { isr, min_isr: known, .. } = &mut self.role else { unreachable!("it became the leader above") };
         *known = min_isr;
         isr.on_metadata(now, published);
-        self.commits.set_in_sync(isr.replicas(), isr.in_sync());
+        self.commits.set_in_sync(published.established_replicas(), isr.in_sync());
         if self.is_under_min_isr() {
             self.commits.wake_acks(effects);
         }

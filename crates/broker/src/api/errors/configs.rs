@@ -51,6 +51,7 @@ impl From<AlterConfigsError> for Refusal {
             | AlterConfigsError::ClientMetrics(ClientMetricsConfigError::Pattern { .. })
             | AlterConfigsError::MinInsyncReplicas { .. }
             | AlterConfigsError::NotAList(_)
+            | AlterConfigsError::Gate(_)
             | AlterConfigsError::TooLong { .. } => ErrorCode::InvalidConfig,
             AlterConfigsError::TooMany { .. } | AlterConfigsError::Linked { .. } => ErrorCode::PolicyViolation,
         };

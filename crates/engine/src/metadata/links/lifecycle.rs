@@ -4,9 +4,9 @@ use super::stored::{
     self, CONNECTION, EARLIER_PRODUCERS, GROUPS, IMPORTED_PRODUCERS, INDEX, LINK, PRODUCER_ID_FLOOR, QUOTAS, Values, resource,
 };
 use super::topics::raised;
-use super::{CopiedState, LINK_FEATURE, Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkSpec, LinkState, LinkStep};
+use super::{CopiedState, Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkSpec, LinkState, LinkStep};
 use crate::metadata::configs::MAX_TEXT;
-use crate::metadata::features::range_without;
+use crate::metadata::gates::{self, GateError};
 use crate::metadata::{Metadata, Record, Reply, check_topic_name};
 use crate::planted::Planted;
 use crate::types::{BrokerId, LeaderEpoch, PartitionIndex, ProducerId, Timestamp};
@@ -84,13 +84,15 @@ impl Metadata {
         if [&spec.topics, &spec.groups, &spec.source_cluster_id].iter().any(|text| text.len() > MAX_TEXT) {
             return Err(LinkError::TooLarge(MAX_TEXT));
         }
-        if let Some(old) = image.brokers().find(|broker| range_without(&broker.features, LINK_FEATURE, 1).is_some()) {
-            return Err(LinkError::OldBroker(old.id.get()));
-        }
+        let level = self.open_gate(image, gates::LINKS).map_err(|error| match error {
+            // A forwarding broker of release afcace05 can decode only this form.
+            GateError::OldBroker { id, .. } => LinkError::OldBroker(id.get()),
+            other => LinkError::Gate(other.to_string()),
+        })?;
         let index = resource(INDEX, "");
         let mut records = vec![stored::set(&index, &format!("{LINK}{name}"), "")];
         if !image.has_been_linked() {
-            records.push(Record::FeatureLevel { name: LINK_FEATURE.to_owned(), level: 1 });
+            records.extend(level);
             let next = image.next_producer_id().get();
             records.extend((next > 0).then(|| stored::set(&index, EARLIER_PRODUCERS, next)));
             let steps = i64::try_from(1 + random % PRODUCER_ID_STEPS).expect("at most 2^20");

@@ -218,6 +218,8 @@ pub enum LinkError {
     DeletionDisabled,
     #[error("the producer IDs or leader epochs are exhausted")]
     Exhausted,
+    #[error("{0}")]
+    Gate(String),
 }
 
 pub type LinkResult = Result<Vec<LinkNotice>, LinkError>;

@@ -1,0 +1,257 @@
+//! Keeps releases that lack a feature out of a cluster that uses it.
+//!
+//! Each such feature is a row of [`GATES`], and gets the same three protections:
+//! - The controller refuses its first use until every broker and every voter is known to have it.
+//! - While it is in use, the controller refuses a broker or a new voter without it.
+//! - Each node lists it in `meta.properties`, in a form that earlier releases refuse (`broker/startup/barrier`). This covers the nodes
+//!   that no controller checks: a single node, and the active controller itself.
+
+use std::collections::BTreeMap;
+
+use milena_config::topic_config::Overrides;
+use milena_config::{tiering, topic};
+
+use crate::metadata::features::{SUPPORTED, range_without};
+use crate::metadata::links::{LINK_FEATURE, LinkChange, LinkStep, is_copied_option};
+use crate::metadata::{BrokerFeature, ConfigKind, Image, Metadata, Record, Request};
+use crate::tier::TIER_FEATURE;
+use crate::types::BrokerId;
+
+/// A feature that earlier releases lack and would mishandle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gate {
+    pub feature: &'static str,
+    pub level: i16,
+    /// Its name in messages.
+    pub title: &'static str,
+    /// The earlier releases that have it.
+    pub releases: &'static [&'static str],
+}
+
+pub(super) const LINKS: Gate = Gate { feature: LINK_FEATURE, level: 1, title: "cluster links", releases: &["afcace05"] };
+pub(super) const TIERING: Gate = Gate { feature: TIER_FEATURE, level: 1, title: "tiered storage", releases: &["afcace05"] };
+/// Release afcace05 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
+/// is therefore in use while a topic enables validation, and a node that advertises tiered storage passes it.
+const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, title: "schema validation", releases: &["afcace05"] };
+
+/// Every gated feature. `tests/system/cluster/releases.py` starts the earlier releases against each row.
+pub const GATES: &[Gate] = &[LINKS, TIERING, VALIDATION];
+
+/// The features of the other voters, as the active controller has just read them. `None` for a voter that did not respond.
+pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
+
+/// Why a feature cannot be used yet.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum GateError {
+    #[error("broker {id} runs a release without {title}; upgrade it first, or unregister it if it is gone")]
+    OldBroker { id: BrokerId, title: &'static str },
+    #[error("controller {id} runs a release without {title}; upgrade it first")]
+    OldVoter { id: BrokerId, title: &'static str },
+    #[error(
+        "controller {id} does not respond, and the first use of {title} must check the release of every controller; \
+         start it, or remove it from the quorum"
+    )]
+    SilentVoter { id: BrokerId, title: &'static str },
+}
+
+impl Gate {
+    /// Whether a node that advertises `features` has this one. An empty list is not checked, as at registration.
+    pub fn is_among(&self, features: &[BrokerFeature]) -> bool {
+        let advertised = if *self == VALIDATION { &TIERING } else { self };
+        range_without(features, advertised.feature, advertised.level).is_none()
+    }
+}
+
+/// What a node of this release advertises: Kafka's features and the gated ones.
+pub fn advertised_features() -> Vec<BrokerFeature> {
+    let feature = |name: &str, lowest, highest| BrokerFeature { name: name.to_owned(), lowest, highest };
+    let mut highest_levels = BTreeMap::new();
+    for gate in GATES {
+        let highest = highest_levels.entry(gate.feature).or_insert(gate.level);
+        *highest = gate.level.max(*highest);
+    }
+    let of_kafka = SUPPORTED.iter().map(|it| feature(it.name, it.lowest, it.highest));
+    of_kafka.chain(highest_levels.into_iter().map(|(name, highest)| feature(name, 0, highest))).collect()
+}
+
+/// What an earlier release has, for a voter that does not report its features. `release` is as in [`Gate::releases`].
+pub fn features_of_release(release: Option<&str>) -> Vec<BrokerFeature> {
+    let mut features = advertised_features();
+    for feature in features.iter_mut().filter(|feature| GATES.iter().any(|gate| gate.feature == feature.name)) {
+        let gates = GATES.iter().filter(|gate| gate.feature == feature.name);
+        let present = gates.filter(|gate| release.is_some_and(|release| gate.releases.contains(&release)));
+        feature.highest = present.map(|gate| gate.level).max().unwrap_or(0);
+    }
+    features
+}
+
+fn validates(options: &Overrides) -> bool {
+    let switches =
+        [topic::KEY_SCHEMA_VALIDATION, topic::KEY_PAYLOAD_VALIDATION, topic::VALUE_SCHEMA_VALIDATION, topic::VALUE_PAYLOAD_VALIDATION];
+    switches.iter().any(|key| options.get(key.row.name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")))
+}
+
+/// The gates that a topic with these options needs.
+fn gates_of(options: &Overrides) -> impl Iterator<Item = Gate> + use<> {
+    [tiering::is_enabled(options).then_some(TIERING), validates(options).then_some(VALIDATION)].into_iter().flatten()
+}
+
+impl Image {
+    /// The gated features that the cluster uses.
+    pub fn gates_in_use(&self) -> impl Iterator<Item = Gate> {
+        GATES.iter().copied().filter(|gate| self.uses(*gate))
+    }
+
+    fn uses(&self, gate: Gate) -> bool {
+        if gate == VALIDATION {
+            self.all_configs().any(|(resource, options)| resource.kind == ConfigKind::Topic && validates(options))
+        } else {
+            self.feature_level(gate.feature) >= gate.level
+        }
+    }
+
+    /// Whether `request` may be the first use of a gated feature. If so, call [`Metadata::report_voters`] before deciding it.
+    pub fn may_open_gate(&self, request: &Request) -> bool {
+        let opens = |name: &str| {
+            let options = Overrides::from([(name.to_owned(), "true".to_owned())]);
+            gates_of(&options).any(|gate| !self.uses(gate))
+        };
+        match request {
+            Request::CreateTopics(ask) => ask.topics.iter().flat_map(|topic| &topic.configs).any(|setting| opens(&setting.name)),
+            Request::AlterConfigs(ask) => ask.resources.iter().any(|(_, change)| change.names().any(opens)),
+            Request::Link(LinkChange { step: LinkStep::Create { .. }, .. }) => !self.uses(LINKS),
+            Request::Link(LinkChange { step: LinkStep::CopyTopics(topics), .. }) => {
+                let mut options = topics.iter().flat_map(|topic| topic.options.iter().flatten());
+                options.any(|option| option.value == "true" && is_copied_option(&option.name) && opens(&option.name))
+            }
+            Request::RestoreBackup(_) => GATES.iter().any(|gate| !self.uses(*gate)),
+            _ => false,
+        }
+    }
+}
+
+impl Metadata {
+    /// Replaces what is known about the other voters. It holds for the next decision only, since a voter can be downgraded at any time.
+    pub fn report_voters(&mut self, voters: VoterFeatures) {
+        self.voters = voters;
+    }
+
+    /// Checks that every node has the feature, and returns the record that finalizes its level if that is due.
+    pub(super) fn open_gate(&self, image: &Image, gate: Gate) -> Result<Option<Record>, GateError> {
+        let title = gate.title;
+        if let Some(old) = image.brokers().find(|broker| !gate.is_among(&broker.features)) {
+            return Err(GateError::OldBroker { id: old.id, title });
+        }
+        if image.uses(gate) {
+            return Ok(None);
+        }
+        for (&id, features) in &self.voters {
+            match features {
+                None => return Err(GateError::SilentVoter { id, title }),
+                Some(features) if !gate.is_among(features) => return Err(GateError::OldVoter { id, title }),
+                Some(_) => {}
+            }
+        }
+        Ok((gate != VALIDATION).then(|| Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level }))
+    }
+
+    /// Opens the gates that a topic needs with the options `new` and did not need with `old`.
+    pub(super) fn open_topic_gates(&self, image: &Image, old: &Overrides, new: &Overrides) -> Result<Vec<Record>, GateError> {
+        let mut records = Vec::new();
+        for gate in gates_of(new).filter(|gate| gates_of(old).all(|earlier| earlier != *gate)) {
+            records.extend(self.open_gate(image, gate)?);
+        }
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use milena_config::properties::Properties;
+    use milena_config::settings::Settings;
+
+    use super::*;
+    use crate::metadata::brokers::tests::{start, step, with_brokers};
+    use crate::metadata::links::{LinkConnection, LinkSpec};
+    use crate::metadata::topics::tests::make;
+    use crate::metadata::{AlterConfigs, ConfigChange, ConfigResource, RegisterBroker, RegisterBrokerError, Reply};
+    use crate::types::Now;
+
+    /// A cluster of broker 1 with the topic `t`, and the request that first uses `gate` in it.
+    fn before_first_use(gate: Gate) -> (Metadata, Request) {
+        let mut metadata = with_brokers(&[1]);
+        let options = b"registry.listener=:8081\nremote.log.storage.system.enable=true\nrsm.config.storage.root=/store";
+        metadata.options.settings = Arc::new(Settings::read(&Properties::parse(options).unwrap()).0);
+        make(&mut metadata, "t", 1);
+        let set = |name: &str| {
+            let change = ConfigChange::Replace(vec![(name.to_owned(), "true".to_owned())]);
+            Request::AlterConfigs(AlterConfigs { resources: vec![(ConfigResource::topic("t"), change)], validate_only: false })
+        };
+        let request = match gate {
+            LINKS => {
+                let step = LinkStep::Create { spec: LinkSpec::default(), connection: LinkConnection(String::new()) };
+                Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
+            }
+            TIERING => set("remote.storage.enable"),
+            VALIDATION => set("milena.value.payload.validation"),
+            other => panic!("add the first use of {other:?}"),
+        };
+        (metadata, request)
+    }
+
+    fn old_broker(id: i32, release: Option<&str>) -> Request {
+        Request::RegisterBroker(RegisterBroker { features: features_of_release(release), ..start(id, 9) })
+    }
+
+    fn refusal(metadata: &mut Metadata, request: Request) -> Option<String> {
+        match step(metadata, request).replies.remove(0).1 {
+            Reply::AlterConfigs(mut results) => results.remove(0).err().map(|error| error.to_string()),
+            Reply::Link(result) => result.err().map(|error| error.to_string()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_first_use_names_the_node_that_lacks_the_feature() {
+        for gate in GATES.iter().copied() {
+            let (mut metadata, request) = before_first_use(gate);
+            assert!(metadata.image().may_open_gate(&request), "{gate:?}");
+            for (voter, words) in
+                [(None, "controller 7 does not respond"), (Some(features_of_release(None)), "controller 7 runs a release")]
+            {
+                metadata.report_voters([(BrokerId(7), voter)].into());
+                let message = refusal(&mut metadata, request.clone()).unwrap_or_default();
+                assert!(message.contains(words) && message.contains(gate.title), "{gate:?}: {message}");
+            }
+            metadata.report_voters([(BrokerId(7), Some(advertised_features()))].into());
+            let mut mixed = metadata.clone();
+            step(&mut mixed, old_broker(2, None));
+            let message = refusal(&mut mixed, request.clone()).unwrap_or_default();
+            assert!(message.contains("broker 2 runs a release") && message.contains(gate.title), "{gate:?}: {message}");
+            assert_eq!(mixed.image().gates_in_use().count(), 0);
+
+            assert_eq!(refusal(&mut metadata, request.clone()), None, "{gate:?}");
+            assert!(metadata.image().gates_in_use().any(|used| used == gate));
+            assert!(!metadata.image().may_open_gate(&request));
+        }
+    }
+
+    #[test]
+    fn a_feature_in_use_keeps_out_the_releases_without_it() {
+        for gate in GATES.iter().copied() {
+            for (release, is_local) in [(None, false), (None, true), (Some("afcace05"), false)] {
+                let (mut metadata, request) = before_first_use(gate);
+                assert_eq!(refusal(&mut metadata, request), None);
+                metadata.on_activate(Now::default(), is_local.then_some(BrokerId(2)));
+                let Reply::RegisterBroker(result) = step(&mut metadata, old_broker(2, release)).replies.remove(0).1 else { panic!() };
+                let has_it = release.is_some_and(|release| gate.releases.contains(&release));
+                let is_refused = matches!(result, Err(RegisterBrokerError::UnsupportedFeature { .. }));
+                assert_eq!((result.is_ok(), is_refused), (has_it, !has_it), "{gate:?} {release:?} {is_local}: {result:?}");
+            }
+        }
+    }
+}

@@ -14,13 +14,14 @@ use crate::{codegen, docs, tidy};
 const LINTED: [&str; 3] = ["--workspace", "--exclude", "milena-oracle"];
 
 /// Filters for the tests that take long because they run many seeds or crash points.
-const SWEEPS: [&str; 11] = [
+const SWEEPS: [&str; 12] = [
     "_world::tests::",
     "a_crash_at_any_",
     "a_power_loss_in_any_operation",
     "a_topic_made_again",
     "any_schedule_keeps_owners_apart",
     "cut_short_anywhere",
+    "healthy_operation_reports",
     "model::crashes::",
     "nothing_acknowledged_is_lost_under_faults",
     "only_durable_records_are_acknowledged",

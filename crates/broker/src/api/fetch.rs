@@ -837,6 +837,7 @@ fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, 
             if answer.records_bytes > 0 && is_pipelined {
                 data.unknown_tagged_fields.push(pipeline::start_field(item.want.fetch_offset));
             }
+            replicas::report_compaction(partition, item.want, &mut data);
         }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
         let (name, id) = match (&item.hosted, in_session.or(item.named.as_ref())) {

@@ -22,6 +22,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const EXTENSION_TAG: u32 = 10_000;
 /// For messages with two such fields.
 pub(crate) const SECOND_EXTENSION_TAG: u32 = 10_001;
+/// In a partition of a follower's fetch response: the end of the leader's compaction.
+pub(crate) const COMPACTED_TAG: u32 = 10_002;
 
 /// Where the active controller is.
 #[derive(Debug, Clone, PartialEq)]

@@ -268,8 +268,11 @@ fn find_or_open(
     // Any other replica may be in a directory that is offline.
     let is_new = phase != Phase::Startup && (why == NotHere::Unknown || registered.adding.contains(&me));
     let has_peers = registered.replicas.len() > 1;
-    let replication =
-        Replication { leader_epoch: has_peers.then_some(registered.leader_epoch), is_being_added: registered.adding.contains(&me) };
+    let replication = Replication {
+        leader_epoch: has_peers.then_some(registered.leader_epoch),
+        is_being_added: registered.adding.contains(&me),
+        is_established: registered.is_established(me),
+    };
     let before = registered.directory(me).filter(|_| !is_new);
     let Some((opened, mut integrity)) = open(replicas, (topic, index), &coming.config, before, replication)? else { return Ok(None) };
     // A partition in its first epoch has had no other leader that could have uploaded.

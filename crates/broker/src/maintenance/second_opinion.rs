@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_admin::health::RetentionWait;
+use milena_config::{broker, topic};
 use milena_engine::journal::Key;
 use milena_engine::log::agreement::{self, Answer, Permit, Wait};
 use milena_engine::log::reserve::Pressure;
 use milena_engine::log::retain::RetentionOptions;
-use milena_engine::metadata::Image;
+use milena_engine::metadata::{ConfigResource, Image};
 use milena_engine::types::{BrokerId, Now, Offset, Timestamp};
 
 use super::Maintenance;
@@ -59,7 +60,7 @@ pub(super) struct Opinions {
 /// Uses one connection for each broker, and gives up on a broker after its first failure.
 pub(super) async fn collect(maintenance: &Maintenance, now: Now) -> Opinions {
     let hosted = Arc::clone(&maintenance.replicas.partitions.hosted());
-    let mut round = Round { maintenance, now, image: maintenance.node.image(), peers: None };
+    let mut round = Round { maintenance, now, image: maintenance.node.image(), peers: None, has_checked_space: false };
     let mut opinions = Opinions::default();
     let mut waits: BTreeMap<Wait, RetentionWait> = BTreeMap::new();
     for partition in hosted.topics().flat_map(|topic| topic.partitions()) {
@@ -91,6 +92,7 @@ struct Round<'a> {
     image: Arc<Image>,
     /// Connected at the first question.
     peers: Option<Peers>,
+    has_checked_space: bool,
 }
 
 impl Round<'_> {
@@ -116,6 +118,13 @@ impl Round<'_> {
                 break;
             }
         }
+        if answers.is_empty()
+            && permit != Permit::UNLIMITED
+            && self.is_nearly_full(partition).await
+            && let Some(stored) = self.stored_limits(partition, options)
+        {
+            permit = agreement::permit_by_metadata(stored, own_time);
+        }
 
         let wait = if is_granted(own_time, permit) {
             match agreed_time {
@@ -134,6 +143,33 @@ impl Round<'_> {
             report_contradiction(self.maintenance, partition, permit);
         }
         Some(Opinion { permit, is_incomplete: true, wait })
+    }
+
+    /// Measures the disks once in a round, because only writes do so otherwise, and another program may have filled one.
+    async fn is_nearly_full(&mut self, partition: &Partition) -> bool {
+        let replicas = &self.maintenance.replicas;
+        if !std::mem::replace(&mut self.has_checked_space, true) {
+            let checking = Arc::clone(replicas);
+            replicas.background.run(move || checking.log_directories.paths().for_each(|directory| checking.check_space(directory))).await;
+        }
+        replicas.space.is_nearly_full(partition.site().files.directory())
+    }
+
+    /// Those of `options` that an operator has stored in the cluster's metadata. `None` if that metadata may be stale.
+    fn stored_limits(&self, partition: &Partition, options: RetentionOptions) -> Option<RetentionOptions> {
+        let node = &self.maintenance.node;
+        if !node.cluster.controller.has_current_metadata() {
+            return None;
+        }
+        let is_set = |resource: ConfigResource, name: &str| self.image.configs(&resource).is_some_and(|set| set.contains_key(name));
+        let is_stored = |of_topic: &str, of_broker: &str| {
+            let is_shared_default = is_set(ConfigResource::cluster(), of_broker) && !is_set(ConfigResource::broker(node.id()), of_broker);
+            is_set(ConfigResource::topic(&partition.topic), of_topic) || is_shared_default
+        };
+        Some(RetentionOptions {
+            ms: options.ms.filter(|_| is_stored(topic::RETENTION_MS.row.name, broker::LOG_RETENTION_MS.row.name)),
+            bytes: options.bytes.filter(|_| is_stored(topic::RETENTION_BYTES.row.name, broker::LOG_RETENTION_BYTES.row.name)),
+        })
     }
 
     /// The replicas that can confirm a deletion. One that a reassignment is adding has yet to copy the records.

@@ -25,6 +25,8 @@ pub(crate) struct Events {
     pub(crate) stray_added: Notify,
     /// A follower noted its leader's log start offset.
     pub(crate) log_start_moved: Notify,
+    /// A follower has learned something that its marks must keep.
+    pub(crate) marks_changed: Notify,
     /// `num.replica.fetchers` may have changed.
     pub(crate) options_changed: Notify,
     /// This broker leads a partition with followers, whose lag must be checked.

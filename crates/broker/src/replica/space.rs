@@ -3,7 +3,7 @@
 //! Writers count their bytes, and the one that uses up a step checks the disk. So there is no timer while space is plentiful.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use milena_config::broker::DISK_RESERVE_BYTES;
@@ -30,6 +30,7 @@ struct DirectorySpace {
     step_left: AtomicI64,
     reserve: AtomicU64,
     pressure: AtomicPressure,
+    is_nearly_full: AtomicBool,
     /// What causes the pressure, unless that is the file system's space.
     shortage: Mutex<Option<&'static str>>,
     /// Held during a check.
@@ -64,6 +65,11 @@ impl Space {
 
     pub(crate) fn pressure(&self, directory: &Path) -> Pressure {
         self.of(directory).map_or(Pressure::None, |space| space.pressure.get())
+    }
+
+    /// See [`Reserve::is_near`].
+    pub(crate) fn is_nearly_full(&self, directory: &Path) -> bool {
+        self.of(directory).is_some_and(|space| space.is_nearly_full.load(Ordering::Relaxed))
     }
 
     /// `inodes` or `quota`, if that is why `directory` refuses writes.
@@ -127,6 +133,7 @@ impl Replicas {
         };
         let reserve = self.reserve_of(total);
         space.reserve.store(reserve.bytes(), Ordering::Relaxed);
+        space.is_nearly_full.store(reserve.is_near(free, total), Ordering::Relaxed);
         let inodes = disk.inodes(directory).map(|inodes| (InodeReserve::new(inodes.total), inodes.free));
         let step =
             inodes.map_or(u64::MAX, |(reserve, free)| reserve.writes_per_check(free).saturating_mul(LEAST_WRITE)).min(reserve.step());

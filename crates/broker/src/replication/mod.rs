@@ -46,6 +46,7 @@ pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_
     tasks.spawn(until_stopped(Arc::clone(node), truncation::run(Arc::clone(maintenance), on_replaced)));
     tasks.spawn(until_stopped(Arc::clone(node), repair::run(Arc::clone(replicas))));
     tasks.spawn(until_stopped(Arc::clone(node), follow_log_starts(Arc::clone(maintenance))));
+    tasks.spawn(until_stopped(Arc::clone(node), write_changed_marks(Arc::clone(replicas))));
 }
 
 /// Runs `task` until the broker stops. A panic stops the broker, which would otherwise stay in the cluster without replicating.
@@ -91,6 +92,16 @@ async fn run_fetchers(replicas: Arc<Replicas>, silences: Arc<Silences>) {
             () = replicas.replication.to_follow.filled() => {}
             () = replicas.replication.options_changed.notified() => {}
         }
+    }
+}
+
+/// Checkpoints marks that must not wait for the next periodic checkpoint.
+async fn write_changed_marks(replicas: Arc<Replicas>) {
+    loop {
+        replicas.replication.marks_changed.notified().await;
+        let writing = Arc::clone(&replicas);
+        // A failure has taken its log directory offline.
+        let _ = replicas.background.run(move || writing.write_high_watermarks()).await;
     }
 }
 

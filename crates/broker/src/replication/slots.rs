@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use super::backoff::Backoff;
 use super::session::Session;
-use crate::cluster::link::extension_of;
+use crate::cluster::link::{COMPACTED_TAG, extension_of};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::following::{Position, Readiness, Response};
@@ -263,6 +263,9 @@ impl Slots {
         if !applies {
             return Ok(false);
         }
+        if let Some(compacted_to) = compaction_in(data) {
+            slot.partition.on_leader_compacted(replicas, compacted_to);
+        }
         let verified = Fetched::verify(bytes, sent.leader_epoch);
         if verified.is_err() {
             slot.report_invalid(replicas, self.leader, sent.fetch_offset, &mut self.reports);
@@ -298,6 +301,11 @@ fn records_of(data: &PartitionData) -> &[u8] {
 /// The offset that a Milena leader adds to a partition's response.
 fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
     Some(Offset(i64::from_be_bytes(extension_of(&data.unknown_tagged_fields)?.try_into().ok()?)))
+}
+
+fn compaction_in(data: &PartitionData) -> Option<Offset> {
+    let field = data.unknown_tagged_fields.iter().find(|field| field.tag == COMPACTED_TAG)?;
+    Some(Offset(i64::from_be_bytes(field.data.as_ref().try_into().ok()?)))
 }
 
 impl Slot {

@@ -78,6 +78,13 @@ pub fn permit(answers: &[Answer], is_disk_full: bool) -> Permit {
     Permit { limits, aged_to: if is_disk_full { Permit::UNLIMITED.aged_to } else { confirmed_to } }
 }
 
+/// What a replica may delete without any answer once its disk is nearly full.
+///
+/// `stored` are those of its limits that come from current cluster metadata. Every replica has the same ones, so no answer could differ.
+pub fn permit_by_metadata(stored: RetentionOptions, now: Timestamp) -> Permit {
+    Permit { limits: stored.at(now), ..Permit::UNLIMITED }
+}
+
 /// Why `answers` allow less than `options` at `now` do. `lacks_records` says that [`Permit::aged_to`] is what holds retention back.
 ///
 /// `None` if only a small difference between the clocks is left, which ends by itself.

@@ -11,6 +11,7 @@
 //!                                                if purged: the end of the purged range 8, if tier start: that offset 8,
 //!                                                damaged segments 4, each: base 8, flags 1 (short, needs replay)
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
+//! milena-copied-compaction (`own_file`):         per partition that has one, the end of the range that was copied compacted 8
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -25,7 +26,10 @@ use crate::types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 pub const LOG_MARKS: &str = "milena-log-marks";
 /// The ends that fsyncs outside the journal have reached since the last checkpoint.
 pub const SYNCED_ENDS: &str = "milena-synced-ends";
+/// Holds [`LogMarks::copied_compacted_to`]. It is apart from [`LOG_MARKS`] so that earlier releases can still read those.
+pub const COPIED_COMPACTION: &str = "milena-copied-compaction";
 
+const COPIES_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-k", version: 1 };
 const FILE: own_file::Kind = own_file::Kind { magic: *b"milena-m", version: 1 };
 /// The size of one record of [`SYNCED_ENDS`].
 pub const SYNCED_END_BYTES: usize = 32;
@@ -62,6 +66,8 @@ pub struct LogMarks {
     pub tier_start: Option<Offset>,
     /// The log is new, and the object store may hold earlier records of its partition.
     pub is_tier_unchecked: bool,
+    /// A leader had compacted its log up to this offset when this replica copied from it, so gaps below it are no damage.
+    pub copied_compacted_to: Offset,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -142,6 +148,7 @@ impl LogMarks {
             purged_to,
             tier_start,
             is_tier_unchecked: bits < 0,
+            copied_compacted_to: Offset::ZERO,
         })
     }
 
@@ -162,6 +169,21 @@ pub fn to_bytes(marks: &ByPartition<LogMarks>) -> Vec<u8> {
 /// Parses [`LOG_MARKS`].
 pub fn parse(bytes: &[u8]) -> Result<ByPartition<LogMarks>, OwnFileError> {
     FILE.parse(bytes, LogMarks::take)
+}
+
+/// The contents of [`COPIED_COMPACTION`]. `None` if no partition needs the file.
+pub fn copied_compaction(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
+    let ends = marks.iter().map(|(key, marks)| (*key, marks.copied_compacted_to));
+    let ends: ByPartition<Offset> = ends.filter(|(_, end)| *end > Offset::ZERO).collect();
+    (!ends.is_empty()).then(|| COPIES_FILE.to_bytes(&ends, |end, bytes| bytes.extend(end.get().to_be_bytes())))
+}
+
+/// Parses [`COPIED_COMPACTION`].
+pub fn parse_copied_compaction(bytes: &[u8]) -> Result<ByPartition<Offset>, OwnFileError> {
+    COPIES_FILE.parse(bytes, |fields| {
+        let end = Offset(fields.i64());
+        fields.check().ok().map(|()| end)
+    })
 }
 
 /// One record of [`SYNCED_ENDS`].

@@ -45,6 +45,11 @@ impl Reserve {
         self.0 + 2 * self.ballast()
     }
 
+    /// Whether less than 15 % of a disk of `disk_bytes` is left before producers are refused.
+    pub fn is_near(self, free: u64, disk_bytes: u64) -> bool {
+        free < self.0.saturating_add(disk_bytes / 100 * 15)
+    }
+
     /// The level at `free` bytes, coming from `before`.
     pub fn pressure(self, free: u64, before: Pressure) -> Pressure {
         if free < self.ballast() / 8 {

@@ -56,6 +56,8 @@ pub struct Integrity {
     unconfirmed_start: Option<Offset>,
     /// See [`LogMarks::purged_to`].
     purged_to: Offset,
+    /// See [`LogMarks::copied_compacted_to`].
+    copied_compacted_to: Offset,
     /// A leader has continued this log since it was opened.
     has_fetched: bool,
     /// Where the partition starts if that is below the local log.
@@ -94,6 +96,7 @@ impl Integrity {
             synced_before: marks.synced.min(log.end()),
             scrubbed_at: marks.scrubbed_at,
             purged_to: marks.purged_to,
+            copied_compacted_to: marks.copied_compacted_to.min(log.end()),
             unconfirmed_start: Some(log.start())
                 .filter(|start| marks.is_start_unconfirmed && *start > Offset::ZERO && marks.tier_start.is_none()),
             tier: TierStart::new(log, marks),
@@ -139,6 +142,7 @@ impl Integrity {
             purged_to: self.purged_to,
             tier_start: self.tier.noted().filter(|first| *first < start && !Planted::ForgetTierStart.is_on()),
             is_tier_unchecked: self.tier.is_unchecked,
+            copied_compacted_to: self.copied_compacted_to,
         }
     }
 
@@ -359,6 +363,16 @@ impl Integrity {
         let is_restored = !self.has_fetched && log.start() < log.end() && log.end() < offset;
         self.is_outdated |= is_restored;
         is_restored
+    }
+
+    /// See [`LogMarks::copied_compacted_to`].
+    pub fn copied_compacted_to(&self) -> Offset {
+        self.copied_compacted_to
+    }
+
+    /// The leader has compacted up to `offset`, and this replica is copying from below it.
+    pub fn on_leader_compacted(&mut self, offset: Offset) {
+        self.copied_compacted_to = self.copied_compacted_to.max(offset);
     }
 
     /// Records an operator's consent to lose the current holes and the refused records.

@@ -17,6 +17,8 @@ pub(crate) struct Replication {
     pub(crate) leader_epoch: Option<LeaderEpoch>,
     /// A reassignment is adding this replica.
     pub(crate) is_being_added: bool,
+    /// The partition relies on this replica's records. That is not so before an added replica has caught up.
+    pub(crate) is_established: bool,
 }
 
 impl Replication {

@@ -12,6 +12,7 @@
 //! DIRECTORY/milena-resume-points                where recovery may begin inside a segment (engine/log/resume)
 //! DIRECTORY/milena-journal-fences               journal entries that must not be replayed (engine/journal/fences)
 //! DIRECTORY/milena-log-marks, -synced-ends      what each log must contain (engine/log/marks)
+//! DIRECTORY/milena-copied-compaction            which logs were copied compacted (engine/log/marks)
 //! DIRECTORY/milena-closed-logs                  what a clean stop knows of its partitions (engine/log/closed)
 //! ```
 //!
@@ -423,6 +424,8 @@ impl LogDirectories {
         let directory = placed.directory;
         let key = (topic.to_owned(), index);
         let marks = replication.and_then(|_| self.take_marks(directory, (id, index)));
+        // They describe an earlier replica, which a reassignment removed shortly before a crash.
+        let marks = marks.filter(|_| placed.belongs_to(id) || replication.is_none_or(|replication| replication.is_established));
         let marks = marks.map(|marks| self.reconcile(directory, &key, marks)).transpose().map_err(|error| directory.failed(error))?;
         let is_unmarked = replication.is_some() && marks.is_none() && placed.belongs_to(id);
         let marks = if is_unmarked { self.log_marks_of_restored(&directory.path.join(format!("{topic}-{index}"))) } else { marks };

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use milena_engine::log::marks::{self, LOG_MARKS, LogMarks, SYNCED_ENDS};
+use milena_engine::log::marks::{self, COPIED_COMPACTION, LOG_MARKS, LogMarks, SYNCED_ENDS};
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
@@ -26,6 +26,8 @@ pub(super) struct MarkFiles {
     recent: Mutex<Recent>,
     /// The CRC of the last checkpoint.
     written: Mutex<Option<u32>>,
+    /// The contents of [`COPIED_COMPACTION`]. `None` if there is no such file.
+    copied_compaction: Mutex<Option<Vec<u8>>>,
 }
 
 /// The open [`SYNCED_ENDS`] file.
@@ -47,8 +49,28 @@ impl MarkFiles {
         let was_found = !found.is_empty();
         let ends = read_own(disk, &directory.join(SYNCED_ENDS), |bytes| Ok(bytes.to_vec()))?;
         marks::add_synced_ends(&mut found, &ends);
+        let copies = directory.join(COPIED_COMPACTION);
+        for (key, end) in read_own(disk, &copies, marks::parse_copied_compaction)? {
+            found.entry(key).and_modify(|marks| marks.copied_compacted_to = end);
+        }
+        // The first checkpoint replaces or removes the file.
+        let copied_compaction = Mutex::new(disk.exists(&copies)?.then(Vec::new));
         let recent = Recent { length: ends.len().next_multiple_of(marks::SYNCED_END_BYTES) as u64, ..Recent::default() };
-        Ok(Self { unopened: Mutex::new(found), was_found, recent: Mutex::new(recent), written: Mutex::default() })
+        Ok(Self { unopened: Mutex::new(found), was_found, recent: Mutex::new(recent), written: Mutex::default(), copied_compaction })
+    }
+
+    fn write_copied_compaction(&self, disk: &Disk, directory: &Path, all: &ByPartition<LogMarks>) -> io::Result<()> {
+        let contents = marks::copied_compaction(all);
+        if contents == *lock(&self.copied_compaction) {
+            return Ok(());
+        }
+        let path = directory.join(COPIED_COMPACTION);
+        match &contents {
+            Some(bytes) => disk.write_atomically(&path, bytes)?,
+            None => crate::log::PartitionFiles::remove(disk, &[path])?,
+        }
+        *lock(&self.copied_compaction) = contents;
+        Ok(())
     }
 }
 
@@ -129,6 +151,7 @@ impl LogDirectories {
         if has_changed {
             self.disk.write_atomically(&path.join(LOG_MARKS), &bytes).map_err(|error| directory.failed(error))?;
         }
+        files.write_copied_compaction(&self.disk, path, &all).map_err(|error| directory.failed(error))?;
         let mut recent = lock(&files.recent);
         let Recent { length, during_checkpoint, .. } = std::mem::take(&mut *recent);
         if length > 0 {

@@ -82,10 +82,20 @@ impl Partition {
         }
     }
 
-    /// Compaction has changed, or is changing, the batches below this offset.
+    /// Compaction has changed, or is changing, the batches below this offset: here, or on a leader before this replica copied them.
     pub(crate) fn compacted_below(&self) -> Offset {
         // In this order, because a pass records its end before it lists its segments again.
-        Offset(self.unlisted_below.load(Ordering::Acquire)).max(self.cleaned_to().unwrap_or_default())
+        let own = Offset(self.unlisted_below.load(Ordering::Acquire)).max(self.cleaned_to().unwrap_or_default());
+        own.max(Offset(self.copied_compacted_to.load(Ordering::Acquire)))
+    }
+
+    /// See [`Integrity::on_leader_compacted`]. The marks are written soon, because the leader may be about to give up its replica.
+    pub(crate) fn on_leader_compacted(&self, replicas: &Replicas, offset: Offset) {
+        if self.copied_compacted_to.fetch_max(offset.get(), Ordering::AcqRel) < offset.get()
+            && self.change_integrity(replicas, |integrity, _| integrity.on_leader_compacted(offset)).is_ok()
+        {
+            replicas.replication.marks_changed.notify_one();
+        }
     }
 
     /// See [`Integrity::purged_to`].

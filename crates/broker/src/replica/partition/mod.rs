@@ -136,6 +136,8 @@ pub struct Partition {
     is_start_unconfirmed: AtomicBool,
     /// Mirrors [`Integrity::purged_to`] for fetches.
     purged_to: AtomicI64,
+    /// Mirrors [`Integrity::copied_compacted_to`].
+    copied_compacted_to: AtomicI64,
 }
 
 /// Where a partition lies.
@@ -318,6 +320,7 @@ impl Partition {
             moving: Mutex::new(None),
             is_start_unconfirmed: AtomicBool::new(integrity.unconfirmed_start().is_some()),
             purged_to: AtomicI64::new(integrity.purged_to().get()),
+            copied_compacted_to: AtomicI64::new(integrity.copied_compacted_to().get()),
             tier_start: AtomicI64::new(integrity.tier.first_offset(Offset(i64::MAX)).get()),
             state: Mutex::new(State {
                 verified: Verified::none_of(&log),

@@ -106,7 +106,7 @@ impl Truncating<'_> {
         let filled = repair.filter(|_| is_swapped == Some(true)).map(|repair| repair.filled);
         let Standing { folder, recovery_point, log_start, cleaned_to, resume, .. } = standing;
         let marks = Marks { clean: false, recovery_point, log_start: Some(log_start), cleaned_to, resume: resume.map(|(_, point)| point) };
-        let replication = Replication { leader_epoch: partition.latest_epoch(), is_being_added: false };
+        let replication = Replication { leader_epoch: partition.latest_epoch(), is_being_added: false, is_established: true };
         let expected = replication.expect(Some(promised.clone()));
         let (opened, findings) = replicas.log_directories.reopen(folder, (marks, expected), *log.options(), replicas.node.now())?;
         // Only a restart removes a short replica from leadership and the ISR.

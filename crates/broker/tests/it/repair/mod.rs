@@ -4,6 +4,7 @@ mod compacted;
 mod comparison;
 mod deletion;
 mod disks;
+mod healthy;
 mod metadata;
 mod partitions;
 mod queues;
@@ -15,6 +16,9 @@ use std::time::Duration;
 
 use milena_admin::storage::{StorageReport, StorageRequest};
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
 use milena_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
@@ -149,6 +153,14 @@ async fn commit(cluster: &TestCluster, offset: i64) -> i32 {
 async fn elect(cluster: &TestCluster, node: i32, unclean: bool) {
     let request = ElectLeadersRequest { election_type: i8::from(unclean), topic_partitions: None, timeout_ms: 5000, ..Default::default() };
     assert_eq!(cluster.client(node).await.call(&request, 2).await.unwrap().error_code, 0);
+}
+
+/// Starts a reassignment through the first of `replicas`.
+async fn reassign(cluster: &TestCluster, replicas: &[i32]) {
+    let partitions = vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { timeout_ms: 10_000, topics, ..Default::default() };
+    assert_eq!(cluster.client(replicas[0]).await.call(&request, 0).await.unwrap().responses[0].partitions[0].error_code, 0);
 }
 
 async fn accept_loss(cluster: &TestCluster, node: i32) {

@@ -1,8 +1,5 @@
 //! One node's wrong options or stale metadata must not delete records elsewhere, and retention that waits must say why.
 
-use milena_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
 use milena_testkit::simulate;
 
 use super::disks::{SMALL_DISK, fill_disks};
@@ -142,11 +139,43 @@ fn a_replica_that_is_being_added_does_not_hold_retention_back() {
         create(&cluster, &[1], &[SMALL_SEGMENTS[0], ("min.insync.replicas", "1")]).await;
         write(&cluster, 0..20).await;
         cluster.stop(3).await;
-        let partitions = vec![ReassignablePartition { replicas: Some(vec![1, 3]), ..Default::default() }];
-        let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions, ..Default::default() }];
-        let request = AlterPartitionReassignmentsRequest { timeout_ms: 10_000, topics, ..Default::default() };
-        assert_eq!(cluster.client(1).await.call(&request, 0).await.unwrap().responses[0].partitions[0].error_code, 0);
+        reassign(&cluster, &[1, 3]).await;
         configure(&cluster, 1, &[("retention.ms", "1000")]).await;
         wait_for_deletion(&cluster, &[1]).await;
     });
+}
+
+#[test]
+fn only_limits_from_current_metadata_give_way_before_the_disk_is_full() {
+    // The topic's option, the broker's file, whether the broker reaches the controller, and whether it deletes.
+    let (of_topic, of_file) = ([("retention.bytes", "1")], [("log.retention.bytes", "1")]);
+    let cases: [(&[_], &[_], bool, bool); 4] = [
+        (&of_topic, &[], true, true),
+        (&[("retention.ms", "1000")], &[], true, true),
+        (&[], &of_file, true, false),
+        (&of_topic, &[], false, false),
+    ];
+    for (seed, (of_topic, of_file, is_connected, deletes)) in (13..).zip(cases) {
+        let (of_topic, of_file) = (of_topic.to_vec(), of_file.to_vec());
+        simulate(seed, async move {
+            let builder = TestCluster::builder().controllers(1).brokers(3).options(&QUICK_RETENTION).options(&of_file);
+            let mut cluster = builder.options(&[("milena.disk.reserve.bytes", "65536"), OPTIONS[2]]).start().await;
+            create(&cluster, &[2, 3], &[SMALL_SEGMENTS[0], ("min.insync.replicas", "1")]).await;
+            cluster.stop(3).await;
+            write(&cluster, 0..20).await;
+            if !of_topic.is_empty() {
+                configure(&cluster, 2, &of_topic).await;
+            }
+            wait_for_waits(&cluster, 2, &["no_replica t-0"]).await;
+            if !is_connected {
+                cluster.partition(&[2]);
+                sleep(&cluster, 5).await;
+            }
+            cluster.write_file(2, Path::new("/of-another-program"), &vec![0; 16 << 20]);
+            cluster.disk(2).set_free(1 << 20);
+            sleep(&cluster, 5).await;
+            assert!(!report(&cluster, 2).await.directories[0].is_full);
+            assert_eq!(stored_offsets(&cluster, 2).first() != Some(&0), deletes, "{of_topic:?} {of_file:?} {is_connected}");
+        });
+    }
 }

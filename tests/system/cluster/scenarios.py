@@ -11,8 +11,10 @@ import broken_links
 import damage
 import diagnosis
 import disks
+import history
 import operations
 import queues
+import releases
 import restarts
 import rotation
 import sweeps
@@ -210,7 +212,9 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **broken_links.SCENARIOS,
     **damage.SCENARIOS,
     **diagnosis.SCENARIOS,
+    **history.SCENARIOS,
     **operations.SCENARIOS,
+    **releases.SCENARIOS,
     **restarts.SCENARIOS,
     **sweeps.SCENARIOS,
     **tiering.SCENARIOS,

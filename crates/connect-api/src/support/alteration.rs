@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::stable_hash;
-use crate::{Field, Schema, Value};
+use crate::{Decimal, Field, Schema, Value};
 
 /// Each report is repeated after this time, if values still change.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -49,5 +49,31 @@ impl Alteration {
             self.report(row.name(), &field.name);
         }
         default
+    }
+}
+
+/// Whether the nearest double prints as the number `text`. It is true for `NaN` and infinity.
+pub fn is_exact_double(text: &str) -> bool {
+    // A double keeps any 15 digits.
+    if text.len() <= 15 && !text.contains(['e', 'E']) {
+        return true;
+    }
+    let (Ok(number), Ok(double)) = (text.parse::<Decimal>(), text.parse::<f64>()) else { return true };
+    let is_number = |printed: String| printed.parse::<Decimal>().and_then(|it| it.with_scale(number.scale())).as_ref() == Ok(&number);
+    is_number(format!("{double:e}")) || double.fract() == 0.0 && is_number(format!("{double:.0}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_double_is_exact_if_it_prints_as_the_number() {
+        for text in ["0.1", "-12.500000000000000000", "1e300", "0.30000000000000004", "1152921504606846976", "NaN", "0e0"] {
+            assert!(is_exact_double(text), "{text}");
+        }
+        for text in ["9007199254740993", "1234567890123456.789", "1e400", "1e-400"] {
+            assert!(!is_exact_double(text), "{text}");
+        }
     }
 }

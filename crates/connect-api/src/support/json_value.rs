@@ -12,6 +12,7 @@ use super::Alteration;
 use crate::{Decimal, Error, Result, Schema, Struct, Type, Value};
 
 const NULL_TO_DEFAULT: Alteration = Alteration::null_to_default("set replace.null.with.default=false for JsonConverter");
+const DROPPED: Alteration = Alteration { change: "a member that the schema lacks was dropped", remedy: "add the field to the schema" };
 
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
@@ -103,7 +104,11 @@ impl Format {
                     let text = text.unwrap_or("null");
                     self.read(&field.schema, text).map_err(|error| error.context(format_args!("field {}", field.name)))
                 });
-                return Struct::new(schema.clone(), values.collect::<Result<_>>()?).map(Value::Struct);
+                let row = Struct::new(schema.clone(), values.collect::<Result<_>>()?)?;
+                if fields.iter().filter(|field| members.contains_key(&field.name)).count() < members.len() {
+                    members.keys().filter(|name| row.get(name).is_none()).for_each(|name| DROPPED.report(schema.name(), name));
+                }
+                return Ok(Value::Struct(row));
             }
         }
         .map_err(mismatch)

@@ -13,7 +13,7 @@ mod time_format;
 use std::io::Read;
 use std::path::Path;
 
-pub use self::alteration::Alteration;
+pub use self::alteration::{Alteration, is_exact_double};
 pub use self::foreign::ForeignOption;
 pub use self::output_version::OutputVersion;
 pub use self::partitions::{Outcome, PartitionState, Progress};

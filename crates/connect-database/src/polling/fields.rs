@@ -1,7 +1,7 @@
 //! How a column appears in records: Confluent's types, and the options that choose between them.
 
 use chrono::DateTime;
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Alteration, is_exact_double};
 use milena_connect_api::{Config, Decimal, Error, Result, Schema, Struct, Type, Value};
 
 use super::server::{Cell, Column, ColumnType};
@@ -179,8 +179,7 @@ impl Fields {
             Type::Int64 => Mapping::Int64.number(text),
             Type::Float64 => {
                 let double: f64 = text.parse().map_err(Error::data)?;
-                let printed: Decimal = double.to_string().parse().map_err(|_| unreadable("the number is too large for a double"))?;
-                if printed.with_scale(decimal.scale()).as_ref() != Ok(&decimal) {
+                if !is_exact_double(text) {
                     ROUNDED.report(self.schema.name(), &column.name);
                 }
                 Ok(Value::Float64(double))

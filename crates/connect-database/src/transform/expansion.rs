@@ -3,11 +3,15 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use milena_connect_api::support::{Alteration, is_exact_double};
 use milena_connect_api::{Config, Data, Error, Field, Json, Result, Schema, Struct, Type, Value};
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::required;
 use crate::capture::naming::Adjustment;
+
+const ROUNDED: Alteration =
+    Alteration { change: "a number in the payload was rounded to a double", remedy: "write it as a string, or do not expand the payload" };
 
 pub(super) struct Expansion {
     keeps_nulls: bool,
@@ -128,6 +132,9 @@ impl<'de> Deserialize<'de> for Parsed {
             _ if is_integer => return Err(serde::de::Error::custom("an integer exceeds 64 bits")),
             _ => serde_json::Deserializer::from_str(text).deserialize_any(ParsedVisitor),
         };
+        if matches!(value, Ok(Value::Float64(_))) && !is_exact_double(text) {
+            ROUNDED.report(None, "payload");
+        }
         value.map(Self).map_err(serde::de::Error::custom)
     }
 }

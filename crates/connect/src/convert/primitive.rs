@@ -3,8 +3,14 @@
 use std::io::Write;
 
 use bytes::Bytes;
+use milena_connect_api::support::Alteration;
 
 use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Schema, Type, Value};
+
+const INVALID_TEXT: Alteration = Alteration {
+    change: "bytes that are not UTF-8 were replaced by U+FFFD",
+    remedy: "use ByteArrayConverter, or set converter.encoding=ISO-8859-1",
+};
 
 /// Writes any value as text, and reads optional strings.
 pub(super) struct StringConverter {
@@ -36,8 +42,15 @@ impl Converter for StringConverter {
         Ok(Encoded::Written)
     }
 
-    fn decode(&mut self, _: &str, bytes: Option<Bytes>) -> Result<Data> {
-        let text = bytes.map(|bytes| if self.latin1 { bytes.iter().copied().map(char::from).collect() } else { crate::lossy_text(&bytes) });
+    fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data> {
+        let text = bytes.map(|bytes| match str::from_utf8(&bytes) {
+            _ if self.latin1 => bytes.iter().copied().map(char::from).collect(),
+            Ok(text) => text.to_owned(),
+            Err(_) => {
+                INVALID_TEXT.report(Some(topic), "");
+                crate::lossy_text(&bytes)
+            }
+        });
         Ok(Data::new(self.schema.clone(), text))
     }
 }

@@ -2,8 +2,10 @@
 
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
-use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
-use milena_connect_api::support::Scalar;
+use crate::{Config, Data, Decimal, Error, Key, Kind, Record, Result, Schema, Type, Value};
+use milena_connect_api::support::{Alteration, Scalar};
+
+const INEXACT: Alteration = Alteration { change: "Cast changed a value that its new type cannot hold", remedy: "cast it to a wider type" };
 
 pub(super) struct Cast {
     whole: Option<Schema>,
@@ -33,15 +35,23 @@ impl Sided for Cast {
         Ok(cast)
     }
 
-    fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
-        let convert = |data, target: &Schema| retype(data, target.clone(), |value| cast(value, target.kind()));
+    fn apply(&self, data: Data, record: &mut Record) -> Result<Data> {
+        let convert = |data, target: &Schema, field: &str| {
+            retype(data, target.clone(), |value| {
+                let result = cast(value, target.kind())?;
+                if !is_exact(value, &result) {
+                    INEXACT.report(Some(&record.topic), field);
+                }
+                Ok(result)
+            })
+        };
         if let Some(target) = &self.whole {
-            return convert(data, target);
+            return convert(data, target, "");
         }
         let mut fields = Fields::of(data, self.null_to_default)?;
         for (name, target) in &self.fields {
             if let Some(data) = fields.get_mut(name) {
-                *data = convert(std::mem::take(data), target).map_err(|error| error.context(format_args!("field {name}")))?;
+                *data = convert(std::mem::take(data), target, name).map_err(|error| error.context(format_args!("field {name}")))?;
             }
         }
         fields.into_data()
@@ -78,6 +88,35 @@ pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
         Type::Float64 => Value::Float64(float),
         _ => return Err(impossible()),
     })
+}
+
+/// Whether `result` of [`cast`] means what `value` does. A float means its shortest text, or its exact value.
+pub(super) fn is_exact(value: &Value, result: &Value) -> bool {
+    let (old, new) = match (value, result) {
+        (_, Value::String(_)) => return true,
+        (Value::String(text), Value::Boolean(flag)) => return text.trim().eq_ignore_ascii_case(if *flag { "true" } else { "false" }),
+        _ => (value.scalar(), result.scalar()),
+    };
+    match (old, new) {
+        (Some(Scalar::Integer(old)), Some(Scalar::Integer(new))) => old == new,
+        (Some(Scalar::Float(old)), Some(Scalar::Float(new))) if old == new || old.is_nan() && new.is_nan() => true,
+        (Some(Scalar::Integer(integer)), Some(Scalar::Float(float))) | (Some(Scalar::Float(float)), Some(Scalar::Integer(integer))) => {
+            float.fract() == 0.0 && float as i128 == i128::from(integer)
+        }
+        _ => match (decimal(value), decimal(result)) {
+            (Some(old), Some(new)) => new.with_scale(old.scale()) == Ok(old),
+            (old, new) => old.is_none() && new.is_none(),
+        },
+    }
+}
+
+/// `None` for NaN and infinity.
+fn decimal(value: &Value) -> Option<Decimal> {
+    match value {
+        Value::Boolean(flag) => u8::from(*flag).to_string().parse().ok(),
+        Value::String(text) => text.trim().parse().ok(),
+        _ => value.to_string().parse().ok(),
+    }
 }
 
 fn parse(text: &str, target: &Type) -> Option<Value> {

@@ -176,3 +176,24 @@ fn an_invalid_date_becomes_another_only_on_request_and_each_output_version_keeps
     }
     assert_eq!(versions.map(|version| read(version, &[format, ("transforms.t.lenient", "true")], "2026-02-30")), ["2026-03-02"; 3]);
 }
+
+#[test]
+fn a_cast_knows_whether_it_is_exact() {
+    let decimal = |text: &str| crate::Value::Decimal(text.parse().unwrap());
+    let cases = [
+        // the value, a type that holds it, and one that does not
+        (i64::from(i32::MAX).into(), crate::Type::Float64, crate::Type::Float32),
+        (i64::MAX.into(), crate::Type::String, crate::Type::Float64),
+        (0.1_f64.into(), crate::Type::Float32, crate::Type::Int64),
+        (1e300_f64.into(), crate::Type::Float64, crate::Type::Float32),
+        (f64::NAN.into(), crate::Type::Float32, crate::Type::Int32),
+        (decimal("12.00"), crate::Type::Int8, crate::Type::Boolean),
+        (decimal("99999999999.5"), crate::Type::Float64, crate::Type::Int32),
+        ("1".into(), crate::Type::Float32, crate::Type::Boolean),
+        ("16777217".into(), crate::Type::Int32, crate::Type::Float32),
+    ];
+    for (value, wide, narrow) in cases {
+        let is_exact = |kind| cast::is_exact(&value, &cast::cast(&value, kind).unwrap());
+        assert!(is_exact(&wide) && !is_exact(&narrow), "{value}");
+    }
+}

@@ -3,17 +3,37 @@
 mod first;
 mod pattern;
 
+use milena_connect_api::support::Alteration;
+
 use self::pattern::Pattern;
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
 use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
 
 const NANOS_PER_MILLI: i128 = 1_000_000;
+/// The logical types of change events that are int64, with the nanoseconds of their units.
+const UNITS: [(&str, i128); 5] = [
+    ("io.debezium.time.Timestamp", NANOS_PER_MILLI),
+    ("io.debezium.time.MicroTimestamp", 1000),
+    ("io.debezium.time.MicroTime", 1000),
+    ("io.debezium.time.NanoTimestamp", 1),
+    ("io.debezium.time.NanoTime", 1),
+];
+
+const OTHER_UNIT: Alteration =
+    Alteration { change: "a time was read in another unit than its schema names", remedy: "set unix.precision to the field's unit" };
+const CUT: Alteration = Alteration { change: "TimestampConverter cut a time to milliseconds", remedy: "leave the field as it is" };
+const MISREAD_FRACTION: Alteration = Alteration {
+    change: "the letter S counts milliseconds, so the digits after the second have another value in the text",
+    remedy: "use SSS, and texts with three digits after the second",
+};
 
 pub(super) struct TimestampConverter {
     field: Option<String>,
     target: Schema,
     format: Option<Pattern>,
+    /// The character before the milliseconds of `format`, if they look like a fraction.
+    decimal_mark: Option<char>,
     /// The unit of Unix times.
     unit_nanos: i128,
     null_to_default: bool,
@@ -55,13 +75,24 @@ impl Sided for TimestampConverter {
             field: config.get("field").map(str::to_owned),
             target,
             format,
+            decimal_mark: ['.', ','].into_iter().find(|mark| config.get("format").is_some_and(|it| it.contains(&format!("s{mark}S")))),
             unit_nanos,
             null_to_default: config.flag(NULL_TO_DEFAULT.name),
         })
     }
 
-    fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
-        let convert = |data| retype(data, self.target.clone(), |value| self.write(self.read(value)?));
+    fn apply(&self, data: Data, record: &mut Record) -> Result<Data> {
+        let convert = |data: Data| {
+            let unit = data.schema.as_ref().and_then(|schema| UNITS.iter().find(|(name, _)| schema.name() == Some(name)));
+            retype(data, self.target.clone(), |value| {
+                let millis = self.read(value)?;
+                let result = self.write(millis)?;
+                if let Some(alteration) = self.alteration(unit.map(|(_, nanos)| *nanos), [value, &result], millis) {
+                    alteration.report(Some(&record.topic), self.field.as_deref().unwrap_or_default());
+                }
+                Ok(result)
+            })
+        };
         let Some(name) = &self.field else { return convert(data) };
         let mut fields = Fields::of(data, self.null_to_default)?;
         if let Some(data) = fields.get_mut(name) {
@@ -72,6 +103,20 @@ impl Sided for TimestampConverter {
 }
 
 impl TimestampConverter {
+    /// How the conversion of `value` to `result`, which stand for `millis`, has changed the time. `unit_nanos` is that of its schema.
+    fn alteration(&self, unit_nanos: Option<i128>, [value, result]: [&Value; 2], millis: i64) -> Option<Alteration> {
+        let has_other_fraction = |value: &Value| match (value, self.decimal_mark, millis.rem_euclid(1000)) {
+            (Value::String(text), Some(mark), fraction @ 1..) => !text.contains(format!("{mark}{fraction:03}").trim_end_matches('0')),
+            _ => false,
+        };
+        match value {
+            Value::Int64(_) if unit_nanos.is_some_and(|nanos| nanos != self.unit_nanos) => Some(OTHER_UNIT),
+            _ if has_other_fraction(value) || has_other_fraction(result) => Some(MISREAD_FRACTION),
+            Value::Int64(units) if i128::from(*units) * self.unit_nanos % NANOS_PER_MILLI != 0 => Some(CUT),
+            _ => None,
+        }
+    }
+
     /// Returns milliseconds since 1970.
     fn read(&self, value: &Value) -> Result<i64> {
         match (value, &self.format) {

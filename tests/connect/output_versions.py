@@ -1,5 +1,6 @@
 """Connectors that an earlier release has stored keep its output. The check writes their records and offsets as that release did."""
 import json
+import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -7,7 +8,7 @@ from capture import Pipeline
 from databases import PASSWORD, USER, Postgres
 from formats import committed
 from servers import Rest, Site, broker, stop, until
-from sink_cases import produce, wait_for_rows
+from sink_cases import produce, struct, wait_for_rows
 from sink_exactness import decimal
 
 OPTION = "milena.output.version"
@@ -89,6 +90,43 @@ def give_new_and_stamped_sinks_the_second_version(pipeline: Pipeline) -> None:
     assert last_object(pipeline, "fresh", 2) == SECOND
 
 
+def keep_the_dialect_when_the_stamps_are_lost(pipeline: Pipeline) -> None:
+    """A rollback or the tool leaves offsets like those of 0.2.0. The second sink began on that release, and has switched its version."""
+    produce(pipeline, "switched", [ROW])
+    commit_without_stamp(pipeline, "switched")
+    store(pipeline, "switched", lake(pipeline, "switched") | {OPTION: 2})
+    assert last_object(pipeline, "switched", 1) == FIRST
+    for name, expected, count in (("fresh", SECOND, 3), ("switched", FIRST, 2)):
+        pipeline.rest.call("PUT", f"/connectors/{name}/stop")
+        reset = f"consumer-groups --reset-offsets --group connect-{name} --topic {name} --to-latest --execute"
+        until("the reset", lambda reset=reset, name=name: name in str(pipeline.site.tool(pipeline.bootstrap, reset, check=False)[-1:]))
+        pipeline.rest.call("PUT", f"/connectors/{name}/resume")
+        produce(pipeline, name, [ROW])
+        assert last_object(pipeline, name, count) == expected
+        output = pipeline.rest.call("GET", f"/connectors/{name}/output")[1]
+        assert output["version"] == 2 and output.get("legacy", False) == (expected == FIRST), output
+
+
+def report_what_conversions_change(pipeline: Pipeline) -> None:
+    """They keep their output, which is Java's. Each field that starts with `kept` is converted exactly."""
+    micros = {"type": "int64", "name": "io.debezium.time.MicroTimestamp"}
+    row = {"kept": ({"type": "int64"}, 5), "wrapped": ({"type": "int64"}, 2**32 + 5), "word": "yes", "unit": (micros, 1000)}
+    row |= {"kept_time": (micros, 1000), "cut": (micros, 1001), "fraction": "00.5", "kept_fraction": "00.500"}
+    record = json.loads(struct(row))
+    record["payload"]["extra"] = 1
+    pipeline.site.tool(pipeline.bootstrap, "produce --topic changed", json.dumps(record))
+    times = {"unit": "milliseconds", "kept_time": "microseconds", "cut": "microseconds", "fraction": "seconds", "kept_fraction": "seconds"}
+    options = {"transforms": ",".join(["cast", *times]), "transforms.cast.type": "Cast$Value"}
+    options["transforms.cast.spec"] = "kept:int8,wrapped:int32,word:boolean"
+    for field, unit in times.items():
+        own = {"type": "TimestampConverter$Value", "field": field, "target.type": "Timestamp", "unix.precision": unit, "format": "ss.SSS"}
+        options |= {f"transforms.{field}.{name}": value for name, value in own.items()}
+    pipeline.put("changed", lake(pipeline, "changed") | options)
+    assert json.loads(last_object(pipeline, "changed", 1))["wrapped"] == 5
+    reported = set(re.findall(r'name=changed-0.*value_altered.* field="(\w+)"', pipeline.log()))
+    assert reported == {"wrapped", "word", "unit", "cut", "fraction", "extra"}, reported
+
+
 def keep_a_boolean_key(pipeline: Pipeline) -> None:
     database = pipeline.database
     database.sql("CREATE TABLE totals (paid varchar(5) PRIMARY KEY, amount int); INSERT INTO totals VALUES ('1', 100)", "target")
@@ -146,7 +184,8 @@ def ask_a_standalone_worker_for_the_version(pipeline: Pipeline) -> None:
 def output_versions(site: Site) -> None:
     pipeline = Pipeline(site, Postgres(site))
     cases = [stop_a_sink_without_offsets_until_the_option_decides, keep_the_version_without_offsets]
-    cases += [give_new_and_stamped_sinks_the_second_version, keep_a_boolean_key, keep_dropping_deletes]
+    cases += [give_new_and_stamped_sinks_the_second_version, keep_the_dialect_when_the_stamps_are_lost]
+    cases += [report_what_conversions_change, keep_a_boolean_key, keep_dropping_deletes]
     for case in [*cases, ask_a_standalone_worker_for_the_version]:
         case(pipeline)
         print(f"  {case.__name__}", flush=True)

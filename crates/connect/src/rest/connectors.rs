@@ -74,7 +74,12 @@ pub(super) async fn status(State(shared): Worker, Path(name): Name) -> Reply {
 pub(super) async fn output(State(shared): Worker, Path(name): Name) -> Reply {
     refresh(&shared).await;
     shared.connector_config(&name)?;
-    ok(json!({ "version": shared.configs.read(|state| state.output(&name)?.number()) }))
+    let output = shared.configs.read(|state| state.stored_output(&name));
+    let mut body = json!({ "version": output.and_then(|output| output.version.number()) });
+    if output.is_some_and(|output| output.is_legacy == Some(true)) {
+        body["legacy"] = true.into();
+    }
+    ok(body)
 }
 
 pub(super) async fn restart(State(shared): Worker, Path(name): Name, query: Query) -> Reply {

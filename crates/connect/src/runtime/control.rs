@@ -162,7 +162,7 @@ impl Shared {
         let mut entries = vec![target_entry(name, target)];
         // A standalone worker creates its connectors at each start.
         if self.settings.mode != Mode::Standalone && !self.has_first_output(name) {
-            entries.push(output_entry(name, Some(OutputVersion::Second)));
+            entries.push(output_entry(name, Some(OutputVersion::Second.into())));
         }
         entries.push(connector_entry(name, Some(config)));
         entries

@@ -7,28 +7,29 @@ use milena_connect_api::support::OutputVersion;
 
 use super::job::JobContext;
 use super::settings::Mode;
-use crate::storage::configs::output_entry;
+use crate::storage::configs::{Output, output_entry};
 use crate::{Config, Result};
 
-/// The version for a task. `evidence` is what the offsets say, and must have been read before this call.
-pub(super) async fn decide(context: &JobContext, config: &Config, evidence: OutputVersion) -> Result<OutputVersion> {
+/// The output of a task. `evidence` is what the offsets say, and must have been read before this call.
+pub(super) async fn decide(context: &JobContext, config: &Config, evidence: Output) -> Result<Output> {
     let (shared, name) = (&context.shared, &context.job.connector);
-    let stored = || shared.configs.read(|state| state.output(name));
+    let stored = || shared.configs.read(|state| state.stored_output(name));
     if stored().is_none() {
         // Another task may have stored its decision, and then committed the offsets that `evidence` is from.
         shared.configs.read_to_end().await?;
     }
     let version = match (config.get(OutputVersion::KEY.name), stored()) {
         (Some(_), _) => OutputVersion::of(config),
-        (None, Some(stored)) => stored,
-        (None, None) if shared.settings.mode == Mode::Standalone => standalone(evidence),
-        (None, None) => evidence,
+        (None, Some(stored)) => stored.version,
+        (None, None) if shared.settings.mode == Mode::Standalone => standalone(evidence.version),
+        (None, None) => evidence.version,
     };
-    if stored() != Some(version) {
-        shared.configs.apply(&[output_entry(name, Some(version))]).await?;
+    let output = Output { version, is_legacy: stored().and_then(|stored| stored.is_legacy).or(evidence.is_legacy) };
+    if stored() != Some(output) {
+        shared.configs.apply(&[output_entry(name, Some(output))]).await?;
         tracing::info!(version = version.number(), "output_version_stored");
     }
-    Ok(version)
+    Ok(output)
 }
 
 /// A standalone worker stores no connectors, so the offsets are all that it has.

@@ -19,7 +19,7 @@ pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
     let has_stale_tasks = || shared.configs.read(|state| !state.task_configs(name).is_empty() && state.current_tasks(name).is_none());
     // The new plan replaces the tasks that show it.
     if is_taken_over(context) && shared.configs.read(|state| state.output(name).is_none()) {
-        shared.configs.apply(&[output_entry(name, Some(OutputVersion::Second))]).await?;
+        shared.configs.apply(&[output_entry(name, Some(OutputVersion::Second.into()))]).await?;
     }
     match context.spec.target {
         Target::Started => {

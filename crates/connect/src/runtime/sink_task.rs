@@ -18,6 +18,7 @@ use super::pipeline::{Pipeline, Tolerance};
 use super::setup::Setup;
 use super::stamp::{Stamp, TAKEN_OVER};
 use crate::config::clients::Clients;
+use crate::storage::configs::Output;
 use crate::storage::statuses::State;
 use crate::storage::topics;
 use crate::{Error, FlushReason, Result, Sink, SinkConnector, SinkOffsets, TaskContext, TopicPartition, stable_hash};
@@ -109,11 +110,13 @@ impl<'a> SinkTask<'a> {
         let (admin, group) = (clients.consumer.only_connection().admin()?, clients.consumer.get("group.id").unwrap_or_default().to_owned());
         let is_taken_over = config.flag(TAKEN_OVER) || config.get("task.class").is_some();
         let offsets = admin.list_group_offsets(&group).await?;
-        let stamp =
-            Stamp::of_group(&offsets).unwrap_or(Stamp { topic: None, is_legacy: !is_taken_over, may_have_first_output: !is_taken_over });
+        let stamped = Stamp::of_group(&offsets);
+        let stamp = stamped.clone().unwrap_or(Stamp { topic: None, is_legacy: !is_taken_over, may_have_first_output: !is_taken_over });
         let evidence = if offsets.is_empty() && !is_taken_over { OutputVersion::Unknown } else { stamp.output_version() };
-        let version = super::output::decide(context, config, evidence).await?;
-        let is_legacy = stamp.is_legacy || version == OutputVersion::First;
+        let output = super::output::decide(context, config, Output { version: evidence, is_legacy: Some(stamp.is_legacy) }).await?;
+        let version = output.version;
+        // Offsets without a stamp count only once, because a rollback or a reset leaves the same.
+        let is_legacy = output.is_legacy == Some(true) || stamped.is_some_and(|stamp| stamp.is_legacy) || version == OutputVersion::First;
         Ok(Self {
             context,
             setup,

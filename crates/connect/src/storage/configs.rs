@@ -8,7 +8,7 @@
 //! | `target-state-<name>` | `{"state": "STARTED" or "PAUSED", "state.v2": the same, or "STOPPED"}` |
 //! | `tasks-fencing-<name>` | `{"task-count": n}`: the producers of earlier tasks are fenced, and `n` tasks may start |
 //! | `restart-connector-<name>` | `{"include-tasks": bool, "only-failed": bool}`; Milena adds `"task": n` to restart one task |
-//! | `output-version-<name>` | `{"version": 1, 2 or null}`, where null is unknown. Only Milena has it; other workers log and skip it. |
+//! | `output-version-<name>` | `{"version": 1, 2 or null}`, where null is unknown, and `"legacy": true` for a sink that began without stamps. Only Milena has it; other workers log and skip it. |
 //! | `logger-cluster-<logger>` | `{"level": "DEBUG"}` |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,8 +37,23 @@ pub(crate) struct ConfigState {
     uncommitted: BTreeMap<String, BTreeMap<u32, Properties>>,
     /// The task count and offset of the last fencing record. It outlives the connector, whose name may be used again.
     fenced: BTreeMap<String, (u32, i64)>,
-    outputs: BTreeMap<String, OutputVersion>,
+    outputs: BTreeMap<String, Output>,
     pub(crate) requests: VecDeque<(i64, Request)>,
+}
+
+/// What decides the form of a connector's output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Output {
+    pub(crate) version: OutputVersion,
+    /// Whether a sink began on a release without stamps. It then keeps its dialect and the case of its names in any version.
+    /// It is `None` until its first task has seen its offsets, and for a source.
+    pub(crate) is_legacy: Option<bool>,
+}
+
+impl From<OutputVersion> for Output {
+    fn from(version: OutputVersion) -> Self {
+        Self { version, is_legacy: None }
+    }
 }
 
 pub(crate) struct StoredConnector {
@@ -92,6 +107,10 @@ impl ConfigState {
 
     /// `None` until a task of a connector from an earlier release has started.
     pub(crate) fn output(&self, connector: &str) -> Option<OutputVersion> {
+        self.stored_output(connector).map(|output| output.version)
+    }
+
+    pub(crate) fn stored_output(&self, connector: &str) -> Option<Output> {
         self.outputs.get(connector).copied()
     }
 
@@ -176,7 +195,7 @@ impl Replay for ConfigState {
                 Some(2) => OutputVersion::Second,
                 _ => OutputVersion::Unknown,
             };
-            self.outputs.insert(name.to_owned(), version);
+            self.outputs.insert(name.to_owned(), Output { version, is_legacy: value["legacy"].as_bool() });
         } else if let Some(logger) = key.strip_prefix("logger-cluster-") {
             self.request(offset, Request::LogLevel { logger: logger.to_owned(), level: field(&value, "level")? });
         } else if key != "session-key" {
@@ -195,8 +214,9 @@ pub(crate) fn target_entry(name: &str, target: Option<Target>) -> Entry {
     Entry::json(format!("target-state-{name}"), &target.map_or(Json::Null, value))
 }
 
-pub(crate) fn output_entry(name: &str, version: Option<OutputVersion>) -> Entry {
-    Entry::json(format!("output-version-{name}"), &version.map_or(Json::Null, |version| json!({ "version": version.number() })))
+pub(crate) fn output_entry(name: &str, output: Option<Output>) -> Entry {
+    let value = output.map(|output| json!({ "version": output.version.number(), "legacy": output.is_legacy }));
+    Entry::json(format!("output-version-{name}"), &value.unwrap_or_default())
 }
 
 pub(crate) fn task_entries(name: &str, configs: &[Properties]) -> Vec<Entry> {

@@ -196,6 +196,62 @@ def apply_a_compacted_delete(pipeline: Pipeline) -> None:
     until("the warning", lambda: re.search(r"sink_tombstones_not_applied.*compacted-0.*\[2\]", pipeline.log()))
 
 
+def refuse(pipeline: Pipeline, table: str, columns: str, rows: list[dict[str, Any]]) -> None:
+    """The sink stops at the last row, and names its last column."""
+    pipeline.database.sql(f"CREATE TABLE {table} ({columns})", "target")
+    produce(pipeline, table, rows)
+    pipeline.sink(table, {"topics": table})
+    pipeline.wait_for_failure(table, f'the column "{list(rows[-1])[-1]}" of "{table}" has the type')
+    wait_for_rows(pipeline, f"SELECT count(*) FROM {table}", [str(len(rows) - 1)])
+
+
+def check_inner_values(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql("CREATE DOMAIN tenth AS numeric(4,1); CREATE TYPE pair AS (label text, amounts tenth[])", "target")
+    cases = {"pair": ('("a,""b",{1.2})', '(,"{1.2,1.26}")'), "daterange": ("[2020-01-01,)", "[2020-01-01 10:00,)")}
+    cases["bytea"] = ("a", r"a\101")
+    for kind, values in cases.items():
+        refuse(pipeline, f"of_{kind}", f"id int PRIMARY KEY, v {kind}", [{"id": number, "v": it} for number, it in enumerate(values)])
+
+
+def report_other_notations(pipeline: Pipeline) -> None:
+    pipeline.database.sql("CREATE TABLE notes (id int PRIMARY KEY, raw text, at text)", "target")
+    zoned = {"type": "string", "name": "io.debezium.time.ZonedTimestamp"}, "2020-01-01T00:00:00+02:00"
+    line = f"{struct({'id': 1})}\t{struct({'id': 2, 'raw': ({'type': 'bytes'}, 'aGk='), 'at': zoned})}"
+    pipeline.site.tool(pipeline.bootstrap, "produce --topic notes --reader-property parse.key=true", line)
+    pipeline.sink("notes", {"topics": "notes"})
+    wait_for_rows(pipeline, "SELECT * FROM notes", [r"1|\x6869|2019-12-31 22:00:00.000000"])
+    for report in ('"raw".*hexadecimal', '"at".*without its zone', '"id".*the key has another value'):
+        assert re.search(f"value_altered.*notes.*{report}", pipeline.log()), report
+
+
+def refuse_a_delete_that_a_policy_filters(pipeline: Pipeline) -> None:
+    pipeline.database.sql(
+        """CREATE USER limited PASSWORD 'limited'; CREATE TABLE guarded (id int PRIMARY KEY); INSERT INTO guarded VALUES (1), (2);
+        GRANT ALL ON guarded TO limited; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY reads ON guarded FOR SELECT USING (id = 2)""",
+        "target",
+    )
+    produce(pipeline, "guarded", [{"id": 1}, {"id": 2}])
+    pipeline.sink("guarded", {"topics": "guarded", "connection.username": "limited", "connection.password": "limited"})
+    pipeline.wait_for_failure("guarded", "a row security policy does not allow the delete")
+    assert re.search("value_altered.*guarded.*row security", pipeline.log())
+
+
+def refuse_what_mysql_misreads(pipeline: Pipeline) -> None:
+    for table, key in (("worded", "abc"), ("grouped", "0,001")):
+        refuse(pipeline, table, "id bigint PRIMARY KEY, n int", [{"id": 0, "n": 1}, {"id": key}])
+    no_time = timestamp("2020-01-01")[0], None
+    refuse(pipeline, "stamped", "id int PRIMARY KEY, at timestamp NOT NULL DEFAULT current_timestamp", [{"id": 1, "at": no_time}])
+    refuse(pipeline, "tiny", "id int PRIMARY KEY, v tinytext", [{"id": 1, "v": "é" * 127 + " "}, {"id": 2, "v": "é" * 127 + "  "}])
+
+
+def keep_padded_keys_apart(pipeline: Pipeline) -> None:
+    produce(pipeline, "padded", [{"id": "a", "n": 1}, {"id": "a ", "n": 2}, {"id": "A", "n": 3}, {"id": "A  "}])
+    pipeline.sink("padded", {"topics": "padded"})
+    wait_for_rows(pipeline, "SELECT n FROM padded ORDER BY n", ["1", "2", "3"])
+
+
 def never_merge_rows(pipeline: Pipeline) -> None:
     """MySQL's upsert overwrites a row that matches in any unique index. The first two records of each table have the same key."""
     tables = {
@@ -219,7 +275,11 @@ def never_merge_rows(pipeline: Pipeline) -> None:
 def check_exactness(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
     cases = [write_every_value_to_every_type, widen_columns, round_only_listed_fields, report_missing_values_and_rows]
-    for case in [*cases, apply_a_compacted_delete if isinstance(database, Postgres) else never_merge_rows]:
+    if isinstance(database, Postgres):
+        cases += [apply_a_compacted_delete, check_inner_values, report_other_notations, refuse_a_delete_that_a_policy_filters]
+    else:
+        cases += [never_merge_rows, refuse_what_mysql_misreads, keep_padded_keys_apart]
+    for case in cases:
         case(pipeline)
         print(f"  {case.__name__}", flush=True)
     stop(pipeline.worker)

@@ -22,6 +22,8 @@ const UNAVAILABLE: Alteration = Alteration {
     remedy: "copy the row with a snapshot, or set REPLICA IDENTITY FULL for the source table",
 };
 const NO_ROW: Alteration = Alteration { change: "an update matched no row, and was dropped", remedy: "set insert.mode=upsert" };
+const FILTERED: Alteration =
+    Alteration { change: "row security may have hidden rows from a delete", remedy: "give the user BYPASSRLS, or a policy for all rows" };
 
 /// An operation and the index of its record.
 pub(super) type Planned = (usize, Operation);
@@ -152,6 +154,13 @@ async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result
     if first.action == Action::Update && matched == 0 {
         let key = Vec::from_iter(first.key().map(|cell| cell.column.as_str()));
         NO_ROW.report(Some(&first.target.table), &key.join(","));
+    }
+    if first.is_filtered && (first.action == Action::Truncate || first.action == Action::Delete && matched == 0) {
+        let remaining = dialect.statement(first.action, first, 1)?.replacen("DELETE", "SELECT", 1);
+        if connection.execute(&remaining, &cells).await.map_err(about)? > 0 {
+            return Err(about(Error::data("a row security policy does not allow the delete")));
+        }
+        FILTERED.report(Some(&first.target.table), "");
     }
     for operation in operations.iter().filter(|_| is_new_row) {
         operation.unavailable.iter().for_each(|field| UNAVAILABLE.report(Some(&operation.target.table), field));

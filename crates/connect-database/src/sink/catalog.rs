@@ -23,8 +23,11 @@ const POSTGRES_COLUMNS: &str = "WITH RECURSIVE steps (number, name, declared, ty
     UNION ALL SELECT number, name, declared, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
     CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd', is_domain OR typtype = 'd', depth + 1 \
     FROM steps JOIN pg_type ON oid = type WHERE typtype = 'd' OR typinput = 'array_in'::regproc) \
-    SELECT DISTINCT ON (number) name, declared, typname::text, format_type(type, modifier), is_array, is_domain \
+    SELECT DISTINCT ON (number) name, declared, typname::text, format_type(type, modifier), is_array, is_domain, \
+    nullif(typrelid, 0)::regclass::text, (SELECT format_type(rngsubtype, NULL) FROM pg_range r \
+    WHERE typtype IN ('r', 'm') AND type::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')) \
     FROM steps JOIN pg_type ON oid = type ORDER BY number, depth DESC";
+const POSTGRES_IS_FILTERED: &str = "SELECT coalesce(row_security_active(to_regclass($1)), false)";
 const MYSQL_IS_VIEW: &str =
     "SELECT 1 FROM information_schema.VIEWS WHERE TABLE_SCHEMA = COALESCE(?, DATABASE()) AND TABLE_NAME = ? LIMIT 1";
 const MYSQL_NO_SUCH_TABLE: u16 = 1146;
@@ -34,6 +37,8 @@ pub(super) struct Description {
     /// Empty if the table does not exist.
     pub(super) columns: Vec<Column>,
     pub(super) keys: Keys,
+    /// Whether row security can hide rows from a delete.
+    pub(super) is_filtered: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -60,10 +65,7 @@ impl Connection {
         let quoted = self.dialect().table(target)?;
         let description = match self {
             #[cfg(feature = "postgres")]
-            Self::Postgres(client, _) => {
-                let rows = client.query(POSTGRES_COLUMNS, &[&quoted]).await.map_err(postgres::client::error);
-                rows.map(|rows| Description { columns: rows.iter().map(postgres_column).collect(), keys: Keys::Named })
-            }
+            Self::Postgres(client, _) => describe_postgres(client, &quoted).await.map_err(postgres::client::error),
             #[cfg(feature = "mysql")]
             Self::MySql(connection, _) => match describe_mysql(connection, target, &quoted).await {
                 Err(mysql_async::Error::Server(reported)) if reported.code == MYSQL_NO_SUCH_TABLE => Ok(Description::default()),
@@ -121,16 +123,34 @@ impl Connection {
 }
 
 #[cfg(feature = "postgres")]
-fn postgres_column(row: &tokio_postgres::Row) -> Column {
-    let is_array = row.get(4);
-    Column {
-        name: row.get(0),
-        declared: row.get(1),
-        kind: if is_array { ColumnKind::Other } else { ColumnKind::of_postgres(row.get(2)) },
-        capacity: Capacity::of_postgres(row.get(3)),
-        is_array,
-        is_domain: row.get(5),
+async fn describe_postgres(client: &tokio_postgres::Client, quoted: &str) -> Result<Description, tokio_postgres::Error> {
+    let is_filtered = client.query_one(POSTGRES_IS_FILTERED, &[&quoted]).await?.get(0);
+    Ok(Description { columns: postgres_columns(client, quoted).await?, keys: Keys::Named, is_filtered })
+}
+
+/// Those of a table or of a composite type, which cannot contain itself.
+#[cfg(feature = "postgres")]
+async fn postgres_columns(client: &tokio_postgres::Client, quoted: &str) -> Result<Vec<Column>, tokio_postgres::Error> {
+    let mut columns = Vec::new();
+    for row in client.query(POSTGRES_COLUMNS, &[&quoted]).await? {
+        let capacity = match (row.get(6), row.get(7)) {
+            (Some(composite), _) => Capacity::Composite(Box::pin(postgres_columns(client, composite)).await?),
+            (None, Some(bound)) => Capacity::Range(Box::new(Capacity::of_postgres(bound))),
+            (None, None) => Capacity::of_postgres(row.get(3)),
+        };
+        let is_array = row.get(4);
+        columns.push(Column {
+            name: row.get(0),
+            declared: row.get(1),
+            kind: if is_array { ColumnKind::Other } else { ColumnKind::of_postgres(row.get(2)) },
+            capacity,
+            is_array,
+            is_domain: row.get(5),
+            replaces_null: false,
+            unit_bytes: None,
+        });
     }
+    Ok(columns)
 }
 
 #[cfg(feature = "mysql")]
@@ -138,12 +158,12 @@ async fn describe_mysql(connection: &mut mysql_async::Conn, target: &Target, quo
     let text = |row: &mysql_async::Row, name: &str| {
         milena_connect_api::support::lossy_text(&row.get::<Option<Vec<u8>>, _>(name).flatten().unwrap_or_default())
     };
-    let rows: Vec<mysql_async::Row> = connection.query(format!("SHOW COLUMNS FROM {quoted}")).await?;
-    let columns = Vec::from_iter(rows.iter().map(|row| Column::of_mysql(text(row, "Field"), text(row, "Type"))));
+    let rows: Vec<mysql_async::Row> = connection.query(format!("SHOW FULL COLUMNS FROM {quoted}")).await?;
+    let columns = Vec::from_iter(rows.iter().map(|row| Column::of_mysql(|name| text(row, name))));
 
     let mut parts: Vec<mysql_async::Row> = connection.query(format!("SHOW INDEX FROM {quoted}")).await?;
     if parts.is_empty() && connection.exec_first::<u8, _, _>(MYSQL_IS_VIEW, (&target.namespace, &target.table)).await?.is_some() {
-        return Ok(Description { columns, keys: Keys::Unknown });
+        return Ok(Description { columns, keys: Keys::Unknown, is_filtered: false });
     }
     // MariaDB adds the hidden `row_end` to each unique index of a system-versioned table.
     let is_hidden = |name: String| name == "row_end" && columns.iter().all(|column| column.name != name);
@@ -153,7 +173,7 @@ async fn describe_mysql(connection: &mut mysql_async::Conn, target: &Target, quo
         has_prefix: index.iter().any(|part| !text(part, "Sub_part").is_empty()),
     });
     let keys = Keys::Indexes(indexes.collect());
-    Ok(Description { columns, keys })
+    Ok(Description { columns, keys, is_filtered: false })
 }
 
 /// What follows the column's type in the result of `SHOW CREATE TABLE`, whose quotes depend on `sql_mode`.

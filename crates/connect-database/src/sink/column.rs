@@ -12,6 +12,10 @@ pub(super) struct Column {
     pub(super) capacity: Capacity,
     pub(super) is_array: bool,
     pub(super) is_domain: bool,
+    /// MariaDB stores the current time for a null in `TIMESTAMP NOT NULL`.
+    pub(super) replaces_null: bool,
+    /// For MySQL's `TEXT` types, whose length is in bytes: the fewest that a character takes.
+    pub(super) unit_bytes: Option<usize>,
 }
 
 /// The types for which a value may need another spelling.
@@ -24,6 +28,9 @@ pub(super) enum ColumnKind {
     Hstore,
     /// MySQL compares such a column with an integer as a number, and takes an integer for the position of a label.
     MySqlText,
+    /// MariaDB compares such a column with any text, which it reads as far as it is a number or date, and otherwise as zero.
+    MySqlNumber,
+    MySqlTime,
     Other,
 }
 
@@ -85,6 +92,11 @@ pub(super) enum Capacity {
     },
     Enum(Vec<String>),
     Set(Vec<String>),
+    /// PostgreSQL reads a backslash in its text as an escape.
+    Bytea,
+    /// A range or multirange, with the type of its bounds.
+    Range(Box<Capacity>),
+    Composite(Vec<Column>),
     /// The server stores a value as it is, or refuses it.
     Unchecked,
 }
@@ -133,6 +145,8 @@ impl Capacity {
             ["interval", ..] => Self::Interval { finest: IntervalField::Second, digits },
             ["character"] => Self::Text { chars: length.unwrap_or(usize::MAX), is_padded: true },
             ["character", "varying"] => Self::Text { chars: length.unwrap_or(usize::MAX), is_padded: false },
+            ["text"] => Self::Text { chars: usize::MAX, is_padded: false },
+            ["bytea"] => Self::Bytea,
             ["name"] => Self::ShortText { bytes: 63 },
             ["\"char\""] => Self::ShortText { bytes: 1 },
             ["bit" | "\"bit\""] => Self::BitString { min: length.unwrap_or(0), max: length.unwrap_or(usize::MAX) },
@@ -184,11 +198,26 @@ impl Capacity {
 }
 
 impl Column {
-    pub(super) fn of_mysql(name: String, declared: String) -> Self {
+    /// `field` returns a field of the column's row in `SHOW FULL COLUMNS`.
+    pub(super) fn of_mysql(field: impl Fn(&str) -> String) -> Self {
+        let declared = field("Type");
         let capacity = Capacity::of_mysql(&declared);
-        let is_text = matches!(capacity, Capacity::Text { .. } | Capacity::Enum(_) | Capacity::Set(_));
-        let kind = if is_text { ColumnKind::MySqlText } else { ColumnKind::Other };
-        Self { name, kind, declared, capacity, is_array: false, is_domain: false }
+        let kind = match capacity {
+            Capacity::Text { .. } | Capacity::Enum(_) | Capacity::Set(_) => ColumnKind::MySqlText,
+            Capacity::Integer { .. } | Capacity::Decimal { .. } | Capacity::Float { .. } | Capacity::Double { .. } | Capacity::Year => {
+                ColumnKind::MySqlNumber
+            }
+            Capacity::Date | Capacity::Time { .. } | Capacity::Timestamp { .. } => ColumnKind::MySqlTime,
+            _ => ColumnKind::Other,
+        };
+        let unit_bytes = match field("Collation").split('_').next() {
+            _ if !["tinytext", "text", "mediumtext"].iter().any(|name| declared.starts_with(name)) => None,
+            Some("utf32") => Some(4),
+            Some("ucs2" | "utf16" | "utf16le") => Some(2),
+            _ => Some(1),
+        };
+        let replaces_null = declared.starts_with("timestamp") && field("Null") == "NO";
+        Self { name: field("Field"), kind, declared, capacity, is_array: false, is_domain: false, replaces_null, unit_bytes }
     }
 }
 

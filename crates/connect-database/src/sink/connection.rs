@@ -66,6 +66,19 @@ impl Connection {
         }
     }
 
+    /// The collation that also keeps keys apart that differ in trailing spaces, if the server needs one and has it.
+    pub(super) fn unpadded_collation(&self) -> Option<&'static str> {
+        match self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(..) => None,
+            #[cfg(feature = "mysql")]
+            Self::MySql(connection, _) => match connection.server_version() {
+                (10..=19, ..) => Some("utf8mb4_nopad_bin"),
+                version => (version >= (8, 0, 17)).then_some("utf8mb4_0900_bin"),
+            },
+        }
+    }
+
     /// PostgreSQL fixes the types of parameters when it prepares a statement, so an old one refuses the values of a widened column.
     pub(super) fn forget_statements(&mut self) {
         match self {

@@ -4,11 +4,13 @@
 //! value of the type at all is left for the server to refuse.
 
 mod clock;
+mod literal;
 mod number;
 
 use milena_connect_api::{Schema, Type};
 
 use self::clock::{Moment, interval_fits};
+use self::literal::{range_bounds, record_fields};
 pub(super) use self::number::Number;
 use super::column::{Capacity, Column, ColumnKind};
 use super::parameter::Parameter;
@@ -18,11 +20,26 @@ impl Column {
     pub(super) fn holds(&self, schema: &Schema, value: &Parameter) -> bool {
         match (value, &self.capacity) {
             (Parameter::Text(literal), _) if self.is_array => self.holds_items(schema, literal),
+            (Parameter::Null, _) => !self.replaces_null,
+            (Parameter::Text(text), _) if self.is_misread(text) => false,
+            (Parameter::Bytes(_), Capacity::Text { chars: usize::MAX, .. }) => true,
             // PostgreSQL stores the hexadecimal form.
             (Parameter::Bytes(_), Capacity::Text { .. } | Capacity::ShortText { .. }) if self.kind != ColumnKind::MySqlText => {
                 self.capacity.holds_text(schema, &value.text().unwrap_or_default())
             }
             _ => self.capacity.holds(schema, value),
+        }
+    }
+
+    fn is_misread(&self, text: &str) -> bool {
+        match (self.kind, &self.capacity, self.unit_bytes) {
+            (ColumnKind::MySqlNumber, ..) => text.trim().parse::<f64>().is_err() || Number::parse(text).is_none(),
+            (ColumnKind::MySqlTime, ..) => !text.trim().trim_start_matches('-').starts_with(|it: char| it.is_ascii_digit()),
+            // The server refuses any excess except white space. UTF-8 bounds the width of a character in the other character sets.
+            (_, Capacity::Text { chars: limit, .. }, Some(unit)) if text.ends_with(|it: char| it.is_ascii_whitespace()) => {
+                text.chars().map(|character| character.len_utf8().max(unit)).sum::<usize>() > *limit
+            }
+            _ => false,
         }
     }
 
@@ -49,7 +66,7 @@ impl Capacity {
                 // The server refuses bytes that are not text.
                 str::from_utf8(bytes).map_or(matches!(self, Self::Text { .. }), |text| self.holds_text(schema, text))
             }
-            (Parameter::Bytes(_), Self::BitField { .. }) => true,
+            (Parameter::Bytes(_), Self::BitField { .. } | Self::Bytea) => true,
             // MySQL would read the bytes as the text of a number or a date.
             (Parameter::Bytes(_), _) => false,
         }
@@ -80,6 +97,13 @@ impl Capacity {
             Self::BitField { .. } => false,
             Self::Enum(labels) => has_label(labels, text),
             Self::Set(labels) => text.is_empty() || text.split(',').all(|member| has_label(labels, member)),
+            // The hexadecimal form is how the server itself prints bytes.
+            Self::Bytea => !text.contains('\\') || text.starts_with("\\x"),
+            Self::Range(bound) => range_bounds(text).all(|text| bound.holds_text(schema, text)),
+            Self::Composite(members) => {
+                let mut fields = members.iter().zip(record_fields(text).unwrap_or_default());
+                fields.all(|(member, text)| text.is_empty() || member.holds(schema, &Parameter::Text(text)))
+            }
             Self::Unchecked => true,
         }
     }
@@ -91,14 +115,14 @@ impl Capacity {
             _ => {}
         }
         let Some(number) = Number::parse(text) else { return true };
-        let has_scale = |scale: &Option<i64>| scale.is_none_or(|scale| number.scale() <= scale);
         match self {
             Self::Integer { min, max } => number.to_integer().is_some_and(|integer| (*min..=*max).contains(&integer)),
             Self::Decimal { precision, scale } => {
                 number.is_zero() || number.scale() <= *scale && number.whole_digits() <= precision - scale
             }
-            Self::Float { scale } => has_scale(scale) && number.is_float(),
-            Self::Double { scale } => has_scale(scale) && number.is_double(),
+            // Capture sends a `FLOAT(m,d)` with the digits of a double.
+            Self::Float { scale } => number.as_float().is_some_and(|shortest| scale.is_none_or(|scale| shortest.scale() <= scale)),
+            Self::Double { scale } => scale.is_none_or(|scale| number.scale() <= scale) && number.is_double(),
             Self::Year => number.to_integer().is_some_and(|year| (1901..=2155).contains(&year)),
             _ => true,
         }

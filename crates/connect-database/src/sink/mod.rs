@@ -4,7 +4,7 @@
 //! upserts and deletes tolerate.
 //!
 //! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
-//! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `widening`, `batch` (transactions), `sql`,
+//! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `batch` (transactions), `sql`,
 //! `connection`.
 
 mod batch;
@@ -17,6 +17,7 @@ mod naming;
 mod operation;
 pub(super) mod options;
 mod parameter;
+mod respelling;
 pub(super) mod sql;
 mod tables;
 mod tombstones;

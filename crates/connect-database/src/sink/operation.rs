@@ -13,6 +13,11 @@ use super::url::Url;
 const NEEDS_SCHEMAS: &str = "with JsonConverter, keep schemas.enable=true";
 const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for the sink");
 
+const SHADOWED: Alteration = Alteration {
+    change: "a field was dropped, because the key has another value under its name",
+    remedy: "rename one of them with the transform ReplaceField",
+};
+
 pub(super) struct Rules {
     dialect: Dialect,
     /// PostgreSQL's database.
@@ -41,6 +46,8 @@ pub(super) struct Operation {
     pub(super) unavailable: Vec<String>,
     /// Whether MySQL's upsert could match a row with another key.
     pub(super) may_collide: bool,
+    /// Whether row security can hide its row.
+    pub(super) is_filtered: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -99,6 +106,7 @@ impl Rules {
     fn build(&self, consumed: &SinkRecord, target: Target, action: Action, row: Option<&Struct>) -> Result<Option<Operation>> {
         let record = &consumed.record;
         let key = if action == Action::Truncate { Vec::new() } else { self.key(consumed, row)? };
+        row.into_iter().for_each(|row| self.report_shadowed(&target, &key, row));
         let fields = row.into_iter().flat_map(|row| row.schema().fields().iter().zip(row.values()));
         let fields =
             fields.filter(|(field, _)| key.iter().all(|cell| cell.column != field.name) && self.includes(&record.topic, &field.name));
@@ -125,7 +133,17 @@ impl Rules {
             cell.may_change = inexact.iter().any(|entry| entry == "*") || lists(inexact, &record.topic, &cell.column);
         }
         let unavailable = unchanged.into_iter().map(|(field, _)| field.name.clone()).collect();
-        Ok(Some(Operation { target, action, cells, unavailable, may_collide: false }))
+        Ok(Some(Operation { target, action, cells, unavailable, may_collide: false, is_filtered: false }))
+    }
+
+    fn report_shadowed(&self, target: &Target, key: &[Cell], row: &Struct) {
+        for cell in key.iter().filter(|_| self.settings.key_mode != KeyMode::RecordValue) {
+            let Some((name, Some(schema), value)) = members(row).find(|(name, ..)| *name == cell.column) else { continue };
+            let differs = |own: Cell| own.value != cell.value && own.value.text() != cell.value.text();
+            if *value != Value::Null && self.cell(name, schema, value, true).is_ok_and(differs) {
+                SHADOWED.report(Some(&target.table), name);
+            }
+        }
     }
 
     /// Takes a plain struct or, for Debezium's sink, a change event.

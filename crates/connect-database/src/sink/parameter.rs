@@ -76,7 +76,8 @@ impl Parameter {
                     *text = hstore_literal(pairs);
                 }
             }
-            ColumnKind::Integer | ColumnKind::Number | ColumnKind::MySqlText | ColumnKind::Other => {}
+            ColumnKind::Integer | ColumnKind::Number | ColumnKind::Other => {}
+            ColumnKind::MySqlText | ColumnKind::MySqlNumber | ColumnKind::MySqlTime => {}
         }
     }
 

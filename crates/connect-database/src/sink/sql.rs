@@ -10,6 +10,7 @@ use crate::quoting;
 
 /// The start of the error for an integer overflow in MySQL.
 pub(super) const COLLISION_ERROR: &str = "ERROR 1690 ";
+const MYSQL_TEXT_KEY: &str = "VARCHAR(255)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
@@ -80,9 +81,15 @@ impl Dialect {
         })
     }
 
-    pub(super) fn create_table(self, target: &Target, cells: &[Cell]) -> Result<String> {
+    /// `key_collation` is that of the text columns in the key.
+    pub(super) fn create_table(self, target: &Target, cells: &[Cell], key_collation: Option<&str>) -> Result<String> {
         let (key, others): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.in_key);
-        let mut parts = key.iter().chain(&others).map(|cell| self.column(cell)).collect::<Result<Vec<_>>>()?;
+        let mut parts = Vec::new();
+        for cell in key.iter().chain(&others) {
+            let column = self.column(cell)?;
+            let collation = key_collation.filter(|_| column.ends_with(MYSQL_TEXT_KEY));
+            parts.push(column + &collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default());
+        }
         let key = key.iter().map(|cell| self.quote(&cell.column)).collect::<Result<Vec<_>>>()?;
         parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
         // A binary collation keeps keys apart that differ in case or accents.
@@ -197,7 +204,7 @@ fn mysql_type(schema: &Schema, in_key: bool) -> String {
         (_, Type::Int64) => "BIGINT",
         (_, Type::Float32) => "FLOAT",
         (_, Type::Float64) => "DOUBLE",
-        (_, Type::String) if in_key => "VARCHAR(255)",
+        (_, Type::String) if in_key => MYSQL_TEXT_KEY,
         (_, Type::String) => "LONGTEXT",
         (_, Type::Bytes) if in_key => "VARBINARY(255)",
         (_, Type::Bytes) => "LONGBLOB",

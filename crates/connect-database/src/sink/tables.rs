@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Alteration, OutputVersion};
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::LOG_TARGET;
@@ -32,6 +32,7 @@ struct Table {
     /// Empty if the table does not exist.
     columns: Vec<Column>,
     keys: Keys,
+    is_filtered: bool,
     described_at: Instant,
     /// Whether it was described during the current batch.
     is_fresh: bool,
@@ -68,6 +69,7 @@ impl Tables {
         }
         operation.target.clone_from(&table.name);
         operation.may_collide = table.may_collide(&operation)?;
+        operation.is_filtered = table.is_filtered;
         for cell in &mut operation.cells {
             table.respell(cell)?;
             if settings.widens_columns && !cell.may_change {
@@ -81,7 +83,8 @@ impl Tables {
 
 impl Table {
     fn new(name: Target, description: Description, folds: bool) -> Self {
-        Self { name, columns: description.columns, keys: description.keys, described_at: Instant::now(), is_fresh: true, folds }
+        let Description { columns, keys, is_filtered } = description;
+        Self { name, columns, keys, is_filtered, described_at: Instant::now(), is_fresh: true, folds }
     }
 
     async fn find(connection: &mut Connection, settings: &Settings, target: &Target) -> Result<Self> {
@@ -161,6 +164,9 @@ impl Table {
         if !is_exact {
             INEXACT.report(Some(&self.name.table), &cell.column);
         }
+        if let Some(respelling) = column.respelling(&cell.schema, &cell.value) {
+            respelling.report(Some(&self.name.table), &cell.column);
+        }
         cell.column.clone_from(&column.name);
         Ok(())
     }
@@ -214,13 +220,15 @@ impl Table {
     }
 
     /// The DDL after which the table holds `operation`.
-    fn evolution(&self, dialect: Dialect, settings: &Settings, operation: &Operation) -> Result<String> {
+    fn evolution(&self, connection: &Connection, settings: &Settings, operation: &Operation) -> Result<String> {
+        let dialect = connection.dialect();
+        let key_collation = connection.unpadded_collation().filter(|_| settings.version != OutputVersion::First);
         let spell =
             |cell: &Cell| Cell { column: if self.folds { cell.column.to_ascii_lowercase() } else { cell.column.clone() }, ..cell.clone() };
         let missing: Vec<Cell> = operation.cells.iter().filter(|cell| self.column(&cell.column).is_none()).map(spell).collect();
         let (name, remedy) = (&self.name, |confluent| settings.vendor.choose("schema.evolution=basic", confluent));
         match missing.first().filter(|_| !self.columns.is_empty()) {
-            None if settings.creates_tables => dialect.create_table(name, &missing),
+            None if settings.creates_tables => dialect.create_table(name, &missing, key_collation),
             Some(_) if settings.adds_columns => dialect.add_columns(name, &missing),
             None => Err(Error::failed(format_args!("the table {name} does not exist; create it, or set {}", remedy("auto.create=true")))),
             Some(Cell { column, .. }) => {
@@ -243,7 +251,7 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
         if attempt == MAX_DDL_ATTEMPTS {
             break;
         }
-        let statement = table.evolution(connection.dialect(), settings, operation)?;
+        let statement = table.evolution(connection, settings, operation)?;
         match connection.run(&statement).await {
             Ok(()) => tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed"),
             Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),

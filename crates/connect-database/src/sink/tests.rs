@@ -99,7 +99,7 @@ fn names_stay_data() {
     let create = |dialect: Dialect, name: &str| {
         let records = records(&table("t", &[(name, Mapping::String, true)]), vec![Change::Insert(vec!["'; --".into()])]);
         let Operation { target, cells, .. } = &plan(dialect, &[], &records)[0];
-        dialect.create_table(target, cells)
+        dialect.create_table(target, cells, None)
     };
     assert_eq!(
         create(Dialect::Postgres, "a\"; --").unwrap(),
@@ -326,7 +326,7 @@ fn each_output_version_keeps_its_values_and_column_types() {
             let config = version.pass_to(config(&[("primary.key.mode", "none")]));
             let Operation { target, cells, .. } =
                 rules(Dialect::Postgres, Vendor::Debezium, &config).operation(&consumed(record))?.unwrap();
-            let statement = Dialect::Postgres.create_table(&target, &cells).unwrap();
+            let statement = Dialect::Postgres.create_table(&target, &cells, None).unwrap();
             Ok::<_, Error>(format!("{} {}", statement.rsplit(' ').next().unwrap().trim_end_matches(')'), cells[0].value.text().unwrap()))
         };
         assert!(written(OutputVersion::First).unwrap().starts_with(first), "{first}");

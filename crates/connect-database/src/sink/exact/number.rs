@@ -57,9 +57,10 @@ impl Number {
         Some(if self.is_negative { -magnitude } else { magnitude })
     }
 
-    /// Whether the nearest `f32` prints as this number, itself or as a double.
-    pub(super) fn is_float(&self) -> bool {
-        self.scientific().parse::<f32>().is_ok_and(|float| self.is(&format!("{float:e}")) || self.is_printed_by(float.into()))
+    /// The shortest form of the nearest `f32`, if that prints as this number, itself or as a double.
+    pub(super) fn as_float(&self) -> Option<Self> {
+        let float: f32 = self.scientific().parse().ok()?;
+        Self::parse(&format!("{float:e}")).filter(|shortest| shortest == self || self.is_printed_by(float.into()))
     }
 
     pub(super) fn is_double(&self) -> bool {

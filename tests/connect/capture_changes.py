@@ -66,6 +66,9 @@ def route_an_outbox_backlog(pipeline: Pipeline) -> None:
     database.sql("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, payload text);" + insert(range(-9, 10)))
     database.sql(f"DELETE FROM outbox WHERE payload LIKE '-%'; {'VACUUM outbox;' * is_postgres} BEGIN; {insert(range(10, 25))} COMMIT")
     capture(pipeline, "events", "outbox", OUTBOX | TEXT)
+    if not is_postgres:
+        pipeline.wait_for_failure("events", "set outbox.backlog.order=key")
+        capture(pipeline, "events", "outbox", OUTBOX | TEXT | {"outbox.backlog.order": "key"})
     until("the events", lambda: len(pipeline.site.values(pipeline.bootstrap, "outbox.event.Order")) == 25)
     if is_postgres:
         assert pipeline.records("outbox.event.Order") == list(range(25))

@@ -343,7 +343,7 @@ def postgres_configurations(site: Site) -> None:
         assert [record["payload"]["after"] for record in pipeline.records(f"{name}.public.t")] == [row]
     refused = [
         ({"table.whitelist": "public.t", "snapshot.mode": "never"}, "rename it to table.include.list"),
-        ({"value.converter": "io.confluent.connect.avro.AvroConverter", "tombstones.on.delete": "false"}, "JsonConverter"),
+        ({"value.converter": "io.confluent.connect.avro.AvroConverter", "tombstones.on.delete": "false"}, "schema.registry.url"),
         ({"plugin.name": "wal2json"}, "pgoutput"),
         (
             {"database.tcpKeepAlives": "true", "snapshot.isolation.mode": "read_uncommitted"},

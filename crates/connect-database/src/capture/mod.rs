@@ -3,9 +3,10 @@
 //! A reader task pulls from the database and passes batches to [`Source::poll`] through a channel of one batch, so memory does not
 //! grow with a table or a transaction.
 //!
-//! Reading order: this file; `options` and `settings`; `offset` and `progress` (resuming); `mapping`, `table`, `rewrite`, `naming`,
+//! Reading order: this file; `options` and `settings`; `offset` and `progress` (resuming); `mapping`, `inexact`, `table`, `rewrite`, `naming`,
 //! `source` and `transaction` (the parts of a record); `outbox`; `output`; `signal` and `signal_topic`; `metrics`.
 
+mod inexact;
 pub(super) mod mapping;
 pub(super) mod metrics;
 pub(super) mod naming;
@@ -271,6 +272,12 @@ impl<D: Database> Source for Task<D> {
     fn metrics(&self) -> Option<Arc<dyn SourceMetrics>> {
         Some(self.settings.metrics.clone())
     }
+}
+
+/// For DDL that adds, removes or changes rows of a captured table, which the server does not log.
+pub(super) fn report_unlogged_change(table: &table::TableName, reason: &str) {
+    let remedy = "if its rows have changed, empty its copies and copy it again with a signal";
+    tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), reason, remedy, "table_changed_outside_log");
 }
 
 async fn read<D: Database>(

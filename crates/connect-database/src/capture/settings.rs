@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     /// The only source partition.
     pub(super) partition: Json,
     pub(super) tombstones: bool,
-    pub(super) skipped: String,
+    pub(crate) skipped: String,
     pub(super) skips_unchanged: bool,
     pub(super) heartbeat_interval: Duration,
     pub(super) max_batch_records: usize,

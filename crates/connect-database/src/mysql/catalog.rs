@@ -12,7 +12,7 @@ use mysql_async::{Conn, Value as Sql};
 use super::charset::Charset;
 use super::client::{error, quote};
 use super::defaults;
-use super::values::{Calendar, SqlType, convert};
+use super::values::{Calendar, SqlType, convert_cell};
 use super::{BinlogPosition, MySql};
 use crate::capture::output::{Origin, Unreadable};
 use crate::capture::signal::Ordering;
@@ -43,8 +43,11 @@ pub(super) struct Definition {
     pub(super) name: String,
     pub(super) data_type: String,
     pub(super) sql_type: SqlType,
+    /// The character set and collation of a text that may not survive the server's conversion to Unicode and back.
+    pub(super) legacy_text: Option<(String, String)>,
     /// What decides the order of its values.
     ordering: String,
+    is_short_year: bool,
     in_key: bool,
     required: bool,
     /// Of `CHAR` and `VARCHAR`.
@@ -73,13 +76,18 @@ pub(super) async fn captured_tables(server: &MySql, connection: &mut Conn) -> Re
 pub(super) async fn definitions(server: &MySql, connection: &mut Conn, name: &TableName) -> Result<Vec<Definition>> {
     let listed: Vec<Listed> = connection.exec(COLUMNS, (&name.namespace, &name.table)).await.map_err(error)?;
     let define = |(name, data_type, declaration, digits, size, charset, in_key, required, default, extra, collation): Listed| {
+        let is_legacy = |name: &String| !name.starts_with("utf") && name != "ucs2" && name != "binary";
+        let legacy_text = charset.clone().filter(|name| is_legacy(name) && !["enum", "set"].contains(&data_type.as_str()));
         let charset = charset.map_or(Charset::Binary, |name| server.charsets.named(&name));
         let [digits, precision] = [digits, size].map(|number| number.try_into().unwrap_or(u8::MAX));
         Definition {
             sql_type: sql_type(&data_type, &declaration, (digits, precision), charset),
             length: size.try_into().ok().filter(|_| data_type.ends_with("char")),
             default: default.and_then(|text| defaults::Declared::parse(server.is_mariadb, &lossy_text(&text), &extra)),
-            ordering: format!("{name} {declaration} {collation}"),
+            // The cursor of such a text is in hexadecimal.
+            ordering: format!("{name} {declaration} {collation}{}", if legacy_text.is_some() { " hex" } else { "" }),
+            is_short_year: declaration == "year(2)",
+            legacy_text: legacy_text.map(|charset| (charset, collation)),
             name,
             data_type,
             in_key,
@@ -95,6 +103,11 @@ pub(super) async fn describe(server: &MySql, connection: &mut Conn, name: TableN
     if !definitions.is_empty() {
         let probed = connection.query_drop(format!("SELECT * FROM {} LIMIT 0", quote_table(&name)?)).await.map_err(error);
         probed.map_err(|error| error.context(format_args!("copying {name} needs SELECT on the whole table")))?;
+    }
+    for definition in &definitions {
+        if let SqlType::String(charset) = &definition.sql_type {
+            charset.load(connection).await?;
+        }
     }
     let indexes: Vec<(String, Option<String>)> = connection.exec(UNIQUE_INDEXES, (&name.namespace, &name.table)).await.map_err(error)?;
     Described::new(server, name, definitions, &indexes)
@@ -115,8 +128,20 @@ impl Definition {
         let quoted = quote(&self.name)?;
         Ok(match LOGGED_AS_BYTES.contains(&self.data_type.as_str()) {
             true => format!("CAST({quoted} AS BINARY({}))", if self.data_type == "inet4" { 4 } else { 16 }),
+            // The server would put a question mark for a character that Unicode lacks.
+            false if self.legacy_text.is_some() => format!("CAST({quoted} AS BINARY)"),
+            // MariaDB's `YEAR(2)` has only two digits otherwise.
+            false if self.is_short_year => format!("YEAR({quoted})"),
             false => quoted,
         })
+    }
+
+    /// Turns the result of [`expression`](Self::expression) into what a query of the column returns.
+    fn decode(&self, value: Sql) -> Result<Sql> {
+        match (&self.sql_type, value) {
+            (SqlType::String(charset), Sql::Bytes(bytes)) if self.legacy_text.is_some() => charset.decode(bytes).map(Sql::from),
+            (_, value) => Ok(value),
+        }
     }
 }
 
@@ -156,8 +181,10 @@ impl Described {
     /// Converts the results of [`expressions`](Self::expressions).
     pub(super) fn row(&self, values: Vec<Sql>) -> Result<Row, Unreadable> {
         let key: Vec<Sql> = self.key.iter().map(|index| values[*index].clone()).collect();
-        let cells = self.table.columns.iter().zip(values);
-        let row = cells.map(|(column, value)| convert(column, self.calendar, value).or_else(|error| self.table.salvage(column, error)));
+        let row = self.table.columns.iter().zip(&self.definitions).zip(values).map(|((column, definition), value)| {
+            let value = definition.decode(value).and_then(|value| convert_cell(&self.table, column, self.calendar, value));
+            value.or_else(|error| self.table.salvage(column, error))
+        });
         row.collect::<Result<_>>().map_err(|error| Unreadable { id: self.row_id(&key), error })
     }
 

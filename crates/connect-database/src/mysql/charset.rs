@@ -17,8 +17,8 @@ pub(super) enum Charset {
         big_endian: bool,
     },
     Utf32,
-    /// The character of each byte.
-    SingleByte(Arc<[char]>),
+    /// The character of each byte that has one in Unicode.
+    SingleByte(Arc<[Option<char>]>),
     MultiByte(Arc<MultiByte>),
     Unsupported(String),
 }
@@ -53,7 +53,7 @@ impl Charsets {
                 (_, 1) => {
                     let query = format!("SELECT CONVERT(CONVERT(x'{all_bytes}' USING {}) USING utf8mb4)", super::client::quote(&name)?);
                     let text = connection.query_first::<Option<String>, _>(query).await.map_err(error)?.flatten().unwrap_or_default();
-                    let characters: Arc<[char]> = text.chars().collect();
+                    let characters: Arc<[_]> = (0..).zip(text.chars()).map(|(code, character)| mapped(code, character)).collect();
                     if characters.len() == 256 { Charset::SingleByte(characters) } else { Charset::Unsupported(name.clone()) }
                 }
                 (_, 2 | 3) => Charset::MultiByte(Arc::new(MultiByte { name: name.clone(), width, characters: OnceLock::new() })),
@@ -98,14 +98,14 @@ impl Charset {
         let listed: Vec<(u32, Option<String>, Option<u32>)> = connection.query(query).await.map_err(error)?;
         // Bytes that are not one character yield null, several characters, or only their valid start.
         let whole = listed.into_iter().filter(|(code, _, length)| *length == Some(code.max(&1).ilog(256) + 1));
-        set.characters.get_or_init(|| whole.filter_map(|(code, text, _)| Some((code, text?.parse().ok()?))).collect());
+        set.characters.get_or_init(|| whole.filter_map(|(code, text, _)| Some((code, mapped(code, text?.parse().ok()?)?))).collect());
         Ok(())
     }
 
     pub(super) fn decode(&self, bytes: Vec<u8>) -> Result<String> {
         let text = match self {
             Self::Binary | Self::Utf8 => String::from_utf8(bytes).ok(),
-            Self::SingleByte(characters) => bytes.iter().map(|byte| characters.get(usize::from(*byte))).collect(),
+            Self::SingleByte(characters) => bytes.iter().map(|byte| *characters.get(usize::from(*byte))?).collect(),
             Self::Utf16 { big_endian } => {
                 let unit = if *big_endian { u16::from_be_bytes } else { u16::from_le_bytes };
                 char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
@@ -116,7 +116,7 @@ impl Charset {
                 return Err(Error::data(format_args!("the character set {name} is not supported; convert or exclude the column")));
             }
         };
-        text.ok_or_else(|| Error::data("the text is not valid in its character set"))
+        text.ok_or_else(|| Error::data("the text is not valid in its character set, or has no Unicode form"))
     }
 }
 
@@ -132,4 +132,9 @@ impl MultiByte {
         }
         (code == 0).then_some(text)
     }
+}
+
+/// `None` if `character` is what the server substitutes for a code without a Unicode form.
+fn mapped(code: u32, character: char) -> Option<char> {
+    (u32::from(character) == code && code < 0x80 || !matches!(character, '?' | char::REPLACEMENT_CHARACTER)).then_some(character)
 }

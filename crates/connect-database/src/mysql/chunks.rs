@@ -116,6 +116,10 @@ impl Queries<BinlogPosition> for Chunks {
 impl Cursor {
     fn new(definition: &Definition) -> Result<Self> {
         let column = quote(&definition.name)?;
+        if let Some((charset, collation)) = &definition.legacy_text {
+            let parameter = format!("CONVERT(UNHEX(?) USING {}) COLLATE {}", quote(charset)?, quote(collation)?);
+            return Ok(Self { text: format!("HEX({column})"), column, parameter });
+        }
         let (value, parameter) = match definition.sql_type {
             _ if LOGGED_AS_BYTES.contains(&definition.data_type.as_str()) => (column.clone(), "?".to_owned()),
             SqlType::Integer { unsigned: false, .. } => (column.clone(), "CAST(? AS SIGNED)".to_owned()),

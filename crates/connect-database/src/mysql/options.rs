@@ -25,6 +25,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("enable.time.adjuster", Kind::Boolean, "true", "Whether the years 1 to 99 stand for 1970 to 2069."),
     Key::with_default("bigint.unsigned.handling.mode", Kind::Choice(&["long", "precise"]), "long", "The type of BIGINT UNSIGNED."),
     Key::with_default("uuid.handling.mode", Kind::Choice(&["auto", "string", "bytes"]), "auto", "The type of MariaDB's UUID."),
+    Key::with_default("outbox.backlog.order", Kind::Choice(&["written", "key"]), "written", "key allows an outbox snapshot in any order."),
     Key::with_default("xa.handling.mode", Kind::Choice(&["fail", "prepare"]), "fail", "Whether a prepared XA transaction is sent."),
 ];
 

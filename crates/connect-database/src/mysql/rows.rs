@@ -18,7 +18,7 @@ use mysql_common::io::ParseBuf;
 use super::catalog::{self, Definition};
 use super::charset::Charset;
 use super::compressed::{PlainMap, decompress};
-use super::values::{Calendar, SqlType, convert};
+use super::values::{Calendar, SqlType, convert_cell};
 use super::{BinlogPosition, MySql, privileges};
 use crate::capture::table::{Column, Row, Table, TableName};
 
@@ -125,7 +125,9 @@ impl Layout {
             let is_null = (nulls[index / 8] >> (index % 8)) & 1 == 1;
             let logged = (!is_null).then(|| encoding.read(data)).transpose().map_err(|error| self.table.blame(column, malformed(error)))?;
             let value = logged.filter(|_| column.is_used()).map_or(Ok(Value::Null), |value| {
-                encoding.as_queried(value, self.calendar.is_legacy).and_then(|value| convert(column, self.calendar, value))
+                encoding
+                    .as_queried(value, self.calendar.is_legacy)
+                    .and_then(|value| convert_cell(&self.table, column, self.calendar, value))
             });
             match value.or_else(|error| self.table.salvage(column, error)) {
                 Ok(value) => row.push(value),
@@ -220,7 +222,8 @@ impl Encoding {
             (SqlType::Set(labels), Sql::Bytes(bits)) => {
                 let members =
                     labels.iter().enumerate().filter(|(index, _)| bits.get(index / 8).is_some_and(|byte| (byte >> (index % 8)) & 1 == 1));
-                members.map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(",").into()
+                // The server writes no comma after an empty first label.
+                members.map(|(_, label)| label.as_str()).skip_while(|label| label.is_empty()).collect::<Vec<_>>().join(",").into()
             }
             (SqlType::String(Charset::Binary) | SqlType::Uuid, Sql::Bytes(mut bytes)) => {
                 // The log omits the padding of `BINARY(n)`.
@@ -284,6 +287,7 @@ mod tests {
     use super::*;
     use crate::capture::mapping::Modes;
     use crate::capture::tests::table;
+    use crate::mysql::values::convert;
 
     fn decode(wire_type: ColumnType, metadata: &[u8], charset: Charset, bytes: &[u8]) -> Result<String> {
         let encoding = Encoding::new(wire_type, metadata, false, charset, vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()])?;
@@ -323,7 +327,7 @@ mod tests {
     #[test]
     fn text_is_decoded_by_its_character_set() {
         let text = |charset, bytes: &[u8]| decode(MYSQL_TYPE_VARCHAR, &[9, 0], charset, bytes);
-        assert_eq!(text(Charset::SingleByte((0..=u8::MAX).map(char::from).collect()), &[1, 0xe9]).unwrap(), "é");
+        assert_eq!(text(Charset::SingleByte((0..=u8::MAX).map(|byte| Some(byte.into())).collect()), &[1, 0xe9]).unwrap(), "é");
         assert_eq!(text(Charset::Utf16 { big_endian: true }, &[4, 0xd8, 0x3d, 0xde, 0x00]).unwrap(), "😀");
         assert!(text(Charset::Utf8, &[1, 0xe9]).is_err());
         assert!(text(Charset::Unsupported("sjis".into()), &[0]).unwrap_err().to_string().contains("sjis"));

@@ -103,7 +103,7 @@ impl Order {
             order.expressions.push(match sort_order {
                 _ if is_replaced => replaced_date(&column, server.calendar),
                 SortOrder::Native => column,
-                SortOrder::Utf8 => format!("CAST(CONVERT({column} USING utf8mb4) AS BINARY)"),
+                SortOrder::Utf8 => format!("CAST(CONVERT({} USING utf8mb4) AS BINARY)", quote(&definition.name)?),
             });
         }
         Ok(order)

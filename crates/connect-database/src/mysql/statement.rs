@@ -2,8 +2,10 @@
 
 use crate::capture::table::TableName;
 
-/// A statement's kind and subject are within this many tokens of its start.
-const MAX_TOKENS: usize = 24;
+/// Bounds the work for a long statement. It covers the names in DDL, and the common table expressions before a verb.
+const MAX_TOKENS: usize = 4096;
+/// The `FOR` of MariaDB's `SET STATEMENT` is within this many tokens of the start.
+const MAX_PREFIX_TOKENS: usize = 24;
 const MODIFIERS: &[&str] = &[
     "LOW_PRIORITY",
     "HIGH_PRIORITY",
@@ -35,7 +37,7 @@ pub(super) enum Statement {
     Savepoint(String),
     RollbackTo(String),
     Truncate(TableName),
-    /// A change of rows, logged as a statement. It names its first table.
+    /// A change of rows, logged as a statement. It names its first table, or none if it calls a function.
     Write(TableName),
     /// DDL for a table, or for a database if the table's name is empty.
     Define(TableName),
@@ -52,9 +54,7 @@ enum Token {
 /// `database` is the session's default.
 pub(super) fn classify(sql: &str, database: &str) -> Statement {
     let tokens = tokens(sql);
-    // MariaDB logs `SET STATEMENT option = value FOR statement` as it was written.
-    let start = tokens.iter().position(|token| token.is("FOR")).filter(|_| tokens[0].is("SET")).map_or(0, |index| index + 1);
-    let [Token::Word(verb), rest @ ..] = &tokens[start..] else { return Statement::Other };
+    let [Token::Word(verb), rest @ ..] = from_verb(&tokens) else { return Statement::Other };
     let skipped = rest.iter().take_while(|token| MODIFIERS.iter().any(|word| token.is(word))).count();
     let (modifiers, subject) = rest.split_at(skipped);
     let starts_with = |words: &[&str]| subject.first().is_some_and(|token| words.iter().any(|word| token.is(word)));
@@ -68,6 +68,7 @@ pub(super) fn classify(sql: &str, database: &str) -> Statement {
         "ROLLBACK" => Some(Statement::Rollback),
         "TRUNCATE" => table_name(subject, database).map(Statement::Truncate),
         "INSERT" | "REPLACE" | "UPDATE" | "DELETE" => table_name(subject, database).map(Statement::Write),
+        "SELECT" | "DO" | "WITH" => Some(Statement::Write(TableName::new(database, ""))),
         "CREATE" | "ALTER" | "DROP" | "RENAME" => match subject {
             _ if modifiers.iter().any(|token| token.is("TABLE")) => table_name(subject, database),
             _ if starts_with(&["INDEX"]) => {
@@ -83,6 +84,42 @@ pub(super) fn classify(sql: &str, database: &str) -> Statement {
         _ => None,
     };
     statement.unwrap_or(Statement::Other)
+}
+
+/// The tables whose rows the DDL `sql` adds, removes or exchanges. The server logs no rows for that.
+pub(super) fn replaced_tables(sql: &str, database: &str) -> Vec<TableName> {
+    let tokens = tokens(sql);
+    let [verb, rest @ ..] = from_verb(&tokens) else { return Vec::new() };
+    let is_any = |token: &Token, words: &[&str]| words.iter().any(|word| token.is(word));
+    let moves_rows = |pair: &[Token]| {
+        is_any(&pair[0], &["EXCHANGE", "DROP", "TRUNCATE", "CONVERT"]) && is_any(&pair[1], &["PARTITION", "TABLE"])
+            || is_any(&pair[0], &["DISCARD", "IMPORT"]) && is_any(&pair[1], &["PARTITION", "TABLESPACE"])
+            || pair[0].is("RENAME") && !is_any(&pair[1], &["COLUMN", "INDEX", "KEY"])
+    };
+    let is_list = is_any(verb, &["RENAME", "DROP"]) && rest.first().is_some_and(|token| is_any(token, &["TABLE", "TABLES"]));
+    if !(is_list || verb.is("ALTER") && rest.windows(2).any(moves_rows)) {
+        return Vec::new();
+    }
+    let precedes_name =
+        |token: &Token| is_any(token, &["TABLE", "TABLES", "EXISTS", "TO", "AS", "RENAME"]) || is_list && *token == Token::Symbol(',');
+    let starts = (1..rest.len()).filter(|index| precedes_name(&rest[index - 1]) && !is_any(&rest[*index], &["IF", "TO", "AS"]));
+    starts.filter_map(|index| table_name(&rest[index..], database)).collect()
+}
+
+/// Skips MariaDB's `SET STATEMENT option = value FOR`, and the common table expressions before an update or delete.
+fn from_verb(tokens: &[Token]) -> &[Token] {
+    let start = match tokens.first() {
+        Some(first) if first.is("SET") => tokens.iter().take(MAX_PREFIX_TOKENS).position(|token| token.is("FOR")).map(|index| index + 1),
+        Some(first) if first.is("WITH") => {
+            let mut depth = 0;
+            tokens.iter().position(|token| {
+                depth += i32::from(*token == Token::Symbol('(')) - i32::from(*token == Token::Symbol(')'));
+                depth == 0 && (token.is("UPDATE") || token.is("DELETE"))
+            })
+        }
+        _ => None,
+    };
+    &tokens[start.unwrap_or(0)..]
 }
 
 impl Token {
@@ -116,6 +153,15 @@ fn tokens(mut rest: &str) -> Vec<Token> {
             _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/").map_or("", |(_, tail)| tail)),
             _ if first == '#' || rest.starts_with("--") => (None, rest.split_once('\n').map_or("", |(_, tail)| tail)),
             _ if first.is_whitespace() => (None, rest.trim_start()),
+            '\'' => {
+                let mut characters = rest[1..].chars();
+                while let Some(character) = characters.next().filter(|it| *it != first) {
+                    if character == '\\' {
+                        characters.next();
+                    }
+                }
+                (Some(Token::Symbol(first)), characters.as_str())
+            }
             '`' | '"' => {
                 let (mut name, mut characters) = (String::new(), rest[1..].chars());
                 while let Some(character) = characters.next().filter(|it| *it != first || characters.as_str().starts_with(first)) {
@@ -144,6 +190,22 @@ mod tests {
     use crate::capture::tests::mutate;
 
     #[test]
+    fn ddl_that_moves_rows_names_its_tables() {
+        let cases = [
+            ("RENAME TABLE t TO old, x.new TO t", "db.t db.old x.new db.t"),
+            ("DROP TABLE IF EXISTS `a`,b", "db.a db.b"),
+            ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE s", "db.t db.s"),
+            ("ALTER TABLE t TRUNCATE PARTITION p, q", "db.t"),
+            ("ALTER TABLE n RENAME TO t", "db.n db.t"),
+            ("ALTER TABLE t RENAME COLUMN a TO b, COMMENT 'drop partition'", ""),
+            ("DROP TEMPORARY TABLE t", ""),
+        ];
+        for (sql, tables) in cases {
+            assert_eq!(Vec::from_iter(replaced_tables(sql, "db").iter().map(ToString::to_string)).join(" "), tables, "{sql}");
+        }
+    }
+
+    #[test]
     fn statements_are_classified_and_corrupt_ones_do_not_panic() {
         let table = |database, name| TableName::new(database, name);
         let cases = [
@@ -157,6 +219,8 @@ mod tests {
             ("DROP TABLE IF EXISTS `t` /* generated by server */", Statement::Define(table("db", "t"))),
             ("CREATE UNIQUE INDEX i ON other.t (x)", Statement::Define(table("other", "t"))),
             ("CREATE DATABASE /*!32312 IF NOT EXISTS*/ `shop`", Statement::Define(table("shop", ""))),
+            ("WITH c AS (SELECT ') update x' FOR UPDATE) UPDATE t SET v = 2", Statement::Write(table("db", "t"))),
+            ("SELECT `db`.`f`()", Statement::Write(table("db", ""))),
             ("CREATE USER u IDENTIFIED BY 'table'", Statement::Other),
             ("DROP TEMPORARY TABLE t", Statement::Other),
             ("", Statement::Other),

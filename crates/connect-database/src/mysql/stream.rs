@@ -1,6 +1,6 @@
 //! Turns the events of the binary log into changes, and tracks the position between and within transactions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_connect_api::{Error, ErrorKind, Result, Value};
@@ -15,11 +15,13 @@ use super::gtid::{Gtid, GtidSet};
 use super::lookahead::Outcome;
 use super::position::FIRST_EVENT;
 use super::rows::{Layout, malformed};
-use super::statement::{Statement, classify};
+use super::statement::{Statement, classify, replaced_tables};
 use super::{BinlogPosition, MySql, client, status};
-use crate::capture::Position;
 use crate::capture::output::{Change, Origin, Output};
 use crate::capture::table::{Table, TableName};
+use crate::capture::{Position, report_unlogged_change};
+
+const LOG_TARGET: &str = "milena_connect::database::mysql::stream";
 
 /// Table IDs change with each reopening of a table, so the cache is emptied at this size.
 const MAX_CACHED_TABLES: usize = 1024;
@@ -45,6 +47,8 @@ struct Reader<'a> {
     highest_offset: u32,
     /// While the position has no GTIDs: those that it will have once it has reached this place.
     future_gtids: Option<(GtidSet, BinlogPosition)>,
+    /// The tables for which `statement_not_captured` has been logged.
+    reported: BTreeSet<TableName>,
 }
 
 /// The transaction or statement that the next event belongs to.
@@ -69,7 +73,19 @@ struct At {
 pub(super) async fn read(server: &MySql, output: &mut Output<BinlogPosition>, until: Option<&BinlogPosition>) -> Result<()> {
     let (dump, connection) = (open(server, &output.position).await?, client::connect(&server.endpoint).await?);
     let (tables, current, outcome, highest_offset) = (BTreeMap::new(), Current::default(), Outcome::default(), output.position.pos);
-    let mut reader = Reader { server, output, dump, connection, tables, current, outcome, events: 0, highest_offset, future_gtids: None };
+    let mut reader = Reader {
+        server,
+        output,
+        dump,
+        connection,
+        tables,
+        current,
+        outcome,
+        events: 0,
+        highest_offset,
+        future_gtids: None,
+        reported: BTreeSet::new(),
+    };
     reader.look_up_gtids().await?;
     while until.is_none_or(|until| !reader.output.position.has_reached(until)) {
         let logged = reader.output.wait(reader.dump.next()).await??;
@@ -215,7 +231,10 @@ impl Reader<'_> {
             Statement::Rollback | Statement::RollbackTo(_) if self.current.has_unchecked_rows => {
                 self.reject(Error::data("a transaction rolled back changes that have been sent"))?;
             }
-            Statement::Write(name) if self.server.captures(name) => self.reject(unreadable(STATEMENT_FORMAT).context(name))?,
+            Statement::Write(name) if !name.table.is_empty() && self.server.captures(name) => {
+                self.reject(unreadable(STATEMENT_FORMAT).context(name))?;
+            }
+            Statement::Write(name) => self.report_statement(name),
             Statement::Truncate(name) | Statement::Define(name) if self.is_new() => {
                 let is_captured =
                     if name.table.is_empty() { self.server.captures_database(&name.namespace) } else { self.server.captures(name) };
@@ -229,11 +248,28 @@ impl Reader<'_> {
             }
             _ => {}
         }
+        if matches!(statement, Statement::Define(_) | Statement::Other) && self.is_new() {
+            for table in replaced_tables(&sql, &query.schema()).iter().filter(|table| self.server.captures(table)) {
+                report_unlogged_change(table, "it was dropped or renamed, or a partition or its tablespace was moved or emptied");
+            }
+        }
         if matches!(statement, Statement::Commit | Statement::Rollback) || self.current.start.group == Group::Statement {
             self.end(at)?;
         }
         self.count_event();
         Ok(())
+    }
+
+    /// A statement for another table can reach a captured one through a join, a view, a trigger or a function. It does not fail the task,
+    /// because hosted servers and replication tools log their own bookkeeping as statements.
+    fn report_statement(&mut self, name: &TableName) {
+        if self.reported.len() >= MAX_CACHED_TABLES {
+            self.reported.clear();
+        }
+        if self.reported.insert(name.clone()) {
+            let risk = "if it changed a captured table through a join, view, trigger or function, that change is missing";
+            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy = "use binlog_format=ROW", "statement_not_captured");
+        }
     }
 
     /// The log has no columns for a truncated table. Its record needs them only to have the schema of the table's other records.

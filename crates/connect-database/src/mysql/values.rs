@@ -3,13 +3,18 @@
 //! The snapshot learns a type from `information_schema`, and the stream from a table map event. Both describe it as a `SqlType`
 //! and deliver values as a query would, so a row yields the same record either way.
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Error, Result, Value};
 use mysql_async::Value as Sql;
 
 use super::charset::Charset;
 use crate::capture::mapping::{self, MICROS_PER_DAY, Mapping, Modes, midnight, names};
 use crate::capture::settings::Settings;
-use crate::capture::table::Column;
+use crate::capture::table::{Column, Table};
+
+const REPLACED_DATE: Alteration = Alteration { change: "a date that does not exist was replaced", remedy: "correct the row" };
+const ADJUSTED_YEAR: Alteration =
+    Alteration { change: "a year below 100 was moved to 1970 or later", remedy: "set enable.time.adjuster=false" };
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum SqlType {
@@ -115,6 +120,19 @@ impl SqlType {
             Self::Geometry => Mapping::Other(mapping::EXTENDED_GEOMETRY.clone().optional()),
         })
     }
+}
+
+/// As [`convert`], but it reports a value that its field changes.
+pub(super) fn convert_cell(table: &Table, column: &Column, calendar: Calendar, value: Sql) -> Result<Value> {
+    let alteration = match &value {
+        Sql::Date(year, month, day, ..) if calendar.midnight(*year, *month, *day).is_none() => Some(REPLACED_DATE),
+        Sql::Date(..100, ..) if calendar.adjusts_years => Some(ADJUSTED_YEAR),
+        Sql::Date(.., micros) | Sql::Time(.., micros) => column.mapping.alters_time((*micros).into()),
+        Sql::Bytes(digits) if column.mapping == Mapping::Float64 => column.mapping.alters_decimal(&String::from_utf8_lossy(digits)),
+        _ => None,
+    };
+    alteration.into_iter().for_each(|alteration| table.report(column, alteration));
+    convert(column, calendar, value)
 }
 
 /// Text is in UTF-8, and timestamps are in UTC.

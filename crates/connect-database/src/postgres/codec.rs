@@ -1,5 +1,6 @@
 //! Chooses the field and the parser for each of PostgreSQL's types, in both record formats.
 
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Decimal, Error, Result, Value};
 
 use super::shapes::Shape;
@@ -14,6 +15,12 @@ const PRINTED_TYPES: &[&str] =
     &["char", "name", "inet", "cidr", "macaddr", "macaddr8", "int4range", "int8range", "numrange", "tsrange", "tstzrange", "daterange"];
 /// The types whose arrays Debezium does not know.
 const WITHOUT_ARRAYS: &[&str] = &["interval", "money", "xml", "bit", "varbit", "point", "line", "circle", "box", "lseg", "path", "polygon"];
+
+const AS_TEXT: &str = "store the value as text";
+const BOUNDS: Alteration = Alteration { change: "an array lost its lower bound", remedy: AS_TEXT };
+const BIT_LENGTH: Alteration = Alteration { change: "a bit string lost its length", remedy: AS_TEXT };
+const OFFSET: Alteration = Alteration { change: "a time with a zone became a time of day in UTC", remedy: AS_TEXT };
+const MONTHS: Alteration = Alteration { change: "the months of an interval became days", remedy: "set interval.handling.mode=string" };
 
 /// The options and server settings that affect types.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +43,8 @@ pub(super) struct Codec {
     syntax: Syntax,
     /// The scale of a decimal that is sent as text.
     scale: Option<i32>,
+    is_numeric: bool,
+    is_varbit: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +71,16 @@ impl Types {
 
 impl From<Mapping> for Codec {
     fn from(mapping: Mapping) -> Self {
-        Self { mapping, length: None, has_default: true, has_arrays: true, syntax: Syntax::Legacy, scale: None }
+        Self {
+            mapping,
+            length: None,
+            has_default: true,
+            has_arrays: true,
+            syntax: Syntax::Legacy,
+            scale: None,
+            is_numeric: false,
+            is_varbit: false,
+        }
     }
 }
 
@@ -117,6 +135,8 @@ impl Codec {
                 _ => Syntax::Debezium,
             },
             scale: if name == "money" { Some(types.money_scale) } else { scale },
+            is_numeric: matches!(name, "numeric" | "money"),
+            is_varbit: name == "varbit",
             mapping,
         }
     }
@@ -158,6 +178,16 @@ impl Codec {
         values.collect::<Result<_>>().map(Value::Array)
     }
 
+    /// What [`parse`](Self::parse) loses of `text`.
+    pub(super) fn alteration(&self, text: &str) -> Option<Alteration> {
+        match &self.mapping {
+            Mapping::Array(_) if text.starts_with('[') => Some(BOUNDS),
+            Mapping::Array(item) if matches!(**item, Mapping::String | Mapping::Int16 | Mapping::Int32 | Mapping::Int64) => None,
+            Mapping::Array(item) => split_array(text)?.iter().flatten().find_map(|text| self.scalar_alteration(item, text)),
+            mapping => self.scalar_alteration(mapping, text),
+        }
+    }
+
     /// What Debezium sends for a `NOT NULL` column that the log lacks.
     pub(super) fn zero(&self) -> Value {
         match (&self.mapping, self.syntax, self.scale) {
@@ -191,6 +221,25 @@ impl Codec {
             _ => return Self::of_extension("", types),
         };
         shape.into()
+    }
+
+    fn scalar_alteration(&self, mapping: &Mapping, text: &str) -> Option<Alteration> {
+        match mapping {
+            Mapping::Float64 if self.is_numeric => mapping.alters_decimal(&text.replace(['$', ','], "")),
+            Mapping::Boolean if text.is_empty() => Some(BIT_LENGTH),
+            // The record has the declared length, or none.
+            Mapping::Bits(i32::MAX) if text.starts_with('0') => Some(BIT_LENGTH),
+            Mapping::Bits(length @ ..i32::MAX) if self.is_varbit && usize::try_from(*length) != Ok(text.len()) => Some(BIT_LENGTH),
+            Mapping::Named(names::ZONED_TIME) if self.syntax == Syntax::Debezium && (!text.ends_with("+00") || text.starts_with("24")) => {
+                Some(OFFSET)
+            }
+            Mapping::MicroDuration if text.split('T').next().is_some_and(|date| date.contains(['Y', 'M'])) => Some(MONTHS),
+            Mapping::Time(Unit::Connect) | Mapping::Timestamp(Unit::Connect) => {
+                let fraction = text.split_once('.')?.1.trim_end_matches(" BC");
+                mapping.alters_time(format!("{fraction:0<6}").parse().ok()?)
+            }
+            _ => None,
+        }
     }
 
     fn scalar(&self, mapping: &Mapping, text: &str) -> Result<Value> {

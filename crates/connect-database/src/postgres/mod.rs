@@ -2,7 +2,7 @@
 //!
 //! Snapshot and stream both read values as text, with the same session settings, so one parser serves both.
 //!
-//! Reading order: this file and `options`; `catalog`, `publication`, `slot` and `relation` (what the server says about itself);
+//! Reading order: this file and `options`; `catalog`, `publication`, `coverage`, `slot` and `relation` (what the server says about itself);
 //! `snapshot` and `chunks`; `stream`, `tuple` and `message`; `codec`, `text`, `shapes` and `defaults` (values). `client` and
 //! `replication` are the two kinds of connection, and `wire` carries the second.
 
@@ -10,6 +10,7 @@ mod catalog;
 mod chunks;
 pub(super) mod client;
 pub(super) mod codec;
+mod coverage;
 mod defaults;
 mod message;
 mod options;
@@ -34,6 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use self::catalog::Catalog;
 use self::chunks::{Chunks, Recent};
+use self::coverage::Coverage;
 use self::replication::Replication;
 use self::slot::Slot;
 use self::snapshot::Snapshot;
@@ -57,6 +59,7 @@ pub(super) struct Postgres {
     server: WalPosition,
     backlog: Option<u64>,
     recent: Recent,
+    coverage: Coverage,
     durable: Durable<WalPosition>,
 }
 
@@ -141,7 +144,8 @@ impl Database for Postgres {
         let [system, timeline, end, ..] = &identity[..] else { return Err(Error::failed("malformed response to IDENTIFY_SYSTEM")) };
         let server =
             WalPosition { lsn: parse_lsn(end)?, system: Some(system.clone()), timeline: timeline.parse().ok(), ..Default::default() };
-        let mut database = Self { settings, endpoint, catalog, server, backlog: None, recent: Recent::default(), durable };
+        let mut database =
+            Self { settings, endpoint, catalog, server, backlog: None, recent: Recent::default(), coverage: Coverage::default(), durable };
         let is_first_start = resume.is_none();
         if let Some(position) = resume
             && let Err(gap) = database.check_position(&mut replication, position).await?
@@ -180,7 +184,12 @@ impl Database for Postgres {
         let mut messages = replication.start(settings, lsn, with_messages, self.durable.clone(), self.catalog.client.closed()).await?;
         // The server silently starts at the slot's position if that is later. Now that the slot is held, it cannot move.
         self.catalog.check_slot(self.catalog.slot().await?, lsn)?;
-        stream::read(&mut messages, &self.catalog, &self.recent, output, until.map_or(u64::MAX, |position| position.lsn)).await
+        let until = until.map_or(u64::MAX, |position| position.lsn);
+        tokio::select! {
+            biased;
+            result = stream::read(&mut messages, &self.catalog, &self.recent, output, until) => result,
+            Err(error) = self.coverage.watch(&self.catalog) => Err(error),
+        }
     }
 
     async fn queries(&mut self) -> Result<Box<dyn Queries<WalPosition>>> {
@@ -230,7 +239,7 @@ impl Postgres {
         catalog.set_identities().await?;
         // Decoding looks the publication up as of each change, so it must be older than the slot.
         catalog.ensure_publication(is_first_start).await?;
-        catalog.report_unpublished().await?;
+        self.coverage.update(catalog).await?;
         match catalog.slot().await? {
             Slot::Missing if is_first_start => catalog.create_slot(replication).await,
             Slot::Invalidated if is_first_start && ["when_needed", "always"].iter().any(|mode| config.is("snapshot.mode", mode)) => {

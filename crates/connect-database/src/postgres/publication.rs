@@ -22,12 +22,6 @@ const PUBLISHABLE_TABLES: &str = "SELECT n.nspname::text, c.relname::text, NOT E
     WHERE prrelid IN (SELECT relid FROM pg_partition_ancestors(c.oid))))) \
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (c.relkind = 'r' OR c.relkind = 'p' AND $2) \
     AND c.relpersistence = 'p' AND c.oid >= 16384";
-/// Partitioned tables count only if an include list names them, because their partitions may be published instead.
-const UNPUBLISHED_TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publication_tables \
-    JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON (relnamespace, relname) = (n.oid, tablename) WHERE pubname = $1) \
-    SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-    WHERE (c.relkind = 'r' OR c.relkind = 'p' AND $2) AND c.relpersistence = 'p' AND c.oid >= 16384 AND c.oid NOT IN (TABLE published) \
-    AND NOT EXISTS (SELECT FROM pg_partition_ancestors(c.oid) WHERE relid::oid IN (TABLE published))";
 const IDENTITIES: &str = "SELECT n.nspname::text, c.relname::text, CASE c.relreplident WHEN 'd' THEN 'DEFAULT' WHEN 'f' THEN 'FULL' \
     WHEN 'n' THEN 'NOTHING' ELSE 'USING INDEX ' || (SELECT '\"' || replace(i.relname, '\"', '\"\"') || '\"' FROM pg_index \
     JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = c.oid AND indisreplident) END \
@@ -77,18 +71,6 @@ impl Catalog {
             }
         };
         self.client.batch_execute(&statement).await.map_err(|failure| error(failure).context(format_args!("publication {name}")))
-    }
-
-    /// Logs the tables that the options select but whose changes the server does not send.
-    pub(super) async fn report_unpublished(&self) -> Result<()> {
-        let (name, has_list) = (self.settings.config.string("publication.name")?, self.settings.config.get("table.include.list").is_some());
-        let rows = self.client.query(UNPUBLISHED_TABLES, &[&name, &has_list]).await.map_err(error)?;
-        for table in rows.iter().map(|row| TableName::new(row.get::<_, &str>(0), row.get::<_, &str>(1))) {
-            if self.settings.captures(&table) {
-                tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), publication = name, "table_not_published");
-            }
-        }
-        Ok(())
     }
 
     /// Applies `replica.identity.autoset.values`. It locks only the tables whose identity differs.

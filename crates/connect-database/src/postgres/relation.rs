@@ -25,13 +25,19 @@ const MAX_TYPE_DEPTH: usize = 16;
 /// Generated columns are published only since PostgreSQL 18.
 const ATTRIBUTES: &str = "SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, \
     attgenerated <> '' AND current_setting('server_version_num')::int < 180000, \
-    CASE WHEN attgenerated = '' THEN pg_get_expr(adbin, adrelid) END, attcollation FROM pg_attribute LEFT JOIN pg_attrdef \
-    ON (adrelid, adnum) = (attrelid, attnum) WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+    CASE WHEN attgenerated = '' THEN pg_get_expr(adbin, adrelid) END, attcollation, attgenerated <> '' \
+    FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 /// Each with whether it identifies rows, and whether it is deferrable. The first is Debezium's record key.
 const UNIQUE_INDEXES: &str = "SELECT ARRAY (SELECT unnest((indkey::int2[])[0:indnkeyatts - 1])), \
     CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END, NOT indimmediate \
     FROM pg_index JOIN pg_class c ON c.oid = indrelid \
     JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = $1 AND indisunique AND indexprs IS NULL ORDER BY NOT indisprimary, i.relname";
+/// Whether the index of the record key was added to the table no earlier than the transaction `$2` took its ID. Unlike the index's other
+/// rows in the catalog, those of its columns are not updated.
+const IS_KEY_NEWER: &str = "SELECT age(a.xmin) BETWEEN 0 AND age($2::oid::text::xid) AND NOT a.xmin = t.xmin FROM pg_index \
+    JOIN pg_class i ON i.oid = indexrelid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (indexrelid, 1) \
+    JOIN pg_type t ON t.typrelid = indrelid WHERE indrelid = $1 AND indisunique AND indexprs IS NULL \
+    ORDER BY NOT indisprimary, i.relname LIMIT 1";
 const TYPE: &str = "SELECT typtype::text, typbasetype, typtypmod, CASE WHEN typinput = 'array_in'::regproc AND typdelim = ',' \
     THEN typelem END, ARRAY (SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder), typname::text \
     FROM pg_type t WHERE t.oid = $1";
@@ -67,6 +73,7 @@ struct Attribute {
     is_unlogged: bool,
     default: Option<String>,
     collation: u32,
+    is_generated: bool,
 }
 
 impl Catalog {
@@ -80,6 +87,7 @@ impl Catalog {
             is_unlogged: row.get(5),
             default: row.get(6),
             collation: row.get(7),
+            is_generated: row.get(8),
         };
         let attributes = self.client.query(ATTRIBUTES, &[&oid]).await.map_err(error)?.iter().map(attribute).collect();
         let indexes = self.client.query(UNIQUE_INDEXES, &[&oid]).await.map_err(error)?;
@@ -125,6 +133,26 @@ impl Catalog {
             tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy, "table_key_deferrable");
         }
         Ok(Relation { table: Arc::new(table), codecs, identity, oid: *oid })
+    }
+
+    /// Logs what the catalog and a relation message of `transaction` do not agree on. `flags_are_key` is as for `relation`.
+    pub(super) async fn report_doubts(&self, definition: &Definition, table: &Table, flags_are_key: bool, transaction: u32) -> Result<()> {
+        let name = &definition.name;
+        for Attribute { name: column, .. } in definition.attributes.iter().filter(|attribute| attribute.is_generated) {
+            if self.settings.captures_column(name, column) && table.columns.iter().all(|logged| logged.name != *column) {
+                let remedy = "exclude the column, or compute it in the copy; PostgreSQL 18 can publish it";
+                tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), ?column, remedy, "generated_column_not_logged");
+            }
+        }
+        if flags_are_key || !table.has_record_key() || !self.settings.key_patterns(name).is_empty() {
+            return Ok(());
+        }
+        if self.client.query_opt(IS_KEY_NEWER, &[&definition.oid, &transaction]).await.map_err(error)?.is_some_and(|row| row.get(0)) {
+            let risk = "the log has no key for this table, and its present one may not have been unique, so a copy by key can lose rows";
+            let remedy = "empty its copies and copy it again with a signal";
+            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy, "table_key_newer_than_change");
+        }
+        Ok(())
     }
 
     /// Resolves domains, enums and arrays. A type that has been dropped since is read as text.
@@ -209,8 +237,13 @@ impl Definition {
 impl Relation {
     /// Parses the text of one column.
     pub(super) fn parse(&self, index: usize, text: &[u8]) -> Result<Value> {
-        let parsed = str::from_utf8(text).map_err(Error::data).and_then(|text| self.codecs[index].parse(text));
-        parsed.or_else(|error| self.table.salvage(&self.table.columns[index], error))
+        let (codec, column) = (&self.codecs[index], &self.table.columns[index]);
+        let parsed = str::from_utf8(text).map_err(Error::data).and_then(|text| {
+            let value = codec.parse(text)?;
+            codec.alteration(text).into_iter().for_each(|alteration| self.table.report(column, alteration));
+            Ok(value)
+        });
+        parsed.or_else(|error| self.table.salvage(column, error))
     }
 }
 
@@ -229,6 +262,7 @@ mod tests {
             is_unlogged: *is_unlogged,
             default: None,
             collation: 0,
+            is_generated: *is_unlogged,
         };
         let (attributes, indexes) = ((1..).zip(columns).map(attribute).collect(), vec![(key.to_vec(), true)]);
         let logged: Vec<_> = logged.iter().map(|(name, flags)| ColumnInfo::new(*flags, (*name).into(), 23, -1)).collect();

@@ -102,7 +102,11 @@ impl Reader<'_> {
                 if self.catalog.settings.captures(&name) {
                     let definition = self.catalog.definition(relation_id, name).await?;
                     // With the identities FULL and NOTHING, all columns or none are flagged.
-                    relation = Some(self.catalog.relation(&definition, &columns, matches!(replica_identity, b'd' | b'i')).await?);
+                    let flags_are_key = matches!(replica_identity, b'd' | b'i');
+                    let described = relation.insert(self.catalog.relation(&definition, &columns, flags_are_key).await?);
+                    if let Some(transaction) = &self.transaction {
+                        self.catalog.report_doubts(&definition, &described.table, flags_are_key, transaction.id).await?;
+                    }
                 }
                 self.relations.insert(relation_id, relation);
             }

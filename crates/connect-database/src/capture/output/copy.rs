@@ -27,6 +27,14 @@ impl<P: Position> Output<P> {
             () if self.progress().is_new() => "first",
             () => "first_in_data_collection",
         };
+        let is_resumed = self.progress().has_started(&table.name);
+        if table.is_unordered_outbox && !P::KNOWS_WRITE_ORDER && !is_resumed && !self.settings.config.is("outbox.backlog.order", "key") {
+            return Err(Error::config(format_args!(
+                "the outbox {} has events, and neither its key nor the server shows their order; give it an auto-increment primary key, \
+                 or set outbox.backlog.order=key to send them in any order",
+                table.name
+            )));
+        }
         self.progress().enter(table)?;
         if table.is_unordered_outbox && P::KNOWS_WRITE_ORDER {
             self.progress().forget_order();

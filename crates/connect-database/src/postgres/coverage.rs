@@ -1,0 +1,138 @@
+//! Reports the changes that the server does not send: those outside the publication, and those that DDL makes without logging rows.
+//!
+//! It compares the catalog with its previous reading, so it misses what was done and undone while the task was not running.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use milena_connect_api::Result;
+use tokio::time::Instant;
+
+use super::catalog::Catalog;
+use super::client::error;
+use crate::capture::table::TableName;
+
+const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// With a large catalog, the pause is this many times as long as a reading.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The letters of `skipped.operations` for what the publication omits. A truncation is skipped by default.
+const OMITTED: &str = "SELECT concat(CASE WHEN NOT pubinsert THEN 'c' END, CASE WHEN NOT pubupdate THEN 'u' END, \
+    CASE WHEN NOT pubdelete THEN 'd' END, CASE WHEN NOT pubtruncate THEN 't' END) FROM pg_publication WHERE pubname = $1";
+/// Each table with the one under whose name its changes are published, and the ID of its entry in the publication.
+const TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publication_tables \
+    JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON (relnamespace, relname) = (n.oid, tablename) WHERE pubname = $1) \
+    SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = 'p', c.relfilenode, \
+    CASE WHEN c.relpersistence <> 'p' THEN NULL WHEN c.oid IN (TABLE published) THEN c.oid WHEN c.relispartition \
+    THEN (SELECT relid::oid FROM pg_partition_ancestors(c.oid) WHERE relid::oid IN (TABLE published) LIMIT 1) END, \
+    (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid WHERE prrelid = c.oid AND pubname = $1) \
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' \
+    AND c.oid >= 16384";
+
+/// One reading of the catalog.
+#[derive(Default)]
+pub(super) struct Coverage {
+    omitted: String,
+    tables: BTreeMap<u32, Entry>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Entry {
+    name: TableName,
+    /// Whether the options select it.
+    is_selected: bool,
+    /// The OID of this table, or of its parent.
+    published_as: Option<u32>,
+    membership: Option<u32>,
+    file: u32,
+}
+
+impl Coverage {
+    /// Returns only with an error.
+    pub(super) async fn watch(&mut self, catalog: &Catalog) -> Result<Infallible> {
+        let mut pause = INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            let started = Instant::now();
+            self.update(catalog).await?;
+            pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        }
+    }
+
+    /// Logs each finding once.
+    pub(super) async fn update(&mut self, catalog: &Catalog) -> Result<()> {
+        let publication = catalog.settings.config.string("publication.name")?;
+        let current = Self::read(catalog, publication).await?;
+        if !current.omitted.is_empty() && current.omitted != self.omitted {
+            let remedy = "add them to the publication's parameter publish, or to skipped.operations";
+            tracing::warn!(target: LOG_TARGET, operations = current.omitted, publication, remedy, "operations_not_published");
+        }
+        for table in current.newly_unpublished(self) {
+            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), publication, "table_not_published");
+        }
+        for (table, reason) in current.unlogged_changes(self) {
+            crate::capture::report_unlogged_change(table, reason);
+        }
+        *self = current;
+        Ok(())
+    }
+
+    async fn read(catalog: &Catalog, publication: &str) -> Result<Self> {
+        let Catalog { client, settings, .. } = catalog;
+        let mut omitted: String =
+            client.query_opt(OMITTED, &[&publication]).await.map_err(error)?.map(|row| row.get(0)).unwrap_or_default();
+        omitted.retain(|operation| !settings.skipped.contains(operation));
+        // A partitioned table counts only if an include list names it, because its partitions may be published instead.
+        let has_list = settings.config.get("table.include.list").is_some();
+        let mut tables = BTreeMap::new();
+        for row in client.query(TABLES, &[&publication]).await.map_err(error)? {
+            let name = TableName::new(row.get::<_, &str>(1), row.get::<_, &str>(2));
+            let published_as: Option<u32> = row.get(5);
+            let is_selected = settings.captures(&name) && (has_list || published_as.is_some() || !row.get::<_, bool>(3));
+            tables.insert(row.get(0), Entry { name, is_selected, published_as, membership: row.get(6), file: row.get(4) });
+        }
+        Ok(Self { omitted, tables })
+    }
+
+    fn newly_unpublished<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TableName> {
+        let is_new = |oid| !earlier.tables.get(oid).is_some_and(Entry::is_unpublished);
+        self.tables.iter().filter(move |(oid, entry)| entry.is_unpublished() && is_new(*oid)).map(|(_, entry)| &entry.name)
+    }
+
+    /// The captured tables whose rows may differ from their records by now.
+    fn unlogged_changes<'a>(&'a self, earlier: &'a Self) -> Vec<(&'a TableName, &'static str)> {
+        let mut changes = Vec::new();
+        for (oid, old) in &earlier.tables {
+            let new = self.tables.get(oid);
+            let is_republished = new.is_some_and(|new| new.published_as != old.published_as);
+            let change = match (earlier.captured_as(old), new.and_then(|new| self.captured_as(new))) {
+                (None, None) => None,
+                (None, Some(name)) => Some((name, "rows have joined it by a rename, a new partition or a change of the publication")),
+                (Some(name), None) => Some((name, "rows have left it by a drop, a rename, a detach or a change of the publication")),
+                (Some(_), Some(name)) if is_republished || new.is_some_and(|new| new.membership != old.membership) => {
+                    Some((name, "it has left the publication and joined it again"))
+                }
+                (Some(_), Some(name)) if new.is_some_and(|new| new.file != old.file) => {
+                    Some((name, "it was rewritten, as by TRUNCATE, SET UNLOGGED or a change of type; VACUUM FULL and CLUSTER are harmless"))
+                }
+                (Some(_), Some(_)) => None,
+            };
+            changes.extend(change);
+        }
+        changes
+    }
+
+    /// The name under which the changes of `entry` reach a topic.
+    fn captured_as(&self, entry: &Entry) -> Option<&TableName> {
+        self.tables.get(&entry.published_as?).filter(|published| published.is_selected).map(|published| &published.name)
+    }
+}
+
+impl Entry {
+    fn is_unpublished(&self) -> bool {
+        self.is_selected && self.published_as.is_none()
+    }
+}

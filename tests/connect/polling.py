@@ -1,4 +1,5 @@
 """The JDBC source: transactions that commit late, rows that share a cursor, Confluent's offsets and types, and what it cannot know."""
+
 import json
 import os
 import random

@@ -14,7 +14,7 @@ from pathlib import Path
 import launch
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from fixture import new_cluster
-from support import TIMEOUT_SECONDS, Context, Failure, check
+from support import TIMEOUT_SECONDS, Context, Failure, check, wait_for
 from workload import SHORT_TIMEOUTS, Clients
 
 JAVA = ["setpriv", "--pdeathsig=KILL", "java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
@@ -197,7 +197,26 @@ def exactly_once_word_count(context: Context) -> None:
     run.verify(dict(expected))
 
 
+def blocking_beside_offline_partition(context: Context) -> None:
+    """`milena transactions blocking` names an open transaction at once, and fails because it could not search every partition."""
+    clients = start_cluster(context)
+    cluster = clients.cluster
+    clients.create_topic("orders", 1, 3)
+    clients.create_topic("scratch", 1, 1)
+    producer = Producer(clients.options | {"transactional.id": "billing", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(TIMEOUT_SECONDS)
+    producer.begin_transaction()
+    producer.produce("orders", b"open")
+    check(producer.flush(TIMEOUT_SECONDS) == 0, "the transaction's record was not written")
+    cluster.leader("scratch", 0).stop()
+    wait_for("an offline partition", lambda: cluster.metadata().partitions["scratch", 0].leader < 0)
+    command = [cluster.program.binary, "transactions", "blocking", "--bootstrap-server", cluster.bootstrap]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS / 2)
+    check(result.returncode == 1 and "billing" in result.stdout and "scratch-0" in result.stderr, f"unexpected result: {result}")
+
+
 SCENARIOS: dict[str, Callable[[Context], None]] = {
+    "blocking_beside_offline_partition": blocking_beside_offline_partition,
     "transactional_copier": transactional_copier,
     "exactly_once_word_count": exactly_once_word_count,
 }

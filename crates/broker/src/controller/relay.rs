@@ -50,7 +50,7 @@ enum Found {
 }
 
 pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, QuorumStopped> {
-    let (relays, mut failures) = (&quorum.relays, 0);
+    let (relays, mut failures, mut misses) = (&quorum.relays, 0, 0);
     loop {
         if failures == 0 && relays.route.borrow().is_none() {
             until_troubled(quorum).await?;
@@ -59,7 +59,13 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, QuorumStopped> {
         failures = if found == (Found::Nothing { has_peers: true }) { failures + 1 } else { 0 };
         let leader = if failures >= SEARCHES_TO_GIVE_UP { Box::pin(unreachable_leader(quorum)).await } else { None };
         relays.unreachable_leader.send_replace(leader);
-        set_route(quorum, if let Found::Through(relay) = found { Some(relay) } else { None });
+        misses = if matches!(found, Found::Nothing { .. }) { misses + 1 } else { 0 };
+        match found {
+            Found::Through(relay) => set_route(quorum, Some(relay)),
+            // Under load, a relay that works can miss the deadline of one search.
+            Found::Nothing { .. } if misses < SEARCHES_TO_GIVE_UP => {}
+            Found::Nothing { .. } | Found::Direct => set_route(quorum, None),
+        }
         quorum.sleep(2 * quorum.heartbeat_interval()).await;
     }
 }

@@ -48,7 +48,7 @@ OPTIONS = {
 }
 # No fault of this scenario damages a file or loses a majority's data, so each of these events is a false alarm or a loss.
 ALARMS = re.compile(
-    "segment_damaged|segment_files_inconsistent|replicas_differ|replica_lost_records|outdated_replica|truncation_refused|records_set_aside"
+    "segment_damaged|segment_files_inconsistent|replicas_differ|replica_lost_records|outdated_replica_elected|truncation_refused|records_set_aside"
     "|committed_records_truncated|leader_elected_outside_isr|retention_contradicted|log_start_ignored|metadata_log_damaged"
     "|partition_not_compactable|log_directory_offline|housekeeping_round_lost|move_lost"
 )

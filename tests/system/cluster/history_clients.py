@@ -127,10 +127,9 @@ class HistoryClients(Clients):
             if not (message := consumer.poll(0.2)):
                 continue
             if error := message.error():
-                self.log.warning("%s: %s", name, error)
-                check(
-                    error.code() not in (KafkaError._AUTO_OFFSET_RESET, KafkaError._LOG_TRUNCATION, KafkaError._BAD_MSG), f"{name}: {error}"
-                )
+                text = f"{name} at offset {message.offset()} of {message.topic()}-{message.partition()}: {error}"
+                self.log.warning("%s", text)
+                check(error.code() not in (KafkaError._AUTO_OFFSET_RESET, KafkaError._LOG_TRUNCATION, KafkaError._BAD_MSG), text)
             else:
                 self.history.add(kind, name, message.topic(), message.partition(), message.offset(), message.value().decode())
         consumer.close()

@@ -645,9 +645,14 @@ impl Item {
         let access = [(was_cold, Access::Blocking), (at_end, Access::Fresh)].into_iter().find(|(applies, _)| *applies);
         let read = partition.read_with(replicas, ask, access.map_or(Access::Warm, |(_, access)| access));
         let is_cut_off = || ask.isolation != Isolation::Replica && partition.is_cut_off(replicas);
+        let is_ahead_of_follower = || !partition.is_leader() && ask.want.fetch_offset >= partition.log_start();
         self.found = match read {
             // A follower that lags has not diverged from what the consumer read at the leader.
-            Ok(read) if read.diverging.is_some() && !partition.is_leader() => Found::Refused(ErrorCode::OffsetOutOfRange),
+            Ok(read) if read.diverging.is_some() && !partition.is_leader() => Found::Refused(ErrorCode::NotLeaderOrFollower),
+            // Only the leader knows where the log ends. librdkafka may reset its position on a follower's OFFSET_OUT_OF_RANGE.
+            Err(refusal) if refusal.error == ErrorCode::OffsetOutOfRange && is_ahead_of_follower() => {
+                Found::Refused(ErrorCode::NotLeaderOrFollower)
+            }
             Ok(read) if self.want.fetch_offset >= read.view.end(ask.isolation) && is_cut_off() => {
                 Found::Refused(ErrorCode::NotLeaderOrFollower)
             }

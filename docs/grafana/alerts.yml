@@ -114,3 +114,7 @@ groups:
         expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900
         for: 10m
         annotations: {summary: "{{ $labels.instance }}: the object store fails, or uploads are behind"}
+      - alert: MilenaRecoveryPointOld
+        expr: milena_tier_recovery_point_age_seconds > 3600 or min_over_time(milena_tier_unverified_partitions[1h]) > 0
+        for: 1h
+        annotations: {summary: "{{ $labels.instance }}: the backup in the object store is old or unverified"}

@@ -18,6 +18,8 @@ const FIXED_CLUSTER: u64 = 2000;
 const FIXED_LINK: u64 = 1000;
 /// The tier world's.
 const FIXED_TIER: u64 = 1000;
+/// Every case of the restore sweep: `milena_sim::restore_world::SEEDS`.
+const FIXED_RESTORE: u64 = 2432;
 /// Every case of the damage sweep: `milena_sim::damage_world::SEEDS`.
 const FIXED_DAMAGE: u64 = 5400;
 /// Every subset of the links between three nodes, and a sample for larger clusters.
@@ -34,6 +36,7 @@ pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
     run_cluster_seeds(root, &simulator, "cluster", FIXED_CLUSTER)?;
     run_cluster_seeds(root, &simulator, "link", FIXED_LINK)?;
     run_cluster_seeds(root, &simulator, "tier", FIXED_TIER)?;
+    run_cluster_seeds(root, &simulator, "restore", FIXED_RESTORE)?;
     run_cluster_seeds(root, &simulator, "damage", FIXED_DAMAGE)?;
     run_cluster_seeds(root, &simulator, "cuts", FIXED_CUTS)?;
     random_seeds(root, fresh)?;
@@ -52,6 +55,7 @@ pub fn quick(root: &Path) -> Result<()> {
         .into_iter()
         .try_for_each(|seeds| run(root, &simulator, &["--jobs", JOBS, "--world", "cuts", "--seeds", seeds]))?;
     run_cluster_seeds(root, &simulator, "tier", 12)?;
+    run_cluster_seeds(root, &simulator, "restore", 38)?;
     run_cluster_seeds(root, &simulator, "link", 6)
 }
 

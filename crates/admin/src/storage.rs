@@ -2,7 +2,9 @@
 //!
 //! Kafka has no API for this. The messages travel as JSON in a tagged field of DescribeLogDirs, and the broker uses the same types.
 
+pub mod restore;
 mod tier;
+pub mod verify;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +12,10 @@ use std::ops::Range;
 use milena_client::admin::Admin;
 use serde::{Deserialize, Serialize};
 
-pub use self::tier::{BackupReport, BackupTopic, NOTHING_TO_RESTORE, TierPartition, TierReport};
+pub use self::tier::{
+    BackupPartition, BackupReport, BackupTopic, NOTHING_TO_RESTORE, OwnerState, RestoreOptions, StoredPage, StoredPosition, TierPartition,
+    TierReport,
+};
 
 /// What a broker is asked to do. It responds to `Health` with a [`crate::health::HealthResponse`], and to the others with a
 /// [`StorageReport`].
@@ -39,6 +44,16 @@ pub enum StorageRequest {
     /// Describes the backup in the object store. With `execute`, the cluster takes it over, which needs Alter on the cluster too.
     /// `topic` limits it to one topic and its options.
     RestoreBackup { execute: bool, topic: Option<String> },
+    /// Changes nothing. The report describes a backup, what the store's reports say about it, and what would prevent its restore.
+    DescribeBackup { options: RestoreOptions },
+    /// Restores the metadata of a backup, and marks the restore as unfinished. Needs Alter on the cluster too.
+    Restore { options: RestoreOptions },
+    /// Removes that mark. Needs Alter on the cluster too.
+    FinishRestore,
+    /// Checks one page of each partition's objects. Reading their contents needs Alter on the cluster too.
+    VerifyStored { positions: Vec<StoredPosition>, reads_contents: bool },
+    /// Makes the cluster the owner of the store's prefix, without restoring anything. Needs Alter on the cluster too.
+    ClaimStore { fences_live_owner: bool },
 }
 
 /// The state of one broker's storage.
@@ -58,12 +73,16 @@ pub struct StorageReport {
     pub unconfirmed_starts: Vec<UnconfirmedStart>,
     /// Only for `DescribeStrays`.
     pub stray_logs: Vec<StrayReport>,
-    /// Why `StageStray`, `RestoreTopic` or `RestoreBackup` did nothing.
+    /// Why a request about strays or the object store did nothing.
     pub refusal: Option<String>,
     /// `None` if the broker has no object store and needs none.
     pub tier: Option<TierReport>,
-    /// Only for `RestoreBackup`.
+    /// Only for `RestoreBackup`, `DescribeBackup` and `Restore`.
     pub backup: Option<BackupReport>,
+    /// Only for `VerifyStored`, in the order of its positions.
+    pub stored: Vec<StoredPage>,
+    /// Why `Restore` or `ClaimStore` did nothing, if the reason is that the store's owner may be running.
+    pub owner: Option<OwnerState>,
 }
 
 /// A log start that the other replicas do not adopt.

@@ -78,6 +78,7 @@ fn main() -> ExitCode {
             output::error().map_or(ExitCode::SUCCESS, |error| builtin.report_output_error(error))
         }
         Err(error) if error.is::<Told>() => ExitCode::FAILURE,
+        Err(error) if error.is::<Unchecked>() => ExitCode::from(3),
         Err(error) => {
             log_queue::QUEUE.tell_end(&told(&error));
             systemd::exit_code(&error)
@@ -97,6 +98,11 @@ fn missing_feature(feature: &str) -> anyhow::Error {
 #[derive(Debug, thiserror::Error)]
 #[error("")]
 struct Told;
+
+/// Nothing is known to be wrong, but standard output lists something that the command could not check.
+#[derive(Debug, thiserror::Error)]
+#[error("")]
+struct Unchecked;
 
 /// The chain of reasons, each once: many an error already tells its own cause.
 fn told(error: &anyhow::Error) -> String {

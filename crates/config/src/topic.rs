@@ -98,6 +98,8 @@ options! { OWN:
     VALUE_SCHEMA_VALIDATION: boolean "confluent.value.schema.validation" = "false", Any, Medium, OnResource, Works, own;
     /// How schema validation names the subject of a value.
     VALUE_SUBJECT_NAME_STRATEGY: string "confluent.value.subject.name.strategy" = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, OnResource, Works, own;
+    /// The time, in milliseconds since 1970, before which retention deletes no record. A restore sets it on topics with old records.
+    RETENTION_PAUSED_UNTIL_MS: long "milena.retention.paused.until.ms" = "0", AtLeast(0), Low, OnResource, Works, own;
     /// As `confluent.value.schema.validation`, and the value must also match its schema.
     VALUE_PAYLOAD_VALIDATION: boolean "milena.value.payload.validation" = "false", Any, Medium, OnResource, Works, own;
 }

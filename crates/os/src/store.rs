@@ -9,6 +9,7 @@ mod sim;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use milena_config::tiering::StoreConfig;
@@ -18,11 +19,15 @@ use crate::Os;
 use crate::clock::Clock;
 use crate::net::Net;
 
+/// The names that S3 returns for one request.
+pub const PAGE_NAMES: usize = 1000;
+
 /// A handle to the store.
 #[derive(Debug)]
 pub struct Store {
     prefix: String,
     backend: Backend,
+    is_read_only: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -50,8 +55,11 @@ enum Request {
     Create(Bytes),
     Get(Option<Range<u64>>),
     List,
-    ListAll,
-
+    /// At most `limit` objects whose relative names sort after `after`.
+    ListPage {
+        after: String,
+        limit: usize,
+    },
     Delete,
     DeleteDirectory,
 }
@@ -70,11 +78,16 @@ impl Store {
         let backend = match &os.net {
             Net::Memory(net) => Backend::Sim(Arc::clone(net.store()), os.clock.clone()),
             #[cfg(feature = "object-store")]
-            Net::Tcp => Backend::Real(real::RealStore::open(&config.backend)?),
+            Net::Tcp => Backend::Real(real::RealStore::open(config)?),
             #[cfg(not(feature = "object-store"))]
             Net::Tcp => return Err(StoreError::Failed("this build lacks the Cargo feature `tiering`".to_owned())),
         };
-        Ok(Self { prefix: config.prefix.clone(), backend })
+        Ok(Self { prefix: config.prefix.clone(), backend, is_read_only: AtomicBool::new(false) })
+    }
+
+    /// Makes every later write and deletion fail. It cannot be undone.
+    pub fn forbid_writes(&self) {
+        self.is_read_only.store(true, Ordering::Release);
     }
 
     /// Durably stores an object, replacing any of that name.
@@ -102,7 +115,20 @@ impl Store {
 
     /// The size of every object below `directory`, with its name relative to that, in any order.
     pub async fn list_all(&self, directory: &str) -> Result<Vec<(String, u64)>, StoreError> {
-        let listed = self.call(directory, Request::ListAll).await?;
+        let mut all: Vec<(String, u64)> = Vec::new();
+        loop {
+            let page = self.list_page(directory, all.last().map_or("", |(name, _)| name), PAGE_NAMES).await?;
+            let is_last = page.len() < PAGE_NAMES;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// As [`Store::list_all`], for the first `limit` names that sort after `after`, in order.
+    pub async fn list_page(&self, directory: &str, after: &str, limit: usize) -> Result<Vec<(String, u64)>, StoreError> {
+        let listed = self.call(directory, Request::ListPage { after: after.to_owned(), limit }).await?;
         Ok(listed.names.into_iter().zip(listed.sizes).collect())
     }
 
@@ -122,6 +148,10 @@ impl Store {
     }
 
     async fn call(&self, name: &str, request: Request) -> Result<Response, StoreError> {
+        let is_read = matches!(request, Request::Get(_) | Request::List | Request::ListPage { .. });
+        if !is_read && self.is_read_only.load(Ordering::Acquire) {
+            return Err(StoreError::Failed(format!("{}: this cluster may only read the store", self.full_name(name))));
+        }
         match &self.backend {
             #[cfg(feature = "object-store")]
             Backend::Real(store) => store.call(self.full_name(name), request).await,

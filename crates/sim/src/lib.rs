@@ -16,6 +16,7 @@ pub mod link_world;
 pub mod log_world;
 pub mod outcome;
 pub mod planted;
+pub mod restore_world;
 pub mod table;
 pub mod tier_world;
 pub mod world;

@@ -8,7 +8,7 @@ use crate::check::Violation;
 use crate::outcome::Outcome;
 use crate::planted::{self, Bug};
 use crate::table::Table;
-use crate::{broker_world, cluster_world, cut_world, damage_world, link_world, log_world, tier_world};
+use crate::{broker_world, cluster_world, cut_world, damage_world, link_world, log_world, restore_world, tier_world};
 
 /// See the module of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,7 @@ pub enum World {
     Damage,
     Cuts,
     Tier,
+    Restore,
 }
 
 impl World {
@@ -27,7 +28,10 @@ impl World {
     pub const ALL: [Self; 2] = [Self::Log, Self::Broker];
 
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts, Self::Tier]).find(|world| world.name() == name)
+        Self::ALL
+            .into_iter()
+            .chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts, Self::Tier, Self::Restore])
+            .find(|world| world.name() == name)
     }
 
     pub fn name(self) -> &'static str {
@@ -39,6 +43,7 @@ impl World {
             Self::Damage => "damage",
             Self::Cuts => "cuts",
             Self::Tier => "tier",
+            Self::Restore => "restore",
         }
     }
 
@@ -57,6 +62,7 @@ impl World {
             Self::Cluster => cluster_world::run(seed),
             Self::Link => link_world::run(seed),
             Self::Tier => tier_world::run(seed),
+            Self::Restore => restore_world::run(seed),
             Self::Damage => damage_world::run(seed),
             Self::Cuts => cut_world::run(seed),
         };

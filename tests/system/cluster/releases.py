@@ -62,6 +62,8 @@ class Site:
         node.options = {name: value for name, value in node.options.items() if name not in own}
         if program is self.new or self.old_has_feature:
             node.options |= own
+        if "rsm.config.storage.root" in own:
+            seed_claim(self)
         node.program = program
         node.start()
 
@@ -161,6 +163,14 @@ def tier_options(site: Site) -> dict[str, str]:
     return own | {"rsm.config.storage.root": str(site.directory / "store")}
 
 
+def seed_claim(site: Site) -> None:
+    """Gives the store the claim of release afcace05. A cluster that finds none uses owner epochs from its first start."""
+    claim, body = site.directory / "store/owner" / f"{1:020}", site.cluster.id.encode()
+    if not claim.parent.exists():
+        claim.parent.mkdir()
+        claim.write_bytes(b"milenao1" + wire.crc32c(body).to_bytes(4, "big") + body)
+
+
 def create_link(site: Site) -> Result:
     if not site.source:
         source = site.source = site.cluster.create_node(1)
@@ -186,6 +196,7 @@ FEATURES = [
         set_options("remote.storage.enable=true,local.retention.bytes=1"),
         lambda site: tiering.wait_for_eviction(site.cluster, TOPIC, 1),
     ),
+    Feature("owner epochs", tier_options, lambda site: site.tool("cluster", "tier", "claim", "--execute")),
     Feature(
         "schema validation",
         lambda site: {"registry.listener": f"127.0.0.1:{site.cluster.network.port()}"},
@@ -211,6 +222,7 @@ def check_use_is_refused(site: Site, words: str) -> None:
 def sweep_single_node(site: Site) -> None:
     node = site.cluster.nodes[1] = site.cluster.create_node(1)
     node.options = site.cluster.options | {"listeners": f"PLAINTEXT://{node.endpoint}", "log.dirs": str(node.data)}
+    node.format(site.cluster.id)
     site.start(node, site.new)
     site.wait_until_healthy()
     site.fill("1")

@@ -16,6 +16,7 @@ import operations
 import queues
 import releases
 import restarts
+import restoring
 import rotation
 import sweeps
 import tiering
@@ -218,6 +219,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **restarts.SCENARIOS,
     **sweeps.SCENARIOS,
     **tiering.SCENARIOS,
+    **restoring.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,
 }

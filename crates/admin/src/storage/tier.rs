@@ -21,6 +21,16 @@ pub struct TierReport {
     pub bytes: u64,
     /// The partitions that serve nothing until they have continued the records in the store.
     pub restoring: u64,
+    /// The age of the oldest verified recovery point among the partitions that the broker leads, and the metadata if it backs that up.
+    pub recovery_point_age_ms: Option<u64>,
+    /// The partitions that the broker leads and uploads, and that have no verified recovery point.
+    pub unverified: u64,
+    /// The cluster only reads the store.
+    pub is_rehearsal: bool,
+    /// `milena cluster restore` was interrupted or has failed.
+    pub is_restore_unfinished: bool,
+    /// The cluster owns the prefix in the format of release afcace05, which does not tell two clusters with the same ID apart.
+    pub lacks_owner_epochs: bool,
     /// Only for `DescribeTier`.
     pub partitions: Vec<TierPartition>,
 }
@@ -45,6 +55,8 @@ pub struct TierPartition {
     /// `None` until the leader has read the manifest.
     pub stored_bytes: Option<u64>,
     pub upload_delay_ms: u64,
+    /// `None` from release afcace05.
+    pub topic_id: Option<[u8; 16]>,
 }
 
 /// The metadata backup in the object store.
@@ -58,6 +70,106 @@ pub struct BackupReport {
     pub acls: u64,
     /// The number of SCRAM credentials.
     pub credentials: u64,
+    pub number: u64,
+    /// The numbers of all backups in the store.
+    pub numbers: Vec<u64>,
+    /// The broker's time, in milliseconds since 1970 like the other times.
+    pub now_ms: i64,
+    /// The backup has every change of the metadata before this time.
+    pub complete_at_ms: Option<i64>,
+    pub owner: OwnerState,
+    /// Why this cluster cannot restore the backup.
+    pub obstacle: Option<String>,
+    /// The cluster has every topic of the backup.
+    pub is_restored: bool,
+    pub is_restore_unfinished: bool,
+    /// What a restore would leave out or get wrong.
+    pub problems: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Whether the cluster that owns the store's prefix runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OwnerState {
+    /// It is the cluster that responds.
+    This,
+    Running,
+    Stopped,
+    /// It counts as stopped if it stays silent for this much longer.
+    Undecided {
+        left_ms: u64,
+    },
+    /// It does not report to the store.
+    #[default]
+    Unknown,
+}
+
+/// What to restore, and how.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// The number of a backup, instead of the latest.
+    pub backup: Option<u64>,
+    /// Only this topic and its options.
+    pub topic: Option<String>,
+    pub is_rehearsal: bool,
+    pub fences_live_owner: bool,
+    /// Topics of this cluster that the caller has found empty, and that the backup's topics of the same names may replace.
+    pub empty_topics: Vec<String>,
+    /// The topics whose retention is paused after the restore.
+    pub paused_topics: Vec<String>,
+}
+
+/// Where the verification of a partition's objects continues.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoredPosition {
+    pub topic_id: [u8; 16],
+    pub partition: i32,
+    pub from: i64,
+}
+
+/// A partition's manifest, and the result of checking some of the objects that it lists.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoredPage {
+    /// The number of the manifest. 0 if there is none.
+    pub manifest: u64,
+    pub start: i64,
+    pub end: i64,
+    /// The bytes of all batches in the manifest.
+    pub bytes: u64,
+    /// The time from which retention counts for the first segment.
+    pub oldest_ms: Option<i64>,
+    pub last_upload_ms: Option<i64>,
+    /// The records that were read.
+    pub records: u64,
+    /// Describes each object that is missing or corrupt.
+    pub faults: Vec<String>,
+    /// The uploaded segments after `end` that the manifest does not list.
+    pub unlisted: u64,
+    /// Why the page could not be checked.
+    pub error: Option<String>,
+    /// The offset at which the next page begins.
+    pub next: Option<i64>,
+}
+
+/// A partition in a backup, with what its last leader has reported to the store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupPartition {
+    /// Its leader in the cluster that responds.
+    pub leader: Option<i32>,
+    pub manifest: u64,
+    pub end: i64,
+    /// That manifest lists every record that was committed before this time.
+    pub complete_at_ms: Option<i64>,
 }
 
 /// A topic in a backup.
@@ -71,4 +183,11 @@ pub struct BackupTopic {
     pub has_records: bool,
     /// The defaults of the backup's brokers that become options of the topic, because this cluster has others.
     pub pinned: Vec<String>,
+    pub id: [u8; 16],
+    /// Its records stay in the store. Those of any other topic are copied to the disks.
+    pub is_tiered: bool,
+    pub retention_ms: Option<i64>,
+    pub retention_bytes: Option<u64>,
+    /// One for each partition, if the topic has records.
+    pub reported: Vec<BackupPartition>,
 }

@@ -2,6 +2,7 @@
 //!
 //! DescribeLogDirs itself needs Describe on the cluster. The requests that change something need Alter as well.
 
+mod store;
 mod strays;
 
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>
             | StorageRequest::DescribeStrays { .. }
             | StorageRequest::DescribeTier
             | StorageRequest::RestoreBackup { execute: false, .. }
+            | StorageRequest::DescribeBackup { .. }
+            | StorageRequest::VerifyStored { reads_contents: false, .. }
     );
     if !is_read_only {
         context.authorize(Operation::Alter, Resource::CLUSTER)?;
@@ -71,23 +74,9 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>
             report.tier = replicas.tier_report(true);
             report
         }
-        StorageRequest::RestoreBackup { execute, topic } => Box::pin(restore_backup(context, execute, topic.as_deref())).await,
-        _ => return Err(Refusal::of(ErrorCode::InvalidRequest)),
+        request => Box::pin(store::handle(context, request)).await?,
     };
     Ok(serde_json::to_vec(&report).expect("the report has only string keys"))
-}
-
-async fn restore_backup(context: &Context<'_>, execute: bool, topic: Option<&str>) -> StorageReport {
-    if execute {
-        tracing::warn!(topic, principal = %context.principal(), "cluster_restore_requested");
-    }
-    let restored = match &context.replicas.tier {
-        Some(tier) => crate::maintenance::tiering::cluster::restore(tier, execute, topic).await,
-        None => Err("the broker has no object store; set remote.log.storage.system.enable=true and the store's options".to_owned()),
-    };
-    let mut report = StorageReport::default();
-    (report.refusal, report.backup) = (restored.as_ref().err().cloned(), restored.ok());
-    report
 }
 
 fn find(replicas: &Replicas, topic: &str, index: PartitionIndex) -> Result<Arc<Partition>, Refusal> {

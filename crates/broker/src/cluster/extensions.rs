@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use milena_engine::metadata::links::{LinkChange, LinkResult};
-use milena_engine::metadata::{Reply, Request, RestoreBackup, RestoreTopic};
+use milena_engine::metadata::{Reply, Request, RestoreBackup, RestoreTopic, StoreChange, StoreChangeError};
 use milena_engine::types::Offset;
 use milena_protocol::RawTaggedField;
 use milena_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -64,6 +64,19 @@ impl Extension for RestoreBackup {
     }
 }
 
+impl Extension for StoreChange {
+    const TAG: u32 = SECOND_EXTENSION_TAG + 2;
+    type Result = Result<(), StoreChangeError>;
+
+    fn into_request(self) -> Request {
+        Request::Store(self)
+    }
+
+    fn result_in(reply: Reply) -> Option<Self::Result> {
+        if let Reply::Store(result) = reply { Some(result) } else { None }
+    }
+}
+
 /// The result, and the metadata offset that includes it. `None` if the controller could not decide.
 type Decided<T> = Option<(T, i64)>;
 
@@ -114,6 +127,7 @@ impl Cluster {
             LinkChange::TAG => Some(extension(self.serve::<LinkChange>(&field.data).await)),
             RestoreTopic::TAG => Some(extension(self.serve::<RestoreTopic>(&field.data).await)),
             RestoreBackup::TAG => Some(extension(self.serve::<RestoreBackup>(&field.data).await)),
+            StoreChange::TAG => Some(extension(self.serve::<StoreChange>(&field.data).await)),
             _ => None,
         }
     }

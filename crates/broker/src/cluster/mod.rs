@@ -8,7 +8,7 @@
 
 mod alter_partition;
 mod credentials;
-mod extensions;
+pub(crate) mod extensions;
 pub mod forward;
 pub(crate) mod link;
 mod liveness;

@@ -40,7 +40,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
 /// Retention deletes only whole segments, which frees nothing while one segment holds most of a partition.
 fn queue_trims(replicas: &Replicas, permits: &Permits) {
     let partitions = replicas.full_directories().flat_map(|directory| replicas.partitions_in(directory));
-    for partition in partitions.filter(|partition| partition.may_trim(replicas, retention::permit_of(partition, permits))) {
+    for partition in partitions.filter(|partition| partition.may_trim(replicas, retention::permit_of(replicas, partition, permits))) {
         replicas.replication.to_trim.push(partition);
     }
 }

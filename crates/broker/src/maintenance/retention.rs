@@ -236,7 +236,10 @@ pub(super) fn free_space_now(maintenance: &Maintenance, permits: &Permits) {
 }
 
 /// A partition that became due after the replicas were asked waits for the next round.
-pub(super) fn permit_of(partition: &Partition, permits: &Permits) -> Permit {
+pub(super) fn permit_of(replicas: &Replicas, partition: &Partition, permits: &Permits) -> Permit {
+    if second_opinion::is_paused(replicas, partition) {
+        return Permit::default();
+    }
     if partition.is_replicated() { permits.get(&partition.key()).copied().unwrap_or_default() } else { Permit::UNLIMITED }
 }
 
@@ -249,7 +252,7 @@ impl Round {
         if self.retention {
             let (replicas, second) = (&maintenance.replicas, maintenance.housekeeping.second_clock.at(now));
             let over = |(topic, partition): (_, &Arc<Partition>)| {
-                let permit = permit_of(partition, permits);
+                let permit = permit_of(replicas, partition, permits);
                 Some((topic, Arc::clone(partition), partition.note_retention(replicas, now, second, permit)?))
             };
             let over: Vec<_> = partitions().filter_map(over).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_admin::health::RetentionWait;
-use milena_config::{broker, topic};
+use milena_config::{broker, tiering, topic};
 use milena_engine::journal::Key;
 use milena_engine::log::agreement::{self, Answer, Permit, Wait};
 use milena_engine::log::reserve::Pressure;
@@ -14,6 +14,7 @@ use milena_engine::metadata::{ConfigResource, Image};
 use milena_engine::types::{BrokerId, Now, Offset, Timestamp};
 
 use super::Maintenance;
+use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::peers::{Action, Peers, Unanswered};
 
@@ -80,6 +81,14 @@ pub(super) async fn collect(maintenance: &Maintenance, now: Now) -> Opinions {
     opinions
 }
 
+/// Whether the topic's options pause its retention. The pause gives way on a full disk, unless the records can move to the store.
+pub(super) fn is_paused(replicas: &Replicas, partition: &Partition) -> bool {
+    let image = replicas.node.image();
+    let Some(options) = image.topic_configs(&partition.topic) else { return false };
+    let until = options.get(topic::RETENTION_PAUSED_UNTIL_MS.row.name).and_then(|until| until.trim().parse().ok()).map(Timestamp);
+    until.is_some_and(|until| replicas.node.now().wall < until) && (partition.pressure() == Pressure::None || tiering::is_enabled(options))
+}
+
 struct Opinion {
     permit: Permit,
     is_incomplete: bool,
@@ -101,6 +110,9 @@ impl Round<'_> {
         let replicas = &self.maintenance.replicas;
         let own_time = self.now.wall;
         let wanted = partition.due_for_retention(replicas, own_time, Permit::UNLIMITED)?;
+        if is_paused(replicas, partition) {
+            return Some(Opinion { permit: Permit::default(), is_incomplete: true, wait: Some(Wait::Paused) });
+        }
         let is_disk_full = partition.pressure() > Pressure::None;
         let second_clock = self.maintenance.housekeeping.second_clock.at(self.now);
         let agreed_time = second_clock.retention_time(own_time, partition.is_replicated() && !is_disk_full);

@@ -156,6 +156,12 @@ metrics! {
     tier_upload_delay: Gauge = "milena_tier_upload_delay_seconds";
     /// Problems with the object store that `milena cluster status` lists for this broker.
     tier_problems: Gauge = "milena_tier_problems";
+    /// The age of the oldest verified recovery point among the partitions that this broker leads: a restore would lose later records.
+    tier_recovery_point_age: Gauge = "milena_tier_recovery_point_age_seconds";
+    /// Partitions that this broker leads and uploads, and that have no verified recovery point.
+    tier_unverified: Gauge = "milena_tier_unverified_partitions";
+    /// Downloads that had to wait for space in the cache.
+    tier_cache_waits: Counter = "milena_tier_cache_waits_total";
     /// Bytes of record batches that this broker fetched as a follower.
     replication_fetched_bytes: Counter = "milena_replication_fetched_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec";
     /// Bytes of record batches that this broker sent to followers.

@@ -2,7 +2,7 @@
 //!
 //! Reading order: `local`, `up`, `detach` and `down`; then `snapshot` (what the cluster looks like), `status`, `rebalance` and `moves`.
 //! `status` and `can_stop` print the `findings` of `milena_admin::health`.
-//! `storage`, `scrub`, `accept_loss`, `restore_stray`, `tier` and `restore` work only with Milena brokers.
+//! `storage`, `scrub`, `accept_loss`, `restore_stray`, `tier` and `restore` work only with Milena brokers. The last two share `store`.
 //! `restart` and `maintenance` poll the health model through `waiting`, and share `leadership`.
 
 mod accept_loss;
@@ -26,6 +26,7 @@ mod scrub;
 mod snapshot;
 mod status;
 mod storage;
+mod store;
 mod throttle;
 mod tier;
 mod up;
@@ -128,6 +129,11 @@ impl Connection {
     }
 
     fn connect(&self, timeout: Duration, target: Target<'_>) -> anyhow::Result<Admin> {
+        Ok(self.connect_with_config(timeout, target)?.0)
+    }
+
+    /// Also returns the configuration, for a producer or a consumer.
+    fn connect_with_config(&self, timeout: Duration, target: Target<'_>) -> anyhow::Result<(Admin, ClientConfig)> {
         let mut config = ClientConfig::new("").client_id("milena-cluster").api_timeout(timeout).request_timeout(timeout / 2);
         let (mut properties, secrets) = target.options()?;
         if !properties.contains_key("bootstrap.controllers") {
@@ -137,7 +143,7 @@ impl Connection {
             config = config.set(&name, value).map_err(|error| redacted(&error.into(), &secrets))?;
         }
         config.warnings().iter().for_each(|warning| eprintln!("milena: {warning}"));
-        Admin::new(config).map_err(|error| redacted(&error.into(), &secrets))
+        Ok((Admin::new(config.clone()).map_err(|error| redacted(&error.into(), &secrets))?, config))
     }
 }
 

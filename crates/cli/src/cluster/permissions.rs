@@ -14,7 +14,7 @@ pub(super) fn explain(error: anyhow::Error, command: &Command) -> anyhow::Error 
 fn needed(command: &Command) -> &'static str {
     match command {
         Command::Up(_) | Command::Down(_) | Command::Status(_) | Command::CanStop(_) => "Describe on the cluster",
-        Command::Tier(_) => "Describe on the cluster",
+        Command::Tier(_) => "Describe on the cluster, and Alter for `verify --deep` and `claim`",
         Command::Restore(_) => "a super user, because the restored ACLs apply to its remaining requests",
         Command::Balancer(_) => "Describe and DescribeConfigs on the cluster",
         Command::Rebalance(_) => {

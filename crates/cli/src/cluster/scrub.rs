@@ -9,7 +9,7 @@ use milena_client::admin::Admin;
 use tokio::task::JoinSet;
 
 use super::snapshot::Snapshot;
-use super::{Connection, count, storage};
+use super::{Connection, count, storage, store};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
@@ -18,6 +18,7 @@ const CATCH_UP_POLLS: u32 = 150;
 
 /// Verify the checksum of every stored batch on every broker, compare the replicas, and repair them.
 ///
+/// Also reads the uploaded copies of the records that are still on disk, which their leader replaces if they are damaged.
 /// Waits until the brokers have finished. Exits with code 1 if corruption remains, or if a broker could not be scrubbed. This scrub is not
 /// rate-limited, and continues on the brokers if the command is interrupted.
 #[derive(Debug, clap::Args)]
@@ -61,6 +62,10 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             Ok((before, after)) => problems.extend(print_result(id, &before, &after, topic)),
             Err(error) => problems.push(format!("broker {id} was not scrubbed: {error:#}")),
         }
+    }
+    match store::scrub(&admin, topic).await {
+        Ok(found) => problems.extend(found),
+        Err(error) => problems.push(format!("the uploaded copies of the brokers' records were not verified: {error:#}")),
     }
     let voters = if topic.is_none() { admin.describe_quorum().await.map(|quorum| quorum.voters) } else { Ok(Vec::new()) };
     let voters = voters.inspect_err(|error| problems.push(format!("the controllers are unknown: {error}"))).unwrap_or_default();

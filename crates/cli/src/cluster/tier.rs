@@ -1,29 +1,77 @@
-//! `milena cluster tier`: what the disks and the object store hold of each topic.
+//! `milena cluster tier`: what the disks and the object store hold of each topic, and what a restore would return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use indicatif::HumanBytes;
-use milena_admin::storage::{StorageRequest, TierPartition, call};
+use milena_admin::storage::verify::{self, Depth};
+use milena_admin::storage::{RestoreOptions, StorageRequest, TierPartition, call, restore};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
 
 use super::snapshot::Snapshot;
-use super::{Connection, count};
+use super::{Connection, count, store};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const REHEARSAL: &str = "This cluster is a rehearsal: it reads the store, and uploads and deletes nothing.";
+const UNSTAMPED: &str = "The store cannot tell this cluster from another one with its ID. Once no rollback is planned, run \
+                         `milena cluster tier claim --execute`.";
+const UNFINISHED: &str = "the restore is unfinished, so the metadata is not backed up; run the same `milena cluster restore` again";
 
 /// Show what the disks and the object store hold of each tiered or backed-up topic.
 ///
 /// Sizes are those of one replica. Exits with 1 if a broker has a problem with the store, or a partition has no leader that responds.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     #[command(flatten)]
     connection: Connection,
     /// Show the partitions of this topic, with their offsets.
     #[arg(short, long)]
     topic: Option<String>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Verify(VerifyArguments),
+    Claim(ClaimArguments),
+}
+
+/// Report what a restore would return now, how recent it is, and every object that is missing or corrupt. Changes nothing.
+///
+/// Exits with 1 if a restore would be incomplete, and with 3 if something could not be checked.
+#[derive(Debug, clap::Args)]
+struct VerifyArguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// Verify only this topic.
+    #[arg(short, long)]
+    topic: Option<String>,
+    /// Download every record and check its checksum. Otherwise only the names and sizes of the objects are compared.
+    #[arg(long)]
+    deep: bool,
+    /// Verify this backup of the metadata instead of the latest.
+    #[arg(long, value_name = "NUMBER")]
+    backup: Option<u64>,
+}
+
+/// Make this cluster the owner of the store's prefix, without restoring anything.
+///
+/// Use it once after an upgrade from release afcace05, after moving to another store, or to take the prefix back from a restored cluster.
+/// The former owner can no longer upload or delete. Where its records differ from this cluster's, their objects are kept for seven days.
+#[derive(Debug, clap::Args)]
+struct ClaimArguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// Take the prefix although its owner is running.
+    #[arg(long)]
+    fence_live_owner: bool,
+    /// Claim the prefix. Without this flag, nothing is changed.
+    #[arg(long)]
+    execute: bool,
 }
 
 /// The leaders' reports.
@@ -33,9 +81,55 @@ pub(super) struct Survey {
     /// The partitions that no broker has reported.
     pub(super) missing: BTreeSet<TopicPartition>,
     pub(super) problems: Vec<String>,
+    notes: BTreeSet<&'static str>,
 }
 
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    match &arguments.command {
+        None => show(arguments).await,
+        Some(Command::Verify(arguments)) => run_verify(arguments).await,
+        Some(Command::Claim(arguments)) => run_claim(arguments).await,
+    }
+}
+
+async fn run_verify(arguments: &VerifyArguments) -> anyhow::Result<()> {
+    let (admin, mut options) = (arguments.connection.admin(store::TIMEOUT)?, RestoreOptions::default());
+    (options.topic, options.backup) = (arguments.topic.clone(), arguments.backup);
+    let (brokers, depth) = (store::Remote::new(&admin), if arguments.deep { Depth::All } else { Depth::None });
+    let backup = verify::describe(&brokers, &options).await.map_err(anyhow::Error::msg)?;
+    let mut verification = verify::verify(&brokers, backup, depth).await.map_err(anyhow::Error::msg)?;
+    // The store can be intact although this cluster no longer gets its records there.
+    match Survey::take(&admin).await {
+        Ok(survey) if verification.backup.is_restored => verification.findings.problems.extend(survey.problems),
+        Ok(survey) => verification.findings.warnings.extend(survey.problems),
+        Err(error) => verification.findings.unchecked.push(format!("the brokers' own problems with the store: {error:#}")),
+    }
+    store::print_contents(&verification);
+    store::conclude(&verification.findings, "A restore")?;
+    match arguments.deep {
+        true => println!("Every stored record was read, and is intact."),
+        false => println!("Every object is present and has the right size. --deep also reads the records."),
+    }
+    Ok(())
+}
+
+async fn run_claim(arguments: &ClaimArguments) -> anyhow::Result<()> {
+    let admin = arguments.connection.announced_admin(store::TIMEOUT)?;
+    let brokers = store::Remote::new(&admin);
+    if !arguments.execute {
+        match verify::describe(&brokers, &RestoreOptions::default()).await {
+            Ok(backup) => store::print_owner(&backup),
+            Err(reason) => println!("No backup shows who uses the prefix: {reason}."),
+        }
+        println!("Nothing was changed. Add --execute to claim the prefix.");
+        return Ok(());
+    }
+    restore::claim(&brokers, arguments.fence_live_owner).await.map_err(anyhow::Error::msg)?;
+    println!("This cluster owns the store's prefix. `milena cluster tier verify` shows whether the store has all of its records.");
+    Ok(())
+}
+
+async fn show(arguments: &Arguments) -> anyhow::Result<()> {
     let survey = Survey::take(&arguments.connection.admin(TIMEOUT)?).await?;
     match &arguments.topic {
         Some(topic) => {
@@ -45,6 +139,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
         None => print_topics(&survey),
     }
+    survey.notes.iter().for_each(|note| println!("{note}"));
     survey.problems.iter().for_each(|problem| println!("Problem: {problem}"));
     if let Some(first) = survey.missing.first() {
         anyhow::bail!("no leader reported on {}, such as {first}", count(survey.missing.len(), "partition"));
@@ -59,6 +154,14 @@ impl Survey {
         for (&id, _) in snapshot.brokers.iter().filter(|(_, broker)| !broker.fenced) {
             let report = call(admin, id, &StorageRequest::DescribeTier).await.with_context(|| format!("broker {id}"))?.tier;
             let report = report.with_context(|| format!("broker {id} has no object store; set remote.log.storage.system.enable=true"))?;
+            survey.notes.extend(
+                [(report.is_rehearsal, REHEARSAL), (report.lacks_owner_epochs, UNSTAMPED)]
+                    .into_iter()
+                    .filter_map(|(applies, note)| applies.then_some(note)),
+            );
+            survey
+                .problems
+                .extend((report.is_restore_unfinished && !survey.problems.contains(&UNFINISHED.to_owned())).then(|| UNFINISHED.to_owned()));
             let unnamed = report.problem_count.saturating_sub(report.problems.len() as u64);
             survey.problems.extend(report.problems.iter().map(|problem| format!("broker {id}: {problem}")));
             survey.problems.extend((unnamed > 0).then(|| format!("broker {id} has {unnamed} more")));
@@ -119,7 +222,7 @@ pub(super) fn print_partitions(partitions: Vec<&TierPartition>) {
     print_table("PARTITION USE START LOCAL-START STORED-END END ON-DISK IN-STORE NOT-UPLOADED DELAY", partitions.into_iter().map(row));
 }
 
-fn print_table(headings: &str, rows: impl Iterator<Item = Vec<String>>) {
+pub(super) fn print_table(headings: &str, rows: impl Iterator<Item = Vec<String>>) {
     let rows: Vec<Vec<String>> = std::iter::once(headings.split(' ').map(str::to_owned).collect()).chain(rows).collect();
     let widths: Vec<usize> = (0..rows[0].len()).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
     for row in rows {

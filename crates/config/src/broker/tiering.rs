@@ -76,6 +76,8 @@ options! { TIERING_ROWS:
     TIER_CACHE_BYTES: long "milena.tier.cache.bytes" = "268435456", AtLeast(16777216), Medium, ClusterWide, Works, own;
     /// How long committed records wait for their segment to close before they are uploaded anyway; -1 for no limit.
     TIER_UPLOAD_DEADLINE_MS: long "milena.tier.upload.deadline.ms" = "300000", AtLeast(-1), Medium, ClusterWide, Works, own;
+    /// The requests that a broker may send in a minute to verify the objects of the partitions that it leads.
+    TIER_VERIFY_REQUESTS_PER_MINUTE: long "milena.tier.verify.requests.per.minute" = "300", AtLeast(1), Low, ClusterWide, Works, own;
     /// The prefix of all object names. Each cluster needs its own.
     STORE_KEY_PREFIX: string "rsm.config.key.prefix" = "", Any, Medium, ReadOnly, Works, own;
     /// A directory that serves as the object store. It must exist, and all brokers must share it.
@@ -88,6 +90,8 @@ options! { TIERING_ROWS:
     STORE_S3_ENDPOINT: string "rsm.config.storage.s3.endpoint.url" = null, NotEmpty, Medium, ReadOnly, Works, own;
     /// Whether S3 requests have the bucket in their path instead of their host name. It must be true with an endpoint URL.
     STORE_S3_PATH_STYLE: boolean "rsm.config.storage.s3.path.style.access.enabled" = "true", Any, Low, ReadOnly, Works, own;
+    /// Whether uploads to S3 carry a SHA-256 checksum, which a bucket with Object Lock requires.
+    STORE_S3_CHECKSUM: boolean "rsm.config.storage.aws.checksum.check.enabled" = "false", Any, Low, ReadOnly, Works, own;
     /// The S3 access key. Without it, credentials come from the `AWS_` environment variables or the host's role.
     STORE_S3_KEY_ID: password "rsm.config.storage.aws.access.key.id" = null, Any, Medium, ReadOnly, Works, own;
     /// The secret of the S3 access key.

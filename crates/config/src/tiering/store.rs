@@ -26,6 +26,8 @@ pub struct StoreConfig {
     pub backend: Backend,
     /// Empty, or ends with a slash.
     pub prefix: String,
+    /// Uploads to S3 carry a checksum.
+    pub sends_checksums: bool,
 }
 
 /// A kind of store and how to reach it. Without keys, the provider's default credentials apply.
@@ -56,7 +58,7 @@ impl StoreConfig {
         let prefix = if prefix.is_empty() || prefix.ends_with('/') { prefix } else { format!("{prefix}/") };
         let mut backends = [directory(settings)?, s3(settings)?, gcs(settings)?, azure(settings)?].into_iter().flatten();
         match (backends.next(), backends.next()) {
-            (Some(backend), None) => Ok(Some(Self { backend, prefix })),
+            (Some(backend), None) => Ok(Some(Self { backend, prefix, sends_checksums: settings.get(STORE_S3_CHECKSUM) })),
             _ => Err(Fault::Refused {
                 option: REMOTE_LOG_STORAGE_SYSTEM_ENABLE.row.name,
                 value: "true".to_owned(),

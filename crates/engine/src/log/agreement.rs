@@ -51,6 +51,7 @@ pub enum Wait {
     ClocksDiffer,
     RecordsDiffer,
     ReplicasBehind,
+    Paused,
 }
 
 impl Wait {
@@ -62,6 +63,7 @@ impl Wait {
             Self::ClocksDiffer => "clocks_differ",
             Self::RecordsDiffer => "records_differ",
             Self::ReplicasBehind => "replicas_behind",
+            Self::Paused => "paused",
         }
     }
 }

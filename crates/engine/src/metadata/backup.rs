@@ -5,29 +5,42 @@
 //! ```
 //!
 //! A backup has topics with their IDs and options, remembered deletions, cluster-wide and group options, ACLs, quotas, SCRAM credentials
-//! the next producer ID, and the brokers' defaults for retention. It has no brokers,
-//! options of single brokers, links or delegation tokens.
+//! the next producer ID, the brokers' defaults for retention, and the time of its creation. It has no brokers, options of single brokers,
+//! links or delegation tokens.
+
+use std::collections::BTreeSet;
 
 use milena_config::TopicConfig;
 use milena_config::dynamic::MANAGED;
+use milena_config::topic::RETENTION_PAUSED_UNTIL_MS;
+use milena_config::topic_config::Overrides;
 use serde::{Deserialize, Serialize};
 
+use crate::journal::Key;
 use crate::metadata::record::{decode_entry, encode_entry};
 use crate::metadata::restore::{EPOCH_MARGIN, PRODUCER_ID_MARGIN};
 use crate::metadata::topics::MAX_PARTITIONS;
-use crate::metadata::{ConfigKind, ConfigResource, CreateTopic, Image, Metadata, PartitionRegistration, Record, Reply, Topic, is_internal};
+use crate::metadata::{
+    ConfigKind, ConfigResource, CreateTopic, Image, Metadata, PartitionRegistration, Record, Reply, ScramMechanism, ScramUser, Topic,
+    is_internal,
+};
 use crate::tier::sealed::{seal, unseal};
-use crate::types::{BrokerId, LeaderEpoch, ProducerId};
+use crate::types::{BrokerId, LeaderEpoch, ProducerId, Timestamp, TopicId};
 
 const MAGIC: [u8; 8] = *b"milenab1";
 const RECORDS_PER_REQUEST: usize = 500;
 /// Its records are not backed up, so the new cluster creates its own.
 const TRANSACTION_STATE: &str = "__transaction_state";
+/// Stored among the defaults, where earlier releases ignore it.
+const WRITTEN_AT: &str = "written.at";
 
 /// Adds a part of a backup to the metadata. Repeating it changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreBackup {
     entry: Vec<u8>,
+    /// An empty topic with the name of the restored one, which is deleted in the same entry.
+    #[serde(default)]
+    replaced: Option<[u8; 16]>,
 }
 
 impl Image {
@@ -46,6 +59,81 @@ impl Image {
             image.apply(&Record::Config { resource: defaults_resource(), name: name.to_owned(), value: Some(value) });
         }
         image
+    }
+
+    /// This image with the time at which it is backed up.
+    pub fn stamped(&self, time: Option<Timestamp>) -> Self {
+        let mut image = self.clone();
+        image.apply(&Record::Config {
+            resource: defaults_resource(),
+            name: WRITTEN_AT.to_owned(),
+            value: time.map(|it| it.get().to_string()),
+        });
+        image
+    }
+
+    /// When this backup was written. `None` for one of release afcace05.
+    pub fn written_at(&self) -> Option<Timestamp> {
+        self.configs(&defaults_resource())?.get(WRITTEN_AT)?.parse().ok().map(Timestamp)
+    }
+
+    /// The options of a topic in this backup, with the defaults for retention and compaction that it relied on.
+    pub fn backed_up_options(&self, topic: &str) -> Overrides {
+        let defaults = self.configs(&defaults_resource()).filter(|_| !is_internal(topic));
+        let all = defaults.into_iter().chain(self.topic_configs(topic)).flat_map(|options| options.iter());
+        all.filter(|(name, _)| *name != WRITTEN_AT).map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// Keeps retention from deleting the records of `topic` before `until`.
+    pub fn pause_retention(&mut self, topic: &str, until: Timestamp) {
+        let name = RETENTION_PAUSED_UNTIL_MS.row.name.to_owned();
+        self.apply(&Record::Config { resource: ConfigResource::topic(topic), name, value: Some(until.get().to_string()) });
+    }
+
+    /// Raises the leader epochs in this backup to the latest ones that are known from elsewhere.
+    pub fn raise_leader_epochs(&mut self, latest: impl Fn(Key) -> Option<LeaderEpoch>) {
+        let mut raised = Vec::new();
+        for topic in self.topics() {
+            for (index, partition) in &topic.partitions {
+                let later = latest(Key { topic: topic.id, partition: *index }).filter(|epoch| *epoch > partition.leader_epoch);
+                let registration = super::snapshot::registration(topic.id, *index, partition);
+                raised.extend(later.map(|leader_epoch| Record::Partition(PartitionRegistration { leader_epoch, ..registration })));
+            }
+        }
+        raised.iter().for_each(|record| self.apply(record));
+    }
+
+    /// Describes each item of `backup` that this image lacks or has with another value. A user may have other credentials.
+    pub fn differences_from(&self, backup: &Self, is_compared: impl Fn(TopicId) -> bool) -> Vec<String> {
+        let topics = backup.backed_up_topics().filter(|topic| is_compared(topic.id)).flat_map(|topic| backup.topic_records(topic));
+        backup.shared_records().chain(topics).filter_map(|record| self.difference(backup, &record)).collect()
+    }
+
+    fn difference(&self, backup: &Self, record: &Record) -> Option<String> {
+        match record {
+            Record::Topic { name, topic_id } => {
+                let partitions = |image: &Self| image.topic_by_id(*topic_id).map(|topic| topic.partitions.size());
+                (partitions(self) < partitions(backup)).then(|| format!("topic {name} or some of its partitions"))
+            }
+            Record::Config { resource, name, value } => {
+                let is_equal = self.configs(resource).and_then(|options| options.get(name)) == value.as_ref();
+                (!is_equal).then(|| format!("the option {name} of {:?} {:?}", resource.kind, resource.name))
+            }
+            Record::Acl { acl: Some(acl), .. } => (!self.acls().contains(acl)).then(|| format!("the ACL {acl:?}")),
+            Record::ClientQuota { entity, .. } => {
+                let mut quotas = backup.client_quotas(entity).into_iter().flat_map(|quotas| quotas.iter());
+                let differs = quotas.any(|(name, value)| self.client_quotas(entity).and_then(|own| own.get(name)) != Some(value));
+                differs.then(|| format!("the quotas of {entity:?}"))
+            }
+            Record::Scram { user, .. } => (!self.has_user(&user.name)).then(|| format!("the user {:?}", user.name)),
+            _ => None,
+        }
+    }
+
+    /// Whether the user has a SCRAM credential of any mechanism.
+    pub fn has_user(&self, name: &str) -> bool {
+        let mut mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter();
+        mechanisms.any(|mechanism| self.scram_credential(&ScramUser { name: name.to_owned(), mechanism }).is_some())
     }
 
     /// Makes each default of this backup that differs from `defaults` an option of the user topics that rely on it. Otherwise a
@@ -99,10 +187,25 @@ impl Image {
 
     /// The requests that restore this backup, in order. Access control comes before the topics that it protects.
     pub fn restore_requests(&self) -> Option<Vec<RestoreBackup>> {
-        let shared: Vec<Record> = self.shared_records().collect();
-        let parts =
-            shared.chunks(RECORDS_PER_REQUEST).map(<[Record]>::to_vec).chain(self.backed_up_topics().map(|it| self.topic_records(it)));
-        parts.map(|records| Some(RestoreBackup { entry: encode_entry(&records).ok()? })).collect()
+        self.restore_requests_replacing(|_| None)
+    }
+
+    /// As [`Image::restore_requests`]. `empty_topic` finds the cluster's own topic of a name, if that is empty and may be deleted.
+    pub fn restore_requests_replacing(&self, empty_topic: impl Fn(&str) -> Option<TopicId>) -> Option<Vec<RestoreBackup>> {
+        let request = |records: &[Record], replaced: Option<TopicId>| {
+            Some(RestoreBackup { entry: encode_entry(records).ok()?, replaced: replaced.map(|id| id.0) })
+        };
+        let (credentials, others): (Vec<_>, Vec<_>) = self.shared_records().partition(|record| matches!(record, Record::Scram { .. }));
+        // A user is skipped once it has any credential, so all of its credentials travel together.
+        let users: BTreeSet<&str> = self.scram_credentials().map(|(user, _)| user.name.as_str()).collect();
+        let users: Vec<&str> = users.into_iter().collect();
+        let credentials = users.chunks(RECORDS_PER_REQUEST / 2).map(|names| {
+            let is_named = |it: &&Record| matches!(it, Record::Scram { user, .. } if names.binary_search(&user.name.as_str()).is_ok());
+            request(&credentials.iter().filter(is_named).cloned().collect::<Vec<_>>(), None)
+        });
+        let others = others.chunks(RECORDS_PER_REQUEST).map(|records| request(records, None));
+        let topics = self.backed_up_topics().map(|topic| request(&self.topic_records(topic), empty_topic(&topic.name)));
+        others.chain(credentials).chain(topics).collect()
     }
 
     fn shared_records(&self) -> impl Iterator<Item = Record> {
@@ -162,7 +265,13 @@ impl Metadata {
             let backup = Image::from_entry(&ask.entry).ok_or("the request is corrupt")?;
             let mut records: Vec<Record> = backup.shared_records().filter_map(|record| self.unless_known(record)).collect();
             for topic in backup.topics().filter(|topic| self.image.topic_by_id(topic.id).is_none() && !self.image.is_deleted(topic.id)) {
-                records.extend(self.restored_from(&backup, topic).map_err(|error| format!("topic {}: {error}", topic.name))?);
+                let mut image = self.image.clone();
+                if let Some(own) = self.image.topic(&topic.name).filter(|own| Some(own.id.0) == ask.replaced) {
+                    let removal = Record::RemoveTopic { topic_id: own.id };
+                    image.apply(&removal);
+                    records.push(removal);
+                }
+                records.extend(self.restored_from(&image, &backup, topic).map_err(|error| format!("topic {}: {error}", topic.name))?);
             }
             Ok(records)
         };
@@ -172,10 +281,10 @@ impl Metadata {
         }
     }
 
-    /// The new cluster keeps its own credentials, because its nodes log in with them.
+    /// The new cluster keeps its own users, because its nodes log in as them. An old password must not return under another mechanism.
     fn unless_known(&self, record: Record) -> Option<Record> {
         match record {
-            Record::Scram { ref user, .. } if self.image.scram_credential(user).is_some() => None,
+            Record::Scram { ref user, .. } if self.image.has_user(&user.name) => None,
             Record::Acl { acl: Some(ref acl), .. } if self.image.acls().contains(acl) => None,
             Record::RemoveTopic { topic_id } if self.image.topic_by_id(topic_id).is_some() => None,
             Record::ProducerIds { next, .. } => {
@@ -187,7 +296,7 @@ impl Metadata {
     }
 
     /// The lost cluster may have used later epochs than its backup shows, so they jump ahead.
-    fn restored_from(&self, backup: &Image, topic: &Topic) -> Result<Vec<Record>, String> {
+    fn restored_from(&self, image: &Image, backup: &Image, topic: &Topic) -> Result<Vec<Record>, String> {
         let replicas = topic.partitions.values().map(|partition| partition.replicas.len()).min().unwrap_or(1);
         let ask = CreateTopic {
             name: topic.name.to_string(),
@@ -197,13 +306,8 @@ impl Metadata {
             assignments: Vec::new(),
             configs: Vec::new(),
         };
-        let created = self.create_topic(
-            &self.image,
-            &ask,
-            &self.cluster_settings(),
-            topic.id.0[15].into(),
-            MAX_PARTITIONS.max(ask.num_partitions.into()),
-        );
+        let created =
+            self.create_topic(image, &ask, &self.cluster_settings(), topic.id.0[15].into(), MAX_PARTITIONS.max(ask.num_partitions.into()));
         let (_, mut records) = created.map_err(|error| error.to_string())?;
         for record in &mut records {
             if let Record::Partition(partition) = record {
@@ -214,7 +318,36 @@ impl Metadata {
         records.extend(backup.topic_records(topic).into_iter().filter(|record| matches!(record, Record::Config { .. })));
         let options = backup.topic_configs(&topic.name).cloned().unwrap_or_default();
         super::tiering::check_change(&topic.name, &Default::default(), &options).map_err(|error| error.to_string())?;
-        records.extend(self.open_topic_gates(&self.image, &Default::default(), &options).map_err(|error| error.to_string())?);
+        records.extend(self.open_topic_gates(image, &Default::default(), &options).map_err(|error| error.to_string())?);
         Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::brokers::tests::{step, with_brokers};
+    use crate::metadata::{Request, ScramCredential};
+
+    fn with_credentials(users: impl IntoIterator<Item = (String, ScramMechanism)>) -> Metadata {
+        let mut metadata = with_brokers(&[1]);
+        for (name, mechanism) in users {
+            let credential = ScramCredential { salt: "a".into(), stored_key: "b".into(), server_key: "c".into(), iterations: 4096 };
+            metadata.replay(&Record::Scram { user: ScramUser { name, mechanism }, credential: Some(credential) });
+        }
+        metadata
+    }
+
+    #[test]
+    fn a_user_gets_all_of_its_old_credentials_or_none() {
+        let both = |number: usize| [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| (format!("user-{number}"), mechanism));
+        let backup = Image::from_backup(&with_credentials((0..600).flat_map(both)).image().to_backup().unwrap()).unwrap();
+        let mut metadata = with_credentials([("user-7".to_owned(), ScramMechanism::Sha512)]);
+        assert_eq!(metadata.image().differences_from(&backup, |_| true).len(), 2 * 599);
+        for request in backup.restore_requests().unwrap() {
+            step(&mut metadata, Request::RestoreBackup(request));
+        }
+        assert_eq!(metadata.image().scram_credentials().count(), 2 * 599 + 1);
+        assert_eq!(metadata.image().differences_from(&backup, |_| true), Vec::<String>::new());
     }
 }

@@ -31,12 +31,13 @@ pub struct Gate {
 
 pub(super) const LINKS: Gate = Gate { feature: LINK_FEATURE, level: 1, title: "cluster links", releases: &["afcace05"] };
 pub(super) const TIERING: Gate = Gate { feature: TIER_FEATURE, level: 1, title: "tiered storage", releases: &["afcace05"] };
+pub(super) const OWNER_EPOCHS: Gate = Gate { feature: TIER_FEATURE, level: 2, title: "owner epochs", releases: &[] };
 /// Release afcace05 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
 /// is therefore in use while a topic enables validation, and a node that advertises tiered storage passes it.
 const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, title: "schema validation", releases: &["afcace05"] };
 
 /// Every gated feature. `tests/system/cluster/releases.py` starts the earlier releases against each row.
-pub const GATES: &[Gate] = &[LINKS, TIERING, VALIDATION];
+pub const GATES: &[Gate] = &[LINKS, TIERING, OWNER_EPOCHS, VALIDATION];
 
 /// The features of the other voters, as the active controller has just read them. `None` for a voter that did not respond.
 pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
@@ -127,6 +128,7 @@ impl Image {
                 options.any(|option| option.value == "true" && is_copied_option(&option.name) && opens(&option.name))
             }
             Request::RestoreBackup(_) => GATES.iter().any(|gate| !self.uses(*gate)),
+            Request::Store(_) => !self.uses(OWNER_EPOCHS),
             _ => false,
         }
     }
@@ -178,7 +180,7 @@ mod tests {
     use crate::metadata::brokers::tests::{start, step, with_brokers};
     use crate::metadata::links::{LinkConnection, LinkSpec};
     use crate::metadata::topics::tests::make;
-    use crate::metadata::{AlterConfigs, ConfigChange, ConfigResource, RegisterBroker, RegisterBrokerError, Reply};
+    use crate::metadata::{AlterConfigs, ConfigChange, ConfigResource, RegisterBroker, RegisterBrokerError, Reply, StoreChange};
     use crate::types::Now;
 
     /// A cluster of broker 1 with the topic `t`, and the request that first uses `gate` in it.
@@ -197,6 +199,7 @@ mod tests {
                 Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
             }
             TIERING => set("remote.storage.enable"),
+            OWNER_EPOCHS => Request::Store(StoreChange::Prepare { token: 1 }),
             VALIDATION => set("milena.value.payload.validation"),
             other => panic!("add the first use of {other:?}"),
         };
@@ -211,6 +214,7 @@ mod tests {
         match step(metadata, request).replies.remove(0).1 {
             Reply::AlterConfigs(mut results) => results.remove(0).err().map(|error| error.to_string()),
             Reply::Link(result) => result.err().map(|error| error.to_string()),
+            Reply::Store(result) => result.err().map(|error| error.to_string()),
             other => panic!("{other:?}"),
         }
     }

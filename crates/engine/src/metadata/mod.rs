@@ -49,6 +49,7 @@ mod restore;
 mod scram;
 mod sessions;
 mod snapshot;
+mod store_role;
 mod suspicions;
 mod tiering;
 mod timers;
@@ -95,8 +96,9 @@ pub use record::{
     RecoveryState, SecurityProtocol, decode_entry, encode_entry,
 };
 pub use recovery::LogPosition;
-pub use restore::RestoreTopic;
+pub use restore::{EPOCH_MARGIN, RestoreTopic};
 pub use scram::{NoSuchCredential, ScramCredential, ScramMechanism, ScramUser};
+pub use store_role::{StoreChange, StoreChangeError};
 pub use suspicions::{Evidence, Suspicion};
 pub use tokens::{DelegationToken, TokenError, TokenRequest};
 pub(crate) use topics::TOPIC_NAME_MAX;
@@ -150,6 +152,7 @@ pub enum Request {
     Link(links::LinkChange),
     RestoreTopic(RestoreTopic),
     RestoreBackup(RestoreBackup),
+    Store(StoreChange),
 }
 
 /// What a waiter is told when the decision's records are committed.
@@ -194,6 +197,7 @@ pub enum Reply {
     /// The error is a message for the operator.
     RestoreTopic(Result<(), String>),
     RestoreBackup(Result<(), String>),
+    Store(Result<(), StoreChangeError>),
 }
 
 /// Facts to append as one entry, and who is to be told what once it is committed.
@@ -277,6 +281,7 @@ impl Metadata {
             Request::DelegationToken(ask) => self.delegation_token(now.wall, ask),
             Request::RestoreTopic(ask) => self.restore_topic(&ask),
             Request::RestoreBackup(ask) => self.restore_backup(&ask),
+            Request::Store(change) => self.change_store_role(change),
             Request::Link(change) => self.change_link(now.wall, change),
             Request::AllocateProducerIds { broker, broker_epoch } => self.allocate_producer_ids(broker, broker_epoch),
             Request::ElectLeaders(ask) => self.elect_leaders(&ask),

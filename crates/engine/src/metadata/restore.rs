@@ -8,7 +8,8 @@ use crate::metadata::topics::MAX_PARTITIONS;
 use crate::metadata::{ConfigSetting, CreateTopic, Image, ManualAssignment, Metadata, Record, Reply};
 use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
 
-pub(super) const EPOCH_MARGIN: i32 = 10_000;
+/// How far a restore advances leader epochs, beyond any that the lost cluster may have used.
+pub const EPOCH_MARGIN: i32 = 10_000;
 pub(super) const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 
 /// The topic's own options are lost, and the defaults could delete its records at once.

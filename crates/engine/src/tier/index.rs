@@ -126,6 +126,15 @@ impl Part {
         u32::try_from(bytes.len()) == Ok(self.length) && crc32c(bytes) == self.crc
     }
 
+    /// The number of records in a verified part, without markers. `None` if a batch is invalid.
+    pub fn count_records(bytes: &[u8]) -> Option<u64> {
+        let count = |batch: RawBatch<'_>| {
+            let header = batch.header().ok()?;
+            Some(if header.is_control() { 0 } else { u64::from(header.records_count.cast_unsigned()) })
+        };
+        batches(bytes).map(|batch| count(batch.ok()?)).sum()
+    }
+
     /// The batches of a verified part that overlap `offsets` and fit `max_bytes`. With `at_least_one`, the first one may exceed that.
     pub fn slice(bytes: &[u8], offsets: &Range<Offset>, max_bytes: u64, at_least_one: bool) -> Slice {
         let mut slice = Slice { bytes: 0..0, end: offsets.start };

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! body (`sealed`, "milenat1"):  kind 1, the writer's leader epoch 4, log start 8, segments, segments that are set aside, leader epochs
+//! body (`sealed`, "milenat2"):  owner epoch 8, then the same
 //! a list:                       count 4, items
 //! a segment:                    base 8, leader epoch 4, random 8, end 8, bytes of batches 8, bytes of the index 4,
 //!                               largest timestamp 8 (or -1) and its offset 8, time of upload 8, truncated 1
@@ -9,13 +10,16 @@
 //! ```
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+use std::ops::Range;
+
 use milena_protocol::wire::Cursor;
 
 use super::sealed::{put_list, seal, take_list, unseal};
 use crate::log::{Epochs, Log, TimeOffset};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
-const MAGIC: [u8; 8] = *b"milenat1";
+const OWNERLESS_MAGIC: [u8; 8] = *b"milenat1";
+const MAGIC: [u8; 8] = *b"milenat2";
 /// How long a segment stays in the store after the leader's log has contradicted it.
 const SET_ASIDE_MS: i64 = 7 * 24 * 3600 * 1000;
 
@@ -60,6 +64,8 @@ pub struct Manifest {
     /// The number in the object's name. 0 if the partition has no manifest.
     pub number: u64,
     pub kind: Kind,
+    /// See [`Claim::manifest_epoch`](super::owner::Claim::manifest_epoch).
+    pub owner_epoch: u64,
     pub writer_epoch: LeaderEpoch,
     start: Offset,
     segments: Vec<TierSegment>,
@@ -70,7 +76,11 @@ pub struct Manifest {
 impl Manifest {
     /// `None` if the object is corrupt.
     pub fn parse(number: u64, bytes: &[u8]) -> Option<Self> {
-        let mut fields = Cursor::new(unseal(MAGIC, bytes)?);
+        let (owner_epoch, body) = match unseal(MAGIC, bytes) {
+            Some(body) => body.split_first_chunk().map(|(epoch, rest)| (u64::from_be_bytes(*epoch), rest))?,
+            None => (0, unseal(OWNERLESS_MAGIC, bytes)?),
+        };
+        let mut fields = Cursor::new(body);
         let kind = [Kind::Tier, Kind::Backup].get(usize::try_from(fields.i8()).ok()?).copied()?;
         let (writer_epoch, start) = (LeaderEpoch(fields.i32()), Offset(fields.i64()));
         let (segments, set_aside) = (take_list(&mut fields, TierSegment::take)?, take_list(&mut fields, TierSegment::take)?);
@@ -78,7 +88,7 @@ impl Manifest {
         for (epoch, first) in take_list(&mut fields, |fields| (LeaderEpoch(fields.i32()), Offset(fields.i64())))? {
             epochs.assign(epoch, first);
         }
-        let manifest = Self { number, kind, writer_epoch, start, segments, set_aside, epochs };
+        let manifest = Self { number, kind, owner_epoch, writer_epoch, start, segments, set_aside, epochs };
         (fields.check().is_ok() && manifest.is_contiguous()).then_some(manifest)
     }
 
@@ -92,7 +102,15 @@ impl Manifest {
         put_list(&mut body, self.epochs.entries(), |entry, bytes| {
             bytes.extend(entry.epoch.get().to_be_bytes().into_iter().chain(entry.start.get().to_be_bytes()));
         });
-        seal(MAGIC, &body)
+        match self.owner_epoch {
+            0 => seal(OWNERLESS_MAGIC, &body),
+            epoch => seal(MAGIC, &[&epoch.to_be_bytes(), body.as_slice()].concat()),
+        }
+    }
+
+    /// Whether a later owner wrote it, or a later leader of the same owner (T7).
+    pub fn fences(&self, owner_epoch: u64, epoch: LeaderEpoch) -> bool {
+        (self.owner_epoch, self.writer_epoch) > (owner_epoch, epoch)
     }
 
     fn is_contiguous(&self) -> bool {
@@ -134,6 +152,23 @@ impl Manifest {
     /// The segments whose objects must stay (T5).
     pub fn referenced(&self) -> impl Iterator<Item = SegmentId> {
         self.segments.iter().chain(&self.set_aside).map(|segment| segment.id)
+    }
+
+    /// Whether `id` is among [`Manifest::referenced`].
+    pub fn references(&self, id: SegmentId) -> bool {
+        self.segment(id).is_some() || self.set_aside.iter().any(|segment| segment.id == id)
+    }
+
+    /// The segment `id`, unless it is unlisted or set aside.
+    pub fn segment(&self, id: SegmentId) -> Option<&TierSegment> {
+        self.segments.get(self.segments.partition_point(|segment| segment.id.base < id.base)).filter(|segment| segment.id == id)
+    }
+
+    /// Lists `merged` in place of the segments at the positions `run`, whose batches it has.
+    pub fn replace(&mut self, run: Range<usize>, merged: TierSegment) {
+        let replaced: Vec<TierSegment> = self.segments.splice(run, [merged]).collect();
+        let offsets = replaced.first().zip(replaced.last()).map(|(first, last)| first.id.base..last.end);
+        assert_eq!(offsets, Some(merged.id.base..merged.end), "T4: the replacement has the same offsets");
     }
 
     /// The offset up to which the uploaded records are also those of `log`, judged by leader epochs as a follower's truncation is.
@@ -196,8 +231,7 @@ impl Manifest {
 
     /// Sets aside the segments among `present` that it does not list and that start at or after its end (T6). Returns the first of them.
     pub fn set_aside_unlisted(&mut self, now: Timestamp, present: impl Iterator<Item = SegmentId>) -> Option<SegmentId> {
-        let unlisted: Vec<SegmentId> =
-            present.filter(|id| id.base >= self.end() && self.referenced().all(|listed| listed != *id)).collect();
+        let unlisted: Vec<SegmentId> = present.filter(|id| id.base >= self.end() && !self.references(*id)).collect();
         let unknown =
             |&id: &SegmentId| TierSegment { id, end: id.base, bytes: 0, index_bytes: 0, largest: None, since: now, is_truncated: true };
         self.set_aside.extend(unlisted.iter().map(unknown));
@@ -220,6 +254,11 @@ impl TierSegment {
     /// The time from which retention counts.
     pub fn age_from(&self) -> Timestamp {
         self.largest.map_or(self.since, |largest| largest.timestamp)
+    }
+
+    /// The earlier of its upload and its latest record. For a merged segment, the upload is that of its first source.
+    pub(super) fn oldest(&self) -> Timestamp {
+        self.age_from().min(self.since)
     }
 
     fn put(&self, bytes: &mut Vec<u8>) {

@@ -8,22 +8,31 @@
 //! Invariants
 //! - T1: only records below the last stable offset are uploaded, with every aborted transaction that overlaps them.
 //! - T2: a manifest's segments are contiguous, and each ends with a batch.
-//! - T3: a replica removes a local segment only if the latest manifest lists its records in the replica's own history.
+//! - T3: a replica removes a local segment only if the latest manifest lists its records in the replica's own history, and it has
+//!   read them back from the store.
 //! - T4: a segment leaves the manifest only below a confirmed log start, when a replacement is listed, or to be set aside.
 //! - T5: a writer deletes an object only if its own latest manifest does not list it, and its epoch is not later than the writer's.
 //! - T6: a log that continues the store sets aside the unlisted segments beyond its end, because their manifest may be missing.
+//! - T7: a broker reads the claim again before each commit, deletion and eviction, and never replaces the manifest of a later owner.
+//! - T8: a topic's objects are deleted only if the metadata records its deletion, and the latest backup lacks the topic.
 //!
-//! Reading order: this file, `start`, `manifest`, `index`, `writer`, `plan`, `names`, `listing`, `sealed`.
+//! Reading order: this file, `owner`, `start`, `manifest`, `index`, `writer`, `plan`, `upkeep`, `merge`, `point`, `report`, `names`,
+//! `listing`, `sealed`.
 
 mod index;
 mod listing;
 mod manifest;
+pub mod merge;
 pub mod names;
+pub mod owner;
 pub mod plan;
+pub mod point;
+pub mod report;
 pub mod sealed;
 mod start;
 #[cfg(test)]
 mod tests;
+pub mod upkeep;
 mod writer;
 
 use milena_config::tiering::TopicTiering;

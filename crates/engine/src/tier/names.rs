@@ -1,7 +1,9 @@
 //! The names of objects, below the configured prefix.
 //!
 //! ```text
-//! owner/NUMBER                                        the ID of the cluster that may write here
+//! owner/NUMBER                                        the claim of the cluster that may write here
+//! reports/OWNER_EPOCH-BROKER                          that broker's latest report
+//! deleted/TOPIC_ID                                    when the objects of a deleted topic were removed
 //! metadata/NUMBER                                     a backup of the cluster's metadata
 //! topics/TOPIC_ID/PARTITION/manifests/NUMBER          the partition's tier segments
 //! topics/TOPIC_ID/PARTITION/segments/SEGMENT/index    one segment's index
@@ -12,7 +14,7 @@
 
 use super::SegmentId;
 use crate::journal::Key;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 /// The directory of the owner claims.
 pub const OWNER: &str = "owner";
@@ -20,6 +22,31 @@ pub const OWNER: &str = "owner";
 pub const METADATA: &str = "metadata";
 /// The directory of all topics.
 pub const TOPICS: &str = "topics";
+/// The directory of the brokers' reports.
+pub const REPORTS: &str = "reports";
+/// The directory of the notes about deleted topics. Its entries are named like those of [`TOPICS`].
+pub const DELETED: &str = "deleted";
+
+/// The report of `broker` in `owner_epoch`.
+pub fn report(owner_epoch: u64, broker: BrokerId) -> String {
+    format!("{REPORTS}/{owner_epoch}-{broker}")
+}
+
+/// The owner epoch and the broker of an entry of [`REPORTS`].
+pub fn report_of(entry: &str) -> Option<(u64, BrokerId)> {
+    let (epoch, broker) = entry.split_once('-')?;
+    Some((epoch.parse().ok()?, BrokerId(broker.parse().ok()?)))
+}
+
+/// The note that the objects of a deleted topic were removed.
+pub fn deleted(id: TopicId) -> String {
+    format!("{DELETED}/{:032x}", u128::from_be_bytes(id.0))
+}
+
+/// Sorts before the entries of [`segments`] whose base offset is `base` or later, and after all others.
+pub fn before_segments_at(base: Offset) -> String {
+    format!("{:020}", base.get())
+}
 
 /// The directory of one topic.
 pub fn topic(id: TopicId) -> String {

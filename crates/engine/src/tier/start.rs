@@ -12,11 +12,12 @@ pub struct TierStart {
     visible: Option<Offset>,
     /// What the next checkpoint records.
     noted: Option<Offset>,
-    /// The log is new, and the store may hold earlier records of the partition. As a leader it serves nothing until it continues them.
+    /// The log is new or was elected uncleanly, and the store may hold records that it lacks. As a leader it serves nothing until
+    /// it continues them.
     pub is_unchecked: bool,
     /// The marks were lost, so records below the local start may be in the store.
     pub is_doubtful: bool,
-    /// The marks on disk may still say that the log is unchecked.
+    /// The marks on disk may still have the earlier value of `is_unchecked`.
     is_check_unrecorded: bool,
     /// The log was opened without marks, or with those of a release that has no tiered storage and so drops the start in the tier.
     pub(crate) is_unmarked: bool,
@@ -51,6 +52,13 @@ impl TierStart {
     /// Whether a noted start is not visible yet, or a restart would make the log wait for the store again.
     pub fn awaits_checkpoint(&self) -> bool {
         self.noted != self.visible || self.is_check_unrecorded
+    }
+
+    /// The log may lack committed records that the store holds. Returns whether that changes the marks.
+    pub fn on_lacking(&mut self) -> bool {
+        let was_checked = !std::mem::replace(&mut self.is_unchecked, true);
+        self.is_check_unrecorded |= was_checked;
+        was_checked
     }
 
     /// The log has everything that the store holds. Returns whether that changes the marks.

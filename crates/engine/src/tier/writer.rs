@@ -94,16 +94,24 @@ impl SegmentWriter {
         aborted: Vec<AbortedTransaction>,
         producer_expiry_ms: i64,
     ) -> (Option<(TierSegment, Vec<u8>)>, Producers) {
+        if !self.parts.is_empty() {
+            self.producers.expire(now, producer_expiry_ms);
+        }
+        let producers = std::mem::take(&mut self.producers);
+        (self.finish_with(now, aborted, producers.to_snapshot()), producers)
+    }
+
+    /// As [`SegmentWriter::finish`], with the producers at the end given as `snapshot`.
+    pub(super) fn finish_with(self, now: Timestamp, aborted: Vec<AbortedTransaction>, snapshot: Vec<u8>) -> Option<(TierSegment, Vec<u8>)> {
         assert!(self.object.is_empty(), "every object has been taken");
         if self.parts.is_empty() {
-            return (None, self.producers);
+            return None;
         }
-        self.producers.expire(now, producer_expiry_ms);
         let bytes = self.parts.iter().map(|part| u64::from(part.length)).sum();
-        let index = SegmentIndex { parts: self.parts, aborted, snapshot: self.producers.to_snapshot() }.to_bytes(self.id);
+        let index = SegmentIndex { parts: self.parts, aborted, snapshot }.to_bytes(self.id);
         let index_bytes = u32::try_from(index.len()).unwrap_or(u32::MAX);
         let segment =
             TierSegment { id: self.id, end: self.end, bytes, index_bytes, largest: self.largest, since: now, is_truncated: false };
-        (Some((segment, index)), self.producers)
+        Some((segment, index))
     }
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
-use milena_config::tiering::Backend;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use milena_config::tiering::{Backend, StoreConfig};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ClientConfigKey, Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use tokio::runtime::Runtime;
 
 use super::{Request, Response, StoreError};
@@ -24,25 +24,33 @@ const BLOCKING_THREADS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct RealStore {
     objects: Arc<dyn ObjectStore>,
+    /// The store lists objects in the order of their names. A directory and S3's directory buckets do not.
+    is_ordered: bool,
     /// Taken when it is dropped.
     runtime: Option<Runtime>,
 }
 
 impl RealStore {
-    pub(super) fn open(backend: &Backend) -> Result<Self, StoreError> {
-        let objects = client(backend).map_err(|error| StoreError::Failed(describe(&error)))?;
+    pub(super) fn open(config: &StoreConfig) -> Result<Self, StoreError> {
+        let is_ordered = match &config.backend {
+            Backend::Directory { .. } => false,
+            Backend::S3 { bucket, .. } => !bucket.ends_with("--x-s3"),
+            Backend::Gcs { .. } | Backend::Azure { .. } => true,
+        };
+        let objects = client(&config.backend, config.sends_checksums).map_err(|error| StoreError::Failed(describe(&error)))?;
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder.worker_threads(1).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("object-store").enable_all();
-        Ok(Self { objects, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
+        Ok(Self { objects, is_ordered, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
     }
 
     pub(super) async fn call(&self, name: String, request: Request) -> Result<Response, StoreError> {
-        let objects = Arc::clone(&self.objects);
+        let (objects, is_ordered) = (Arc::clone(&self.objects), self.is_ordered);
+        let is_create = matches!(request, Request::Create(_));
         let task = self.runtime.as_ref().expect("the store is not being dropped").spawn(async move {
-            match tokio::time::timeout(REQUEST_TIMEOUT, perform(&*objects, &Path::from(name.as_str()), request)).await {
+            match tokio::time::timeout(REQUEST_TIMEOUT, perform(&*objects, &Path::from(name.as_str()), request, is_ordered)).await {
                 Ok(Ok(response)) => Ok(response),
                 Ok(Err(Error::NotFound { source, .. })) if !source.to_string().contains("NoSuchBucket") => Err(StoreError::NotFound(name)),
-                Ok(Err(Error::AlreadyExists { .. } | Error::Precondition { .. })) => Err(StoreError::Exists(name)),
+                Ok(Err(Error::AlreadyExists { .. } | Error::Precondition { .. })) if is_create => Err(StoreError::Exists(name)),
                 Ok(Err(error)) => Err(StoreError::Failed(format!("{name}: {}", describe(&error)))),
                 Err(_) => Err(StoreError::Failed(format!("{name}: no response within {} s", REQUEST_TIMEOUT.as_secs()))),
             }
@@ -58,7 +66,7 @@ impl Drop for RealStore {
     }
 }
 
-fn client(backend: &Backend) -> object_store::Result<Arc<dyn ObjectStore>> {
+fn client(backend: &Backend, sends_checksums: bool) -> object_store::Result<Arc<dyn ObjectStore>> {
     // The callers retry with their own backoff, and report the failure meanwhile.
     let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
     Ok(match backend {
@@ -71,6 +79,9 @@ fn client(backend: &Backend) -> object_store::Result<Arc<dyn ObjectStore>> {
             };
             if let Some(url) = endpoint {
                 builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_allow_http(url.starts_with("http:"));
+            }
+            if sends_checksums {
+                builder = builder.with_checksum_algorithm(Checksum::SHA256);
             }
             builder = region.iter().fold(builder, AmazonS3Builder::with_region);
             builder = builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), ATTEMPT_TIMEOUT);
@@ -93,7 +104,7 @@ fn client(backend: &Backend) -> object_store::Result<Arc<dyn ObjectStore>> {
     })
 }
 
-async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request) -> object_store::Result<Response> {
+async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request, is_ordered: bool) -> object_store::Result<Response> {
     let mut response = Response::default();
     let unless_missing = |result| if matches!(result, Err(Error::NotFound { .. })) { Ok(()) } else { result };
     match request {
@@ -106,14 +117,8 @@ async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request) -> ob
             let paths = listed.common_prefixes.iter().chain(listed.objects.iter().map(|object| &object.location));
             response.names = paths.filter(|listed| *listed != path).filter_map(Path::filename).map(str::to_owned).collect();
         }
-        Request::ListAll => {
-            let (mut listed, directory) = (objects.list(Some(path)), format!("{path}/"));
-            while let Some(object) = listed.try_next().await? {
-                if let Some(name) = object.location.as_ref().strip_prefix(&directory) {
-                    response.names.push(name.to_owned());
-                    response.sizes.push(object.size);
-                }
-            }
+        Request::ListPage { after, limit } => {
+            (response.names, response.sizes) = list_page(objects, path, (&after, limit), is_ordered).await?.into_iter().unzip();
         }
         Request::Delete => unless_missing(objects.delete(path).await)?,
         Request::DeleteDirectory => {
@@ -124,6 +129,45 @@ async fn perform(objects: &dyn ObjectStore, path: &Path, request: Request) -> ob
         }
     }
     Ok(response)
+}
+
+async fn list_page(
+    objects: &dyn ObjectStore,
+    path: &Path,
+    (after, limit): (&str, usize),
+    is_ordered: bool,
+) -> object_store::Result<Vec<(String, u64)>> {
+    let directory = format!("{path}/");
+    // Some servers ignore where a listing is to start, so every name is compared here too.
+    let wanted = |object: ObjectMeta| {
+        let name = object.location.as_ref().strip_prefix(&directory).filter(|name| *name > after)?;
+        Some((name.to_owned(), object.size))
+    };
+    let mut page = Vec::new();
+    if is_ordered {
+        let start = Path::from(format!("{directory}{after}"));
+        let mut listed = if after.is_empty() { objects.list(Some(path)) } else { objects.list_with_offset(Some(path), &start) };
+        while page.len() < limit {
+            let Some(object) = listed.try_next().await? else { break };
+            page.extend(wanted(object));
+        }
+        return Ok(page);
+    }
+    let top = objects.list_with_delimiter(Some(path)).await?;
+    let mut folders: Vec<(String, Path)> =
+        top.common_prefixes.into_iter().filter_map(|folder| Some((format!("{}/", folder.filename()?), folder))).collect();
+    folders.retain(|(name, _)| name.as_str() > after || after.starts_with(name));
+    folders.sort();
+    for (_, folder) in &folders {
+        if page.len() >= limit {
+            break;
+        }
+        page.extend(objects.list(Some(folder)).try_collect::<Vec<_>>().await?.into_iter().filter_map(wanted));
+    }
+    page.extend(top.objects.into_iter().filter_map(wanted));
+    page.sort();
+    page.truncate(limit);
+    Ok(page)
 }
 
 /// One line that includes the root cause, which the library's own message often leaves out.

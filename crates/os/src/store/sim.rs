@@ -5,6 +5,7 @@
 //! supported stores.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +33,10 @@ pub struct StoreFaults {
     pub lost_responses: u32,
     pub late_effects: u32,
     pub hangs: bool,
+    /// A conditional write replaces an existing object.
+    pub ignores_conditions: bool,
+    /// Every request hangs once the store has received this many.
+    pub hangs_after: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -70,6 +75,9 @@ impl SimStore {
 
     pub(super) async fn call(&self, clock: &Clock, name: String, request: Request) -> Result<Response, StoreError> {
         self.travel(clock).await;
+        while self.state().is_exhausted() {
+            clock.sleep(HANG_POLL).await;
+        }
         let response = self.state().receive(name, request);
         self.travel(clock).await;
         response
@@ -88,6 +96,10 @@ impl SimStore {
 }
 
 impl State {
+    fn is_exhausted(&self) -> bool {
+        self.faults.hangs_after.is_some_and(|limit| self.requests >= limit)
+    }
+
     fn receive(&mut self, name: String, request: Request) -> Result<Response, StoreError> {
         self.requests += 1;
         if !self.late.is_empty() && self.random.chance(LATE_ARRIVAL) {
@@ -109,7 +121,9 @@ impl State {
     fn apply(&mut self, name: String, request: Request) -> Result<Response, StoreError> {
         let (mut response, directory) = (Response::default(), format!("{name}/"));
         match request {
-            Request::Create(_) if self.objects.contains_key(&name) => return Err(StoreError::Exists(name)),
+            Request::Create(_) if self.objects.contains_key(&name) && !self.faults.ignores_conditions => {
+                return Err(StoreError::Exists(name));
+            }
             Request::Put(content) | Request::Create(content) => drop(self.objects.insert(name, content)),
             Request::Get(range) => {
                 let content = self.objects.get(&name).ok_or(StoreError::NotFound(name))?;
@@ -120,10 +134,10 @@ impl State {
                 let below = self.objects.range(directory.clone()..).map_while(|(name, _)| name.strip_prefix(&directory));
                 response.names = below.filter_map(|rest| rest.split('/').next()).map(str::to_owned).collect();
             }
-            Request::ListAll => {
-                let below =
-                    self.objects.range(directory.clone()..).map_while(|(name, it)| Some((name.strip_prefix(&directory)?, it.len())));
-                (response.names, response.sizes) = below.map(|(name, size)| (name.to_owned(), size as u64)).unzip();
+            Request::ListPage { after, limit } => {
+                let later = self.objects.range((Bound::Excluded(format!("{directory}{after}")), Bound::Unbounded));
+                let below = later.map_while(|(name, it)| Some((name.strip_prefix(&directory)?, it.len())));
+                (response.names, response.sizes) = below.take(limit).map(|(name, size)| (name.to_owned(), size as u64)).unzip();
             }
             Request::Delete => drop(self.objects.remove(&name)),
             Request::DeleteDirectory => self.objects.retain(|name, _| !name.starts_with(&directory)),

@@ -114,14 +114,39 @@ impl Store {
 
     /// Never returns.
     pub(crate) async fn run(&self, Readers { mut records, mut ends }: Readers) {
-        let start = loop {
-            match self.topic.prepare(&mut records).await {
-                Ok(start) => break start,
-                Err(failure) => self.report(failure).await,
+        loop {
+            let start = loop {
+                match self.topic.prepare(&mut records).await {
+                    Ok(start) => break start,
+                    Err(failure) => self.report(failure).await,
+                }
+            };
+            self.state.store(Arc::new(State::starting_at(start)));
+            tokio::select! {
+                biased;
+                _ = async { tokio::join!(self.follow(&mut records), self.confirm_on_request(&mut ends)) } => {}
+                () = self.until_replaced_while_empty() => {}
             }
-        };
-        self.state.store(Arc::new(State::starting_at(start)));
-        tokio::join!(self.follow(&mut records), self.confirm_on_request(&mut ends));
+            tracing::info!(topic = self.topic.name, "registry_topic_replaced");
+            // The state must not count as current until the new topic has been read.
+            self.freshness.send_replace(Freshness::default());
+            self.producer.lock().await.take();
+        }
+    }
+
+    /// A cluster restore replaces the empty topic that the registry has created. Once a record has been read, this never returns.
+    async fn until_replaced_while_empty(&self) {
+        let is_empty = || self.state().last_offset.is_none() && *self.position.borrow() == 0;
+        let mut freshness = self.freshness.subscribe();
+        while is_empty() {
+            // Every request checks the topic's identity, so a replacement shows as a problem.
+            let has_problem = freshness.wait_for(|it| it.problem.is_some()).await.is_ok();
+            if has_problem && self.topic.is_replaced().await.unwrap_or(false) && is_empty() {
+                return;
+            }
+            sleep(ERROR_PAUSE).await;
+        }
+        std::future::pending().await
     }
 
     async fn report(&self, failure: Failure) {

@@ -1,6 +1,6 @@
 //! Creates the registry's topic, and checks that it can hold the schemas safely.
 
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use milena_client::admin::{Admin, ConfigResource, NewTopic};
@@ -17,14 +17,15 @@ pub(super) struct Topic {
     pub(super) name: String,
     pub(super) admin: Admin,
     replication_factor: Option<i16>,
-    id: OnceLock<Uuid>,
+    /// The ID of the topic that is being read.
+    id: Mutex<Option<Uuid>>,
     checked_at: Mutex<Option<Instant>>,
 }
 
 impl Topic {
     pub(super) fn new(settings: &Settings, client: ClientConfig) -> milena_client::Result<Self> {
         let (name, replication_factor) = (settings.topic.clone(), settings.replication_factor);
-        Ok(Self { name, admin: Admin::new(client)?, replication_factor, id: OnceLock::new(), checked_at: Mutex::default() })
+        Ok(Self { name, admin: Admin::new(client)?, replication_factor, id: Mutex::default(), checked_at: Mutex::default() })
     }
 
     pub(super) fn partition(&self) -> TopicPartition {
@@ -47,7 +48,7 @@ impl Topic {
         let start = self.check_start(consumer).await?;
         consumer.assign([self.partition()])?;
         consumer.seek(&self.partition(), SeekTo::Beginning)?;
-        self.id.get_or_init(|| described.id);
+        (*lock(&self.id), *lock(&self.checked_at)) = (Some(described.id), None);
         Ok(start)
     }
 
@@ -89,7 +90,7 @@ impl Topic {
             return Ok(());
         }
         *lock(&self.checked_at) = None;
-        if Some(&self.admin.describe_topic(&self.name).await?.id) != self.id.get() {
+        if self.is_replaced().await? {
             return Err(replaced());
         }
         self.check_compaction().await?;
@@ -97,9 +98,15 @@ impl Topic {
         Ok(())
     }
 
+    /// Whether another topic has got the name.
+    pub(super) async fn is_replaced(&self) -> Result<bool> {
+        let id = self.admin.describe_topic(&self.name).await?.id;
+        Ok(Some(id) != *lock(&self.id))
+    }
+
     pub(super) fn check_records(&self, records: &[ConsumerRecord]) -> Result<()> {
         let id = records.last().and_then(ConsumerRecord::topic_id);
-        if id.is_some_and(|id| !id.is_zero() && Some(&id) != self.id.get()) { Err(replaced()) } else { Ok(()) }
+        if id.is_some_and(|id| !id.is_zero() && Some(id) != *lock(&self.id)) { Err(replaced()) } else { Ok(()) }
     }
 }
 

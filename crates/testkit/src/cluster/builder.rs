@@ -11,7 +11,7 @@ use super::node::{Node, Roles};
 use super::{CLIENT_IP, CLUSTER_ID, TestCluster};
 use crate::{logs, simulation};
 
-const SECOND_CLUSTER_ID: &str = "bWlsZW5hLXRlc3RraXQtMg";
+const CLUSTER_IDS: [&str; 3] = [CLUSTER_ID, "bWlsZW5hLXRlc3RraXQtMg", "bWlsZW5hLXRlc3RraXQtMw"];
 
 /// Returned by [`TestCluster::builder`]. Node IDs count from 1 in the order in which nodes are added.
 #[derive(Debug, Default)]
@@ -20,7 +20,9 @@ pub struct ClusterBuilder {
     roles: Vec<Roles>,
     options: Vec<(Option<i32>, String, String)>,
     loopback: bool,
-    is_second: bool,
+    /// How many other clusters come before it on the network.
+    position: u8,
+    has_first_id: bool,
     disk_latency: Option<RangeInclusive<Duration>>,
 }
 
@@ -65,7 +67,19 @@ impl ClusterBuilder {
 
     /// Gives the cluster another cluster ID, and node IDs from 11, so that it can share a network with the default one.
     pub fn second_cluster(mut self) -> Self {
-        self.is_second = true;
+        self.position = 1;
+        self
+    }
+
+    /// As [`ClusterBuilder::second_cluster`], with a third ID and node IDs from 21.
+    pub fn third_cluster(mut self) -> Self {
+        self.position = 2;
+        self
+    }
+
+    /// Gives a second or third cluster the ID of the default one, as a deployment template would.
+    pub fn with_first_id(mut self, has_first_id: bool) -> Self {
+        self.has_first_id = has_first_id;
         self
     }
 
@@ -92,7 +106,8 @@ impl ClusterBuilder {
         // Holding the reservations until all ports are chosen keeps them distinct.
         let mut reserved = Vec::new();
         let mut node = |(id, roles)| (id, Node::new(id, roles, &os, &mut reserved));
-        let (first_id, id) = if self.is_second { (11, SECOND_CLUSTER_ID) } else { (1, CLUSTER_ID) };
+        let first_id = 1 + 10 * i32::from(self.position);
+        let id = if self.has_first_id { CLUSTER_ID } else { CLUSTER_IDS[usize::from(self.position)] };
         let nodes: BTreeMap<i32, Node> = (first_id..).zip(self.roles).map(&mut node).collect();
         let voters = nodes.values().filter(|node| node.roles != Roles::Broker);
         let voters: Vec<String> = voters.map(|node| format!("{}@{}", node.id, node.controller_address)).collect();

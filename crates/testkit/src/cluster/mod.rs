@@ -1,10 +1,11 @@
 //! A cluster of real brokers and controllers inside the test process, each on its own memory disk.
 //!
-//! Reading order: `builder`, this file (starting, stopping and faults), `topics` (requests and waits), `damage`, `node`.
+//! Reading order: `builder`, this file (starting, stopping and faults), `topics` (requests and waits), `damage`, `restoring`, `node`.
 
 mod builder;
 mod damage;
 mod node;
+mod restoring;
 #[cfg(test)]
 mod tests;
 mod topics;

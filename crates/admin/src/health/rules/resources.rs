@@ -85,7 +85,11 @@ fn tier(id: i32, storage: &StorageReport) -> Vec<Finding> {
             format!("broker {id} does not serve {} until it has read the object store", count(tier.restoring as usize, "partition"));
         Finding::warning("tier_restoring", message, "Wait, and watch `milena cluster tier`.")
     });
-    [failing, delayed, restoring].into_iter().flatten().collect()
+    let unfinished = tier.is_restore_unfinished.then(|| {
+        let message = "the restore is unfinished, so groups, schema IDs and connectors may not match the restored records".to_owned();
+        Finding::warning("restore_unfinished", message, "Keep clients away, and run the same `milena cluster restore` again.")
+    });
+    [failing, delayed, restoring, unfinished].into_iter().flatten().collect()
 }
 
 fn directories(id: i32, storage: &StorageReport) -> Vec<Finding> {

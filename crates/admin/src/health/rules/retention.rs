@@ -22,6 +22,10 @@ fn waiting(id: i32, wait: &RetentionWait) -> Finding {
         "clocks_differ" => ("another broker's clock is over a minute behind its own", "Find out which clock is wrong, and correct it."),
         "records_differ" => ("another replica has newer records at the same offsets", "Run `milena cluster scrub`."),
         "replicas_behind" => ("no other replica has copied them yet", "Wait for the followers to catch up, or raise their throttle."),
+        "paused" => (
+            "their topic's retention is paused, as it is for a day after a restore",
+            "Raise the topic's retention to keep the records, or delete its option milena.retention.paused.until.ms to let them expire now.",
+        ),
         other => (other, "The broker's log has the details."),
     };
     let more = if wait.count > wait.examples.len() { ", ..." } else { "" };

@@ -70,7 +70,8 @@ fn read(
         };
     }
     let (tier, key, waiters) = (Arc::clone(replicas.tier()?), partition.key(), Arc::clone(&replicas.waiters));
-    let mut reading = Box::pin(async move { tier.read(key, ask.want.fetch_offset).await });
+    let offsets = ask.want.fetch_offset..partition.local_start();
+    let mut reading = Box::pin(async move { tier.read(key, offsets).await });
     // Cached records must not wait for a task, or partitions with local records would always end the fetch first.
     if let Some(part) = reading.as_mut().now_or_never() {
         return Ok((found(part?.slice(ask)), None));

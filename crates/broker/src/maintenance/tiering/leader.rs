@@ -1,6 +1,5 @@
 //! A leader's visit: it derives the next manifest from its log, uploads what that adds, commits it, and deletes what it no longer lists.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,60 +9,102 @@ use milena_config::tiering::TopicTiering;
 use milena_engine::log::Log;
 use milena_engine::replica::view::View;
 use milena_engine::tier::plan::{self, Urgency};
-use milena_engine::tier::{Kind, Listing, Manifest, Mode, SegmentId, TierSegment, names};
-use milena_engine::types::{LeaderEpoch, Offset};
+use milena_engine::tier::report::ReportedPartition;
+use milena_engine::tier::upkeep::{self, Situation};
+use milena_engine::tier::{Kind, Manifest, Mode, names};
+use milena_engine::types::Offset;
 
-use super::visit::{Next, Progress, Visit};
-use crate::replica::tier::TierError;
+use super::survey::Repairs;
+use super::visit::{Next, Progress, Visit, Writer};
+use crate::replica::tier::{Point, TierError};
 
-/// How often the leader of an idle partition checks that the store still has its objects.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
+/// The schema registry's default topic. Records that reach the store before their schema cannot be decoded after a restore.
+const SCHEMAS: &str = "_schemas";
 
 impl Visit<'_> {
     pub(super) async fn lead(&self, progress: &mut Progress) -> Result<Next, TierError> {
         let (partition, epoch) = (self.partition, self.partition.leader_epoch());
         let has_tiered = partition.log_start() < partition.local_start();
         let known = self.tier.known_manifest(self.key);
-        if self.policy.mode == Mode::Off && !has_tiered && known.as_ref().is_none_or(|known| known.kind == Kind::Backup) {
-            progress.loss = None;
-            self.tier.status.set_pending(self.key, None);
+        let has_objects = known.as_ref().map_or(self.tiering.has_objects(self.key.topic), |known| known.referenced().next().is_some());
+        if self.policy.mode == Mode::Off && !has_tiered && !has_objects {
+            self.stop_leading(progress);
             return Ok(Next::NextRound);
         }
         // Before any request, so that the delay grows while the store is down.
         self.note_pending(progress, known.as_deref().unwrap_or(&Manifest::default()))?;
-        let (stored, present) =
-            match known.filter(|_| progress.surveyed_in == Some(epoch) && self.tier.node.monotonic() < progress.survey_at) {
-                Some(known) => (known, None),
-                None => (self.load_manifest().await?, Some(self.list_segments().await?)),
-            };
-        if stored.writer_epoch > epoch {
+        let (writer, mut repairs) = ((self.tier.check_owner().await?, epoch), Repairs::default());
+        let stored = match known.filter(|_| progress.loaded_as == Some(writer)) {
+            Some(known) => known,
+            None => {
+                let loaded = self.load_manifest().await?;
+                self.survey_tail(&loaded, &mut repairs).await?;
+                loaded
+            }
+        };
+        if stored.fences(writer.0.manifest_epoch, epoch) {
             return Err(TierError::Fenced(stored.writer_epoch));
         }
+        let is_repaired = self.tier.recheck_fault(self.key, &stored).await?;
         let awaits_start = self.adopt_backup_start(&stored)?;
-        let mut next = Manifest::clone(&stored);
-        self.reconcile(&mut next, present.as_ref())?;
-        let ranges = self.plan(progress, &mut next)?;
-        let has_uploaded = self.upload(&mut next, ranges, epoch).await?;
-        let has_garbage = present.as_ref().is_some_and(|present| !garbage(&stored, present, epoch).is_empty());
-        let is_unclean = Some(stored.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition);
-        let (current, present) = if next != *stored || has_garbage || (is_unclean && stored.number > 0) {
-            let (committed, present) = self.commit(next, epoch).await?;
-            (committed, Some(present))
+        let (current, has_more) = self.advance_manifest(progress, (stored, writer), repairs).await?;
+        progress.loaded_as = Some(writer);
+
+        // Last, so that a store that refuses to read old objects does not stop the uploads.
+        let mut repairs = Repairs::default();
+        let surveyed = self.survey(&mut progress.survey, &current, &mut repairs).await;
+        let current = if repairs.is_manifest_corrupt || !repairs.orphans.is_empty() {
+            self.commit(progress, (&current, writer), Manifest::clone(&current), repairs).await?
         } else {
-            (stored, present)
+            current
         };
-        progress.surveyed_in = Some(epoch);
-        if let Some(present) = present {
-            progress.survey_at = self.tier.node.monotonic() + SURVEY_INTERVAL;
-            self.check_presence(progress, &current, &present);
+        self.note_point(progress, &current)?;
+        Ok(Next::soon_if(surveyed? || is_repaired || awaits_start || has_more || self.can_replace_damage(&current)))
+    }
+
+    /// Uploads and commits what is due. Returns the latest manifest, and whether more is due.
+    async fn advance_manifest(
+        &self,
+        progress: &mut Progress,
+        (stored, writer): (Arc<Manifest>, Writer),
+        repairs: Repairs,
+    ) -> Result<(Arc<Manifest>, bool), TierError> {
+        let mut next = Manifest::clone(&stored);
+        self.reconcile(&mut next)?;
+        let ranges = self.plan(progress, &mut next)?;
+        if stored.number == 0 && !ranges.is_empty() {
+            // With a manifest from the start, objects without one always mean that it is lost.
+            return Ok((self.commit(progress, (&stored, writer), next, repairs).await?, true));
         }
-        self.tier.status.set_pending(self.key, None);
+        let has_uploaded = self.upload(&mut next, ranges, writer.1).await?;
         if has_uploaded {
-            progress.unstored_since =
-                progress.unstored_since.filter(|_| !self.is_overdue(progress) || self.has_closed_after(current.end()));
+            self.merge(&mut next, writer.1).await?;
+        }
+        let is_unclean = Some(stored.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition);
+        let must_fence = stored.number > 0 && (is_unclean || stored.owner_epoch < writer.0.manifest_epoch);
+        let current = if next != *stored || must_fence || !repairs.orphans.is_empty() {
+            self.commit(progress, (&stored, writer), next, repairs).await?
+        } else {
+            stored
+        };
+        self.tier.status.set_pending(self.key, None);
+        let has_more = has_uploaded && self.has_closed_after(current.end());
+        if has_uploaded {
+            progress.unstored_since = progress.unstored_since.filter(|_| !self.is_overdue(progress) || has_more);
         }
         self.note_pending(progress, &current)?;
-        Ok(if awaits_start || (has_uploaded && self.has_closed_after(current.end())) { Next::Soon } else { Next::NextRound })
+        Ok((current, has_more))
+    }
+
+    /// Why a topic that should be uploaded is not.
+    pub(super) fn stopped_uploads(&self) -> Option<&'static str> {
+        let is_stopped = self.policy.tiering.is_enabled && !self.policy.tiering.is_copy_disabled && self.upload_rules().is_none();
+        is_stopped.then_some("the topic is tiered, but the brokers' default makes it compacted; set its cleanup.policy to delete")
+    }
+
+    fn can_replace_damage(&self, manifest: &Manifest) -> bool {
+        let last = self.tier.faults.of(self.key, manifest).into_keys().next_back();
+        last.is_some_and(|id| id.base.max(manifest.start()) >= self.partition.local_start()) && self.upload_rules().is_some()
     }
 
     /// A restored log begins with a whole batch, so its start may lie before the backup's. Returns whether that is not committed yet.
@@ -99,6 +140,7 @@ impl Visit<'_> {
     fn is_overdue(&self, progress: &Progress) -> bool {
         let deadline = u64::try_from(self.tier.option(TIER_UPLOAD_DEADLINE_MS)).ok().map(Duration::from_millis);
         let is_prompt = self.upload_rules().is_some_and(|rules| rules.copy_lag_ms == Some(0) || rules.copy_lag_bytes == Some(0));
+        let deadline = deadline.map(|deadline| if &*self.partition.topic == SCHEMAS { Duration::ZERO } else { deadline });
         is_prompt && progress.unstored_since.zip(deadline).is_some_and(|(since, limit)| self.tier.node.monotonic() >= since + limit)
     }
 
@@ -112,6 +154,10 @@ impl Visit<'_> {
 
     fn note_pending(&self, progress: &mut Progress, manifest: &Manifest) -> Result<(), TierError> {
         let now = self.tier.node.monotonic();
+        // The high watermark of a new or cut-off leader may lag behind what another leader has committed.
+        if !self.partition.is_high_watermark_stale() && !self.partition.is_in_doubt() {
+            progress.point.sample(self.tier.node.now().wall, self.partition.high_watermark());
+        }
         let is_behind = self.partition.look(|log, view| view.last_stable > manifest.end().max(log.start()))?;
         progress.unstored_since = progress.unstored_since.or(Some(now)).filter(|_| is_behind);
         let is_due = self.partition.look(|log, view| !self.ranges(progress, manifest, (log, view), None).is_empty())?;
@@ -119,41 +165,46 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// Removes from `next` what the log start, the topic's mode or the leader's history rule out (T4).
-    fn reconcile(&self, next: &mut Manifest, present: Option<&Listing>) -> Result<(), TierError> {
-        let (now, is_confirmed) = (self.tier.node.now().wall, self.partition.is_start_confirmed());
-        let (start, local_start, agreed_end) = self.partition.look(|log, view| (view.log_start, log.start(), next.agreed_end(log)))?;
-        let is_replaced = self.policy.mode == Mode::Deleting || self.policy.mode.kind().is_some_and(|kind| kind != next.kind);
-        if is_replaced && start == local_start && (is_confirmed || next.kind == Kind::Backup || self.policy.tiering.deletes_on_disable) {
-            next.clear();
-        } else if agreed_end < next.end() && !next.segments().is_empty() {
-            let (first_offset, last_offset) = (agreed_end.get(), next.end().get() - 1);
+    /// Publishes the recovery point for the metrics and for this broker's report.
+    fn note_point(&self, progress: &mut Progress, manifest: &Manifest) -> Result<(), TierError> {
+        let is_of_mode = self.policy.mode.kind() == Some(manifest.kind) && !manifest.segments().is_empty();
+        let stored_end = if is_of_mode { manifest.end() } else { Offset::ZERO };
+        let complete_at = progress.point.at(stored_end.max(self.partition.look(|_, view| view.log_start)?));
+        let reported =
+            ReportedPartition { leader_epoch: self.partition.leader_epoch(), manifest: manifest.number, end: stored_end, complete_at };
+        let point = Point { reported, is_surveyed: progress.survey.has_passed };
+        self.tier.status.set_point(self.key, Some(point).filter(|_| self.policy.mode.kind().is_some()));
+        Ok(())
+    }
+
+    /// See [`upkeep::reconcile`].
+    fn reconcile(&self, next: &mut Manifest) -> Result<(), TierError> {
+        let damaged = self.tier.faults.of(self.key, next).into_keys().collect();
+        let (is_start_confirmed, compacted_below) = (self.partition.is_start_confirmed(), self.partition.compacted_below());
+        let (now, uploads) = (self.tier.node.now().wall, self.upload_rules().is_some());
+        let (mode, deletes_on_disable) = (self.policy.mode, self.policy.tiering.deletes_on_disable);
+        let reconciled = self.partition.look(|log, view| {
+            let start = view.log_start;
+            upkeep::reconcile(
+                next,
+                &Situation { now, log, start, is_start_confirmed, compacted_below, mode, deletes_on_disable, uploads, damaged: &damaged },
+            )
+        })?;
+        let reconciled = reconciled.map_err(TierError::Unlisted)?;
+        if let Some(offsets) = reconciled.set_aside {
+            let (first_offset, last_offset) = (offsets.start.get(), offsets.end.get() - 1);
             let hint = "the leader lacks these uploaded records; their objects are kept for seven days";
             tracing::error!(topic = %self.partition.topic, partition = self.key.partition.get(), first_offset, last_offset, hint, "tier_set_aside");
-            next.set_aside_from(now, agreed_end);
         }
-        if is_confirmed {
-            next.advance_start(start);
-        }
-        next.expire_set_aside(now);
-        let is_lost = |it: &&TierSegment| it.id.base.max(next.start()) >= local_start && present.is_some_and(|present| !present.has(it));
-        if let Some(lost) = next.segments().iter().find(is_lost).map(|segment| segment.id).filter(|_| self.upload_rules().is_some()) {
-            tracing::warn!(object = self.tier.store.full_name(&names::segment(self.key, lost)), "tier_segment_uploaded_again");
-            // A part of a backup would lack the tombstones that compaction has removed since.
-            next.remove_from(if next.kind == Kind::Backup { next.start() } else { lost.base });
-        }
-        let end = if next.segments().is_empty() { start } else { next.end() };
-        if end < local_start && next.kind == Kind::Backup && start == local_start {
-            next.clear();
-        } else if end < local_start {
-            return Err(TierError::Unlisted(end..local_start));
+        if let Some(id) = reconciled.uploaded_again {
+            tracing::warn!(object = self.tier.store.full_name(&names::segment(self.key, id)), "tier_segment_uploaded_again");
         }
         Ok(())
     }
 
     /// The ranges to upload. Removes the segments that they replace from `next`.
     fn plan(&self, progress: &Progress, next: &mut Manifest) -> Result<Vec<Range<Offset>>, TierError> {
-        let compacted_below = self.partition.compacted_below();
+        let (now, compacted_below) = (self.tier.node.now().wall, self.partition.compacted_below());
         let is_other_kind = self.policy.mode.kind() != Some(next.kind) && !next.segments().is_empty();
         // The other replicas would take the manifest's start for a confirmed one.
         if is_other_kind || (next.segments().is_empty() && self.partition.kept_elsewhere().is_some()) {
@@ -162,7 +213,10 @@ impl Visit<'_> {
         Ok(self.partition.look(|log, view| {
             let mut ranges = self.ranges(progress, next, (log, view), None);
             let is_backup = self.policy.mode == Mode::Backup && view.last_stable >= next.end() && self.upload_rules().is_some();
-            if is_backup && (next.segments().is_empty() && !ranges.is_empty() || plan::is_backup_outdated(next, log, compacted_below)) {
+            let is_outdated = |next: &Manifest| {
+                plan::is_backup_outdated(next, log, compacted_below) || upkeep::is_erasure_due(now, next, log, compacted_below)
+            };
+            if is_backup && (next.segments().is_empty() && !ranges.is_empty() || is_outdated(next)) {
                 next.remove_from(next.start());
                 return self.ranges(progress, next, (log, view), Some(Urgency::Complete));
             }
@@ -174,37 +228,40 @@ impl Visit<'_> {
         })?)
     }
 
-    /// Commits `next`, and deletes the segments that it does not list (T5). Returns it with the segments that the store has.
-    async fn commit(&self, mut next: Manifest, epoch: LeaderEpoch) -> Result<(Arc<Manifest>, Listing), TierError> {
-        self.tier.check_owner().await?;
+    /// Commits `next` as the successor of `stored`, and deletes the segments that it does not list (T5, T7).
+    async fn commit(
+        &self,
+        progress: &mut Progress,
+        (stored, writer): (&Manifest, Writer),
+        next: Manifest,
+        mut repairs: Repairs,
+    ) -> Result<Arc<Manifest>, TierError> {
+        let committed = self.commit_as(writer, next).await?;
+        let deleted = async {
+            self.survey_tail(&committed, &mut repairs).await?;
+            let garbage = upkeep::garbage(stored, &committed, repairs.orphans.into_iter(), (writer.0.manifest_epoch, writer.1));
+            // After the listing, so that it cannot have shown an upload of a later owner.
+            if !garbage.is_empty() {
+                self.tier.confirm_owner(writer.0).await?;
+            }
+            for id in garbage {
+                self.tier.store.delete_directory(&names::segment(self.key, id)).await?;
+            }
+            Ok::<(), TierError>(())
+        };
+        // Only a whole pass finds what remains.
+        deleted.await.inspect_err(|_| progress.survey.restart())?;
+        Ok(committed)
+    }
+
+    /// Stores `next`, if this broker still is `writer`.
+    pub(super) async fn commit_as(&self, (owner, epoch): Writer, mut next: Manifest) -> Result<Arc<Manifest>, TierError> {
+        assert!(!next.fences(owner.manifest_epoch, epoch), "T7: a later writer's manifest is never replaced");
+        self.tier.confirm_owner(owner).await?;
         if !self.partition.is_leader() || self.partition.leader_epoch() != epoch || self.partition.is_out_of_service() {
             return Err(TierError::Changed);
         }
-        next.writer_epoch = epoch;
-        let (committed, present) = (self.tier.commit(self.key, next).await?, self.list_segments().await?);
-        let garbage = garbage(&committed, &present, epoch);
-        if !garbage.is_empty() {
-            self.tier.recheck_owner().await?;
-        }
-        for id in garbage {
-            self.tier.store.delete_directory(&names::segment(self.key, id)).await?;
-        }
-        Ok((committed, present))
+        (next.owner_epoch, next.writer_epoch) = (owner.manifest_epoch, epoch);
+        self.tier.commit(self.key, next).await
     }
-
-    /// A missing segment that the disk still has is uploaded again by the next visit. Any other is reported.
-    fn check_presence(&self, progress: &mut Progress, manifest: &Manifest, present: &Listing) {
-        let mut missing = manifest.segments().iter().filter(|segment| !present.has(segment)).map(|segment| segment.id);
-        let first = missing.next();
-        progress.loss = first.map(|id| TierError::Incomplete(self.tier.store.full_name(&names::segment(self.key, id))));
-        if missing.next_back().or(first).is_some_and(|id| id.base.max(manifest.start()) >= self.partition.local_start()) {
-            progress.surveyed_in = None;
-        }
-    }
-}
-
-/// The segments that a writer in `epoch` may delete (T5).
-fn garbage(manifest: &Manifest, present: &Listing, epoch: LeaderEpoch) -> Vec<SegmentId> {
-    let referenced: BTreeSet<SegmentId> = manifest.referenced().collect();
-    present.ids().filter(|id| id.epoch <= epoch && !referenced.contains(id)).collect()
 }

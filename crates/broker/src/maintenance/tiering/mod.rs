@@ -3,26 +3,31 @@
 //! Each partition is *visited* every `remote.log.manager.task.interval.ms`, and at once if its replica cannot continue without the store.
 //! A visit that finds nothing to do sends no request. A partition has at most one visit at a time.
 //!
-//! Reading order: this file, `visit`, `leader`, `upload`, `resume`, `cluster`.
+//! Reading order: this file, `visit`, `leader`, `upload`, `evict`, `survey`, `resume`; then `cluster`, `backup`, `inspect`, `describe`
+//! and `restore`.
 
-pub(crate) mod cluster;
+mod backup;
+mod cluster;
+pub(crate) mod describe;
+mod evict;
+pub(crate) mod inspect;
 mod leader;
+pub(crate) mod restore;
 mod resume;
+mod survey;
 mod upload;
 mod visit;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use milena_config::broker::{
-    REMOTE_LOG_MANAGER_TASK_INTERVAL_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS,
-};
+use milena_config::broker::{REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS};
 use milena_engine::journal::Key;
 use milena_engine::tier::Mode;
-use milena_engine::types::Monotonic;
+use milena_engine::types::{Monotonic, TopicId};
 use tokio::sync::Semaphore;
 
 use self::visit::{Next, Progress, Visit};
@@ -43,6 +48,8 @@ struct Tiering {
     tier: Arc<Tier>,
     uploads: Semaphore,
     lookups: Semaphore,
+    /// The topics that had objects at the last hourly listing. A topic that is no longer uploaded may still have to delete some.
+    stored_topics: Mutex<BTreeSet<TopicId>>,
 }
 
 /// The schedule of the visits.
@@ -56,17 +63,23 @@ struct Schedule {
 /// Runs until it is dropped. A panic stops the broker, whose disks would otherwise fill unnoticed.
 pub(crate) async fn run(maintenance: Arc<Maintenance>) {
     let Some(tier) = maintenance.replicas.tier.clone() else { return };
-    let tiering = Tiering { maintenance, tier, uploads: Semaphore::new(UPLOADS_MAX), lookups: Semaphore::new(LOOKUPS_MAX) };
-    if caught(Box::pin(async { tokio::join!(tiering.visit_partitions(), cluster::run(&tiering.tier)) })).await.is_none() {
+    let tiering = Tiering {
+        maintenance,
+        tier,
+        uploads: Semaphore::new(UPLOADS_MAX),
+        lookups: Semaphore::new(LOOKUPS_MAX),
+        stored_topics: Mutex::default(),
+    };
+    if caught(Box::pin(async { tokio::join!(tiering.visit_partitions(), cluster::run(&tiering)) })).await.is_none() {
         tiering.tier.node.stopping.fail("a tiering task panicked".to_owned());
     }
 }
 
-fn interval(tier: &Tier) -> Duration {
-    Duration::from_millis(tier.option(REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).unsigned_abs())
-}
-
 impl Tiering {
+    fn has_objects(&self, topic: TopicId) -> bool {
+        self.stored_topics.lock().unwrap_or_else(PoisonError::into_inner).contains(&topic)
+    }
+
     async fn visit_partitions(&self) {
         let (node, replicas) = (&self.tier.node, &self.maintenance.replicas);
         let (mut schedule, mut visits, mut next_round) = (Schedule::default(), FuturesUnordered::new(), node.monotonic());
@@ -74,7 +87,7 @@ impl Tiering {
             let now = node.monotonic();
             if now >= next_round {
                 self.begin_round(&mut schedule, now);
-                next_round = now + interval(&self.tier);
+                next_round = now + self.tier.interval();
             }
             // A partition that is backing off keeps its time.
             replicas.replication.to_tier.take().iter().for_each(|partition| _ = schedule.due.entry(partition.key()).or_insert(now));
@@ -107,15 +120,17 @@ impl Tiering {
         self.tier.retain(is_hosted);
         let mut has_tiered = false;
         for topic in replicas.partitions.hosted().topics() {
-            let mode = Policy::of(&self.tier.node, &image, &topic.name).mode;
+            let policy = Policy::of(&self.tier.node, &image, &topic.name);
+            let uses_store = policy.mode != Mode::Off || policy.tiering.is_enabled || self.has_objects(topic.id);
             for partition in topic.partitions() {
                 let is_tiered = partition.log_start() < partition.local_start();
                 has_tiered |= is_tiered;
-                if mode != Mode::Off || is_tiered || schedule.progress.contains_key(&partition.key()) {
+                if uses_store || is_tiered || schedule.progress.contains_key(&partition.key()) {
                     schedule.due.entry(partition.key()).or_insert(now);
                 }
             }
         }
+        self.tier.ownership.set_needs_objects(has_tiered);
         // Retention sets timers only for local segments.
         if has_tiered {
             self.maintenance.housekeeping.look_again();
@@ -131,8 +146,8 @@ impl Tiering {
         let pause = match Box::pin(visit.run(&mut progress)).await {
             Ok(next) => {
                 progress.backoff = Duration::ZERO;
-                match &progress.loss {
-                    Some(loss) => tier.status.on_failure(&tier.node, Subject::Upkeep(key), loss),
+                match visit.lasting_problem() {
+                    Some(problem) => tier.status.on_failure(&tier.node, Subject::Upkeep(key), &problem),
                     None => tier.status.on_success(Subject::Upkeep(key)),
                 }
                 (next == Next::Soon).then_some(CONTINUE_PAUSE)
@@ -141,7 +156,7 @@ impl Tiering {
                 tier.status.on_failure(&tier.node, Subject::Upkeep(key), &error);
                 let [first, longest] = [REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS]
                     .map(|option| Duration::from_millis(tier.option(option).unsigned_abs()));
-                (progress.backoff, progress.surveyed_in) = ((progress.backoff * 2).max(first).min(longest), None);
+                (progress.backoff, progress.loaded_as) = ((progress.backoff * 2).max(first).min(longest), None);
                 Some(progress.backoff)
             }
         };

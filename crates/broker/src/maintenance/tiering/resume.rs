@@ -1,4 +1,4 @@
-//! A leader whose log is new continues the records in the object store, after a restore or the loss of all replicas.
+//! A leader continues the records in the object store: after a restore, the loss of all replicas, or an unclean election.
 //!
 //! It serves nothing meanwhile. Each visit takes one step from the state of the log, so a crash or an election in between loses no progress.
 
@@ -7,27 +7,32 @@ use std::sync::Arc;
 use milena_engine::tier::{Kind, Manifest, TierSegment, names};
 use milena_engine::types::Offset;
 
-use super::visit::{Next, Visit};
+use super::visit::{Next, Progress, Visit, Writer};
 use crate::replica::partition::tiered::Restart;
 use crate::replica::tier::TierError;
 use crate::runtime::waiters::Signal;
 
 impl Visit<'_> {
-    pub(super) async fn resume(&self) -> Result<Next, TierError> {
+    pub(super) async fn resume(&self, progress: &mut Progress) -> Result<Next, TierError> {
         let partition = self.partition;
         let (end, is_durable) = partition.look(|log, _| (log.reserved_end(), log.acknowledgeable() == log.reserved_end()))?;
         if !is_durable || partition.is_being_rewritten() {
             return Ok(Next::Soon);
         }
+        let writer = self.tier.check_reader().await?.map(|owner| (owner, partition.leader_epoch()));
+        let is_secured = writer.is_none() || progress.secured_as == writer;
         // No other writer is in this epoch, so a manifest that an earlier step has read is still the latest.
-        let manifest = match self.tier.known_manifest(self.key).filter(|known| known.kind == Kind::Backup && end < known.end()) {
+        let mut manifest = match self.tier.known_manifest(self.key).filter(|it| is_secured && it.kind == Kind::Backup && end < it.end()) {
             Some(known) => known,
             None => self.load_manifest().await?,
         };
-        if manifest.writer_epoch > partition.leader_epoch() {
-            return Err(TierError::Fenced(manifest.writer_epoch));
+        if let Some(writer) = writer.filter(|_| !is_secured) {
+            manifest = self.secure(manifest, writer).await?;
+            progress.secured_as = Some(writer);
         }
         let is_complete = match manifest.segments().last() {
+            Some(_) if self.keeps_own_log(&manifest).await? => true,
+            Some(_) if self.truncate_divergence(&manifest)? => false,
             Some(last) if end < last.end => self.advance(&manifest, last, end).await.map(|()| false)?,
             Some(last) => self.close_transactions(last, end).await?,
             None if end < manifest.start() => self.restart(manifest.start(), manifest.start(), Vec::new()),
@@ -36,24 +41,59 @@ impl Visit<'_> {
         if !is_complete {
             return Ok(Next::Soon);
         }
-        self.keep_unlisted(&manifest).await?;
-        if manifest.number > 0 {
+        if !manifest.segments().is_empty() {
             tracing::info!(topic = %partition.topic, partition = self.key.partition.get(), log_end = end.get(), "partition_restored");
         }
         partition.on_tier_continued(self.replicas);
         Ok(Next::Soon)
     }
 
-    /// Segments beyond the manifest's end come from an interrupted upload, or their manifest is missing (T6).
-    async fn keep_unlisted(&self, manifest: &Manifest) -> Result<(), TierError> {
-        let Some((mut next, first)) = self.set_aside_unlisted(manifest).await? else { return Ok(()) };
-        if manifest.number == 0 {
-            return Err(TierError::NoManifest(self.tier.store.full_name(&names::segments(self.key))));
+    /// Fences earlier owners (T7), and sets aside the segments beyond the manifest's end (T6).
+    ///
+    /// Those come from an interrupted upload, or their manifest is missing.
+    async fn secure(&self, manifest: Arc<Manifest>, writer: Writer) -> Result<Arc<Manifest>, TierError> {
+        if manifest.fences(writer.0.manifest_epoch, writer.1) {
+            return Err(TierError::Fenced(manifest.writer_epoch));
         }
-        let (topic, hint) = (&self.partition.topic, "no manifest lists these uploaded records; their objects are kept for seven days");
-        tracing::error!(%topic, partition = self.key.partition.get(), first_offset = first.base.get(), hint, "tier_set_aside");
-        next.writer_epoch = self.partition.leader_epoch();
-        self.tier.commit(self.key, next).await.map(drop)
+        match self.set_aside_unlisted(&manifest).await? {
+            Some(_) if manifest.number == 0 => Err(TierError::NoManifest(self.tier.store.full_name(&names::segments(self.key)))),
+            Some((next, first)) => {
+                let (topic, hint) =
+                    (&self.partition.topic, "no manifest lists these uploaded records; their objects are kept for seven days");
+                tracing::error!(%topic, partition = self.key.partition.get(), first_offset = first.base.get(), hint, "tier_set_aside");
+                self.commit_as(writer, next).await
+            }
+            None if manifest.number > 0 && manifest.owner_epoch < writer.0.manifest_epoch => {
+                self.commit_as(writer, Manifest::clone(&manifest)).await
+            }
+            None => Ok(manifest),
+        }
+    }
+
+    /// Whether an elected replica leads with the records that it has, although the store has others. It does so if its own are from a
+    /// later leader, or if continuing the tier would replace its records by damaged objects.
+    async fn keeps_own_log(&self, manifest: &Manifest) -> Result<bool, TierError> {
+        let (local, agreed_end, last_epoch) =
+            self.partition.look(|log, _| (log.start()..log.end(), manifest.agreed_end(log), log.epochs().epoch_of(log.end().plus(-1))))?;
+        if local.is_empty() || agreed_end >= manifest.end() {
+            return Ok(false);
+        } else if agreed_end < local.end && last_epoch > manifest.epoch_of(manifest.end().plus(-1)) {
+            return Ok(true);
+        }
+        let replaced = local.start..agreed_end;
+        Ok(manifest.kind == Kind::Tier && self.read_back(manifest, replaced.clone()).await? < replaced.end)
+    }
+
+    /// Removes uncommitted records at offsets where the store has committed ones. Returns whether there are any.
+    fn truncate_divergence(&self, manifest: &Manifest) -> Result<bool, TierError> {
+        let (agreed_end, end) = self.partition.look(|log, _| (manifest.agreed_end(log), log.end()))?;
+        // A log that ends within the tier is replaced as a whole.
+        let is_replaced = manifest.kind == Kind::Tier && end < manifest.end();
+        let diverges = !is_replaced && agreed_end < end.min(manifest.end());
+        if diverges {
+            self.partition.truncate_for_store(self.replicas, agreed_end);
+        }
+        Ok(diverges)
     }
 
     /// A tiered log restarts at the end of the tier. A backup is copied part by part.
@@ -63,7 +103,7 @@ impl Visit<'_> {
             return Ok(());
         }
         let from = end.max(manifest.start());
-        let batches = self.tier.read(self.key, from).await?.rest(from);
+        let batches = self.tier.read(self.key, from..manifest.end()).await?.rest(from);
         // The batch that contains the log start may begin below it.
         let first = milena_protocol::batch::batches(&batches).next().and_then(Result::ok).map_or(from, |batch| Offset(batch.first_field()));
         if end < first.min(manifest.start()) {

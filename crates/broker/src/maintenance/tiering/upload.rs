@@ -1,4 +1,6 @@
 //! Copies offset ranges from the local log into tier segments. Every batch is verified as it is read.
+//!
+//! Also merges small tier segments, which it reads from the store.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -8,13 +10,13 @@ use std::time::Duration;
 use milena_config::broker::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND;
 use milena_engine::log::Producers;
 use milena_engine::log::scan::Scanned;
-use milena_engine::tier::{Manifest, SegmentId, SegmentWriter, names};
+use milena_engine::tier::{Manifest, SegmentId, SegmentWriter, TierSegment, merge, names};
 use milena_engine::types::{LeaderEpoch, Offset};
 use milena_os::store::StoreError;
 
 use super::visit::Visit;
 use crate::replica::partition::Partition;
-use crate::replica::tier::TierError;
+use crate::replica::tier::{Subject, TierError};
 
 /// Why a read of the log stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +30,6 @@ impl Visit<'_> {
     /// Uploads consecutive `ranges` and lists them in `next`. Returns whether any had batches.
     pub(super) async fn upload(&self, next: &mut Manifest, ranges: Vec<Range<Offset>>, epoch: LeaderEpoch) -> Result<bool, TierError> {
         let (Some(mut base), Some(kind)) = (ranges.first().map(|first| first.start), self.policy.mode.kind()) else { return Ok(false) };
-        self.tier.check_owner().await?;
         let _upload = self.tiering.uploads.acquire().await;
         let (node, first, compacted_below) = (&self.tier.node, base, self.partition.compacted_below());
         let (began, mut producers) = (node.monotonic(), self.producers_at_end(next).await?);
@@ -55,12 +56,53 @@ impl Visit<'_> {
         Ok(base > first)
     }
 
+    /// Replaces one run of small segments in `next`, after it has read their replacement back.
+    pub(super) async fn merge(&self, next: &mut Manifest, epoch: LeaderEpoch) -> Result<(), TierError> {
+        let Some(run) = self.partition.look(|log, _| merge::mergeable(next, log))? else { return Ok(()) };
+        if !self.tier.faults.of(self.key, next).is_empty() {
+            return Ok(());
+        }
+        let _upload = self.tiering.uploads.acquire().await;
+        match self.upload_merged(&next.segments()[run.clone()], epoch).await {
+            Ok(merged) => next.replace(run, merged),
+            // The upload that came before it must still be committed.
+            Err(error) => self.tier.status.on_failure(&self.tier.node, Subject::Reads(self.key), &error),
+        }
+        Ok(())
+    }
+
+    async fn upload_merged(&self, segments: &[TierSegment], epoch: LeaderEpoch) -> Result<TierSegment, TierError> {
+        let mut sources = Vec::new();
+        for segment in segments {
+            let (index, mut batches) = (self.tier.fetch_index(self.key, segment.id).await?, Vec::new());
+            for part in index.parts_from(segment.id.base) {
+                batches.extend_from_slice(&self.tier.fetch_part(self.key, segment.id, *part).await?);
+            }
+            sources.push(merge::Source { segment, index, batches });
+        }
+        let id = SegmentId { base: segments[0].id.base, epoch, random: self.tier.node.os.entropy.next_u64() };
+        let corrupt = || TierError::Corrupt(self.tier.store.full_name(&names::segment(self.key, segments[0].id)));
+        let (merged, object, index) = merge::merge(self.tier.node.now().wall, id, &sources).ok_or_else(corrupt)?;
+        self.put_batches(id, 0, object).await?;
+        self.tier.store.put(&names::index(self.key, id), index.into()).await?;
+        self.tier.read_back(self.key, &merged, id.base..merged.end, u64::MAX).await?;
+        Ok(merged)
+    }
+
+    async fn put_batches(&self, id: SegmentId, number: u32, object: Vec<u8>) -> Result<(), TierError> {
+        let bytes = object.len() as u64;
+        self.tier.pace(REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND, bytes).await;
+        self.tier.store.put(&names::batches(self.key, id, number), object.into()).await?;
+        self.tier.node.metrics.tier_uploaded_bytes.add(bytes);
+        Ok(())
+    }
+
     /// A lost index only costs the deduplication of idle producers, so it does not stop uploads.
     async fn producers_at_end(&self, manifest: &Manifest) -> Result<Producers, TierError> {
         let Some(last) = manifest.segments().last() else { return Ok(Producers::default()) };
         match self.producers_after(last).await {
             Err(error @ (TierError::Corrupt(_) | TierError::Store(StoreError::NotFound(_)))) => {
-                self.tier.status.on_failure(&self.tier.node, crate::replica::tier::Subject::Reads(self.key), &error);
+                self.tier.status.on_failure(&self.tier.node, Subject::Reads(self.key), &error);
                 Ok(Producers::default())
             }
             producers => producers,
@@ -78,11 +120,9 @@ impl Visit<'_> {
                 _ => TierError::Log(error.to_string()),
             })?;
             self.check_complete(id.base..end, writer.end(), stop)?;
-            let Some((number, object)) = writer.take_object() else { continue };
-            let bytes = object.len() as u64;
-            self.tier.pace(REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND, bytes).await;
-            self.tier.store.put(&names::batches(self.key, id, number), object.into()).await?;
-            self.tier.node.metrics.tier_uploaded_bytes.add(bytes);
+            if let Some((number, object)) = writer.take_object() {
+                self.put_batches(id, number, object).await?;
+            }
         }
         Ok(writer)
     }

@@ -1,41 +1,52 @@
-//! One visit to a partition, and the steps that every replica takes: reading the manifest, evicting, and a follower's restart.
+//! One visit to a partition, and the steps that every replica takes: reading the manifest, and a follower's restart.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::tiering::TopicTiering;
 use milena_engine::journal::Key;
+use milena_engine::log::Producers;
 use milena_engine::log::reserve::Pressure;
-use milena_engine::log::{Log, Producers};
-use milena_engine::planted::Planted;
-use milena_engine::tier::{Kind, Listing, Manifest, Mode, SegmentId, TierSegment, names, plan};
+use milena_engine::tier::point::RecoveryPoint;
+use milena_engine::tier::{Kind, Listing, Manifest, SegmentId, TierSegment, names};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
 
 use super::Tiering;
+use super::survey::Survey;
 use crate::replica::Replicas;
 use crate::replica::partition::tiered::{Moved, Restart};
 use crate::replica::partition::{OutOfService, Partition};
+use crate::replica::tier::owner::Owner;
 use crate::replica::tier::{Policy, Tier, TierError};
+
+/// The owner and the leader epoch in which a broker writes a partition's objects.
+pub(super) type Writer = (Owner, LeaderEpoch);
 
 /// What one visit leaves for the next.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) backoff: Duration,
-    /// The leader epoch in which this broker last compared the manifest with the store. Reset by any failure.
-    pub(super) surveyed_in: Option<LeaderEpoch>,
-    /// When the next comparison is due, even if nothing is uploaded.
-    pub(super) survey_at: Monotonic,
+    /// As this writer, the broker has read the latest manifest. Reset by any failure.
+    pub(super) loaded_as: Option<Writer>,
+    /// As this writer, the broker has fenced earlier owners and set unlisted segments aside.
+    pub(super) secured_as: Option<Writer>,
+    pub(super) survey: Survey,
+    pub(super) point: RecoveryPoint,
     /// Since when stable records have not been uploaded.
     pub(super) unstored_since: Option<Monotonic>,
-    /// Records that only the store had are gone from it.
-    pub(super) loss: Option<TierError>,
 }
 
 /// When the partition needs its next visit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Next {
     Soon,
     NextRound,
+}
+
+impl Next {
+    pub(super) fn soon_if(has_work: bool) -> Self {
+        if has_work { Self::Soon } else { Self::NextRound }
+    }
 }
 
 /// See the module documentation.
@@ -64,13 +75,16 @@ impl Visit<'_> {
         }
         let start = partition.tier_start();
         if partition.is_out_of_service() {
-            self.tier.status.set_pending(self.key, None);
+            self.stop_leading(progress);
             return Ok(Next::NextRound);
         } else if partition.awaits_store() {
-            return self.resume().await;
+            return self.resume(progress).await;
         }
-        let lacks_manifest = has_tiered && self.tier.known_manifest(self.key).is_none();
-        if start.is_doubtful || start.is_unchecked || lacks_manifest {
+        let is_rehearsal = self.is_rehearsal();
+        let known = self.tier.known_manifest(self.key);
+        // The owner's retention keeps deleting what a rehearsal reads.
+        let is_outrun = is_rehearsal && known.as_ref().is_some_and(|known| known.start() > partition.log_start());
+        if start.is_doubtful || start.is_unchecked || (has_tiered && (known.is_none() || is_outrun)) {
             let manifest = self.load_manifest().await?;
             let has_listed = start.is_unchecked && partition.log_end() >= manifest.end() && !partition.is_leader();
             // As a leader it would take unlisted segments for garbage, so it stays unchecked until one has set them aside (T6).
@@ -78,24 +92,51 @@ impl Visit<'_> {
                 partition.on_tier_continued(self.replicas);
             }
         }
-        let next = if partition.is_leader() {
-            self.lead(progress).await?
+        let mut next = Next::NextRound;
+        if partition.is_leader() && !is_rehearsal {
+            next = self.lead(progress).await?;
         } else {
-            (progress.surveyed_in, progress.unstored_since, progress.loss) = (None, None, None);
-            self.tier.status.set_pending(self.key, None);
+            self.stop_leading(progress);
             if let Some(moved) = partition.moved_to_tier() {
                 return self.follow_into_tier(moved).await;
             }
-            Next::NextRound
-        };
-        self.evict(progress).await.map(|()| next)
+        }
+        if is_rehearsal { Ok(next) } else { Ok(next.min(self.evict().await?)) }
+    }
+
+    /// What is wrong with the partition's objects or uploads, although the visit has succeeded.
+    pub(super) fn lasting_problem(&self) -> Option<TierError> {
+        let manifest = self.tier.known_manifest(self.key);
+        let mut faults = manifest.map(|manifest| self.tier.faults.of(self.key, &manifest)).unwrap_or_default();
+        // A follower matters only for the records that it keeps because of the damage.
+        faults.retain(|id, _| self.partition.is_leader() || self.keeps_records_of(*id));
+        faults.into_values().next().or_else(|| self.stopped_uploads().filter(|_| self.partition.is_leader()).map(TierError::Stopped))
+    }
+
+    fn keeps_records_of(&self, id: SegmentId) -> bool {
+        let manifest = self.tier.known_manifest(self.key).filter(|manifest| manifest.kind == Kind::Tier);
+        manifest.is_some_and(|manifest| manifest.segment(id).is_some_and(|segment| segment.end > self.partition.local_start()))
+    }
+
+    fn is_rehearsal(&self) -> bool {
+        self.tier.node.image().store_role().is_rehearsal
+    }
+
+    pub(super) fn stop_leading(&self, progress: &mut Progress) {
+        *progress = Progress { backoff: progress.backoff, secured_as: progress.secured_as, ..Progress::default() };
+        self.tier.status.set_pending(self.key, None);
+        self.tier.status.set_point(self.key, None);
     }
 
     /// Reads the latest manifest, and takes the log start from it where the replica's own depends on the tier.
     pub(super) async fn load_manifest(&self) -> Result<Arc<Manifest>, TierError> {
-        self.tier.check_owner().await?;
+        let owner = self.tier.check_reader().await?;
         let _lookup = self.tiering.lookups.acquire().await;
         let manifest = self.tier.load_manifest(self.key).await?;
+        if let Some(owner) = owner.filter(|owner| manifest.owner_epoch > owner.manifest_epoch) {
+            self.tier.confirm_owner(owner).await?;
+            return Err(TierError::LaterOwner);
+        }
         let is_tier = manifest.kind == Kind::Tier && !manifest.segments().is_empty();
         self.partition.on_tier_found(if is_tier { manifest.start()..manifest.end() } else { Offset::ZERO..Offset::ZERO });
         if is_tier && self.partition.log_start() < self.partition.local_start() {
@@ -104,16 +145,22 @@ impl Visit<'_> {
         Ok(manifest)
     }
 
-    /// The segments that have objects in the store.
-    pub(super) async fn list_segments(&self) -> Result<Listing, TierError> {
+    /// One page of the segments from `from` on that have objects in the store.
+    pub(super) async fn list_segments(&self, from: Offset) -> Result<Listing, TierError> {
         let _lookup = self.tiering.lookups.acquire().await;
-        Ok(Listing::new(&self.tier.store.list_all(&names::segments(self.key)).await?))
+        self.tier.list_segments(self.key, from).await
     }
 
     /// `manifest` with the unlisted segments beyond its end set aside, and the first of them. `None` if the store has none.
     pub(super) async fn set_aside_unlisted(&self, manifest: &Manifest) -> Result<Option<(Manifest, SegmentId)>, TierError> {
-        let (mut next, present) = (manifest.clone(), self.list_segments().await?);
-        Ok(next.set_aside_unlisted(self.tier.node.now().wall, present.ids()).map(|first| (next, first)))
+        let (mut found, mut from) = (Vec::new(), Some(manifest.end()));
+        while let Some(offset) = from {
+            let page = self.list_segments(offset).await?;
+            found.extend(page.ids());
+            from = page.next();
+        }
+        let mut next = manifest.clone();
+        Ok(next.set_aside_unlisted(self.tier.node.now().wall, found.into_iter()).map(|first| (next, first)))
     }
 
     /// The topic's options, except that a full disk keeps nothing that the store has.
@@ -125,43 +172,22 @@ impl Visit<'_> {
         tiering
     }
 
-    /// Applies the local retention, after it has seen the records' objects in the store (T3).
-    async fn evict(&self, progress: &mut Progress) -> Result<(), TierError> {
-        let (now, tiering) = (self.tier.node.now().wall, self.tiering());
-        let damaged = self.partition.integrity(|integrity| integrity.next_segment(Offset::ZERO));
-        let evictable = |log: &Log, stored_end: Offset| plan::evictable_to(now, log, &tiering, stored_end, damaged);
-        let known_end = self.tier.known_manifest(self.key).filter(|_| self.partition.is_leader()).map(|manifest| manifest.end());
-        let has_work = self.partition.look(|log, view| evictable(log, known_end.unwrap_or(view.last_stable)).is_some())?;
-        if self.policy.mode == Mode::Tiered && Planted::EvictBeforeUpload.is_on() {
-            self.partition.evict(self.replicas, |log, view| evictable(log, view.high_watermark));
-        }
-        if self.policy.mode != Mode::Tiered || !has_work {
-            return Ok(());
-        }
-        let manifest = self.load_manifest().await?;
-        let stored_end = |log: &Log| if manifest.segments().is_empty() { Offset::ZERO } else { manifest.agreed_end(log) };
-        if manifest.kind != Kind::Tier || self.partition.look(|log, _| evictable(log, stored_end(log)).is_none())? {
-            return Ok(());
-        }
-        let present = self.list_segments().await?;
-        self.partition.evict(self.replicas, |log, view| {
-            let missing = manifest.segments().iter().find(|segment| segment.end > log.start() && !present.has(segment));
-            progress.surveyed_in = progress.surveyed_in.filter(|_| missing.is_none());
-            evictable(log, stored_end(log).min(view.high_watermark).min(missing.map_or(view.log_end, |segment| segment.id.base)))
-        });
-        Ok(())
-    }
-
     /// Restarts a follower at the end of the first tier segment from which the leader can continue.
     async fn follow_into_tier(&self, moved: Moved) -> Result<Next, TierError> {
-        let manifest = self.load_manifest().await?;
+        let (manifest, is_rehearsal) = (self.load_manifest().await?, self.is_rehearsal());
         // After an unclean election, only the new leader's manifest is known to share its history.
-        if Some(manifest.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition) {
+        if !is_rehearsal && Some(manifest.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition) {
             return Err(TierError::Changed);
         }
         let segment = manifest.segments().iter().find(|segment| segment.end >= moved.continues_at && manifest.kind == Kind::Tier);
         let segment = segment.ok_or_else(|| TierError::Unlisted(manifest.end().min(moved.continues_at.plus(-1))..moved.continues_at))?;
-        let restart = Restart { stored: manifest.start()..segment.end, snapshot: self.producers_after(segment).await?.to_snapshot() };
+        // The owner may have merged the rehearsal's last segment with later ones, whose records the rehearsal must not get.
+        let (end, producers) = if is_rehearsal && segment.end > moved.continues_at {
+            (moved.continues_at, Producers::default())
+        } else {
+            (segment.end, self.producers_after(segment).await?)
+        };
+        let restart = Restart { stored: manifest.start().min(end)..end, snapshot: producers.to_snapshot() };
         self.partition.restart_in_tier(self.replicas, Some(moved), restart);
         Ok(Next::NextRound)
     }

@@ -256,6 +256,7 @@ impl Partition {
         let Some(reached) = state.is_in_sync.then(|| state.integrity.on_in_sync()).flatten() else { return };
         let (topic, partition, log_end) = (&*self.topic, self.index.get(), state.log.end());
         if published.leader == Some(me) && log_end < reached {
+            self.on_elected_incomplete(replicas, state);
             replicas.node.metrics.offsets_lost.add((reached - log_end).unsigned_abs());
             tracing::error!(topic, partition, first_offset = log_end.get(), last_offset = reached.get() - 1, "short_replica_elected");
         } else {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use milena_config::throttle::Throttle as Side;
 use milena_engine::log;
+use milena_engine::metadata::RecoveryState;
 use milena_engine::planted::Planted;
 use milena_engine::replica::follower;
 use milena_engine::replica::link::LinkMode;
@@ -77,11 +78,15 @@ impl Partition {
             return;
         }
         let followed = (state.replica.following(), state.replica.epoch());
+        let was_leader = state.replica.is_leader();
         state.released.clear();
         state.replica.set_link(link);
         state.replica.on_assignment(replicas.node.monotonic(), assignment, &mut state.log, &mut effects, &mut state.released);
         woken.append(&mut state.released.wake);
         self.status.publish(&state.replica);
+        if state.replica.is_leader() && !was_leader && assignment.published.recovery == RecoveryState::Recovering {
+            self.on_elected_incomplete(replicas, state);
+        }
         self.follow_isr(replicas, state, assignment);
         self.follow_pressure(replicas);
         self.on_ends(state, woken);

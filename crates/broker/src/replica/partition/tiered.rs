@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use milena_engine::log::retain::RetentionLimits;
 use milena_engine::log::{self, AbortedTransaction, Log};
-use milena_engine::replica::follower::{Fetched, Truncation};
+use milena_engine::replica::follower::{Fetched, Truncation, truncate_to};
 use milena_engine::replica::view::View;
 use milena_engine::tier::{TierStart, plan};
 use milena_engine::types::{Now, Offset, Waiter};
@@ -18,6 +18,7 @@ use super::rewriting::Rewrite;
 use super::turn::Turns;
 use super::{Partition, State};
 use crate::replica::Replicas;
+use crate::replica::tier::Policy;
 use crate::runtime::refusal::Refusal;
 
 /// A leader's response that sends a follower to the tier.
@@ -81,7 +82,7 @@ impl Partition {
     /// As [`Partition::read_bytes`], from the object store.
     pub(super) async fn read_tier(&self, replicas: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
         let (tier, from) = (replicas.tier()?, ask.want.fetch_offset);
-        let part = tier.in_time(tier.read(self.key(), from)).await.ok_or_else(Refusal::storage)??;
+        let part = tier.in_time(tier.read(self.key(), from..self.local_start())).await.ok_or_else(Refusal::storage)??;
         let (records, aborted) = part.slice(ask);
         Ok((records.to_vec(), aborted))
     }
@@ -182,6 +183,27 @@ impl Partition {
         drop(state);
         tracing::info!(topic = %self.topic, partition = self.index.get(), offset = restart.stored.end.get(), "replica_continues_tier");
         replicas.replication.to_truncate.push(Arc::clone(self));
+    }
+
+    /// Queues the removal of the records from `end` on, where the store has others, for a leader that awaits it.
+    pub(crate) fn truncate_for_store(self: &Arc<Self>, replicas: &Replicas, end: Offset) {
+        let may_lead = |state: &State| state.awaits_store() && state.rewrite.is_none() && !state.replica.is_changing_isr();
+        let Some(mut state) = self.lock().ok().filter(|state| may_lead(state)) else { return };
+        let sets_aside = end < state.replica.high_watermark();
+        state.rewrite = Some(Rewrite::Truncate { truncation: truncate_to(&state.log, end), sets_aside });
+        drop(state);
+        replicas.replication.to_truncate.push(Arc::clone(self));
+    }
+
+    /// A replica that was elected although it may lack committed records serves nothing until it has looked for them in the store.
+    pub(super) fn on_elected_incomplete(self: &Arc<Self>, replicas: &Replicas, state: &mut State) {
+        let image = replicas.node.image();
+        let is_uploaded = replicas.tier.is_some() && Policy::of(&replicas.node, &image, &self.topic).mode.kind().is_some();
+        // The store of a rehearsal has another cluster's records beyond the restored ones.
+        if is_uploaded && !image.store_role().is_rehearsal && state.integrity.tier.on_lacking() {
+            replicas.replication.log_start_moved.notify_one();
+            replicas.replication.to_tier.push(Arc::clone(self));
+        }
     }
 
     /// Appends batches from the object store to a leader that awaits it. Returns `false` if they do not continue its log.

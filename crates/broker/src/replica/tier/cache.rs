@@ -1,9 +1,10 @@
 //! Downloads that readers share, within `milena.tier.cache.bytes`.
 //!
 //! A download outlives the fetch that began it, so the next fetch finds it. Downloads in flight count against the limit. A part that is
-//! being read is not displaced: further readers wait instead, so that no part is downloaded again for each fetch.
+//! being read is not displaced at once, so that no part is downloaded again for each fetch. Further readers wait in the order of their
+//! arrival, and displace the parts that have had their turn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +19,10 @@ use super::{Tier, TierError, lock};
 
 /// An entry that was used more recently is not displaced, unless a reader has reached its end.
 const IN_USE: Duration = Duration::from_secs(2);
+/// A part that has been in the cache for this long gives way to a waiting reader, even if it is in use.
+const TURN: Duration = Duration::from_secs(5);
+/// A reader keeps its place between two fetches for this long.
+const PLACE_KEPT: Duration = Duration::from_secs(3);
 /// An entry that nobody has used for this long is dropped at the next download, even if the cache has space.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
 /// How long an error or a loaded manifest answers further readers.
@@ -44,7 +49,23 @@ pub(super) enum Content {
 type Outcome = Option<(Result<Content, TierError>, Monotonic)>;
 
 #[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<BTreeMap<Name, Entry>>);
+pub(super) struct Cache(Mutex<Contents>);
+
+/// How urgently a download is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A reader waits for it.
+    Now,
+    /// It is read ahead, and only while the cache is at most half in use.
+    Later,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    entries: BTreeMap<Name, Entry>,
+    /// The downloads that wait for space, with their sizes and when they were last asked for.
+    waiting: VecDeque<(Name, u64, Monotonic)>,
+}
 
 #[derive(Debug)]
 struct Entry {
@@ -66,6 +87,63 @@ impl Entry {
     fn is_idle(&self, now: Monotonic) -> bool {
         self.kept_until <= now && self.outcome.borrow().is_some()
     }
+
+    /// When its download ended, if its turn is over.
+    fn overdue_since(&self, now: Monotonic) -> Option<Monotonic> {
+        self.outcome.borrow().as_ref().map(|(_, at)| *at).filter(|at| *at + TURN <= now)
+    }
+}
+
+impl Contents {
+    /// Makes space for a download, or gives it a place among the waiting ones. Returns whether it may begin.
+    fn admit(&mut self, now: Monotonic, (name, bytes): (Name, u64), need: Need, limit: u64) -> bool {
+        // Indexes have a quarter of their own: a reader renews its index while it waits for space for a part.
+        let is_alike = |other: &Name| matches!(other, Name::Part(..)) == matches!(name, Name::Part(..));
+        let share = if matches!(name, Name::Part(..)) { limit / 4 * 3 } else { limit / 4 };
+        self.waiting.retain(|(.., asked_at)| now < *asked_at + PLACE_KEPT);
+        let place = self.waiting.iter().position(|(other, ..)| *other == name);
+        let earlier = self.waiting.iter().take(place.unwrap_or(usize::MAX));
+        let promised: u64 = earlier.filter(|(other, ..)| is_alike(other)).map(|(_, bytes, _)| bytes).sum();
+        let busy = || self.entries.iter().filter(|(other, entry)| is_alike(other) && !entry.is_idle(now));
+        let mut taken = promised + busy().map(|(_, entry)| entry.bytes).sum::<u64>();
+        let fits = |taken: u64| taken == 0 || taken + bytes <= if need == Need::Now { share } else { share / 2 };
+
+        let mut overdue: Vec<_> = busy().filter_map(|(other, it)| Some((it.overdue_since(now)?, *other, it.bytes))).collect();
+        overdue.retain(|_| need == Need::Now);
+        if !fits(taken - overdue.iter().map(|(.., bytes)| bytes).sum::<u64>()) {
+            match place {
+                Some(place) => self.waiting[place].2 = now,
+                None => self.waiting.extend((need == Need::Now).then_some((name, bytes, now))),
+            }
+            return false;
+        }
+        overdue.sort_unstable();
+        // The readers before this one displace parts for themselves.
+        taken -= promised;
+        for (_, other, bytes) in overdue {
+            if !fits(taken) {
+                self.entries.remove(&other);
+                taken -= bytes;
+            }
+        }
+        self.waiting.retain(|(other, ..)| *other != name);
+        self.drop_idle(now, limit.saturating_sub(bytes));
+        true
+    }
+
+    /// Drops the entries that were used least recently, until the others fit `limit` or are in use.
+    fn drop_idle(&mut self, now: Monotonic, limit: u64) {
+        let mut total: u64 = self.entries.values().map(|entry| entry.bytes).sum();
+        let mut idle: Vec<_> =
+            self.entries.iter().filter(|(_, it)| it.is_idle(now)).map(|(name, it)| (it.kept_until, *name, it.bytes)).collect();
+        idle.sort_unstable();
+        for (_, name, bytes) in idle {
+            if total > limit {
+                self.entries.remove(&name);
+                total -= bytes;
+            }
+        }
+    }
 }
 
 impl Tier {
@@ -75,7 +153,7 @@ impl Tier {
         F: Future<Output = Result<Content, TierError>> + Send + 'static,
     {
         let mut outcome = loop {
-            match self.begin((name, bytes), 1, &download) {
+            match self.begin((name, bytes), Need::Now, &download) {
                 Some(outcome) => break outcome,
                 None => self.node.os.clock.sleep(SPACE_POLL).await,
             }
@@ -88,45 +166,30 @@ impl Tier {
         ready.map_or(Err(TierError::Changed), |(result, _)| result)
     }
 
-    /// Begins a download unless it is cached, or the entries in use would exceed one in `shares` of the cache.
+    /// Begins a download unless it is cached, or must wait for space.
     pub(super) fn begin<F>(
         self: &Arc<Self>,
         (name, bytes): (Name, u64),
-        shares: u64,
+        need: Need,
         download: impl Fn() -> F,
     ) -> Option<watch::Receiver<Outcome>>
     where
         F: Future<Output = Result<Content, TierError>> + Send + 'static,
     {
-        let (now, bytes, mut entries) = (self.node.monotonic(), bytes.max(ENTRY_BYTES_MIN), lock(&self.cache.0));
-        if let Some(entry) = entries.get_mut(&name).filter(|entry| !entry.is_stale(now)) {
+        let (now, bytes, mut contents) = (self.node.monotonic(), bytes.max(ENTRY_BYTES_MIN), lock(&self.cache.0));
+        if let Some(entry) = contents.entries.get_mut(&name).filter(|entry| !entry.is_stale(now)) {
             entry.kept_until = now + IN_USE;
             return Some(entry.outcome.clone());
         }
-        entries.retain(|other, entry| *other != name && !entry.is_stale(now));
-        let limit = self.option(TIER_CACHE_BYTES).unsigned_abs();
-        let in_use: u64 = entries.values().filter(|entry| !entry.is_idle(now)).map(|entry| entry.bytes).sum();
-        // Indexes have a quarter of their own: a reader renews its index while it waits for space for a part.
-        let is_part = |name: &Name| matches!(name, Name::Part(..));
-        let of_kind: u64 =
-            entries.iter().filter(|(it, entry)| is_part(it) == is_part(&name) && !entry.is_idle(now)).map(|(_, it)| it.bytes).sum();
-        let share = if is_part(&name) { limit / 4 * 3 } else { limit / 4 };
-        if of_kind > 0 && of_kind + bytes > share / shares {
+        contents.entries.retain(|other, entry| *other != name && !entry.is_stale(now));
+        let was_waiting = contents.waiting.iter().any(|(other, ..)| *other == name);
+        if !contents.admit(now, (name, bytes), need, self.option(TIER_CACHE_BYTES).unsigned_abs()) {
+            self.node.metrics.tier_cache_waits.add(u64::from(need == Need::Now && !was_waiting));
             return None;
         }
-        let mut idle: Vec<_> =
-            entries.iter().filter(|(_, entry)| entry.is_idle(now)).map(|(name, it)| (it.kept_until, *name, it.bytes)).collect();
-        idle.sort_unstable();
-        let mut total = in_use + bytes + idle.iter().map(|(.., bytes)| bytes).sum::<u64>();
-        for (_, name, bytes) in idle {
-            if total > limit {
-                entries.remove(&name);
-                total -= bytes;
-            }
-        }
         let (sender, outcome) = watch::channel(None);
-        entries.insert(name, Entry { outcome: outcome.clone(), bytes, kept_until: now + IN_USE });
-        drop(entries);
+        contents.entries.insert(name, Entry { outcome: outcome.clone(), bytes, kept_until: now + IN_USE });
+        drop(contents);
         let (node, download) = (Arc::clone(&self.node), download());
         // It ends with its request, which has a time limit.
         tokio::spawn(async move { sender.send_replace(Some((download.await, node.monotonic()))) });
@@ -135,7 +198,7 @@ impl Tier {
 
     /// A reader has reached the end of the entry, so others may displace it.
     pub(super) fn release(&self, name: Name) {
-        if let Some(entry) = lock(&self.cache.0).get_mut(&name) {
+        if let Some(entry) = lock(&self.cache.0).entries.get_mut(&name) {
             entry.kept_until = self.node.monotonic();
         }
     }
@@ -158,5 +221,27 @@ mod tests {
 
         entry.kept_until = start + IN_USE;
         assert!(!entry.is_stale(start + UNUSED_MAX), "a use renews it");
+    }
+
+    #[test]
+    fn readers_that_never_finish_their_parts_take_turns() {
+        const PART: u64 = 4 << 20;
+        let name = |reader: u64| Name::Part(SegmentId { base: Offset::ZERO, epoch: Default::default(), random: reader }, Offset::ZERO);
+        let (mut contents, mut downloads) = (Contents::default(), [0; 10]);
+        // Three parts fit, and the readers always ask in the same order.
+        for tick in 0..600 {
+            let now = Monotonic(Duration::from_millis(tick * 100));
+            for reader in 0..10 {
+                if let Some(entry) = contents.entries.get_mut(&name(reader)) {
+                    entry.kept_until = now + IN_USE;
+                } else if contents.admit(now, (name(reader), PART), Need::Now, 4 * PART) {
+                    let (_, outcome) = watch::channel(Some((Ok(Content::Part(Bytes::new())), now)));
+                    contents.entries.insert(name(reader), Entry { outcome, bytes: PART, kept_until: now + IN_USE });
+                    downloads[reader as usize] += 1;
+                }
+                assert!(contents.entries.len() <= 3);
+            }
+        }
+        assert!(downloads.iter().all(|count| (3..=4).contains(count)), "{downloads:?}");
     }
 }

@@ -2,11 +2,14 @@
 //!
 //! Not here: the rules (`engine/tier`), and everything that changes a partition's objects (`maintenance/tiering`).
 //!
-//! Reading order: this file, `numbered`, `read`, `cache`, `status`.
+//! Reading order: this file, `owner`, `numbered`, `objects`, `reports`, `read`, `cache`, `status`.
 
 mod cache;
 mod numbered;
+pub(crate) mod objects;
+pub(crate) mod owner;
 pub(crate) mod read;
+mod reports;
 mod status;
 
 use std::collections::BTreeMap;
@@ -15,27 +18,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_config::TopicConfig;
-use milena_config::broker::TIER_BACKUP_ENABLE;
+use milena_config::broker::{TIER_BACKUP_ENABLE, TIER_VERIFY_REQUESTS_PER_MINUTE};
 use milena_config::option::Key as OptionKey;
-use milena_config::tiering::{StoreConfig, TopicTiering};
+use milena_config::tiering::{Backend, StoreConfig, TopicTiering};
+use milena_config::topic_config::Overrides;
 use milena_engine::journal::Key;
 use milena_engine::metadata::Image;
-use milena_engine::tier::sealed::{seal, unseal};
 use milena_engine::tier::{Manifest, Mode, names};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
 use milena_os::store::{Store, StoreError};
 use milena_protocol::ErrorCode;
 
 use self::cache::Cache;
+use self::objects::Faults;
+use self::owner::Ownership;
 use self::status::Status;
-pub(crate) use self::status::Subject;
+pub(crate) use self::status::{Point, Subject};
 use super::Replicas;
 use crate::cluster::NodeContext;
 use crate::runtime::refusal::Refusal;
 
-const OWNER_MAGIC: [u8; 8] = *b"milenao1";
-/// How long a broker relies on its cluster's claim before it reads the claim again.
-const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A throttled transfer may run this far ahead of its rate.
 const BURST: Duration = Duration::from_secs(1);
 
@@ -48,7 +50,8 @@ pub(crate) struct Tier {
     /// The latest known manifest of each hosted partition that has needed one.
     manifests: Mutex<BTreeMap<Key, Arc<Manifest>>>,
     cache: Cache,
-    owner_checked: tokio::sync::Mutex<Option<(Monotonic, Result<(), TierError>)>>,
+    pub(crate) ownership: Ownership,
+    pub(crate) faults: Faults,
     /// For each rate option, when the transfers so far would end at that rate.
     paces: Mutex<BTreeMap<&'static str, Monotonic>>,
 }
@@ -77,6 +80,26 @@ pub(crate) enum TierError {
         "the store's prefix belongs to cluster {0}; set another rsm.config.key.prefix, or take the prefix over with `milena cluster restore`"
     )]
     Foreign(String),
+    #[error(
+        "cluster {0} has taken the store's prefix over, so this cluster no longer uploads or deletes anything; \
+         stop this cluster, or take the prefix back with `milena cluster tier claim`"
+    )]
+    TakenOver(String),
+    #[error(
+        "the store lacks this cluster's claim in {0}, so it is another store or an older copy; give every broker the same rsm.config \
+         options and mounts, or move the cluster to this store with `milena cluster tier claim`"
+    )]
+    OtherStore(String),
+    #[error("the store ignores conditional writes (If-None-Match), so two leaders could overwrite each other; upgrade or replace it")]
+    Unconditional,
+    #[error("the cluster cannot claim the store's prefix: {0}")]
+    Claim(String),
+    #[error("this cluster is a rehearsal, and only reads the store")]
+    Rehearsal,
+    #[error("a later owner of the prefix has written the manifest; if that cluster is gone, run `milena cluster tier claim`")]
+    LaterOwner,
+    #[error("nothing is uploaded: {0}")]
+    Stopped(&'static str),
     #[error("the store has no manifest that lists offsets {} to {}; restore its objects, or give the records up with `milena delete-records`", .0.start, .0.end.get() - 1)]
     Unlisted(Range<Offset>),
     #[error("the manifest was written in leader epoch {0}, which is later than this leader's")]
@@ -100,11 +123,16 @@ impl TierError {
     }
 
     /// Whether the store has lost something, so that a retry does not help.
-    fn is_loss(&self) -> bool {
+    pub(crate) fn is_loss(&self) -> bool {
         matches!(
             self,
             Self::Store(StoreError::NotFound(_)) | Self::Corrupt(_) | Self::Incomplete(_) | Self::NoManifest(_) | Self::Unlisted(_)
         )
+    }
+
+    /// Whether the store cannot supply records to this cluster, however long it waits.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_loss() || matches!(self, Self::Foreign(_) | Self::TakenOver(_) | Self::Rehearsal)
     }
 }
 
@@ -115,21 +143,27 @@ impl From<TierError> for Refusal {
             TierError::Store(StoreError::NotFound(_)) | TierError::Corrupt(_) | TierError::Incomplete(_) => {
                 Self::because(ErrorCode::CorruptMessage, &error)
             }
-            TierError::Store(_) | TierError::Foreign(_) | TierError::Unlisted(_) | TierError::NoManifest(_) | TierError::Fenced(_) => {
-                Self::because(ErrorCode::KafkaStorageError, &error)
-            }
             TierError::Log(_) | TierError::Backup(_) | TierError::Changed => Self::storage(),
+            _ => Self::because(ErrorCode::KafkaStorageError, &error),
         }
     }
 }
 
 impl Policy {
     pub(crate) fn of(node: &NodeContext, image: &Image, topic: &str) -> Self {
-        let (config, none) = (node.options.config(), BTreeMap::new());
-        let overrides = image.topic_configs(topic).map_or(&none, AsRef::as_ref);
+        let none = BTreeMap::new();
+        Self::with_options(node, topic, image.topic_configs(topic).map_or(&none, AsRef::as_ref), None)
+    }
+
+    /// `has_backups` replaces this broker's `milena.tier.backup.enable`.
+    pub(crate) fn with_options(node: &NodeContext, topic: &str, overrides: &Overrides, has_backups: Option<bool>) -> Self {
+        let config = node.options.config();
         let tiering = TopicTiering::effective(overrides, &config.settings);
         let is_compacted = TopicConfig::effective(overrides, &config.settings).cleanup_policy.compact;
-        Self { mode: Mode::of(topic, &tiering, is_compacted, config.settings.get(TIER_BACKUP_ENABLE)), tiering }
+        Self {
+            mode: Mode::of(topic, &tiering, is_compacted, has_backups.unwrap_or_else(|| config.settings.get(TIER_BACKUP_ENABLE))),
+            tiering,
+        }
     }
 }
 
@@ -149,13 +183,19 @@ impl Tier {
     pub(crate) fn open(node: &Arc<NodeContext>) -> Result<Option<Arc<Self>>, StoreError> {
         let config = StoreConfig::of(&node.config.settings).map_err(|fault| StoreError::Failed(fault.to_string()))?;
         let Some(config) = config else { return Ok(None) };
+        let uses_environment = matches!(config.backend, Backend::S3 { key: None, .. });
+        if uses_environment && milena_os::process::environment().any(|(name, _)| name == "AWS_PROFILE") {
+            let hint = "the broker does not read profiles; it uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else the host's role";
+            tracing::warn!(hint, "aws_profile_ignored");
+        }
         Ok(Some(Arc::new(Self {
             store: Store::open(&node.os, &config)?,
             node: Arc::clone(node),
             status: Status::default(),
             manifests: Mutex::default(),
             cache: Cache::default(),
-            owner_checked: tokio::sync::Mutex::default(),
+            ownership: Ownership::default(),
+            faults: Faults::default(),
             paces: Mutex::default(),
         })))
     }
@@ -176,10 +216,7 @@ impl Tier {
         let loaded = match (self.latest_number(&directory).await?, &known) {
             (number, Some(known)) if number == known.number => return Ok(Arc::clone(known)),
             (0, _) => Arc::default(),
-            (number, _) => {
-                let corrupt = || TierError::Corrupt(self.store.full_name(&names::numbered(&directory, number)));
-                Arc::new(Manifest::parse(number, &self.read_numbered(&directory, number).await?).ok_or_else(corrupt)?)
-            }
+            (number, _) => Arc::new(self.read_manifest(key, number).await?),
         };
         let mut manifests = lock(&self.manifests);
         // A commit during the requests is newer. Otherwise the store is right, even if it has gone back.
@@ -188,6 +225,15 @@ impl Tier {
             *current = loaded;
         }
         Ok(Arc::clone(current))
+    }
+
+    /// Reads a manifest that was listed, even if it is known.
+    pub(crate) async fn read_manifest(&self, key: Key, number: u64) -> Result<Manifest, TierError> {
+        let directory = names::manifests(key);
+        let corrupt = || TierError::Corrupt(self.store.full_name(&names::numbered(&directory, number)));
+        let manifest = Manifest::parse(number, &self.read_numbered(&directory, number).await?).ok_or_else(corrupt)?;
+        self.ownership.on_epoch_seen(manifest.owner_epoch);
+        Ok(manifest)
     }
 
     /// Stores `manifest` as the successor of the one that it was derived from.
@@ -202,60 +248,32 @@ impl Tier {
     /// Forgets the partitions that this broker no longer hosts.
     pub(crate) fn retain(&self, is_hosted: impl Fn(Key) -> bool) {
         lock(&self.manifests).retain(|key, _| is_hosted(*key));
+        self.faults.retain(&is_hosted);
         self.status.retain(is_hosted);
-    }
-
-    /// Fails unless the prefix belongs to this cluster, and claims one that has no owner. All callers share one request.
-    pub(crate) async fn check_owner(&self) -> Result<(), TierError> {
-        let mut checked = self.owner_checked.lock().await;
-        let lasts = |result: &Result<(), TierError>| if result.is_ok() { OWNER_CHECK_INTERVAL } else { BURST };
-        if let Some((_, result)) = checked.as_ref().filter(|(at, result)| self.node.monotonic() < *at + lasts(result)) {
-            return result.clone();
-        }
-        let result = match self.owner().await {
-            Ok((_, Some(owner))) if owner == self.node.cluster.id => Ok(()),
-            Ok((_, Some(owner))) => Err(TierError::Foreign(owner.escape_debug().to_string())),
-            Ok((number, None)) => self.claim(number).await,
-            Err(error) => Err(error),
-        };
-        checked.insert((self.node.monotonic(), result)).1.clone()
-    }
-
-    /// As [`Tier::check_owner`], without relying on an earlier result. Another cluster may have taken over since.
-    pub(crate) async fn recheck_owner(&self) -> Result<(), TierError> {
-        self.owner_checked.lock().await.take();
-        self.check_owner().await
-    }
-
-    /// The number of the latest claim, and its cluster.
-    pub(crate) async fn owner(&self) -> Result<(u64, Option<String>), TierError> {
-        let number = self.latest_number(names::OWNER).await?;
-        if number == 0 {
-            return Ok((0, None));
-        }
-        let bytes = self.read_numbered(names::OWNER, number).await?;
-        let id =
-            unseal(OWNER_MAGIC, &bytes).ok_or_else(|| TierError::Corrupt(self.store.full_name(&names::numbered(names::OWNER, number))))?;
-        Ok((number, Some(String::from_utf8_lossy(id).into_owned())))
-    }
-
-    /// Makes this cluster the owner, unless claim `number` has a successor already.
-    pub(crate) async fn claim(&self, number: u64) -> Result<(), TierError> {
-        self.append(names::OWNER, number + 1, seal(OWNER_MAGIC, self.node.cluster.id.as_bytes()).into(), 10).await
     }
 
     /// Waits until the broker-wide limit `rate` allows another `bytes`.
     pub(crate) async fn pace(&self, rate: OptionKey<i64>, bytes: u64) {
-        let (now, cost) = (self.node.monotonic(), Duration::from_secs_f64(bytes as f64 / self.option(rate) as f64));
-        let turn = {
-            let mut paces = lock(&self.paces);
-            let end = paces.entry(rate.row.name).or_default();
-            let turn = if cost < Duration::from_nanos(1) { now } else { now.max(*end) };
-            *end = turn + cost;
-            turn
-        };
-        if turn > now + BURST {
+        let turn = self.reserve(rate, bytes);
+        if turn > self.node.monotonic() + BURST {
             self.node.os.clock.sleep_until(turn.0 - BURST).await;
         }
+    }
+
+    /// When the background verification may send `requests` more. Partitions get their turns in the order in which they ask.
+    pub(crate) fn reserve_verification(&self, requests: u64) -> Monotonic {
+        const MINUTE: Duration = Duration::from_secs(60);
+        // The rate is per minute, and one minute's requests may be sent at once.
+        Monotonic(self.reserve(TIER_VERIFY_REQUESTS_PER_MINUTE, requests * MINUTE.as_secs()).0.saturating_sub(MINUTE))
+    }
+
+    /// When another `amount` would begin if everything so far had kept to `rate` per second.
+    fn reserve(&self, rate: OptionKey<i64>, amount: u64) -> Monotonic {
+        let (now, cost) = (self.node.monotonic(), Duration::from_secs_f64(amount as f64 / self.option(rate) as f64));
+        let mut paces = lock(&self.paces);
+        let end = paces.entry(rate.row.name).or_default();
+        let turn = if cost < Duration::from_nanos(1) { now } else { now.max(*end) };
+        *end = turn + cost;
+        turn
     }
 }

@@ -13,7 +13,8 @@ impl Tier {
         Ok(self.numbers(directory).await?.last().copied().unwrap_or(0))
     }
 
-    async fn numbers(&self, directory: &str) -> Result<Vec<u64>, TierError> {
+    /// The numbers in `directory`, in ascending order.
+    pub(crate) async fn numbers(&self, directory: &str) -> Result<Vec<u64>, TierError> {
         Ok(self.store.list(directory).await?.iter().filter_map(|entry| names::number_of(entry)).collect())
     }
 
@@ -28,7 +29,6 @@ impl Tier {
     /// Makes `content` the latest object under `number`, and keeps `kept` objects in all. Fails if another writer got there first.
     pub(crate) async fn append(&self, directory: &str, number: u64, content: Bytes, kept: usize) -> Result<(), TierError> {
         let name = names::numbered(directory, number);
-
         match self.store.create(&name, content.clone()).await {
             // A retry can meet the object of its own first attempt.
             Err(StoreError::Exists(_)) if self.read_numbered(directory, number).await? == content => {}

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_config::broker::{REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS, REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND};
+use milena_config::broker::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS;
 use milena_engine::journal::Key;
 use milena_engine::log::{AbortedTransaction, TimeOffset};
+use milena_engine::metadata::EPOCH_MARGIN;
+use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::view::Isolation;
 use milena_engine::tier::{Manifest, Part, SegmentId, SegmentIndex, TierSegment, names};
-use milena_engine::types::{Offset, Timestamp};
+use milena_engine::types::{LeaderEpoch, Offset, Timestamp};
 use milena_os::store::StoreError;
 
-use super::cache::{Content, Name};
+use super::cache::{Content, Name, Need};
 use super::{Subject, Tier, TierError};
 use crate::replica::partition::read::Ask;
 
@@ -25,6 +27,8 @@ const READ_AHEAD: usize = 2;
 pub(crate) struct LoadedPart {
     tier: Arc<Tier>,
     segment: TierSegment,
+    /// The reader may have no record from this offset on.
+    end: Offset,
     index: Arc<SegmentIndex>,
     part: Part,
     bytes: Bytes,
@@ -34,7 +38,7 @@ impl LoadedPart {
     /// The batches that `ask` may have, and the aborted transactions among them.
     pub(crate) fn slice(&self, ask: Ask) -> (Bytes, Vec<AbortedTransaction>) {
         let from = ask.want.fetch_offset;
-        let slice = Part::slice(&self.bytes, &(from..self.segment.end), ask.max_bytes, ask.one_at_least);
+        let slice = Part::slice(&self.bytes, &(from..self.end), ask.max_bytes, ask.one_at_least);
         if slice.end >= self.part.end {
             self.tier.release(Name::Part(self.segment.id, self.part.end));
         }
@@ -45,7 +49,7 @@ impl LoadedPart {
     /// All batches from `from` on.
     pub(crate) fn rest(&self, from: Offset) -> Bytes {
         self.tier.release(Name::Part(self.segment.id, self.part.end));
-        self.bytes.slice(Part::slice(&self.bytes, &(from..self.segment.end), u64::MAX, true).bytes)
+        self.bytes.slice(Part::slice(&self.bytes, &(from..self.end), u64::MAX, true).bytes)
     }
 }
 
@@ -60,8 +64,9 @@ impl Tier {
         }
     }
 
-    /// The part that holds `offset`.
-    pub(crate) async fn read(self: &Arc<Self>, key: Key, offset: Offset) -> Result<LoadedPart, TierError> {
+    /// The part that holds the first of `offsets`. Beyond their end, the store may have another cluster's records.
+    pub(crate) async fn read(self: &Arc<Self>, key: Key, offsets: Range<Offset>) -> Result<LoadedPart, TierError> {
+        let (offset, end) = (offsets.start, offsets.end);
         let read = self.with_manifest(key, offset..offset.plus(1), |manifest| async move {
             let segment = *manifest.segment_at(offset).expect("the manifest covers the offset");
             let index = self.index(key, &segment).await?;
@@ -69,7 +74,7 @@ impl Tier {
             let (part, later) = index.parts_from(offset).split_first().ok_or_else(corrupt)?;
             self.read_ahead(key, &manifest, &segment, [&[*part], later].concat());
             let (part, bytes) = (*part, self.part(key, segment.id, *part).await?);
-            Ok(LoadedPart { tier: Arc::clone(self), segment, index, part, bytes })
+            Ok(LoadedPart { tier: Arc::clone(self), segment, end: end.min(segment.end), index, part, bytes })
         });
         read.await
     }
@@ -132,7 +137,9 @@ impl Tier {
         offsets: Range<Offset>,
         read: impl Fn(Arc<Manifest>) -> F,
     ) -> Result<T, TierError> {
-        let covers = |manifest: &Arc<Manifest>| offsets.is_empty() || (manifest.start() <= offsets.start && offsets.end <= manifest.end());
+        let lists = |manifest: &Manifest| manifest.start() <= offsets.start && offsets.end <= manifest.end();
+        let covers =
+            |manifest: &Arc<Manifest>| offsets.is_empty() || (lists(manifest) && !self.is_foreign(key, manifest, offsets.end.plus(-1)));
         if let Some(known) = self.known_manifest(key).filter(covers) {
             match read(known).await {
                 Err(TierError::Store(StoreError::NotFound(_))) => {}
@@ -151,6 +158,18 @@ impl Tier {
             Err(error) => Err(error),
         };
         self.noting(key, result)
+    }
+
+    /// Whether a later owner has written other records at `offset`. Its leader epochs are far beyond this cluster's.
+    fn is_foreign(&self, key: Key, manifest: &Manifest, offset: Offset) -> bool {
+        let image = self.node.image();
+        let role = image.store_role();
+        let is_later_owner = manifest.owner_epoch > role.claim.map_or(0, |claim| claim.epoch);
+        // A rehearsal's own epochs are as far beyond those of its restored records as a later owner's are.
+        let margin = if role.is_rehearsal { EPOCH_MARGIN / 2 } else { 0 };
+        let own_epoch =
+            || image.topic_by_id(key.topic)?.partitions.get(&key.partition).map(|it| LeaderEpoch(it.leader_epoch.get() - margin));
+        is_later_owner && image.link_mode(key.topic) == LinkMode::Unlinked && manifest.epoch_of(offset) > own_epoch()
     }
 
     fn noting<T>(&self, key: Key, result: Result<T, TierError>) -> Result<T, TierError> {
@@ -174,35 +193,21 @@ impl Tier {
 
     /// Begins the first of `parts`, and the next ones and the next index while the cache is at most half in use.
     fn read_ahead(self: &Arc<Self>, key: Key, manifest: &Manifest, segment: &TierSegment, parts: Vec<Part>) {
-        for (part, shares) in parts.iter().zip([1].into_iter().chain([2; READ_AHEAD])) {
-            self.begin((Name::Part(segment.id, part.end), part.length.into()), shares, || self.download_part(key, segment.id, *part));
+        for (part, need) in parts.iter().zip([Need::Now].into_iter().chain([Need::Later; READ_AHEAD])) {
+            self.begin((Name::Part(segment.id, part.end), part.length.into()), need, || self.download_part(key, segment.id, *part));
         }
         if let Some(next) = manifest.segment_at(segment.end).filter(|_| parts.len() <= READ_AHEAD) {
-            self.begin((Name::Index(next.id), next.index_bytes.into()), 2, || self.download_index(key, next.id));
+            self.begin((Name::Index(next.id), next.index_bytes.into()), Need::Later, || self.download_index(key, next.id));
         }
     }
 
     fn download_index(self: &Arc<Self>, key: Key, id: SegmentId) -> impl Future<Output = Result<Content, TierError>> + use<> {
-        let (tier, name) = (Arc::clone(self), names::index(key, id));
-        async move {
-            let index = SegmentIndex::parse(id, &tier.store.get(&name, None).await?);
-            let index = index.ok_or_else(|| TierError::Corrupt(tier.store.full_name(&name)))?;
-            tier.status.on_downloaded(key, &name);
-            Ok(Content::Index(Arc::new(index)))
-        }
+        let tier = Arc::clone(self);
+        async move { Ok(Content::Index(Arc::new(tier.fetch_index(key, id).await?))) }
     }
 
     fn download_part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> impl Future<Output = Result<Content, TierError>> + use<> {
-        let (tier, name) = (Arc::clone(self), names::batches(key, id, part.object));
-        async move {
-            tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
-            let bytes = tier.store.get(&name, Some(part.range())).await?;
-            tier.node.metrics.tier_downloaded_bytes.add(bytes.len() as u64);
-            if !part.matches(&bytes) {
-                return Err(TierError::Corrupt(tier.store.full_name(&name)));
-            }
-            tier.status.on_downloaded(key, &name);
-            Ok(Content::Part(bytes))
-        }
+        let tier = Arc::clone(self);
+        async move { tier.fetch_part(key, id, part).await.map(Content::Part) }
     }
 }

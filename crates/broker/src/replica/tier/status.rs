@@ -1,4 +1,4 @@
-//! What has gone wrong with the object store, and how long uploads have been pending.
+//! What has gone wrong with the object store, how long uploads have been pending, and how recent the stored records are.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use milena_admin::storage::{TierPartition, TierReport};
 use milena_config::tiering;
 use milena_engine::journal::Key;
+use milena_engine::tier::report::{Report, ReportedBackup, ReportedPartition};
 use milena_engine::tier::{Mode, names};
-use milena_engine::types::Monotonic;
+use milena_engine::types::{Monotonic, Timestamp};
 
 use super::{Policy, Tier, TierError, lock};
 use crate::cluster::NodeContext;
@@ -36,6 +37,18 @@ pub(crate) struct Status {
     problems: Mutex<BTreeMap<Subject, Problem>>,
     /// Since when an upload has been due.
     pending: Mutex<BTreeMap<Key, Monotonic>>,
+    /// The partitions that this broker leads and uploads.
+    points: Mutex<BTreeMap<Key, Point>>,
+    /// The metadata backup, if this broker maintains it.
+    backup: Mutex<Option<ReportedBackup>>,
+}
+
+/// A partition's recovery point.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Point {
+    pub(crate) reported: ReportedPartition,
+    /// This leader has checked all objects of the partition.
+    pub(crate) is_surveyed: bool,
 }
 
 #[derive(Debug)]
@@ -85,7 +98,35 @@ impl Status {
         }
     }
 
+    /// `None` if this broker no longer leads and uploads the partition.
+    pub(crate) fn set_point(&self, key: Key, point: Option<Point>) {
+        match point {
+            Some(point) => lock(&self.points).insert(key, point),
+            None => lock(&self.points).remove(&key),
+        };
+    }
+
+    pub(crate) fn set_backup(&self, backup: Option<ReportedBackup>) {
+        *lock(&self.backup) = backup;
+    }
+
+    /// The contents of this broker's next report, without its time and interval.
+    pub(super) fn report(&self) -> Report {
+        let partitions = lock(&self.points).iter().map(|(key, point)| (*key, point.reported)).collect();
+        Report { backup: *lock(&self.backup), partitions, ..Report::default() }
+    }
+
+    /// The recovery point of `key`, if a restore could rely on it.
+    fn verified_point(&self, key: Key) -> Option<Timestamp> {
+        let point = lock(&self.points).get(&key).copied().filter(|point| point.is_surveyed)?;
+        let problems = lock(&self.problems);
+        let is_lost = |subject: Subject| problems.get(&subject).is_some_and(|problem| problem.error.is_loss());
+        let is_in_doubt = problems.contains_key(&Subject::Cluster) || is_lost(Subject::Upkeep(key)) || is_lost(Subject::Loss(key));
+        point.reported.complete_at.filter(|_| !is_in_doubt)
+    }
+
     pub(super) fn retain(&self, is_hosted: impl Fn(Key) -> bool) {
+        lock(&self.points).retain(|key, _| is_hosted(*key));
         lock(&self.pending).retain(|key, _| is_hosted(*key));
         lock(&self.problems).retain(|subject, _| match subject {
             Subject::Cluster => true,
@@ -140,16 +181,26 @@ impl Replicas {
         let pending = lock(&tier.status.pending).clone();
         let delay_ms = |since: &Monotonic| u64::try_from(now.0.saturating_sub(since.0).as_millis()).unwrap_or(u64::MAX);
         report.upload_delay_ms = pending.values().map(delay_ms).max().unwrap_or(0);
+        let role = image.store_role();
+        (report.is_rehearsal, report.is_restore_unfinished) = (role.is_rehearsal, role.is_restore_unfinished);
+        report.lacks_owner_epochs = tier.ownership.is_unstamped();
+        let mut oldest_point = lock(&tier.status.backup).and_then(|backup| backup.current_at);
         for topic in hosted.topics() {
-            let mode = lists_partitions.then(|| Policy::of(node, &image, &topic.name).mode);
+            let policy = Policy::of(node, &image, &topic.name);
+            let is_uploaded = (policy.mode.kind().is_some() || policy.tiering.is_enabled) && !role.is_rehearsal;
             for partition in topic.partitions().filter(|partition| partition.is_leader()) {
+                if is_uploaded && !policy.tiering.is_copy_disabled {
+                    let point = tier.status.verified_point(partition.key());
+                    oldest_point = oldest_point.into_iter().chain(point).min();
+                    report.unverified += u64::from(point.is_none());
+                }
                 let manifest = tier.known_manifest(partition.key());
                 let bytes = manifest.as_ref().map(|manifest| manifest.bytes());
                 let is_restoring = partition.awaits_store();
                 // A log that is being restarted in the tier is out of service, and its ends are unknown.
                 let Ok(ends) = partition.look(|log, _| (log.end().get(), log.size())) else { continue };
                 (report.bytes, report.restoring) = (report.bytes + bytes.unwrap_or(0), report.restoring + u64::from(is_restoring));
-                let Some(mode) = mode else { continue };
+                let Some(mode) = Some(policy.mode).filter(|_| lists_partitions) else { continue };
                 let mut listed = TierPartition::default();
                 (listed.topic, listed.partition) = (topic.name.to_string(), partition.index.get());
                 (listed.is_tiered, listed.is_backed_up, listed.is_restoring) = (mode == Mode::Tiered, mode == Mode::Backup, is_restoring);
@@ -157,9 +208,11 @@ impl Replicas {
                 (listed.log_end, listed.local_bytes) = ends;
                 listed.stored_end = manifest.filter(|it| !it.segments().is_empty()).map(|it| it.end().get());
                 (listed.stored_bytes, listed.upload_delay_ms) = (bytes, pending.get(&partition.key()).map_or(0, delay_ms));
+                listed.topic_id = Some(partition.topic_id.0);
                 report.partitions.push(listed);
             }
         }
+        report.recovery_point_age_ms = oldest_point.map(|point| node.now().wall.get().saturating_sub(point.get()).max(0).unsigned_abs());
         Some(report)
     }
 }

@@ -11,6 +11,7 @@ use super::RepairError;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::peers::{Action, PeerResponse, Peers};
+use crate::replica::tier::{Policy, TierError};
 
 /// What belongs at the start of the requested offsets.
 #[derive(Debug, Default)]
@@ -104,13 +105,45 @@ impl<'a> Sources<'a> {
                 }
             }
         }
+        let stored = self.supply_from_store(&wanted, from).await;
+        if let Ok(Some(supply)) = stored {
+            return Ok(supply);
+        }
         // Without compaction, a gap on one replica may be damage that it has not noticed.
         let is_gap_real = compacts || self.partition.cleaned_to().is_some() || sparse.len() == replicas.len();
-        let is_accepted = self.partition.integrity(|it| it.is_loss_accepted(&wanted));
+        // Records are not given up while the store may have them.
+        let is_accepted = self.partition.integrity(|it| it.is_loss_accepted(&wanted)) && stored.is_ok();
         match sparse.into_iter().max_by_key(|supply| supply.bytes.len()) {
             Some(supply) if is_gap_real || is_accepted => Ok(supply),
             None if is_accepted => Ok(Supply::nothing(resumes_at, true)),
             Some(_) | None => Err(RepairError::NoSource(from)),
+        }
+    }
+
+    /// The uploaded batches from `from` on. Fails if the store cannot tell at the moment.
+    async fn supply_from_store(&self, wanted: &Range<Offset>, from: Offset) -> Result<Option<Supply>, TierError> {
+        let (node, key) = (&self.replicas.node, self.partition.key());
+        let is_uploaded = Policy::of(node, &node.image(), &self.partition.topic).mode.kind().is_some();
+        // The upload may have values whose tombstones have left the log since.
+        let may_revive = self.partition.purged_to() > from;
+        let Some(tier) = self.replicas.tier.as_ref().filter(|_| is_uploaded && !may_revive) else { return Ok(None) };
+        let read = async {
+            tier.check_owner().await?;
+            let manifest = tier.load_manifest(key).await?;
+            let end = self.partition.look(|log, _| manifest.agreed_end(log))?.min(wanted.end);
+            if manifest.segment_at(from).is_none() || end <= from {
+                return Ok(None);
+            }
+            let part = tier.read(key, from..end).await?;
+            let bytes = part.rest(from);
+            let covers_to = batches(&bytes).map_while(Result::ok).last().map(|last| Offset(last.last_offset()).plus(1));
+            let covers_to = covers_to.filter(|_| hole::batches_within(&bytes, wanted).is_some());
+            Ok(covers_to.map(|covers_to| Supply { bytes: bytes.to_vec(), covers_to, ..Supply::default() }))
+        };
+        match tier.in_time(read).await {
+            Some(Err(error)) if TierError::is_final(&error) => Ok(None),
+            Some(result) => result,
+            None => Err(TierError::Changed),
         }
     }
 

@@ -7,4 +7,6 @@ pub(super) fn look(replicas: &Replicas) {
     metrics.tier_bytes.set(report.bytes.cast_signed());
     metrics.tier_upload_delay.set((report.upload_delay_ms / 1000).cast_signed());
     metrics.tier_problems.set(report.problem_count.cast_signed());
+    metrics.tier_recovery_point_age.set((report.recovery_point_age_ms.unwrap_or(0) / 1000).cast_signed());
+    metrics.tier_unverified.set(report.unverified.cast_signed());
 }

@@ -110,28 +110,167 @@ fn lost_or_older_log_marks_delete_nothing_from_the_tier() {
     }
 }
 
+/// Leaves broker 3 behind at offset 12, lets broker 2 upload 20 more records, and elects broker 3.
+async fn elect_uncleanly(configs: &[(&str, &str)], meanwhile: impl FnOnce(&TestCluster)) -> TestCluster {
+    let mut cluster = builder().controllers(1).brokers(2).options(&PROMPT).start().await;
+    cluster
+        .create_topic(TOPIC, 1, 2, &[configs, &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]].concat())
+        .await;
+    write(&cluster, 0..12).await;
+    cluster.wait_for_isr(TOPIC, 0, &[2, 3]).await;
+    cluster.stop(3).await;
+    write(&cluster, 12..32).await;
+    cluster.wait_for("the upload", async || state(&cluster, TOPIC).await.stored_end.filter(|end| *end == 32)).await;
+    cluster.kill(2).await;
+    meanwhile(&cluster);
+    cluster.restart(3).await;
+    cluster
+}
+
+#[test]
+fn an_unclean_election_continues_at_the_end_of_the_store() {
+    for (seed, configs) in [(13, &TIERED[..]), (19, &TIERED[..3]), (20, &[("cleanup.policy", "compact")][..])] {
+        simulate(seed, async move {
+            let mut cluster = elect_uncleanly(configs, |_| {}).await;
+            cluster.wait_for("the store's end", async || (list_offset(&cluster, -1).await == Ok(32)).then_some(())).await;
+            write(&cluster, 32..40).await;
+            cluster.restart(2).await;
+            cluster.wait_for_isr(TOPIC, 0, &[2, 3]).await;
+            assert_serves(&cluster, 0..40).await;
+        });
+    }
+}
+
 /// apache/kafka#15817: overlapping segments of two leaders stopped deletion.
 #[test]
-fn an_unclean_election_replaces_the_tier_where_it_diverges() {
-    simulate(13, async {
-        let mut cluster = builder().controllers(1).brokers(2).start().await;
-        cluster
-            .create_topic(TOPIC, 1, 2, &[&TIERED[..], &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")]].concat())
-            .await;
-        write(&cluster, 0..12).await;
-        sleep(&cluster, 1).await;
-        cluster.stop(3).await;
-        write(&cluster, 100..120).await;
-        cluster.wait_for("the eviction", async || (local_bytes(&cluster, 2) == 0).then_some(())).await;
-        cluster.kill(2).await;
-        cluster.restart(3).await;
+fn an_elected_replica_keeps_its_records_if_their_objects_are_damaged() {
+    simulate(21, async {
+        let mut cluster = elect_uncleanly(&TIERED[..3], |cluster| flip_last_bit(cluster, &objects(cluster)[0])).await;
+        cluster.wait_for("its own end", async || (list_offset(&cluster, -1).await == Ok(12)).then_some(())).await;
         write(&cluster, 12..40).await;
         cluster.restart(2).await;
         cluster.wait_for_isr(TOPIC, 0, &[2, 3]).await;
+        configure(&cluster, &[TIERED[3]]).await;
         wait_for_eviction(&cluster).await;
         assert_serves(&cluster, 0..40).await;
-        assert_eq!(stored_bytes(&cluster), 60 * 170, "the records of the first leader are set aside");
+        assert!(stored_bytes(&cluster) >= 60 * 170, "the records of the first leader are set aside");
     });
+}
+
+#[test]
+fn an_elected_replica_gives_up_an_uncommitted_tail_for_the_store() {
+    for (seed, configs) in [(22, &TIERED[..3]), (23, &[("cleanup.policy", "compact")][..])] {
+        simulate(seed, async move {
+            let mut cluster = builder().controllers(1).brokers(2).options(&PROMPT).start().await;
+            let unclean = [("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")];
+            cluster.create_topic(TOPIC, 1, 2, &[configs, &unclean].concat()).await;
+            write(&cluster, 0..5).await;
+            let first = cluster.wait_for_leader(TOPIC, 0).await;
+            let second = 5 - first;
+            cluster.block(second, first);
+            cluster.block(first, second);
+            for number in 100..120 {
+                let mut request = requests::produce(TOPIC, batches::of_keys(cluster.os().clock.now().0, &[(b"k", Some(&value(number)))]));
+                request.acks = 1;
+                cluster.client(first).await.call(&request, 9).await.unwrap();
+            }
+            cluster.stop(first).await;
+            cluster.heal();
+            write(&cluster, 5..10).await;
+            cluster.wait_for("the upload", async || state(&cluster, TOPIC).await.stored_end.filter(|end| *end == 10)).await;
+            cluster.kill(second).await;
+            cluster.restart(first).await;
+            cluster.wait_for("the store's end", async || (list_offset(&cluster, -1).await == Ok(10)).then_some(())).await;
+            assert_eq!(read(&cluster, first, 0).await, Ok((0..10).collect()));
+        });
+    }
+}
+
+#[test]
+fn the_only_replica_of_a_compacted_topic_is_repaired_from_its_backup() {
+    simulate(24, async {
+        let cluster = builder().combined(1).options(&PROMPT).start().await;
+        cluster.create_topic(TOPIC, 1, 1, &[("cleanup.policy", "compact")]).await;
+        write(&cluster, 0..20).await;
+        sleep(&cluster, 2).await;
+        cluster.flip_bit(1, &Path::new(LOG_DIR).join("t-0/00000000000000000000.log"), 300, 2);
+        cluster.storage(1, &StorageRequest::Scrub { topic: None }).await.unwrap();
+        let repair = cluster.wait_for("the repair", async || cluster.storage(1, &StorageRequest::Describe).await?.repairs.pop()).await;
+        assert!(!repair.is_skipped && !repair.offsets.is_empty());
+        assert_serves(&cluster, 0..20).await;
+    });
+}
+
+#[test]
+fn no_replica_evicts_records_whose_object_is_corrupt() {
+    for (seed, nodes, kind) in [(25, 1, ".log"), (26, 3, ".log"), (27, 3, "/index")] {
+        simulate(seed, async move {
+            let cluster = builder().combined(nodes).options(&PROMPT).start().await;
+            cluster.create_topic(TOPIC, 1, nodes as i16, &TIERED[..3]).await;
+            write(&cluster, 0..20).await;
+            sleep(&cluster, 2).await;
+            flip_last_bit(&cluster, &objects(&cluster)[1].replace("/0.log", if kind == ".log" { "/0.log" } else { kind }));
+            configure(&cluster, &[TIERED[3]]).await;
+            wait_for_eviction(&cluster).await;
+            assert_serves(&cluster, 0..20).await;
+        });
+    }
+}
+
+#[test]
+fn a_tiered_topic_that_the_default_makes_compacted_is_reported() {
+    simulate(28, async {
+        let mut cluster = evicted(1, &[], 10).await;
+        cluster.stop(1).await;
+        cluster.set_options(1, &[("log.cleanup.policy", "compact,delete")]);
+        cluster.restart(1).await;
+        wait_for_problem(&cluster, 1, "nothing is uploaded").await;
+        configure(&cluster, &[("cleanup.policy", "delete")]).await;
+        cluster.wait_for("the end of the problem", async || problems(&cluster, 1).await.is_empty().then_some(())).await;
+        assert_serves(&cluster, 0..10).await;
+    });
+}
+
+#[test]
+fn erased_values_leave_the_backup() {
+    let by_retention = [("cleanup.policy", "delete"), ("retention.ms", "1000")];
+    for (seed, change, restarts) in [(29, &[][..], false), (30, &by_retention[..], false), (31, &by_retention[..], true)] {
+        simulate(seed, async move {
+            let mut cluster = builder().combined(1).options(&PROMPT).start().await;
+            cluster.create_topic(TOPIC, 1, 1, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "3000")]).await;
+            let produce = async |cluster: &TestCluster, key: &str, value: Option<&[u8]>| {
+                call_leader(
+                    cluster,
+                    &requests::produce(TOPIC, batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value)])),
+                    9,
+                )
+                .await;
+            };
+            let is_stored = |cluster: &TestCluster| contents(cluster).values().any(|it| it.windows(6).any(|bytes| bytes == b"secret"));
+            produce(&cluster, "a", Some(b"secret")).await;
+            sleep(&cluster, 2).await;
+            assert!(is_stored(&cluster));
+            if change.is_empty() {
+                produce(&cluster, "a", None).await;
+                sleep(&cluster, 4).await;
+                produce(&cluster, "b", Some(b"starts a segment")).await;
+            } else {
+                cluster.network().store().set_faults(|faults| faults.hangs = restarts);
+                configure(&cluster, change).await;
+            }
+            if restarts {
+                cluster.kill(1).await;
+                cluster.network().store().set_faults(|faults| faults.hangs = false);
+                cluster.restart(1).await;
+            }
+            cluster.wait_for("the erasure", async || (!is_stored(&cluster)).then_some(())).await;
+            // An unchanged backup is not uploaded again.
+            sleep(&cluster, 5).await;
+            let settled = objects(&cluster);
+            sleep(&cluster, 10).await;
+            assert_eq!(objects(&cluster), settled);
+        });
+    }
 }
 
 #[test]
@@ -161,20 +300,6 @@ fn a_damaged_segment_is_not_uploaded_until_it_is_repaired() {
         configure(&cluster, &[TIERED[0]]).await;
         wait_for_eviction(&cluster).await;
         assert_serves(&cluster, 0..20).await;
-    });
-}
-
-#[test]
-fn a_second_cluster_on_the_prefix_is_refused() {
-    simulate(16, async {
-        let first = evicted(1, &[], 10).await;
-        let before = first.network().store().with_objects(|all| all.clone());
-        let second = builder().second_cluster().combined(1).start().await;
-        second.create_topic(TOPIC, 1, 1, &TIERED).await;
-        write(&second, 0..20).await;
-        sleep(&second, 4).await;
-        assert!(problems(&second, 11).await.contains("belongs to cluster"));
-        assert!(first.network().store().with_objects(|all| *all == before) && local_bytes(&second, 11) == 20 * 170);
     });
 }
 

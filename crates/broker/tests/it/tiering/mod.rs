@@ -1,15 +1,22 @@
 //! Tiered storage in a simulated cluster. The simulator's tier world adds random faults.
 
+mod costs;
 mod failures;
+mod ownership;
 mod reading;
 mod restore;
+mod verifying;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use milena_admin::storage::{StorageRequest, TierPartition};
+use bytes::Bytes;
+use milena_admin::storage::verify::Depth;
+use milena_admin::storage::{RestoreOptions, StorageRequest, TierPartition, TierReport};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_testkit::cluster::{ClusterBuilder, LOG_DIR};
@@ -28,6 +35,7 @@ const OPTIONS: [(&str, &str); 10] = [
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
 ];
+const PROMPT: [(&str, &str); 2] = [("milena.tier.upload.deadline.ms", "500"), ("log.cleaner.backoff.ms", "300")];
 /// Segments of a few batches that leave the disk soon.
 const TIERED: [(&str, &str); 4] =
     [("remote.storage.enable", "true"), ("segment.index.bytes", "72"), ("index.interval.bytes", "1"), ("local.retention.ms", "1000")];
@@ -77,7 +85,8 @@ async fn call_leader<R: milena_testkit::Request>(cluster: &TestCluster, request:
 async fn write(cluster: &TestCluster, numbers: std::ops::Range<i64>) {
     let mut client = cluster.client(cluster.wait_for_leader(TOPIC, 0).await).await;
     for number in numbers {
-        let request = requests::produce(TOPIC, batches::of_values(cluster.os().clock.now().0, &[&value(number)]));
+        // A compacted topic needs keys. An empty one takes as many bytes as none.
+        let request = requests::produce(TOPIC, batches::of_keys(cluster.os().clock.now().0, &[(b"", Some(&value(number)))]));
         assert_eq!(client.call(&request, 9).await.unwrap().responses[0].partition_responses[0].error_code, 0);
     }
 }
@@ -146,7 +155,60 @@ async fn state(cluster: &TestCluster, topic: &str) -> TierPartition {
 }
 
 async fn problems(cluster: &TestCluster, node: i32) -> String {
-    cluster.storage(node, &StorageRequest::Describe).await.unwrap().tier.unwrap().problems.join("; ")
+    report(cluster, node).await.problems.join("; ")
+}
+
+async fn report(cluster: &TestCluster, node: i32) -> TierReport {
+    cluster.storage(node, &StorageRequest::Describe).await.unwrap().tier.unwrap()
+}
+
+async fn wait_for_problem(cluster: &TestCluster, node: i32, words: &str) {
+    cluster.wait_for(words, async || problems(cluster, node).await.contains(words).then_some(())).await;
+}
+
+/// The refusal, or else the problems and unchecked items. It is empty after a complete restore.
+async fn restore_with(cluster: &TestCluster, choose: impl FnOnce(&mut RestoreOptions)) -> String {
+    let mut options = RestoreOptions::default();
+    choose(&mut options);
+    match cluster.restore(options, false).await {
+        Ok(restored) => [restored.verification.findings.problems, restored.verification.findings.unchecked].concat().join("; "),
+        Err(refusal) => refusal,
+    }
+}
+
+/// The problems and unchecked items of `cluster tier verify`, or its refusal.
+async fn verify(cluster: &TestCluster, depth: Depth) -> String {
+    cluster.verify_store(depth).await.map_or_else(|refusal| refusal, |it| [it.findings.problems, it.findings.unchecked].concat().join("; "))
+}
+
+async fn delete_topic(cluster: &TestCluster, name: &str) {
+    let request = DeleteTopicsRequest { topic_names: vec![name.to_owned()], timeout_ms: 5000, ..Default::default() };
+    assert_eq!(cluster.client(cluster.broker_ids()[0]).await.call(&request, 4).await.unwrap().responses[0].error_code, 0);
+}
+
+async fn put(cluster: &TestCluster, key: &str, value: Option<&str>) {
+    let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
+    let mut client = cluster.client(cluster.wait_for_leader("table", 0).await).await;
+    assert_eq!(client.call(&requests::produce("table", records), 9).await.unwrap().responses[0].partition_responses[0].error_code, 0);
+}
+
+/// Every object but the reports, which a running owner keeps writing.
+fn contents(cluster: &TestCluster) -> BTreeMap<String, Bytes> {
+    let mut all = cluster.network().store().with_objects(|all| all.clone());
+    all.retain(|name, _| !name.starts_with("reports/"));
+    all
+}
+
+fn flip_last_bit(cluster: &TestCluster, name: &str) {
+    cluster.network().store().with_objects(|all| {
+        let mut bytes = all[name].to_vec();
+        *bytes.last_mut().unwrap() ^= 1;
+        all.insert(name.to_owned(), bytes.into());
+    });
+}
+
+fn last_named(cluster: &TestCluster, part: &str) -> String {
+    contents(cluster).into_keys().rfind(|name| name.contains(part)).unwrap()
 }
 
 /// The names of the objects that hold batches, in offset order.

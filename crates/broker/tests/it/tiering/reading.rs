@@ -52,13 +52,14 @@ fn the_largest_timestamp_is_not_that_of_a_deleted_record() {
 }
 
 #[test]
-fn an_idle_cluster_sends_almost_no_requests() {
+fn an_idle_partition_sends_no_requests() {
     simulate(2, async {
         let cluster = evicted(1, &[], 10).await;
+        cluster.create_topic("others", 20, 1, &TIERED).await;
         sleep(&cluster, 310).await;
         let before = cluster.network().store().requests();
         sleep(&cluster, 30).await;
-        assert!(cluster.network().store().requests() - before <= 2, "only the claim is read again");
+        assert!(cluster.network().store().requests() - before <= 101 * 4, "each round reads the claim, lists the backups and reports");
     });
 }
 

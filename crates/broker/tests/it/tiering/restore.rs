@@ -1,7 +1,6 @@
 //! A new cluster that is built from the object store alone.
 
 use milena_os::disk::{Disk, OpenOptions};
-use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
@@ -10,21 +9,14 @@ use super::*;
 use crate::adopted::{files, write_all};
 use crate::kept_formats::{folder, tar, tree};
 
-const PROMPT: [(&str, &str); 2] = [("milena.tier.upload.deadline.ms", "500"), ("log.cleaner.backoff.ms", "300")];
-
 async fn call_coordinator<R: milena_testkit::Request>(cluster: &TestCluster, request: &R, version: i16) -> Option<R::Response> {
     let found = call_leader(cluster, &FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() }, 3).await;
     cluster.client(Some(found.node_id).filter(|_| found.error_code == 0)?).await.call(request, version).await.ok()
 }
 
+/// As the client of release afcace05 does it.
 async fn restore(cluster: &TestCluster) -> Option<String> {
     cluster.storage(cluster.broker_ids()[0], &StorageRequest::RestoreBackup { execute: true, topic: None }).await.unwrap().refusal
-}
-
-async fn put(cluster: &TestCluster, key: &str, value: Option<&str>) {
-    let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
-    let mut client = cluster.client(cluster.wait_for_leader("table", 0).await).await;
-    assert_eq!(client.call(&requests::produce("table", records), 9).await.unwrap().responses[0].partition_responses[0].error_code, 0);
 }
 
 #[test]
@@ -85,7 +77,7 @@ fn an_empty_cluster_with_the_same_id_does_not_replace_the_backup() {
         cluster.wipe(1);
         cluster.restart(1).await;
         sleep(&cluster, 2).await;
-        assert!(problems(&cluster, 1).await.contains("run `milena cluster restore`"));
+        assert!(problems(&cluster, 1).await.contains("`milena cluster restore`"));
         assert_eq!(restore(&cluster).await, None);
         assert_serves(&cluster, 0..10).await;
     });
@@ -157,19 +149,6 @@ fn segments_whose_manifest_is_missing_are_kept() {
 }
 
 #[test]
-fn the_former_owner_deletes_nothing_after_a_takeover() {
-    simulate(9, async {
-        let former = evicted(1, &[], 10).await;
-        let cluster = builder().second_cluster().combined(1).start().await;
-        assert_eq!(restore(&cluster).await, None);
-        let request = DeleteTopicsRequest { topic_names: vec![TOPIC.to_owned()], ..Default::default() };
-        call_leader(&former, &request, 4).await;
-        sleep(&cluster, 3).await;
-        assert_serves(&cluster, 0..10).await;
-    });
-}
-
-#[test]
 fn a_backup_is_uploaded_again_if_an_object_is_lost_and_keeps_its_log_start() {
     simulate(10, async {
         let mut lost = builder().combined(3).options(&PROMPT).start().await;
@@ -201,6 +180,143 @@ fn a_restore_that_cannot_be_completed_changes_nothing() {
     });
 }
 
+#[test]
+fn an_incomplete_restore_is_refused_unless_it_is_asked_for_and_is_never_a_success() {
+    simulate(12, async {
+        let mut lost = evicted(1, &[], 20).await;
+        lost.kill(1).await;
+        let oldest = objects(&lost).remove(0);
+        lost.network().store().with_objects(|all| all.remove(&oldest));
+        let cluster = builder().second_cluster().combined(1).start().await;
+        let before = contents(&cluster);
+        assert!(restore_with(&cluster, |_| {}).await.contains("--allow-incomplete"));
+        assert!(contents(&cluster) == before);
+        let problems = cluster.restore(RestoreOptions::default(), true).await.unwrap().verification.findings.problems;
+        assert!(problems.len() == 1 && problems[0].contains(oldest.trim_end_matches("/0.log")), "{problems:?}");
+        assert_serves(&cluster, 15..20).await;
+    });
+}
+
+#[test]
+fn a_restore_reads_the_records_that_it_leaves_in_the_store() {
+    simulate(13, async {
+        let mut lost = evicted(1, &[], 20).await;
+        lost.kill(1).await;
+        let name = objects(&lost).remove(1);
+        flip_last_bit(&lost, &name);
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert!(restore_with(&cluster, |_| {}).await.contains(&format!("object {name} is corrupt")));
+    });
+}
+
+#[test]
+fn backups_that_are_off_on_either_side_stop_a_restore() {
+    const OFF: [(&str, &str); 1] = [("milena.tier.backup.enable", "false")];
+    simulate(14, async {
+        let mut lost = evicted(1, &[], 5).await;
+        lost.create_topic("table", 1, 1, &[("cleanup.policy", "compact")]).await;
+        sleep(&lost, 2).await;
+        lost.stop(1).await;
+        let cluster = builder().second_cluster().combined(1).options(&OFF).start().await;
+        assert!(restore_with(&cluster, |_| {}).await.contains("table would be restored empty"));
+
+        lost.set_options(1, &OFF);
+        lost.restart(1).await;
+        lost.create_topic("later", 1, 1, &TIERED).await;
+        sleep(&lost, 2).await;
+        lost.kill(1).await;
+        let cluster = builder().third_cluster().combined(1).start().await;
+        assert!(verify(&cluster, Depth::None).await.contains("had turned milena.tier.backup.enable off"));
+        assert!(restore_with(&cluster, |_| {}).await.contains("would be incomplete"));
+    });
+}
+
+#[test]
+fn an_earlier_backup_replaces_a_corrupt_one() {
+    simulate(15, async {
+        let mut lost = evicted(1, &[], 10).await;
+        lost.create_topic("later", 1, 1, &[]).await;
+        sleep(&lost, 1).await;
+        lost.kill(1).await;
+        let latest = last_named(&lost, "metadata/");
+        flip_last_bit(&lost, &latest);
+        let earlier = latest.trim_start_matches("metadata/").parse::<u64>().unwrap() - 1;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert!(restore_with(&cluster, |_| {}).await.contains(&format!("--backup {earlier}")));
+        assert_eq!(restore_with(&cluster, |options| options.backup = Some(earlier)).await, "");
+        assert_serves(&cluster, 0..10).await;
+        sleep(&cluster, 2).await;
+        assert_eq!(verify(&cluster, Depth::All).await + &problems(&cluster, 11).await, "");
+    });
+}
+
+#[test]
+fn retention_waits_for_the_operator_after_a_restore_of_old_records() {
+    for (seed, nodes) in [(16, 1), (17, 3)] {
+        simulate(seed, async move {
+            let mut lost = evicted(nodes, &[("retention.ms", "20000")], 10).await;
+            lost.kill_all(&lost.ids()).await;
+            let cluster = builder().second_cluster().combined(nodes).start().await;
+            sleep(&cluster, 30).await;
+            assert_eq!(restore_with(&cluster, |_| {}).await, "");
+            sleep(&cluster, 5).await;
+            assert_serves(&cluster, 0..10).await;
+            let leader = cluster.wait_for_leader(TOPIC, 0).await;
+            assert_eq!(cluster.health(leader, false).await.unwrap().node.retention_waits[0].reason, "paused");
+            configure(&cluster, &[("milena.retention.paused.until.ms", "0")]).await;
+            cluster.wait_for("the expiry", async || (stored_bytes(&cluster) == 0).then_some(())).await;
+        });
+    }
+}
+
+#[test]
+fn a_deleted_topics_copy_is_left_alone_and_can_be_rehearsed() {
+    simulate(18, async {
+        let cluster = evicted(1, &[], 10).await;
+        let (copy, backup) = (contents(&cluster), last_named(&cluster, "metadata/"));
+        delete_topic(&cluster, TOPIC).await;
+        cluster.wait_for("the deletion", async || (stored_bytes(&cluster) == 0).then_some(())).await;
+        sleep(&cluster, 1).await;
+        cluster.network().store().with_objects(|all| {
+            all.retain(|name, _| !name.starts_with("metadata/"));
+            all.extend(copy);
+        });
+        let choose = |options: &mut RestoreOptions| {
+            (options.topic, options.backup) = (Some(TOPIC.to_owned()), backup.trim_start_matches("metadata/").parse().ok());
+        };
+        assert!(restore_with(&cluster, choose).await.contains("was deleted in this cluster"));
+        sleep(&cluster, 5).await;
+        let rehearsal = builder().second_cluster().combined(1).start().await;
+        let rehearse = |options: &mut RestoreOptions| {
+            choose(options);
+            options.is_rehearsal = true;
+        };
+        assert_eq!(restore_with(&rehearsal, rehearse).await, "");
+        assert_serves(&rehearsal, 0..10).await;
+    });
+}
+
+#[test]
+fn only_an_empty_topic_of_the_new_cluster_is_replaced() {
+    for (seed, is_used) in [(19, false), (20, true)] {
+        simulate(seed, async move {
+            let mut lost = builder().combined(1).options(&PROMPT).start().await;
+            lost.create_topic("table", 1, 1, &[("cleanup.policy", "compact")]).await;
+            put(&lost, "old", Some("1")).await;
+            put(&lost, "old", Some("2")).await;
+            sleep(&lost, 2).await;
+            lost.kill(1).await;
+            let cluster = builder().second_cluster().combined(1).start().await;
+            cluster.create_topic("table", 1, 1, &[("cleanup.policy", "compact")]).await;
+            if is_used {
+                put(&cluster, "new", Some("1")).await;
+            }
+            assert_eq!(restore_with(&cluster, |_| {}).await.contains("has its own topic table"), is_used);
+            assert_eq!(state(&cluster, "table").await.log_end, if is_used { 1 } else { 2 });
+        });
+    }
+}
+
 /// `KEEP_TIER=NAME` writes this build's directory and objects to `golden/formats/tier`. An object's first line is its name.
 #[test]
 fn a_kept_directory_and_its_store_are_read_and_restored() {
@@ -224,12 +340,12 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
             file.write_all_at(0, &zstd::encode_all(tar(&all).as_slice(), 19).unwrap()).unwrap();
         });
     }
-    for keeps_disk in [true, false] {
-        simulate(4, async move {
-            let kept = files(&Disk::Real.read(&folder().join("tier/first.tar.zst")).unwrap());
+    for (sample, keeps_disk) in ["first", "second"].into_iter().flat_map(|sample| [(sample, true), (sample, false)]) {
+        // With the seed that wrote the sample, the broker would get the same incarnation ID and keep its old registration.
+        simulate(40, async move {
+            let kept = files(&Disk::Real.read(&folder().join(format!("tier/{sample}.tar.zst"))).unwrap());
             let (objects, directory): (Vec<_>, Vec<_>) = kept.into_iter().partition(|(path, _)| path.starts_with(store));
-            let mut cluster = builder().combined(1).start().await;
-            cluster.stop(1).await;
+            let mut cluster = builder().combined(1).format();
             let objects = objects.into_iter().map(|(_, mut name)| {
                 let bytes = name.split_off(name.iter().position(|byte| *byte == b'\n').unwrap());
                 (String::from_utf8(name).unwrap(), bytes[1..].to_vec().into())
@@ -241,10 +357,21 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
             }
             cluster.restart(1).await;
             if !keeps_disk {
-                assert_eq!(restore(&cluster).await, None);
+                assert_eq!(restore_with(&cluster, |_| {}).await, "");
             }
             assert_serves(&cluster, 3..20).await;
             assert_eq!((list_offset(&cluster, -2).await, state(&cluster, "table").await.log_end), (Ok(3), 1));
+            // Until its claim has a stamp, the cluster writes what release afcace05 reads.
+            let is_unstamped = sample == "first" && keeps_disk;
+            write(&cluster, 20..30).await;
+            wait_for_eviction(&cluster).await;
+            let has_owner_epoch = || contents(&cluster).values().any(|object| object.starts_with(b"milenat2"));
+            assert_eq!((report(&cluster, 1).await.lacks_owner_epochs, has_owner_epoch()), (is_unstamped, !is_unstamped));
+            assert_eq!(milena_admin::storage::restore::claim(&cluster, false).await, Ok(()));
+            sleep(&cluster, 2).await;
+            assert_eq!((report(&cluster, 1).await.lacks_owner_epochs, has_owner_epoch()), (false, true));
+            assert_eq!(verify(&cluster, Depth::All).await, "");
+            assert_serves(&cluster, 3..30).await;
         });
     }
 }

@@ -16,8 +16,13 @@ use crate::types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 /// How far a copy's leader epoch is raised above the source's, so that most elections there need no change here.
 const EPOCH_HEADROOM: i32 = 10;
 /// Options that describe this cluster's brokers and disks, and stay the operator's.
-const LOCAL_OPTIONS: [&str; 4] =
-    ["durability", "follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "min.insync.replicas"];
+const LOCAL_OPTIONS: [&str; 5] = [
+    "durability",
+    "milena.retention.paused.until.ms",
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+    "min.insync.replicas",
+];
 /// Kafka 4.0 removed these with the old message formats.
 const OBSOLETE_OPTIONS: [&str; 2] = ["message.downconversion.enable", "message.format.version"];
 /// The source's defaults for these options are copied too, because they decide which records a topic accepts and keeps.

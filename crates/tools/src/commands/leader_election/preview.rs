@@ -78,6 +78,9 @@ fn unclean(name: &TopicPartition, partition: &PartitionDescription, reports: &BT
     for (other, replica) in live.iter().filter(|(_, replica)| replica.log_end > chosen.log_end) {
         lines.push(format!("lost: at least {} on broker {other}", storage::offsets(&(chosen.log_end..replica.log_end))));
     }
+    if reports.get(&id).is_some_and(|report| report.tier.is_some()) {
+        lines.push("kept: if the topic is tiered or backed up, the leader first continues the records in the object store".to_owned());
+    }
     lines.extend(chosen.problems().iter().map(|problem| format!("on broker {id}, {problem}")));
     Some(lines.join("\n  "))
 }

@@ -1,0 +1,61 @@
+//! The storage requests about the object store: verifying it, restoring from it and claiming it.
+
+use milena_admin::storage::{RestoreOptions, StorageReport, StorageRequest};
+use milena_protocol::ErrorCode;
+
+use crate::api::context::Context;
+use crate::maintenance::tiering::restore::{self, Refused};
+use crate::maintenance::tiering::{describe, inspect};
+use crate::runtime::refusal::Refusal;
+
+const NO_STORE: &str = "the broker has no object store; set remote.log.storage.system.enable=true and the store's options";
+
+pub(super) async fn handle(context: &Context<'_>, request: StorageRequest) -> Result<StorageReport, Refusal> {
+    let mut report = StorageReport::default();
+    let Some(tier) = &context.replicas.tier else {
+        report.refusal = Some(NO_STORE.to_owned());
+        return Ok(report);
+    };
+    let principal = context.principal();
+    let result = match request {
+        StorageRequest::DescribeBackup { options } => describe::describe(tier, &options).await.map(Some).map_err(Refused::Because),
+        StorageRequest::RestoreBackup { execute, topic } => {
+            let mut options = RestoreOptions::default();
+            options.topic = topic;
+            if execute {
+                tracing::warn!(topic = options.topic, %principal, "cluster_restore_requested");
+                Box::pin(restore::restore_unattended(tier, options)).await.map(Some)
+            } else {
+                restore::restorable(tier, &options).await.map(|plan| Some(plan.report))
+            }
+        }
+        StorageRequest::Restore { options } => {
+            let restored = Box::pin(restore::restore(tier, &options)).await;
+            // A client asks again and again while it waits for the owner to fall silent.
+            if !matches!(restored, Err(Refused::Owner(_))) {
+                tracing::warn!(topic = options.topic, is_rehearsal = options.is_rehearsal, %principal, "cluster_restore_requested");
+            }
+            restored.map(Some)
+        }
+        StorageRequest::FinishRestore => restore::finish(tier).await.map(|()| None),
+        StorageRequest::ClaimStore { fences_live_owner } => {
+            let claimed = Box::pin(restore::claim(tier, fences_live_owner)).await;
+            claimed.inspect(|()| tracing::warn!(%principal, "store_claim_requested")).map(|()| None)
+        }
+        StorageRequest::VerifyStored { positions, reads_contents } if positions.len() <= inspect::POSITIONS_MAX => {
+            report.stored = inspect::pages(context.replicas, tier, positions, reads_contents).await;
+            Ok(None)
+        }
+        _ => return Err(Refusal::of(ErrorCode::InvalidRequest)),
+    };
+    match result {
+        Ok(backup) => report.backup = backup,
+        Err(refused) => {
+            report.refusal = Some(refused.message());
+            if let Refused::Owner(state) = refused {
+                report.owner = Some(state);
+            }
+        }
+    }
+    Ok(report)
+}

@@ -1,0 +1,182 @@
+//! Takes the store's prefix over, and restores the metadata of a backup. The partitions' leaders then continue the records (`resume`).
+
+use std::time::Duration;
+
+use milena_admin::storage::restore::RETENTION_PAUSE_MS;
+use milena_admin::storage::{BackupReport, BackupTopic, NOTHING_TO_RESTORE, OwnerState, RestoreOptions};
+use milena_engine::metadata::StoreChange;
+use milena_engine::tier::names;
+use milena_engine::tier::owner::Standing;
+use milena_engine::types::{Timestamp, TopicId};
+
+use super::backup;
+use super::describe::{Plan, Tenancy};
+use crate::replica::tier::{Tier, TierError};
+
+/// How long a client that cannot wait for the owner itself is kept waiting.
+const PATIENCE: Duration = Duration::from_secs(45);
+const OWNER_POLL: Duration = Duration::from_millis(500);
+/// The former owner writes at most one more backup after it is fenced, on each broker that took itself for the maintainer.
+const FENCE_ATTEMPTS: usize = 4;
+
+/// Why a restore or a claim has stopped.
+#[derive(Debug)]
+pub(crate) enum Refused {
+    /// The owner of the prefix runs, or may.
+    Owner(OwnerState),
+    Because(String),
+}
+
+impl Refused {
+    /// The message for the operator.
+    pub(crate) fn message(&self) -> String {
+        let remedy = "Stop it, or use --rehearse to leave it alone. --fence-live-owner takes the prefix from it, which stops its uploads";
+        match self {
+            Self::Owner(OwnerState::Running) => format!("the cluster that owns the store's prefix is running. {remedy}"),
+            Self::Owner(_) => "it is not known yet whether the cluster that owns the store's prefix has stopped; try again".to_owned(),
+            Self::Because(message) => message.clone(),
+        }
+    }
+}
+
+impl From<String> for Refused {
+    fn from(message: String) -> Self {
+        Self::Because(message)
+    }
+}
+
+impl From<TierError> for Refused {
+    fn from(error: TierError) -> Self {
+        match error {
+            TierError::Changed => Self::Because("the controller or the store changed meanwhile; run the command again".to_owned()),
+            error => Self::Because(error.to_string()),
+        }
+    }
+}
+
+/// Restores the metadata. The report's problems include whatever differs from the backup afterwards.
+///
+/// The restore counts as unfinished until [`finish`], so that the caller can reconcile groups and schemas with the records.
+pub(crate) async fn restore(tier: &Tier, options: &RestoreOptions) -> Result<BackupReport, Refused> {
+    let before = restorable(tier, options).await?;
+    let takes_over = !options.is_rehearsal && before.tenancy.state != OwnerState::This;
+    // A second restore into the same cluster has no other owner to wait for.
+    let is_own = before.tenancy.standing == Standing::Owner && before.report.topics.iter().any(|it| has_topic(tier, it.id));
+    if options.is_rehearsal {
+        change_role(tier, StoreChange::Rehearse).await?;
+        tier.store.forbid_writes();
+    } else if takes_over {
+        check_owner_stopped(&before.tenancy, options.fences_live_owner || is_own)?;
+    }
+    // Before the claim, because the mark keeps this cluster from replacing the backup and the reports.
+    change_role(tier, StoreChange::MarkRestore { is_unfinished: true }).await?;
+    if takes_over {
+        tier.take_over(before.tenancy.number).await?;
+        fence_backups(tier, options.backup.filter(|_| options.topic.is_none())).await?;
+    } else if !options.is_rehearsal {
+        tier.recheck_owner().await?;
+    }
+    // The former owner may have written another backup until it was fenced.
+    let Plan { mut backup, mut report, .. } = restorable(tier, options).await?;
+    backup.raise_leader_epochs(|key| before.backup.topic_by_id(key.topic)?.partitions.get(&key.partition).map(|it| it.leader_epoch));
+    report.complete_at_ms = report.complete_at_ms.max(before.report.complete_at_ms);
+    (report.cluster_id, report.owner) = (before.report.cluster_id, before.report.owner);
+    let until = Timestamp(tier.node.now().wall.get() + RETENTION_PAUSE_MS);
+    for topic in report.topics.iter().filter(|topic| options.paused_topics.contains(&topic.name)) {
+        backup.pause_retention(&topic.name, until);
+    }
+    let image = tier.node.image();
+    let empty_topic = |name: &str| image.topic(name).filter(|_| options.empty_topics.iter().any(|it| it == name)).map(|topic| topic.id);
+    for request in backup.restore_requests_replacing(empty_topic).ok_or_else(|| "the backup cannot be encoded".to_owned())? {
+        tier.node.cluster.call_extension(request).await.map_err(|error| error.to_string())??;
+    }
+    // A topic that was restored earlier may have been changed since.
+    let differences = tier.node.image().differences_from(&backup, |id| image.topic_by_id(id).is_none());
+    report.problems.extend(differences.into_iter().map(|difference| format!("the cluster lacks {difference}")));
+    Ok(report)
+}
+
+/// The restore of release afcace05, whose client neither waits for the owner nor checks the result.
+pub(crate) async fn restore_unattended(tier: &Tier, mut options: RestoreOptions) -> Result<BackupReport, Refused> {
+    let report = restorable(tier, &options).await?.report;
+    if let Some(problem) = report.problems.into_iter().next() {
+        return Err(problem.into());
+    }
+    let may_expire = |topic: &BackupTopic| topic.has_records && (topic.retention_ms.is_some() || topic.retention_bytes.is_some());
+    options.paused_topics = report.topics.into_iter().filter(may_expire).map(|topic| topic.name).collect();
+    let deadline = tier.node.monotonic() + PATIENCE;
+    loop {
+        match restore(tier, &options).await {
+            Err(Refused::Owner(_)) if tier.node.monotonic() < deadline => tier.node.os.clock.sleep(OWNER_POLL).await,
+            Ok(report) => return finish(tier).await.map(|()| report),
+            Err(refused) => return Err(refused),
+        }
+    }
+}
+
+/// Ends the state in which the cluster keeps the lost cluster's backup and reports.
+pub(crate) async fn finish(tier: &Tier) -> Result<(), Refused> {
+    change_role(tier, StoreChange::MarkRestore { is_unfinished: false }).await
+}
+
+/// Makes this cluster the owner with a stamped claim, whatever the prefix holds.
+pub(crate) async fn claim(tier: &Tier, fences_live_owner: bool) -> Result<(), Refused> {
+    let (tenancy, image) = (Tenancy::read(tier).await?, tier.node.image());
+    if tenancy.state == OwnerState::This {
+        return Ok(tier.recheck_owner().await.map(drop)?);
+    }
+    let latest = backup::load_latest_intact(tier, &tier.numbers(names::METADATA).await?).await?;
+    // The prefix of another cluster altogether would lose its owner and gain nothing.
+    if let Some((_, backup)) = latest.filter(|(_, backup)| backup.topics().next().is_some())
+        && !backup.topics().any(|topic| image.topic_by_id(topic.id).is_some() || image.is_deleted(topic.id))
+    {
+        let remedy = "run `milena cluster restore`, or set another rsm.config.key.prefix";
+        return Err(format!("the store's backup has none of this cluster's topics; {remedy}").into());
+    }
+    // Reports under this cluster's own claim are its own, even if that claim is lost or has no stamp.
+    let latest_epoch = tenancy.reports.0.keys().map(|(epoch, _)| *epoch).max().max(Some(tenancy.number));
+    let is_own =
+        tenancy.standing == Standing::Owner || (tenancy.claim.is_none() && image.store_role().claim.map(|it| it.epoch) >= latest_epoch);
+    check_owner_stopped(&tenancy, fences_live_owner || is_own)?;
+    Ok(tier.take_over(tenancy.number).await.map(drop)?)
+}
+
+/// Fails if this cluster cannot restore the backup, or has done so.
+pub(crate) async fn restorable(tier: &Tier, options: &RestoreOptions) -> Result<Plan, Refused> {
+    let plan = Plan::make(tier, options).await?;
+    match &plan.report.obstacle {
+        Some(obstacle) => Err(obstacle.clone().into()),
+        None if plan.report.is_restored => Err(NOTHING_TO_RESTORE.to_owned().into()),
+        None => Ok(plan),
+    }
+}
+
+fn has_topic(tier: &Tier, id: [u8; 16]) -> bool {
+    tier.node.image().topic_by_id(TopicId(id)).is_some()
+}
+
+fn check_owner_stopped(tenancy: &Tenancy, fences_live_owner: bool) -> Result<(), Refused> {
+    if matches!(tenancy.state, OwnerState::Running | OwnerState::Undecided { .. }) && !fences_live_owner {
+        return Err(Refused::Owner(tenancy.state));
+    }
+    Ok(())
+}
+
+/// Takes the next backup number, which the former owner may be about to write. It gets a copy of `chosen`, or of the latest backup.
+async fn fence_backups(tier: &Tier, chosen: Option<u64>) -> Result<(), TierError> {
+    for _ in 0..FENCE_ATTEMPTS {
+        let numbers = tier.numbers(names::METADATA).await?;
+        let latest_intact = backup::load_latest_intact(tier, &numbers).await?.map(|(number, _)| number);
+        let (Some(source), Some(last)) = (chosen.or(latest_intact), numbers.last()) else { return Ok(()) };
+        let bytes = tier.read_numbered(names::METADATA, source).await?;
+        match tier.append(names::METADATA, last + 1, bytes, usize::MAX).await {
+            Err(TierError::Changed) => {}
+            result => return result,
+        }
+    }
+    Err(TierError::Changed)
+}
+
+async fn change_role(tier: &Tier, change: StoreChange) -> Result<(), Refused> {
+    Ok(tier.change_role(change).await?.map_err(|error| error.to_string())?)
+}

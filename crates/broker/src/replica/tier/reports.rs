@@ -1,0 +1,46 @@
+//! Writes this broker's report to the store, and reads those of the prefix's owners. `engine/tier/report` has the format.
+
+use std::time::Duration;
+
+use milena_config::broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS;
+use milena_engine::tier::names;
+use milena_engine::tier::report::{Liveness, Report, Reports};
+use milena_os::store::StoreError;
+
+use super::owner::Owner;
+use super::{Tier, TierError, lock};
+
+impl Tier {
+    /// The time between two rounds of visits, and between two reports.
+    pub(crate) fn interval(&self) -> Duration {
+        Duration::from_millis(self.option(REMOTE_LOG_MANAGER_TASK_INTERVAL_MS).unsigned_abs())
+    }
+
+    pub(crate) async fn write_report(&self, owner: Owner) -> Result<(), TierError> {
+        let report = Report { time: self.node.now().wall, interval: self.interval(), ..self.status.report() };
+        Ok(self.store.put(&names::report(owner.epoch, self.node.id()), report.to_bytes().into()).await?)
+    }
+
+    /// All reports, and the full names of the corrupt ones.
+    pub(crate) async fn read_reports(&self) -> Result<(Reports, Vec<String>), TierError> {
+        let (mut reports, mut corrupt) = (Reports::default(), Vec::new());
+        for (epoch, broker) in self.store.list(names::REPORTS).await?.iter().filter_map(|entry| names::report_of(entry)) {
+            self.ownership.on_epoch_seen(epoch);
+            let name = names::report(epoch, broker);
+            match self.store.get(&name, None).await.map(|bytes| Report::parse(&bytes)) {
+                Ok(Some(report)) => drop(reports.0.insert((epoch, broker), report)),
+                Ok(None) => corrupt.push(self.store.full_name(&name)),
+                Err(StoreError::NotFound(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok((reports, corrupt))
+    }
+
+    /// Whether the cluster with the latest claim runs. `claim` has its epoch, and whether it may have a stamp.
+    pub(crate) fn observe_owner(&self, claim: (u64, bool), reports: &Reports) -> Liveness {
+        // The latest claim may be the object that is lost.
+        let reported_epoch = reports.0.keys().map(|(epoch, _)| *epoch).max().unwrap_or(0);
+        lock(&self.ownership.watch).observe(self.node.now(), (claim.0.max(reported_epoch), claim.1), reports, self.interval())
+    }
+}

@@ -1,0 +1,165 @@
+"""What `milena cluster restore` does for the applications on a cluster: the schema registry, source connectors and stream state."""
+
+import json
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+
+import tiering
+import wire
+from confluent_kafka import Consumer, Producer, TopicPartition
+from network import Loopback
+from nodes import Cluster, Node
+from support import TIMEOUT_SECONDS, Context, check, wait_for
+from workload import SHORT_TIMEOUTS, Clients, read_all
+
+# An offset must be this much older than the recovery point to count as safe.
+CLOCK_MARGIN_SECONDS = 5
+UNCHECKED = 3
+
+
+class Site:
+    """A single node with a schema registry, on a store that other sites share."""
+
+    def __init__(self, context: Context, name: str, network: Loopback) -> None:
+        self.context, self.directory = context, context.directory / name
+        self.directory.mkdir()
+        self.registry, self.connect = network.port(), network.port()
+        self.cluster = context.enter_context(Cluster(context.program, self.directory, network, {}))
+        self.node: Node = self.cluster.create_node(1)
+        self.cluster.nodes[1] = self.node
+        self.node.options = {name: value for name, value in tiering.OPTIONS.items() if name.startswith(("remote.", "milena.", "log."))} | {
+            "listeners": f"PLAINTEXT://{self.node.endpoint}",
+            "log.dirs": str(self.node.data),
+            "offsets.topic.num.partitions": "1",
+            "registry.listener": f"127.0.0.1:{self.registry}",
+            "rsm.config.storage.root": str(context.directory / "store"),
+        }
+        self.node.start()
+        wait_for(f"the {name} cluster", lambda: wire.metadata(self.node.address))
+        wait_for("its registry", lambda: call(self.registry, "/subjects") is not None)
+        self.clients = context.enter_context(Clients(self.cluster, SHORT_TIMEOUTS))
+
+    def tool(self, code: int, *arguments: str) -> str:
+        command = [str(self.context.program.binary), *arguments, "--bootstrap-server", self.node.endpoint]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=2 * TIMEOUT_SECONDS)
+        check(result.returncode == code, f"`milena {' '.join(arguments)}` exited with {result.returncode}: {result.stdout}{result.stderr}")
+        return result.stdout
+
+    def wait_for_uploads(self, *topics: str) -> None:
+        wait_for(f"the uploads of {topics}", lambda: all(tiering.is_uploaded(self.tool(0, "cluster", "tier"), topic) for topic in topics))
+
+    def register(self, name: str) -> int:
+        schema = json.dumps({"type": "record", "name": name, "fields": []})
+        return int(wait_for(f"the schema {name}", lambda: call(self.registry, f"/subjects/{name}/versions", {"schema": schema}))["id"])
+
+    def start_worker(self) -> subprocess.Popen[bytes]:
+        options = {
+            "bootstrap.servers": self.node.endpoint,
+            "group.id": "connect",
+            "listeners": f"http://127.0.0.1:{self.connect}",
+            "key.converter": "StringConverter",
+            "value.converter": "StringConverter",
+            "offset.flush.interval.ms": "300",
+            "offset.storage.partitions": "2",
+            "status.storage.partitions": "1",
+            "scheduled.rebalance.max.delay.ms": "0",
+        }
+        for kind in ("config", "offset", "status"):
+            options |= {f"{kind}.storage.topic": f"workers-{kind}", f"{kind}.storage.replication.factor": "1"}
+        path = self.directory / "worker.properties"
+        path.write_text("".join(f"{name}={value}\n" for name, value in options.items()))
+        log = self.context.enter_context((self.directory / "worker.log").open("ab"))
+        worker = self.context.enter_context(
+            subprocess.Popen([self.context.program.binary, "connect-distributed", path], stdout=log, stderr=log)
+        )
+        self.context.callback(worker.kill)
+        return worker
+
+    def add_source(self, name: str, file: Path) -> None:
+        options = {"connector.class": "FileStreamSource", "file": str(file), "topic": "lines"}
+        wait_for(f"the connector {name}", lambda: call(self.connect, f"/connectors/{name}/config", options, "PUT"))
+
+    def copy_lines(self, connector: str, file: Path, numbers: range) -> None:
+        with file.open("a") as output:
+            output.writelines(f"{number}\n" for number in numbers)
+        position = f'"position": {file.stat().st_size}'
+        wait_for("the connector's offset", lambda: position in json.dumps(call(self.connect, f"/connectors/{connector}/offsets")))
+
+
+def call(port: int, path: str, body: object = None, method: str | None = None) -> dict | list | None:
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, {"Content-Type": "application/json"}, method=method)
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
+            return json.load(response)
+    except OSError:
+        return None
+
+
+def check_scrub_repairs_the_store(site: Site) -> None:
+    # The record with the value 99 and no headers.
+    (path,) = (it for it in (site.context.directory / "store").rglob("*.log") if b"\x0499\x00" in it.read_bytes())
+    data = bytearray(path.read_bytes())
+    data[-1] ^= 1
+    path.write_bytes(data)
+    check("Uploaded lines-0 again" in site.tool(0, "cluster", "scrub"), "the scrub did not replace the corrupt object")
+    site.tool(0, "cluster", "tier", "verify", "--deep")
+
+
+def write_stream_state(site: Site) -> None:
+    """The changelog's last record stays on the disk, while the offset that relies on it is uploaded."""
+    site.clients.create_topic("counter-sums-changelog", 1, 1, {"cleanup.policy": "compact", "min.insync.replicas": "1"})
+    producer = Producer(site.clients.options | {"transactional.id": "counter", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(TIMEOUT_SECONDS)
+    producer.begin_transaction()
+    producer.produce("counter-sums-changelog", "1", "key")
+    producer.flush(TIMEOUT_SECONDS)
+    time.sleep(1)
+    consumer = Consumer(site.clients.options | {"group.id": "counter"})
+    consumer.commit(offsets=[TopicPartition("lines", 0, 1)], asynchronous=False)
+    consumer.close()
+
+
+def restored_applications(context: Context) -> None:
+    network, known, recent = Loopback(), context.directory / "known.txt", context.directory / "recent.txt"
+    (context.directory / "store").mkdir()
+    lost = Site(context, "lost", network)
+    first_id = lost.register("User")
+    lost.clients.create_topic("lines", 1, 1, {"remote.storage.enable": "true", "min.insync.replicas": "1"})
+    worker = lost.start_worker()
+    lost.add_source("known", known)
+    lost.copy_lines("known", known, range(100))
+    lost.wait_for_uploads("lines")
+    check_scrub_repairs_the_store(lost)
+    time.sleep(CLOCK_MARGIN_SECONDS + 1)
+
+    # From here on, the offsets reach the store and the lines do not.
+    lost.tool(0, "configs", "--alter", "--topic", "lines", "--add-config", "remote.copy.lag.ms=600000")
+    lost.copy_lines("known", known, range(100, 200))
+    lost.add_source("recent", recent)
+    lost.copy_lines("recent", recent, range(1000, 1010))
+    write_stream_state(lost)
+    lost.wait_for_uploads("workers-offset", "workers-config", "workers-status", "__consumer_offsets", "_schemas")
+    worker.kill()
+    lost.node.kill()
+
+    site = Site(context, "restored", network)
+    output = site.tool(UNCHECKED, "cluster", "restore", "--execute", "--quick")
+    unchecked = [line for line in output.splitlines() if line.startswith("Unchecked:")]
+    expected = ['connector "recent"', 'stream application "counter"', "the tiered records"]
+    check(len(unchecked) == len(expected) and all(words in line for words, line in zip(expected, unchecked, strict=True)), output)
+    check(wait_for("the subjects", lambda: call(site.registry, "/subjects")) == ["User"], "the registry lacks the restored schema")
+    check(site.register("Refund") > first_id + 1000, "a new schema got an ID that a lost one may have had")
+    site.start_worker()
+
+    def has_all_lines() -> bool:
+        return {int(message.value()) for message in read_all(site.clients, "lines", 1)} >= set(range(200))
+
+    wait_for("the lines that were lost", has_all_lines)
+    site.tool(0, "cluster", "status")
+
+
+SCENARIOS: dict[str, Callable[[Context], None]] = {"restored_applications": restored_applications}

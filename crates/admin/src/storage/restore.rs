@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::verify::{self, Brokers, Depth, Findings, StoredPartition, Verification, first_broker};
-use super::{BackupReport, BackupTopic, OwnerState, RestoreOptions, StorageReport, StorageRequest, TierPartition};
+use super::{BackupPartition, BackupReport, BackupTopic, OwnerState, RestoreOptions, StorageReport, StorageRequest, TierPartition};
 
 const POLL: Duration = Duration::from_millis(500);
 /// How many polls may pass without progress. Copying compacted topics takes as long as it takes, so only that ends the wait.
@@ -71,14 +71,14 @@ fn expires_soon(verification: &Verification, topic: &BackupTopic) -> bool {
 
 /// Restores the metadata, waits for the partitions, and compares them with the store.
 ///
-/// Fails without changing anything if the preview has problems or unchecked items, unless it `allows_incomplete`.
+/// Fails without changing anything if the preview has problems or objects that could not be checked, unless it `allows_incomplete`.
 pub async fn execute(brokers: &impl Brokers, preview: Preview, allows_incomplete: bool) -> Result<Restored, String> {
     let Preview { mut options, verification: before } = preview;
     if let Some(obstacle) = &before.backup.obstacle {
         return Err(obstacle.clone());
     }
     let is_new = !before.backup.is_restored;
-    let is_whole = before.findings.problems.is_empty() && before.findings.unchecked.is_empty();
+    let is_whole = before.findings.problems.is_empty() && before.partitions.values().all(StoredPartition::is_intact);
     if is_new && !is_whole && !allows_incomplete {
         return Err("the restore would be incomplete, so nothing was changed; repair the store, or add --allow-incomplete".to_owned());
     }
@@ -91,6 +91,10 @@ pub async fn execute(brokers: &impl Brokers, preview: Preview, allows_incomplete
         };
         let backup = call_when_owner_is_known(brokers, request).await?.backup.ok_or("the broker did not describe the restored backup")?;
         verification = after_restore(brokers, &before, backup, options.is_rehearsal).await?;
+    }
+    if !is_new && options.is_rehearsal {
+        // The owner has gone on since the first run, whose ends are no longer known.
+        verification.partitions.values_mut().for_each(|partition| partition.stored.end = partition.stored.start);
     }
     let partitions = await_partitions(brokers, &mut verification).await?;
     Ok(Restored { verification, partitions, is_unfinished: is_new || before.backup.is_restore_unfinished })
@@ -222,7 +226,10 @@ pub async fn read_back(brokers: &impl Brokers, restored: &mut Restored) -> Resul
     backup.topics.retain(|topic| topic.is_tiered);
     (backup.problems, backup.warnings) = (Vec::new(), Vec::new());
     // The comparison with the lost cluster's reports has been made.
-    backup.topics.iter_mut().flat_map(|topic| &mut topic.reported).for_each(|reported| reported.manifest = 0);
+    backup.topics.iter_mut().flat_map(|topic| &mut topic.reported).for_each(|reported| {
+        *reported = BackupPartition { leader: reported.leader, is_reported: true, ..BackupPartition::default() };
+    });
+    backup.is_owner = false;
     let read = verify::verify(brokers, backup, Depth::Tiered).await?;
     restored.verification.findings.merge(Findings { warnings: Vec::new(), ..read.findings });
     Ok(read.partitions.values().map(|partition| partition.stored.records).sum())

@@ -78,6 +78,10 @@ pub struct BackupReport {
     /// The backup has every change of the metadata before this time.
     pub complete_at_ms: Option<i64>,
     pub owner: OwnerState,
+    /// The cluster that responds owns the prefix.
+    pub is_owner: bool,
+    /// What the owner writes into its manifests. 0 if its claim has the format of release afcace05.
+    pub owner_epoch: u64,
     /// Why this cluster cannot restore the backup.
     pub obstacle: Option<String>,
     /// The cluster has every topic of the backup.
@@ -140,6 +144,9 @@ pub struct StoredPosition {
 pub struct StoredPage {
     /// The number of the manifest. 0 if there is none.
     pub manifest: u64,
+    pub owner_epoch: u64,
+    /// Whether its records were uploaded for a tiered topic or as a backup. `None` if it lists none.
+    pub is_tiered: Option<bool>,
     pub start: i64,
     pub end: i64,
     /// The bytes of all batches in the manifest.
@@ -166,6 +173,9 @@ pub struct StoredPage {
 pub struct BackupPartition {
     /// Its leader in the cluster that responds.
     pub leader: Option<i32>,
+    pub is_reported: bool,
+    /// The leader has found that this manifest lacks some of its records, and cannot upload them.
+    pub is_stuck: bool,
     pub manifest: u64,
     pub end: i64,
     /// That manifest lists every record that was committed before this time.

@@ -159,7 +159,22 @@ pub async fn verify(brokers: &impl Brokers, backup: BackupReport, depth: Depth) 
     for topic in &backup.topics {
         for (index, reported) in (0..).zip(&topic.reported) {
             let partition = verification.partitions.entry((topic.name.clone(), index)).or_default();
-            judge(&format!("{}-{index}", topic.name), reported, partition, &mut findings);
+            let name = format!("{}-{index}", topic.name);
+            judge(&name, (topic, reported), partition, &mut findings);
+            let stored = &partition.stored;
+            let is_checked = stored.error.is_none() && stored.faults.is_empty();
+            if is_checked && backup.owner_epoch > 0 && stored.manifest == 0 && !reported.is_reported {
+                findings.unchecked.push(format!("{name} has no objects, and no leader has reported whether it had records"));
+            } else if is_checked
+                && backup.is_owner
+                && reported.leader.is_some()
+                && stored.manifest > 0
+                && stored.owner_epoch < backup.owner_epoch
+            {
+                findings.unchecked.extend(
+                    (!backup.is_restore_unfinished).then(|| format!("{name}: its leader has not compared the store with its log yet")),
+                );
+            }
         }
     }
     Ok(Verification { backup, findings, ..verification })
@@ -231,7 +246,7 @@ async fn read_pages(brokers: &impl Brokers, broker: i32, tasks: &[Task<'_>], rea
 }
 
 /// Compares what the store has of a partition with what its leader has reported.
-fn judge(name: &str, reported: &BackupPartition, partition: &mut StoredPartition, findings: &mut Findings) {
+fn judge(name: &str, (topic, reported): (&BackupTopic, &BackupPartition), partition: &mut StoredPartition, findings: &mut Findings) {
     let stored = &mut partition.stored;
     if stored.error.is_none() && stored.faults.is_empty() && stored.manifest < reported.manifest {
         let found =
@@ -240,6 +255,13 @@ fn judge(name: &str, reported: &BackupPartition, partition: &mut StoredPartition
             "its leader had written manifest {} up to offset {}, but the store has {found}",
             reported.manifest, reported.end
         ));
+    }
+    if stored.error.is_none() && reported.is_stuck && stored.manifest == reported.manifest {
+        stored.faults.push("its leader had reported that the store lacks some of its records, and that it cannot upload them".to_owned());
+    } else if stored.is_tiered.is_some_and(|is_tiered| is_tiered != topic.is_tiered) {
+        stored
+            .faults
+            .push("the topic has changed between tiered and compacted, so its options do not match its records in the store".to_owned());
     }
     findings.problems.extend(stored.faults.iter().map(|fault| format!("{name}: {fault}")));
     findings.unchecked.extend(stored.error.iter().map(|error| format!("the objects of {name}: {error}")));

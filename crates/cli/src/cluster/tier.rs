@@ -100,9 +100,14 @@ async fn run_verify(arguments: &VerifyArguments) -> anyhow::Result<()> {
     let mut verification = verify::verify(&brokers, backup, depth).await.map_err(anyhow::Error::msg)?;
     // The store can be intact although this cluster no longer gets its records there.
     match Survey::take(&admin).await {
-        Ok(survey) if verification.backup.is_restored => verification.findings.problems.extend(survey.problems),
+        Ok(survey) if verification.backup.is_owner || verification.backup.is_restored => {
+            verification.findings.problems.extend(survey.problems)
+        }
         Ok(survey) => verification.findings.warnings.extend(survey.problems),
         Err(error) => verification.findings.unchecked.push(format!("the brokers' own problems with the store: {error:#}")),
+    }
+    if verification.recovery_point().is_none() && verification.findings.problems.is_empty() {
+        verification.findings.unchecked.push("the recovery point, which is known once every leader has caught up and reported".to_owned());
     }
     store::print_contents(&verification);
     store::conclude(&verification.findings, "A restore")?;

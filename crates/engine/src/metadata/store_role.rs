@@ -20,9 +20,16 @@ pub enum StoreChange {
     Prepare {
         token: u64,
     },
+    /// Gives the cluster `token` in place of any other.
+    Renew {
+        token: u64,
+    },
     /// Records a claim, unless one with the same or a later epoch is recorded.
     Confirm(ClaimId),
-    Rehearse,
+    /// Makes the cluster a rehearsal of the records in `owner_epoch`, unless it is one.
+    Rehearse {
+        owner_epoch: u64,
+    },
     MarkRestore {
         is_unfinished: bool,
     },
@@ -58,6 +65,7 @@ impl Image {
             token: values.get(TOKEN).and_then(|token| token.parse().ok()),
             claim: values.get(CLAIM).and_then(claim),
             is_rehearsal: values.contains_key(REHEARSAL),
+            rehearsed_epoch: values.get(REHEARSAL).and_then(|epoch| epoch.parse().ok()).unwrap_or(0),
             is_restore_unfinished: values.contains_key(UNFINISHED),
         }
     }
@@ -75,13 +83,16 @@ impl Metadata {
         let role = self.image.store_role();
         let set = |name: &str, value: Option<String>| Some(Record::Config { resource: resource(), name: name.to_owned(), value });
         let record = match change {
-            StoreChange::Prepare { .. } | StoreChange::Confirm(_) if role.is_rehearsal => return Err(StoreChangeError::Rehearsal),
-            StoreChange::Rehearse if role.claim.is_some() => return Err(StoreChangeError::HasClaimed),
+            StoreChange::Prepare { .. } | StoreChange::Renew { .. } | StoreChange::Confirm(_) if role.is_rehearsal => {
+                return Err(StoreChangeError::Rehearsal);
+            }
+            StoreChange::Rehearse { .. } if role.claim.is_some() => return Err(StoreChangeError::HasClaimed),
             StoreChange::Prepare { .. } if role.token.is_some() => None,
-            StoreChange::Prepare { token } => set(TOKEN, Some(token.to_string())),
+            StoreChange::Prepare { token } | StoreChange::Renew { token } => set(TOKEN, Some(token.to_string())),
             StoreChange::Confirm(claim) if role.claim.is_some_and(|recorded| recorded.epoch >= claim.epoch) => None,
             StoreChange::Confirm(claim) => set(CLAIM, Some(format!("{}:{}", claim.epoch, claim.nonce))),
-            StoreChange::Rehearse => set(REHEARSAL, Some("true".to_owned())),
+            StoreChange::Rehearse { .. } if role.is_rehearsal => None,
+            StoreChange::Rehearse { owner_epoch } => set(REHEARSAL, Some(owner_epoch.to_string())),
             StoreChange::MarkRestore { is_unfinished } if is_unfinished == role.is_restore_unfinished => return Ok(Vec::new()),
             StoreChange::MarkRestore { is_unfinished } => set(UNFINISHED, is_unfinished.then(|| "true".to_owned())),
         };
@@ -114,13 +125,13 @@ mod tests {
             let role = change(&mut metadata, StoreChange::Confirm(ClaimId { epoch, nonce })).unwrap();
             assert_eq!(role.claim.unwrap().nonce, expected);
         }
-        assert_eq!(change(&mut metadata, StoreChange::Rehearse), Err(StoreChangeError::HasClaimed));
+        assert_eq!(change(&mut metadata, StoreChange::Rehearse { owner_epoch: 1 }), Err(StoreChangeError::HasClaimed));
     }
 
     #[test]
     fn a_rehearsal_never_becomes_an_owner() {
         let mut metadata = with_brokers(&[1]);
-        assert!(change(&mut metadata, StoreChange::Rehearse).unwrap().is_rehearsal);
+        assert!(change(&mut metadata, StoreChange::Rehearse { owner_epoch: 1 }).unwrap().is_rehearsal);
         for refused in [StoreChange::Prepare { token: 7 }, StoreChange::Confirm(ClaimId { epoch: 1, nonce: 1 })] {
             assert_eq!(change(&mut metadata, refused), Err(StoreChangeError::Rehearsal));
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! body (`sealed`, "milenat1"):  kind 1, the writer's leader epoch 4, log start 8, segments, segments that are set aside, leader epochs
-//! body (`sealed`, "milenat2"):  owner epoch 8, then the same
+//! body (`sealed`, "milenat2"):  owner epoch 8, epoch of the last reclaim 8, then the same
 //! a list:                       count 4, items
 //! a segment:                    base 8, leader epoch 4, random 8, end 8, bytes of batches 8, bytes of the index 4,
 //!                               largest timestamp 8 (or -1) and its offset 8, time of upload 8, truncated 1
@@ -66,6 +66,8 @@ pub struct Manifest {
     pub kind: Kind,
     /// See [`Claim::manifest_epoch`](super::owner::Claim::manifest_epoch).
     pub owner_epoch: u64,
+    /// See [`Stamp::reclaimed_in`](super::owner::Stamp::reclaimed_in).
+    pub reclaimed_in: u64,
     pub writer_epoch: LeaderEpoch,
     start: Offset,
     segments: Vec<TierSegment>,
@@ -76,11 +78,10 @@ pub struct Manifest {
 impl Manifest {
     /// `None` if the object is corrupt.
     pub fn parse(number: u64, bytes: &[u8]) -> Option<Self> {
-        let (owner_epoch, body) = match unseal(MAGIC, bytes) {
-            Some(body) => body.split_first_chunk().map(|(epoch, rest)| (u64::from_be_bytes(*epoch), rest))?,
-            None => (0, unseal(OWNERLESS_MAGIC, bytes)?),
-        };
-        let mut fields = Cursor::new(body);
+        let with_owner = unseal(MAGIC, bytes);
+        let mut fields = Cursor::new(with_owner.or_else(|| unseal(OWNERLESS_MAGIC, bytes))?);
+        let owner_epoch = with_owner.map_or(0, |_| fields.i64().cast_unsigned());
+        let reclaimed_in = with_owner.map_or(0, |_| fields.i64().cast_unsigned());
         let kind = [Kind::Tier, Kind::Backup].get(usize::try_from(fields.i8()).ok()?).copied()?;
         let (writer_epoch, start) = (LeaderEpoch(fields.i32()), Offset(fields.i64()));
         let (segments, set_aside) = (take_list(&mut fields, TierSegment::take)?, take_list(&mut fields, TierSegment::take)?);
@@ -88,7 +89,7 @@ impl Manifest {
         for (epoch, first) in take_list(&mut fields, |fields| (LeaderEpoch(fields.i32()), Offset(fields.i64())))? {
             epochs.assign(epoch, first);
         }
-        let manifest = Self { number, kind, owner_epoch, writer_epoch, start, segments, set_aside, epochs };
+        let manifest = Self { number, kind, owner_epoch, reclaimed_in, writer_epoch, start, segments, set_aside, epochs };
         (fields.check().is_ok() && manifest.is_contiguous()).then_some(manifest)
     }
 
@@ -104,7 +105,7 @@ impl Manifest {
         });
         match self.owner_epoch {
             0 => seal(OWNERLESS_MAGIC, &body),
-            epoch => seal(MAGIC, &[&epoch.to_be_bytes(), body.as_slice()].concat()),
+            epoch => seal(MAGIC, &[&epoch.to_be_bytes(), &self.reclaimed_in.to_be_bytes(), body.as_slice()].concat()),
         }
     }
 
@@ -147,6 +148,11 @@ impl Manifest {
     /// The leader epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.epoch_of(offset).filter(|_| offset < self.end())
+    }
+
+    /// The first offset whose record has a later leader epoch than `epoch`. For a partition in that epoch, it is another cluster's.
+    pub fn first_after_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.epochs.entries().iter().find(|entry| entry.epoch > epoch).map(|entry| entry.start).filter(|first| *first < self.end())
     }
 
     /// The segments whose objects must stay (T5).

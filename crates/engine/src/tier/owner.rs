@@ -5,7 +5,7 @@
 //! records the claim, so that a broker which sees another store notices.
 //!
 //! ```text
-//! body (`sealed`, "milenao2"):  token 8, nonce 8, cluster ID
+//! body (`sealed`, "milenao2"):  token 8, nonce 8, epoch of the last reclaim 8, cluster ID
 //! body (`sealed`, "milenao1"):  cluster ID
 //! ```
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -33,6 +33,9 @@ pub struct Stamp {
     /// [`StoreRole::token`] of the cluster that wrote it.
     pub token: u64,
     pub nonce: u64,
+    /// The latest epoch in which a cluster has claimed the prefix for its own records instead of continuing the stored ones, or 0.
+    /// An owner from before that epoch may find other records at its offsets.
+    pub reclaimed_in: u64,
 }
 
 /// Identifies one stamped claim in one store.
@@ -46,12 +49,14 @@ pub struct ClaimId {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoreRole {
-    /// A random number that no other cluster has.
+    /// A random number that no other cluster has. Each takeover replaces it, which also fences a copy of this cluster.
     pub token: Option<u64>,
     /// The latest claim that the cluster has made.
     pub claim: Option<ClaimId>,
     /// The cluster reads another cluster's prefix, and never writes to it. This cannot be undone.
     pub is_rehearsal: bool,
+    /// The owner epoch whose records a rehearsal has restored.
+    pub rehearsed_epoch: u64,
     /// A restore has created topics, but has not reconciled groups, schemas and connectors with their records yet.
     pub is_restore_unfinished: bool,
 }
@@ -73,6 +78,13 @@ pub enum Standing {
     OtherStore,
 }
 
+impl StoreRole {
+    /// The latest owner epoch whose records are this cluster's.
+    pub fn epoch(&self) -> u64 {
+        self.claim.map_or(self.rehearsed_epoch, |claim| claim.epoch)
+    }
+}
+
 impl Claim {
     /// `None` if the object is corrupt.
     pub fn parse(epoch: u64, bytes: &[u8]) -> Option<Self> {
@@ -81,7 +93,8 @@ impl Claim {
             return Some(Self { epoch, cluster_id: text(id), stamp: None });
         }
         let mut fields = Cursor::new(unseal(MAGIC, bytes)?);
-        let stamp = Stamp { token: fields.i64().cast_unsigned(), nonce: fields.i64().cast_unsigned() };
+        let stamp =
+            Stamp { token: fields.i64().cast_unsigned(), nonce: fields.i64().cast_unsigned(), reclaimed_in: fields.i64().cast_unsigned() };
         fields.check().ok()?;
         Some(Self { epoch, cluster_id: text(fields.rest()), stamp: Some(stamp) })
     }
@@ -90,9 +103,16 @@ impl Claim {
     pub fn to_bytes(&self) -> Vec<u8> {
         let id = self.cluster_id.as_bytes();
         match self.stamp {
-            Some(stamp) => seal(MAGIC, &[&stamp.token.to_be_bytes(), &stamp.nonce.to_be_bytes(), id].concat()),
+            Some(stamp) => {
+                seal(MAGIC, &[&stamp.token.to_be_bytes(), &stamp.nonce.to_be_bytes(), &stamp.reclaimed_in.to_be_bytes(), id].concat())
+            }
             None => seal(UNSTAMPED_MAGIC, id),
         }
+    }
+
+    /// See [`Stamp::reclaimed_in`].
+    pub fn reclaimed_in(&self) -> u64 {
+        self.stamp.map_or(0, |stamp| stamp.reclaimed_in)
     }
 
     /// The owner epoch in its owner's manifests. Without a stamp it is 0, which keeps them readable by release afcace05.
@@ -109,9 +129,11 @@ pub fn standing(cluster_id: &str, role: StoreRole, claim: Option<&Claim>) -> Sta
     let Some(claim) = claim else {
         return if role.claim.is_some() { Standing::OtherStore } else { Standing::Unclaimed };
     };
+    if role.claim.is_some() && role.claim == claim.stamp.map(|stamp| ClaimId { epoch: claim.epoch, nonce: stamp.nonce }) {
+        return Standing::Owner;
+    }
     let own = claim.stamp.filter(|stamp| Some(stamp.token) == role.token).map(|stamp| ClaimId { epoch: claim.epoch, nonce: stamp.nonce });
     match (own, role.claim) {
-        (Some(own), Some(recorded)) if own == recorded => Standing::Owner,
         (Some(own), Some(recorded)) if own.epoch <= recorded.epoch => Standing::OtherStore,
         (Some(own), _) => Standing::Unconfirmed(own),
         (None, Some(recorded)) if claim.epoch > recorded.epoch => Standing::Fenced,
@@ -126,7 +148,7 @@ mod tests {
     use super::*;
 
     fn claim(epoch: u64, cluster_id: &str, stamp: Option<(u64, u64)>) -> Claim {
-        Claim { epoch, cluster_id: cluster_id.to_owned(), stamp: stamp.map(|(token, nonce)| Stamp { token, nonce }) }
+        Claim { epoch, cluster_id: cluster_id.to_owned(), stamp: stamp.map(|(token, nonce)| Stamp { token, nonce, reclaimed_in: 1 }) }
     }
 
     #[test]
@@ -149,6 +171,7 @@ mod tests {
             (new, Some(claim(2, "a", Some((8, 5)))), Standing::Foreign),
             (prepared, Some(claim(2, "a", Some((7, 5)))), Standing::Unconfirmed(ClaimId { epoch: 2, nonce: 5 })),
             (owner, Some(claim(2, "a", Some((7, 5)))), Standing::Owner),
+            (StoreRole { token: Some(9), ..owner }, Some(claim(2, "a", Some((7, 5)))), Standing::Owner),
             (owner, Some(claim(3, "a", Some((7, 6)))), Standing::Unconfirmed(ClaimId { epoch: 3, nonce: 6 })),
             (owner, Some(claim(3, "a", Some((8, 5)))), Standing::Fenced),
             (owner, Some(claim(2, "a", Some((7, 6)))), Standing::OtherStore),

@@ -4,10 +4,11 @@
 //! backups the store must have.
 //!
 //! ```text
-//! body (`sealed`, "milenar1"):  time 8, interval in milliseconds 8, backups, partitions
+//! body (`sealed`, "milenar1"):  time 8, interval in milliseconds 8, process 8, metadata offset 8, backups, partitions
 //! a list:                       count 4, items
-//! a backup, at most one:        enabled 1, number 8, time at which it was current 8 (or -1)
-//! a partition:                  topic ID 16, index 4, leader epoch 4, manifest number 8, its end 8, time at which it was complete 8 (or -1)
+//! a backup, at most one:        enabled 1, stuck 1, number 8, time at which it was current 8 (or -1)
+//! a partition:                  topic ID 16, index 4, leader epoch 4, stuck 1, manifest number 8, its end 8,
+//!                               time at which it was complete 8 (or -1)
 //! ```
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
@@ -33,6 +34,10 @@ pub struct Report {
     pub time: Timestamp,
     /// The broker writes its next report after this long.
     pub interval: Duration,
+    /// A random number for each start of the broker.
+    pub process: u64,
+    /// How far the broker had applied its cluster's metadata.
+    pub metadata_offset: Offset,
     /// Only from the broker that backs up the metadata.
     pub backup: Option<ReportedBackup>,
     /// The partitions that the broker leads and uploads.
@@ -43,6 +48,8 @@ pub struct Report {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReportedBackup {
     pub is_enabled: bool,
+    /// The latest backup is not of this cluster's topics, so the cluster does not replace it.
+    pub is_stuck: bool,
     pub number: u64,
     /// The backup with that number had every change before this time.
     pub current_at: Option<Timestamp>,
@@ -52,6 +59,8 @@ pub struct ReportedBackup {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReportedPartition {
     pub leader_epoch: LeaderEpoch,
+    /// The leader has found that this manifest lacks some of its records, and cannot upload them.
+    pub is_stuck: bool,
     pub manifest: u64,
     pub end: Offset,
     /// That manifest lists every record that was committed before this time.
@@ -69,19 +78,35 @@ impl Report {
         let take_time = |fields: &mut Cursor<'_>| Some(Timestamp(fields.i64())).filter(|time| *time >= Timestamp(0));
         let time = Timestamp(fields.i64());
         let interval = Duration::from_millis(fields.i64().cast_unsigned());
+        let process = fields.i64().cast_unsigned();
+        let metadata_offset = Offset(fields.i64());
         let backups = take_list(&mut fields, |fields| {
             let is_enabled = fields.i8() != 0;
-            ReportedBackup { is_enabled, number: fields.i64().cast_unsigned(), current_at: take_time(fields) }
+            ReportedBackup { is_enabled, is_stuck: fields.i8() != 0, number: fields.i64().cast_unsigned(), current_at: take_time(fields) }
         })?;
         let partitions = take_list(&mut fields, |fields| {
             let (high, low) = (fields.i64().cast_unsigned(), fields.i64().cast_unsigned());
             let topic = TopicId((u128::from(high) << 64 | u128::from(low)).to_be_bytes());
             let key = Key { topic, partition: PartitionIndex(fields.i32()) };
-            let (leader_epoch, manifest) = (LeaderEpoch(fields.i32()), fields.i64().cast_unsigned());
-            (key, ReportedPartition { leader_epoch, manifest, end: Offset(fields.i64()), complete_at: take_time(fields) })
+            let (leader_epoch, is_stuck, manifest) = (LeaderEpoch(fields.i32()), fields.i8() != 0, fields.i64().cast_unsigned());
+            (key, ReportedPartition { leader_epoch, is_stuck, manifest, end: Offset(fields.i64()), complete_at: take_time(fields) })
         })?;
         fields.check().ok()?;
-        Some(Self { time, interval, backup: backups.first().copied(), partitions: partitions.into_iter().collect() })
+        Some(Self {
+            time,
+            interval,
+            process,
+            metadata_offset,
+            backup: backups.first().copied(),
+            partitions: partitions.into_iter().collect(),
+        })
+    }
+
+    /// Whether a copy of the broker has written this report, as opposed to the broker's `process` or an earlier one.
+    ///
+    /// An earlier process cannot have seen the registration of this one, which is at the metadata offset `broker_epoch`.
+    pub fn is_of_twin(&self, process: u64, broker_epoch: i64, has_reported: bool) -> bool {
+        self.process != process && (has_reported || self.metadata_offset.get() >= broker_epoch)
     }
 
     /// The contents of the object.
@@ -89,8 +114,10 @@ impl Report {
         let time = |time: Option<Timestamp>| time.unwrap_or(Timestamp::NONE).get().to_be_bytes();
         let mut body = self.time.get().to_be_bytes().to_vec();
         body.extend(u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX).to_be_bytes());
+        body.extend(self.process.to_be_bytes());
+        body.extend(self.metadata_offset.get().to_be_bytes());
         put_list(&mut body, self.backup.as_slice(), |backup, bytes| {
-            bytes.push(backup.is_enabled.into());
+            bytes.extend([backup.is_enabled, backup.is_stuck].map(u8::from));
             bytes.extend(backup.number.to_be_bytes());
             bytes.extend(time(backup.current_at));
         });
@@ -98,6 +125,7 @@ impl Report {
             bytes.extend(key.topic.0);
             bytes.extend(key.partition.get().to_be_bytes());
             bytes.extend(partition.leader_epoch.get().to_be_bytes());
+            bytes.push(partition.is_stuck.into());
             bytes.extend(partition.manifest.to_be_bytes());
             bytes.extend(partition.end.get().to_be_bytes());
             bytes.extend(time(partition.complete_at));
@@ -197,9 +225,22 @@ mod tests {
 
     fn report(second: i64, leader_epoch: i32) -> Report {
         let time = Timestamp(second * 1000);
-        let partition = ReportedPartition { leader_epoch: LeaderEpoch(leader_epoch), manifest: 4, end: Offset(9), complete_at: Some(time) };
-        let backup = ReportedBackup { is_enabled: true, number: 2, current_at: None };
-        Report { time, interval: INTERVAL, backup: Some(backup), partitions: [(KEY, partition)].into() }
+        let partition = ReportedPartition {
+            leader_epoch: LeaderEpoch(leader_epoch),
+            is_stuck: true,
+            manifest: 4,
+            end: Offset(9),
+            complete_at: Some(time),
+        };
+        let backup = ReportedBackup { is_enabled: true, is_stuck: false, number: 2, current_at: None };
+        Report {
+            time,
+            interval: INTERVAL,
+            process: 3,
+            metadata_offset: Offset(8),
+            backup: Some(backup),
+            partitions: [(KEY, partition)].into(),
+        }
     }
 
     #[test]

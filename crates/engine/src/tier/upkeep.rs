@@ -25,10 +25,23 @@ pub struct Situation<'a> {
     pub compacted_below: Offset,
     pub mode: Mode,
     pub deletes_on_disable: bool,
+    pub leader_epoch: LeaderEpoch,
+    pub precedence: Precedence,
     /// The topic's options let the leader upload.
     pub uploads: bool,
     /// The segments with a missing or corrupt object.
     pub damaged: &'a BTreeSet<SegmentId>,
+}
+
+/// Whose records count where the log and the store differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precedence {
+    /// Nothing explains a difference.
+    Neither,
+    /// The log's, after an unclean election or a change of the owner.
+    Log,
+    /// The log's, and equal leader epochs prove nothing: the prefix was reclaimed, perhaps from a copy of the same cluster.
+    LogThroughout,
 }
 
 /// What [`reconcile`] has done that an operator should know.
@@ -41,12 +54,26 @@ pub struct Reconciled {
     pub uploaded_again: Option<SegmentId>,
 }
 
+/// Why a leader must not change the manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The partition's records at these offsets are neither in the log nor in the manifest.
+    Unlisted(Range<Offset>),
+    /// The store has records at these offsets that the log lacks, and nothing explains that.
+    Unexplained(Range<Offset>),
+}
+
 /// Removes from `next` what the log start, the topic's mode, damage or the leader's history rule out (T4).
-///
-/// Fails with the offsets that are neither in the log nor in the manifest.
-pub fn reconcile(next: &mut Manifest, situation: &Situation<'_>) -> Result<Reconciled, Range<Offset>> {
+pub fn reconcile(next: &mut Manifest, situation: &Situation<'_>) -> Result<Reconciled, Mismatch> {
     let Situation { now, log, start, mode, .. } = *situation;
     let (local_start, agreed_end, mut done) = (log.start(), next.agreed_end(log), Reconciled::default());
+    let first_foreign = next.first_after_epoch(situation.leader_epoch);
+    if let Some(first) = first_foreign.filter(|first| start.max(*first) < local_start) {
+        return Err(Mismatch::Unlisted(start.max(first)..local_start));
+    }
+    let agreed_end = first_foreign.map_or(agreed_end, |first| first.min(agreed_end));
+    let replaces_all = situation.precedence == Precedence::LogThroughout && situation.uploads;
+    let agreed_end = if replaces_all { agreed_end.min(local_start) } else { agreed_end };
     let only_stored = |manifest: &Manifest| manifest.start().max(start)..manifest.end().min(agreed_end).min(local_start);
     let needed = only_stored(next);
 
@@ -57,6 +84,9 @@ pub fn reconcile(next: &mut Manifest, situation: &Situation<'_>) -> Result<Recon
     if (is_replaced || is_abandoned) && start == local_start && may_clear {
         next.clear();
     } else if agreed_end < next.end() && !next.segments().is_empty() {
+        if situation.precedence == Precedence::Neither {
+            return Err(Mismatch::Unexplained(agreed_end..next.end()));
+        }
         done.set_aside = Some(agreed_end..next.end());
         next.set_aside_from(now, agreed_end);
     }
@@ -75,7 +105,7 @@ pub fn reconcile(next: &mut Manifest, situation: &Situation<'_>) -> Result<Recon
     if end < local_start && next.kind == Kind::Backup && start == local_start {
         next.clear();
     } else if end < local_start {
-        return Err(end..local_start);
+        return Err(Mismatch::Unlisted(end..local_start));
     }
     assert!(needed.is_empty() || only_stored(next) == needed, "T4: records that only the store has stay listed");
     Ok(done)

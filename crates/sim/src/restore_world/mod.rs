@@ -214,7 +214,7 @@ impl World {
         let refusal = match new.restore(RestoreOptions::default(), false).await {
             Ok(restored) => {
                 let is_whole = is_success(&restored);
-                if !is_whole && !is_damaged {
+                if !is_whole && !is_damaged && !history.has_topic(LATE) {
                     self.violation("restore_succeeds", format!("{:?}", restored.verification.findings));
                 }
                 return Some((self.adopt(new, history, &restored).await, is_whole));

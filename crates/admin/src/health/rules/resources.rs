@@ -35,7 +35,8 @@ pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
     findings.extend(coordinators(id, report));
     // Not about the broker, which must stay ready: no other broker could serve those records either.
     let loss = report.storage.as_ref().and_then(|storage| storage.tier.as_ref()?.loss.as_ref()).map(|loss| {
-        let remedy = "Restore the object from a copy of the bucket, or give its records up with `milena delete-records`.";
+        let remedy =
+            "Do as the message says. Restore a lost object from a copy of the bucket, or give its records up with `milena delete-records`.";
         Finding::problem("tier_damaged", format!("broker {id} found damage in the object store; {loss}"), remedy)
     });
     findings.into_iter().map(|finding| finding.about(id)).chain(loss).collect()

@@ -53,7 +53,12 @@ impl Backups {
         let is_enabled = tier.option(TIER_BACKUP_ENABLE);
         let number = if is_enabled { self.back_up(tier, owner, (&image, now.wall)).await? } else { 0 };
         if is_current || !is_enabled {
-            tier.status.set_backup(Some(ReportedBackup { is_enabled, number, current_at: is_enabled.then_some(now.wall) }));
+            tier.status.set_backup(Some(ReportedBackup {
+                is_enabled,
+                is_stuck: false,
+                number,
+                current_at: is_enabled.then_some(now.wall),
+            }));
         }
         if let Some(until) = self.sweeps_until {
             delete_topics(tier, owner, &image, is_enabled).await?;
@@ -96,6 +101,13 @@ impl Backups {
         self.written = Some((number, bytes));
         Ok(number)
     }
+}
+
+/// Makes this cluster's metadata the latest backup, whatever topics the former owner's has.
+pub(super) async fn overrule(tier: &Tier) -> Result<(), TierError> {
+    let image = tier.node.image().with_defaults(&topic_defaults(tier)).stamped(Some(tier.node.now().wall));
+    let bytes = image.to_backup().ok_or_else(|| TierError::Backup("it cannot be encoded".to_owned()))?;
+    tier.append(names::METADATA, tier.latest_number(names::METADATA).await? + 1, bytes.into(), BACKUPS_KEPT).await
 }
 
 /// The name of a topic in `backup` that the cluster with `image` has yet to restore.

@@ -56,7 +56,10 @@ impl Tenancy {
             Err(TierError::Corrupt(_)) => (tier.latest_number(names::OWNER).await?, None),
             Err(error) => return Err(error),
         };
-        let standing = standing(&tier.node.cluster.id, role, claim.as_ref());
+        let mut standing = standing(&tier.node.cluster.id, role, claim.as_ref());
+        if standing == Standing::Owner && tier.check_owner().await == Err(TierError::Twin) {
+            standing = Standing::Foreign;
+        }
         let (mut reports, corrupt_reports) = tier.read_reports().await?;
         let is_stamped = claim.as_ref().map_or(number > 0, |claim| claim.stamp.is_some());
         let state = match tier.observe_owner((number, is_stamped), &reports) {
@@ -90,6 +93,8 @@ impl Plan {
         let current_at = tenancy.reports.backup().filter(|reported| reported.number == number).and_then(|reported| reported.current_at);
         report.complete_at_ms = current_at.max(whole.written_at()).map(Timestamp::get);
         report.numbers = numbers;
+        report.owner_epoch = tenancy.claim.as_ref().map_or(0, Claim::manifest_epoch);
+        report.is_owner = tenancy.standing == Standing::Owner;
         judge_age(&tenancy, options, &mut report);
         if options.topic.is_none() {
             judge_other_topics(tier, (&whole, &latest), (&stored_topics, &reported), options, &mut report);
@@ -106,6 +111,13 @@ impl Plan {
             listed.pinned = pinned.iter().filter(|(name, _)| *name == listed.name).map(|(_, option)| option.clone()).collect();
             if listed.has_records && !stored_topics.contains(&topic.id) && (emptied.contains(&topic.id) || latest.is_deleted(topic.id)) {
                 report.problems.push(format!("topic {} was deleted after this backup, and its records are gone", topic.name));
+            }
+            let later = latest.topic_by_id(topic.id).map(|later| describe_topic(tier, (&latest, &image), later, &BTreeMap::new()));
+            let has_changed = later.is_some_and(|later| later.has_records && (!listed.has_records || later.is_tiered != listed.is_tiered));
+            if has_changed || (!listed.has_records && stored_topics.contains(&topic.id) && reported.keys().any(|key| key.topic == topic.id))
+            {
+                let why = "its options in this backup do not match its records in the store";
+                report.problems.push(format!("topic {} became tiered or compacted later, so {why}", topic.name));
             }
             let beyond = reported.keys().filter(|key| key.topic == topic.id && !topic.partitions.contains_key(&key.partition));
             report.problems.extend(beyond.map(|key| format!("partition {}-{} was added after this backup", topic.name, key.partition)));
@@ -155,6 +167,10 @@ fn judge_age(tenancy: &Tenancy, options: &RestoreOptions, report: &mut BackupRep
         Some(reported) if !reported.is_enabled => Some(format!(
             "the cluster had turned milena.tier.backup.enable off, so backup {number} and its compacted topics may be outdated"
         )),
+        // The cluster itself reports that, and may be restoring the other topics one by one.
+        Some(reported) if reported.is_stuck && tenancy.standing != Standing::Owner => {
+            Some(format!("the cluster that owns the prefix could not replace backup {number}, which therefore does not describe it"))
+        }
         Some(reported) if Some(&reported.number) > report.numbers.last() => {
             Some(format!("the cluster had written backup {}, which is missing, so backup {number} is outdated", reported.number))
         }
@@ -209,6 +225,7 @@ fn describe_topic(
         let own = image.topic_by_id(topic.id).and_then(|own| own.partitions.get(index));
         partition.leader = own.and_then(|own| own.leader).map(BrokerId::get);
         if let Some(reported) = reported.get(&Key { topic: topic.id, partition: *index }) {
+            (partition.is_reported, partition.is_stuck) = (true, reported.is_stuck);
             (partition.manifest, partition.end) = (reported.manifest, reported.end.get());
             partition.complete_at_ms = reported.complete_at.map(Timestamp::get);
         }

@@ -3,7 +3,7 @@
 use futures_util::{StreamExt, stream};
 use milena_admin::storage::{StoredPage, StoredPosition};
 use milena_engine::journal::Key;
-use milena_engine::tier::{Manifest, SegmentId, names};
+use milena_engine::tier::{Kind, Manifest, SegmentId, names};
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 
 use crate::replica::Replicas;
@@ -44,6 +44,8 @@ async fn inspect(tier: &Tier, key: Key, (from, reads_contents): (Offset, bool), 
         tier.faults.suspect_manifest(key);
     }
     (page.manifest, page.start, page.end, page.bytes) = (manifest.number, manifest.start().get(), manifest.end().get(), manifest.bytes());
+    page.owner_epoch = manifest.owner_epoch;
+    page.is_tiered = manifest.segments().first().map(|_| manifest.kind == Kind::Tier);
     page.oldest_ms = manifest.segments().first().map(|first| first.age_from().get());
     page.last_upload_ms = manifest.segments().iter().map(|segment| segment.since.get()).max();
 

@@ -10,7 +10,7 @@ use milena_engine::log::Log;
 use milena_engine::replica::view::View;
 use milena_engine::tier::plan::{self, Urgency};
 use milena_engine::tier::report::ReportedPartition;
-use milena_engine::tier::upkeep::{self, Situation};
+use milena_engine::tier::upkeep::{self, Mismatch, Precedence, Situation};
 use milena_engine::tier::{Kind, Manifest, Mode, names};
 use milena_engine::types::Offset;
 
@@ -70,7 +70,15 @@ impl Visit<'_> {
         repairs: Repairs,
     ) -> Result<(Arc<Manifest>, bool), TierError> {
         let mut next = Manifest::clone(&stored);
-        self.reconcile(&mut next)?;
+        let is_unclean = Some(stored.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition);
+        let precedence = if stored.owner_epoch < writer.0.reclaimed_in {
+            Precedence::LogThroughout
+        } else if is_unclean || stored.owner_epoch < writer.0.manifest_epoch {
+            Precedence::Log
+        } else {
+            Precedence::Neither
+        };
+        self.reconcile(&mut next, precedence)?;
         let ranges = self.plan(progress, &mut next)?;
         if stored.number == 0 && !ranges.is_empty() {
             // With a manifest from the start, objects without one always mean that it is lost.
@@ -80,7 +88,6 @@ impl Visit<'_> {
         if has_uploaded {
             self.merge(&mut next, writer.1).await?;
         }
-        let is_unclean = Some(stored.writer_epoch) < self.tier.node.image().unclean_epoch(self.key.topic, self.key.partition);
         let must_fence = stored.number > 0 && (is_unclean || stored.owner_epoch < writer.0.manifest_epoch);
         let current = if next != *stored || must_fence || !repairs.orphans.is_empty() {
             self.commit(progress, (&stored, writer), next, repairs).await?
@@ -98,8 +105,14 @@ impl Visit<'_> {
 
     /// Why a topic that should be uploaded is not.
     pub(super) fn stopped_uploads(&self) -> Option<&'static str> {
-        let is_stopped = self.policy.tiering.is_enabled && !self.policy.tiering.is_copy_disabled && self.upload_rules().is_none();
-        is_stopped.then_some("the topic is tiered, but the brokers' default makes it compacted; set its cleanup.policy to delete")
+        if self.upload_rules().is_some() || self.policy.tiering.is_copy_disabled {
+            None
+        } else if self.policy.tiering.is_enabled {
+            Some("the topic is tiered, but the brokers' default makes it compacted; set its cleanup.policy to delete")
+        } else {
+            let why = "the topic is compacted, but has records that are only in the store; make it a tiered topic again";
+            (self.policy.mode == Mode::Backup).then_some(why)
+        }
     }
 
     fn can_replace_damage(&self, manifest: &Manifest) -> bool {
@@ -170,30 +183,47 @@ impl Visit<'_> {
         let is_of_mode = self.policy.mode.kind() == Some(manifest.kind) && !manifest.segments().is_empty();
         let stored_end = if is_of_mode { manifest.end() } else { Offset::ZERO };
         let complete_at = progress.point.at(stored_end.max(self.partition.look(|_, view| view.log_start)?));
-        let reported =
-            ReportedPartition { leader_epoch: self.partition.leader_epoch(), manifest: manifest.number, end: stored_end, complete_at };
+        let reported = ReportedPartition {
+            leader_epoch: self.partition.leader_epoch(),
+            is_stuck: false,
+            manifest: manifest.number,
+            end: stored_end,
+            complete_at,
+        };
         let point = Point { reported, is_surveyed: progress.survey.has_passed };
         self.tier.status.set_point(self.key, Some(point).filter(|_| self.policy.mode.kind().is_some()));
         Ok(())
     }
 
     /// See [`upkeep::reconcile`].
-    fn reconcile(&self, next: &mut Manifest) -> Result<(), TierError> {
+    pub(super) fn reconcile(&self, next: &mut Manifest, precedence: Precedence) -> Result<(), TierError> {
         let damaged = self.tier.faults.of(self.key, next).into_keys().collect();
         let (is_start_confirmed, compacted_below) = (self.partition.is_start_confirmed(), self.partition.compacted_below());
         let (now, uploads) = (self.tier.node.now().wall, self.upload_rules().is_some());
         let (mode, deletes_on_disable) = (self.policy.mode, self.policy.tiering.deletes_on_disable);
         let reconciled = self.partition.look(|log, view| {
-            let start = view.log_start;
-            upkeep::reconcile(
-                next,
-                &Situation { now, log, start, is_start_confirmed, compacted_below, mode, deletes_on_disable, uploads, damaged: &damaged },
-            )
+            let situation = Situation {
+                now,
+                log,
+                start: view.log_start,
+                is_start_confirmed,
+                compacted_below,
+                mode,
+                deletes_on_disable,
+                leader_epoch: view.epoch,
+                precedence,
+                uploads,
+                damaged: &damaged,
+            };
+            upkeep::reconcile(next, &situation)
         })?;
-        let reconciled = reconciled.map_err(TierError::Unlisted)?;
+        let reconciled = reconciled.map_err(|mismatch| match mismatch {
+            Mismatch::Unlisted(offsets) => TierError::Unlisted(offsets),
+            Mismatch::Unexplained(offsets) => TierError::Unexplained(offsets),
+        })?;
         if let Some(offsets) = reconciled.set_aside {
             let (first_offset, last_offset) = (offsets.start.get(), offsets.end.get() - 1);
-            let hint = "the leader lacks these uploaded records; their objects are kept for seven days";
+            let hint = "the leader replaces these uploaded records by its own; their objects are kept for seven days";
             tracing::error!(topic = %self.partition.topic, partition = self.key.partition.get(), first_offset, last_offset, hint, "tier_set_aside");
         }
         if let Some(id) = reconciled.uploaded_again {
@@ -261,7 +291,7 @@ impl Visit<'_> {
         if !self.partition.is_leader() || self.partition.leader_epoch() != epoch || self.partition.is_out_of_service() {
             return Err(TierError::Changed);
         }
-        (next.owner_epoch, next.writer_epoch) = (owner.manifest_epoch, epoch);
+        (next.owner_epoch, next.reclaimed_in, next.writer_epoch) = (owner.manifest_epoch, owner.reclaimed_in, epoch);
         self.tier.commit(self.key, next).await
     }
 }

@@ -27,6 +27,7 @@ use futures_util::stream::FuturesUnordered;
 use milena_config::broker::{REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS, REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS};
 use milena_engine::journal::Key;
 use milena_engine::tier::Mode;
+use milena_engine::tier::owner::ClaimId;
 use milena_engine::types::{Monotonic, TopicId};
 use tokio::sync::Semaphore;
 
@@ -58,6 +59,8 @@ struct Schedule {
     /// A partition that is being visited has `None`.
     progress: BTreeMap<Key, Option<Progress>>,
     due: BTreeMap<Key, Monotonic>,
+    /// The claim in the last round. After a new one, no partition keeps backing off.
+    claim: Option<ClaimId>,
 }
 
 /// Runs until it is dropped. A panic stops the broker, whose disks would otherwise fill unnoticed.
@@ -115,6 +118,9 @@ impl Tiering {
     /// Schedules every partition that uses the store, and forgets those that have left.
     fn begin_round(&self, schedule: &mut Schedule, now: Monotonic) {
         let (replicas, image) = (&self.maintenance.replicas, self.tier.node.image());
+        if std::mem::replace(&mut schedule.claim, image.store_role().claim) != schedule.claim {
+            schedule.due.clear();
+        }
         let is_hosted = |key: Key| replicas.partition(key).is_some();
         schedule.progress.retain(|key, progress| progress.is_none() || is_hosted(*key));
         self.tier.retain(is_hosted);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use milena_admin::storage::restore::RETENTION_PAUSE_MS;
 use milena_admin::storage::{BackupReport, BackupTopic, NOTHING_TO_RESTORE, OwnerState, RestoreOptions};
+use milena_config::broker::TIER_BACKUP_ENABLE;
 use milena_engine::metadata::StoreChange;
 use milena_engine::tier::names;
 use milena_engine::tier::owner::Standing;
@@ -63,7 +64,7 @@ pub(crate) async fn restore(tier: &Tier, options: &RestoreOptions) -> Result<Bac
     // A second restore into the same cluster has no other owner to wait for.
     let is_own = before.tenancy.standing == Standing::Owner && before.report.topics.iter().any(|it| has_topic(tier, it.id));
     if options.is_rehearsal {
-        change_role(tier, StoreChange::Rehearse).await?;
+        change_role(tier, StoreChange::Rehearse { owner_epoch: before.tenancy.number }).await?;
         tier.store.forbid_writes();
     } else if takes_over {
         check_owner_stopped(&before.tenancy, options.fences_live_owner || is_own)?;
@@ -71,7 +72,7 @@ pub(crate) async fn restore(tier: &Tier, options: &RestoreOptions) -> Result<Bac
     // Before the claim, because the mark keeps this cluster from replacing the backup and the reports.
     change_role(tier, StoreChange::MarkRestore { is_unfinished: true }).await?;
     if takes_over {
-        tier.take_over(before.tenancy.number).await?;
+        tier.take_over(before.tenancy.number, false).await?;
         fence_backups(tier, options.backup.filter(|_| options.topic.is_none())).await?;
     } else if !options.is_rehearsal {
         tier.recheck_owner().await?;
@@ -122,8 +123,10 @@ pub(crate) async fn finish(tier: &Tier) -> Result<(), Refused> {
 /// Makes this cluster the owner with a stamped claim, whatever the prefix holds.
 pub(crate) async fn claim(tier: &Tier, fences_live_owner: bool) -> Result<(), Refused> {
     let (tenancy, image) = (Tenancy::read(tier).await?, tier.node.image());
-    if tenancy.state == OwnerState::This {
-        return Ok(tier.recheck_owner().await.map(drop)?);
+    if tenancy.standing == Standing::Fenced && tenancy.claim.as_ref().is_some_and(|claim| claim.reclaimed_in() > image.store_role().epoch())
+    {
+        let why = "another cluster has taken the prefix back from this one, and may have replaced its records";
+        return Err(format!("{why}; give this cluster another rsm.config.key.prefix, and claim that").into());
     }
     let latest = backup::load_latest_intact(tier, &tier.numbers(names::METADATA).await?).await?;
     // The prefix of another cluster altogether would lose its owner and gain nothing.
@@ -135,10 +138,17 @@ pub(crate) async fn claim(tier: &Tier, fences_live_owner: bool) -> Result<(), Re
     }
     // Reports under this cluster's own claim are its own, even if that claim is lost or has no stamp.
     let latest_epoch = tenancy.reports.0.keys().map(|(epoch, _)| *epoch).max().max(Some(tenancy.number));
-    let is_own =
-        tenancy.standing == Standing::Owner || (tenancy.claim.is_none() && image.store_role().claim.map(|it| it.epoch) >= latest_epoch);
+    let owner = tier.recheck_owner().await.ok();
+    let is_owner = owner.is_some();
+    let is_own = is_owner || (tenancy.claim.is_none() && image.store_role().claim.map(|it| it.epoch) >= latest_epoch);
     check_owner_stopped(&tenancy, fences_live_owner || is_own)?;
-    Ok(tier.take_over(tenancy.number).await.map(drop)?)
+    // An upgrade of the claim leaves the records as they are.
+    tier.take_over(tenancy.number, owner.is_none_or(|owner| owner.manifest_epoch > 0)).await?;
+    // The former owner's backup may have topics that this cluster will never have.
+    if !is_owner && tier.option(TIER_BACKUP_ENABLE) {
+        backup::overrule(tier).await?;
+    }
+    Ok(())
 }
 
 /// Fails if this cluster cannot restore the backup, or has done so.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use milena_engine::tier::upkeep::Precedence;
 use milena_engine::tier::{Kind, Manifest, TierSegment, names};
 use milena_engine::types::Offset;
 
@@ -31,7 +32,11 @@ impl Visit<'_> {
             progress.secured_as = Some(writer);
         }
         let is_complete = match manifest.segments().last() {
-            Some(_) if self.keeps_own_log(&manifest).await? => true,
+            Some(_) if self.keeps_own_log(&manifest).await? => {
+                let mut next = Manifest::clone(&manifest);
+                self.reconcile(&mut next, Precedence::Log)?;
+                self.commit_as(writer.ok_or(TierError::Rehearsal)?, next).await.map(|_| true)?
+            }
             Some(_) if self.truncate_divergence(&manifest)? => false,
             Some(last) if end < last.end => self.advance(&manifest, last, end).await.map(|()| false)?,
             Some(last) => self.close_transactions(last, end).await?,
@@ -54,6 +59,12 @@ impl Visit<'_> {
     async fn secure(&self, manifest: Arc<Manifest>, writer: Writer) -> Result<Arc<Manifest>, TierError> {
         if manifest.fences(writer.0.manifest_epoch, writer.1) {
             return Err(TierError::Fenced(manifest.writer_epoch));
+        }
+        // After the prefix was taken back, the other cluster's records are no part of this partition.
+        if let Some(first) = manifest.first_after_epoch(writer.1).filter(|_| manifest.owner_epoch < writer.0.reclaimed_in) {
+            let mut next = Manifest::clone(&manifest);
+            next.set_aside_from(self.tier.node.now().wall, first);
+            return self.commit_as(writer, next).await;
         }
         match self.set_aside_unlisted(&manifest).await? {
             Some(_) if manifest.number == 0 => Err(TierError::NoManifest(self.tier.store.full_name(&names::segments(self.key)))),

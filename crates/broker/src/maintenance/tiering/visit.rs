@@ -7,6 +7,7 @@ use milena_config::tiering::TopicTiering;
 use milena_engine::journal::Key;
 use milena_engine::log::Producers;
 use milena_engine::log::reserve::Pressure;
+use milena_engine::metadata::EPOCH_MARGIN;
 use milena_engine::tier::point::RecoveryPoint;
 use milena_engine::tier::{Kind, Listing, Manifest, SegmentId, TierSegment, names};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
@@ -139,7 +140,15 @@ impl Visit<'_> {
         }
         let is_tier = manifest.kind == Kind::Tier && !manifest.segments().is_empty();
         self.partition.on_tier_found(if is_tier { manifest.start()..manifest.end() } else { Offset::ZERO..Offset::ZERO });
-        if is_tier && self.partition.log_start() < self.partition.local_start() {
+        let tiered = self.partition.log_start()..self.partition.local_start();
+        if is_tier && !tiered.is_empty() {
+            // After the prefix was taken back, the start is what another cluster has deleted to.
+            if owner.is_some()
+                && manifest.writer_epoch.get() >= self.partition.leader_epoch().get() + EPOCH_MARGIN / 2
+                && manifest.start() > tiered.start
+            {
+                return Err(TierError::Unlisted(tiered.start..manifest.start().min(tiered.end)));
+            }
             self.partition.drop_tiered_below(self.replicas, manifest.start());
         }
         Ok(manifest)

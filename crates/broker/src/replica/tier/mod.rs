@@ -51,6 +51,8 @@ pub(crate) struct Tier {
     manifests: Mutex<BTreeMap<Key, Arc<Manifest>>>,
     cache: Cache,
     pub(crate) ownership: Ownership,
+    /// Identifies this start of the broker in its reports.
+    process: u64,
     pub(crate) faults: Faults,
     /// For each rate option, when the transfers so far would end at that rate.
     paces: Mutex<BTreeMap<&'static str, Monotonic>>,
@@ -92,11 +94,21 @@ pub(crate) enum TierError {
     OtherStore(String),
     #[error("the store ignores conditional writes (If-None-Match), so two leaders could overwrite each other; upgrade or replace it")]
     Unconditional,
+    #[error(
+        "a copy of this cluster uses the store, or this cluster's disks or metadata were put back from a snapshot, so it uploads and \
+         deletes nothing; stop the copy and run `milena cluster tier claim`, or restore a new cluster from the store"
+    )]
+    Twin,
+    #[error(
+        "the store has offsets {} to {}, which this leader lacks, as after a snapshot was put back; restore a new cluster from the store, \
+         or give them up with `milena cluster tier claim`", .0.start, .0.end.get() - 1
+    )]
+    Unexplained(Range<Offset>),
     #[error("the cluster cannot claim the store's prefix: {0}")]
     Claim(String),
     #[error("this cluster is a rehearsal, and only reads the store")]
     Rehearsal,
-    #[error("a later owner of the prefix has written the manifest; if that cluster is gone, run `milena cluster tier claim`")]
+    #[error("a later owner of the prefix has written the manifest, which may list other records than this cluster's")]
     LaterOwner,
     #[error("nothing is uploaded: {0}")]
     Stopped(&'static str),
@@ -130,9 +142,14 @@ impl TierError {
         )
     }
 
+    /// Whether the store and the cluster disagree about records in a way that the objects alone do not show.
+    fn is_disagreement(&self) -> bool {
+        matches!(self, Self::Unlisted(_) | Self::Unexplained(_) | Self::Twin | Self::Stopped(_))
+    }
+
     /// Whether the store cannot supply records to this cluster, however long it waits.
     pub(crate) fn is_final(&self) -> bool {
-        self.is_loss() || matches!(self, Self::Foreign(_) | Self::TakenOver(_) | Self::Rehearsal)
+        self.is_loss() || matches!(self, Self::Foreign(_) | Self::TakenOver(_) | Self::Twin | Self::Rehearsal)
     }
 }
 
@@ -195,6 +212,7 @@ impl Tier {
             manifests: Mutex::default(),
             cache: Cache::default(),
             ownership: Ownership::default(),
+            process: node.os.entropy.next_u64(),
             faults: Faults::default(),
             paces: Mutex::default(),
         })))

@@ -32,6 +32,8 @@ pub(crate) struct Owner {
     pub(crate) epoch: u64,
     /// See [`Claim::manifest_epoch`].
     pub(crate) manifest_epoch: u64,
+    /// See [`Stamp::reclaimed_in`].
+    pub(crate) reclaimed_in: u64,
 }
 
 /// What this broker knows about the claim.
@@ -48,6 +50,9 @@ pub(crate) struct Ownership {
     /// The broker hosts records that are only in the store, so an empty store is the wrong one.
     needs_objects: AtomicBool,
     silent_voter_since: Mutex<Option<Monotonic>>,
+    /// The owner epoch in which this process has written a report, and the one in which it has found that a copy of it does so too.
+    pub(super) reported_in: AtomicU64,
+    pub(super) twin_in: AtomicU64,
     pub(super) watch: Mutex<OwnerWatch>,
 }
 
@@ -129,7 +134,8 @@ impl Tier {
                 _ if role != self.node.image().store_role() => {}
                 (Standing::Owner, Some(claim)) => {
                     self.prove_conditional_writes(claim).await?;
-                    return Ok(Owner { epoch: claim.epoch, manifest_epoch: claim.manifest_epoch() });
+                    let owner = Owner { epoch: claim.epoch, manifest_epoch: claim.manifest_epoch(), reclaimed_in: claim.reclaimed_in() };
+                    return self.check_for_twin(owner).await.map(|()| owner);
                 }
                 (Standing::Unclaimed, _) if self.ownership.needs_objects.load(Ordering::Relaxed) => return Err(other_store()),
                 (Standing::Unclaimed, _) => self.claim_unused(role).await?,
@@ -149,7 +155,7 @@ impl Tier {
     /// Takes one step towards the first claim. While a node runs an earlier release, the claim has that release's format.
     async fn claim_unused(&self, role: StoreRole) -> Result<(), TierError> {
         if role.token.is_none() {
-            match self.prepare().await? {
+            match self.change_role(StoreChange::Prepare { token: self.node.os.entropy.next_u64() }).await? {
                 Ok(()) => return Ok(()),
                 Err(StoreChangeError::OldNode(_)) => {}
                 Err(error @ StoreChangeError::SilentVoter(_)) => {
@@ -166,33 +172,32 @@ impl Tier {
                 "it has backups but no claim; run `milena cluster restore`, or `milena cluster tier claim` if they are this cluster's";
             return Err(TierError::Claim(why.to_owned()));
         }
-        match self.write_claim(1, role.token).await {
+        match self.write_claim(1, role.token, 0).await {
             Err(TierError::Changed) => Ok(()),
             written => written,
         }
     }
 
     /// Makes this cluster the owner, unless another one has claimed the prefix since claim `number` was read.
-    pub(crate) async fn take_over(&self, number: u64) -> Result<Owner, TierError> {
-        self.prepare().await?.map_err(refused)?;
-        match self.read_claim().await {
-            Ok(Some(claim)) if claim.epoch == number => self.prove_conditional_writes(&claim).await?,
+    ///
+    /// With `reclaims`, the cluster's own records take precedence over the stored ones.
+    pub(crate) async fn take_over(&self, number: u64, reclaims: bool) -> Result<Owner, TierError> {
+        self.change_role(StoreChange::Renew { token: self.node.os.entropy.next_u64() }).await?.map_err(refused)?;
+        let reclaimed_in = match self.read_claim().await {
+            Ok(Some(claim)) if claim.epoch == number => self.prove_conditional_writes(&claim).await.map(|()| claim.reclaimed_in())?,
             Ok(Some(_)) => return Err(TierError::Changed),
-            Ok(None) | Err(TierError::Corrupt(_)) => {}
+            Ok(None) | Err(TierError::Corrupt(_)) => 0,
             Err(error) => return Err(error),
-        }
+        };
         let role = self.node.image().store_role();
         // The claims may be lost while manifests with their epochs remain.
         let earlier = number.max(role.claim.map_or(0, |claim| claim.epoch)).max(self.ownership.highest_epoch.load(Ordering::Relaxed));
-        self.write_claim(earlier + 1, Some(role.token.ok_or(TierError::Changed)?)).await?;
+        self.write_claim(earlier + 1, Some(role.token.ok_or(TierError::Changed)?), if reclaims { earlier + 1 } else { reclaimed_in })
+            .await?;
         self.ownership.checked.lock().await.take();
         let owner = self.recheck_owner().await?;
         tracing::warn!(owner_epoch = owner.epoch, "store_taken_over");
         Ok(owner)
-    }
-
-    async fn prepare(&self) -> Result<Result<(), StoreChangeError>, TierError> {
-        self.change_role(StoreChange::Prepare { token: self.node.os.entropy.next_u64() }).await
     }
 
     /// Returns when this broker's metadata has the change. Fails if the controller's decision is unknown.
@@ -205,8 +210,8 @@ impl Tier {
         }
     }
 
-    async fn write_claim(&self, epoch: u64, token: Option<u64>) -> Result<(), TierError> {
-        let stamp = token.map(|token| Stamp { token, nonce: self.node.os.entropy.next_u64() });
+    async fn write_claim(&self, epoch: u64, token: Option<u64>, reclaimed_in: u64) -> Result<(), TierError> {
+        let stamp = token.map(|token| Stamp { token, nonce: self.node.os.entropy.next_u64(), reclaimed_in });
         let claim = Claim { epoch, cluster_id: self.node.cluster.id.clone(), stamp };
         self.append(names::OWNER, epoch, claim.to_bytes().into(), CLAIMS_KEPT).await
     }

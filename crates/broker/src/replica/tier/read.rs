@@ -9,7 +9,6 @@ use milena_config::broker::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS;
 use milena_engine::journal::Key;
 use milena_engine::log::{AbortedTransaction, TimeOffset};
 use milena_engine::metadata::EPOCH_MARGIN;
-use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::view::Isolation;
 use milena_engine::tier::{Manifest, Part, SegmentId, SegmentIndex, TierSegment, names};
 use milena_engine::types::{LeaderEpoch, Offset, Timestamp};
@@ -152,6 +151,7 @@ impl Tier {
         };
         let result = match self.cached((Name::Manifest(key), 0), load).await {
             Ok(Content::Manifest(manifest)) if covers(&manifest) => read(manifest).await,
+            Ok(Content::Manifest(manifest)) if manifest.reclaimed_in > self.node.image().store_role().epoch() => Err(TierError::LaterOwner),
             // This replica is about to learn the new log start.
             Ok(Content::Manifest(manifest)) if offsets.start < manifest.start() => Err(TierError::Changed),
             Ok(_) => Err(TierError::Unlisted(offsets)),
@@ -160,16 +160,15 @@ impl Tier {
         self.noting(key, result)
     }
 
-    /// Whether a later owner has written other records at `offset`. Its leader epochs are far beyond this cluster's.
+    /// Whether the record at `offset` may be another cluster's.
     fn is_foreign(&self, key: Key, manifest: &Manifest, offset: Offset) -> bool {
         let image = self.node.image();
         let role = image.store_role();
-        let is_later_owner = manifest.owner_epoch > role.claim.map_or(0, |claim| claim.epoch);
-        // A rehearsal's own epochs are as far beyond those of its restored records as a later owner's are.
+        // A later owner's leader epochs are far beyond this cluster's, and so are a rehearsal's beyond those of its restored records.
         let margin = if role.is_rehearsal { EPOCH_MARGIN / 2 } else { 0 };
-        let own_epoch =
-            || image.topic_by_id(key.topic)?.partitions.get(&key.partition).map(|it| LeaderEpoch(it.leader_epoch.get() - margin));
-        is_later_owner && image.link_mode(key.topic) == LinkMode::Unlinked && manifest.epoch_of(offset) > own_epoch()
+        let own = image.topic_by_id(key.topic).and_then(|topic| topic.partitions.get(&key.partition));
+        let is_later = own.is_some_and(|own| manifest.epoch_of(offset) > Some(LeaderEpoch(own.leader_epoch.get() - margin)));
+        is_later || manifest.reclaimed_in > role.epoch()
     }
 
     fn noting<T>(&self, key: Key, result: Result<T, TierError>) -> Result<T, TierError> {

@@ -1,5 +1,6 @@
 //! Writes this broker's report to the store, and reads those of the prefix's owners. `engine/tier/report` has the format.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_config::broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS;
@@ -17,8 +18,33 @@ impl Tier {
     }
 
     pub(crate) async fn write_report(&self, owner: Owner) -> Result<(), TierError> {
-        let report = Report { time: self.node.now().wall, interval: self.interval(), ..self.status.report() };
-        Ok(self.store.put(&names::report(owner.epoch, self.node.id()), report.to_bytes().into()).await?)
+        let (time, metadata_offset) = (self.node.now().wall, self.node.image().offset());
+        let report = Report { time, interval: self.interval(), process: self.process, metadata_offset, ..self.status_report() };
+        self.store.put(&names::report(owner.epoch, self.node.id()), report.to_bytes().into()).await?;
+        self.ownership.reported_in.store(owner.epoch, Ordering::Release);
+        Ok(())
+    }
+
+    /// A copy of a cluster's disks has its claim too. Fails for the rest of the owner epoch once such a copy has written a report.
+    pub(super) async fn check_for_twin(&self, owner: Owner) -> Result<(), TierError> {
+        let has_reported = self.ownership.reported_in.load(Ordering::Acquire) == owner.epoch;
+        if self.ownership.twin_in.load(Ordering::Acquire) == owner.epoch {
+            return Err(TierError::Twin);
+        }
+        let report = match self.store.get(&names::report(owner.epoch, self.node.id()), None).await {
+            Err(StoreError::NotFound(_)) => None,
+            read => Report::parse(&read?),
+        };
+        let broker_epoch = self.node.cluster.broker_epoch().ok_or(TierError::Changed)?;
+        if !report.is_some_and(|report| report.is_of_twin(self.process, broker_epoch, has_reported)) {
+            return Ok(());
+        }
+        // The copy has not noticed this broker, and stops when it finds its own report replaced.
+        if has_reported {
+            self.write_report(owner).await?;
+        }
+        self.ownership.twin_in.store(owner.epoch, Ordering::Release);
+        Err(TierError::Twin)
     }
 
     /// All reports, and the full names of the corrupt ones.

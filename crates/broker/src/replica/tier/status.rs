@@ -110,17 +110,12 @@ impl Status {
         *lock(&self.backup) = backup;
     }
 
-    /// The contents of this broker's next report, without its time and interval.
-    pub(super) fn report(&self) -> Report {
-        let partitions = lock(&self.points).iter().map(|(key, point)| (*key, point.reported)).collect();
-        Report { backup: *lock(&self.backup), partitions, ..Report::default() }
-    }
-
     /// The recovery point of `key`, if a restore could rely on it.
     fn verified_point(&self, key: Key) -> Option<Timestamp> {
         let point = lock(&self.points).get(&key).copied().filter(|point| point.is_surveyed)?;
         let problems = lock(&self.problems);
-        let is_lost = |subject: Subject| problems.get(&subject).is_some_and(|problem| problem.error.is_loss());
+        let is_lost =
+            |subject: Subject| problems.get(&subject).is_some_and(|problem| problem.error.is_loss() || problem.error.is_disagreement());
         let is_in_doubt = problems.contains_key(&Subject::Cluster) || is_lost(Subject::Upkeep(key)) || is_lost(Subject::Loss(key));
         point.reported.complete_at.filter(|_| !is_in_doubt)
     }
@@ -146,6 +141,30 @@ fn describe(node: &NodeContext, subject: Subject) -> String {
 }
 
 impl Tier {
+    /// The backup and the partitions for this broker's next report.
+    pub(super) fn status_report(&self) -> Report {
+        let mut report = Report { backup: *lock(&self.status.backup), ..Report::default() };
+        report.partitions = lock(&self.status.points).iter().map(|(key, point)| (*key, point.reported)).collect();
+        let image = self.node.image();
+        for (subject, problem) in lock(&self.status.problems).iter() {
+            match (subject, &problem.error) {
+                (Subject::Cluster, TierError::Backup(_)) => {
+                    report.backup = Some(ReportedBackup { is_enabled: true, is_stuck: true, ..ReportedBackup::default() });
+                }
+                (Subject::Upkeep(key), error) if error.is_disagreement() => {
+                    let published = image.topic_by_id(key.topic).and_then(|topic| topic.partitions.get(&key.partition));
+                    let Some(led) = published.filter(|it| it.leader == Some(self.node.id())) else { continue };
+                    let manifest = self.known_manifest(*key).map_or(0, |manifest| manifest.number);
+                    let stuck =
+                        ReportedPartition { leader_epoch: led.leader_epoch, is_stuck: true, manifest, ..ReportedPartition::default() };
+                    report.partitions.insert(*key, stuck);
+                }
+                _ => {}
+            }
+        }
+        report
+    }
+
     /// The loss of a segment's object lasts until the manifest drops that segment.
     fn is_current(&self, now: Monotonic, subject: Subject, problem: &Problem) -> bool {
         let object = problem.error.object().unwrap_or_default();
@@ -173,7 +192,7 @@ impl Replicas {
         };
         let mut problems = lock(&tier.status.problems);
         problems.retain(|subject, problem| tier.is_current(now, *subject, problem));
-        let loss = problems.iter().find(|(_, problem)| problem.error.is_loss());
+        let loss = problems.iter().find(|(_, it)| it.error.is_loss() || matches!(it.error, TierError::Twin | TierError::Unexplained(_)));
         report.loss = loss.map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
         let named = problems.iter().take(PROBLEMS_NAMED).map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
         (report.problems, report.problem_count) = (named.collect(), problems.len() as u64);

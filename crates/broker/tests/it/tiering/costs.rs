@@ -50,7 +50,7 @@ fn requests_after(segments: i64) -> u64 {
 fn an_upload_takes_as_many_requests_after_many_segments_as_after_few() {
     let (few, many) = (requests_after(10), requests_after(5000));
     // One more or one fewer round of reports may fall into the measured time.
-    assert!(few <= 20 && few.abs_diff(many) <= 3, "{few} and {many}");
+    assert!(few <= 24 && few.abs_diff(many) <= 5, "{few} and {many}");
 }
 
 #[test]

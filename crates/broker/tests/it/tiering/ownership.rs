@@ -1,8 +1,12 @@
 //! Several clusters on one prefix, and brokers that see different stores.
 
 use milena_admin::storage::restore::claim;
+use milena_engine::tier::report::Report;
+use milena_os::disk::Disk;
 
 use super::*;
+use crate::adopted::write_all;
+use crate::kept_formats::tree;
 
 #[test]
 fn a_second_cluster_on_the_prefix_is_refused() {
@@ -142,5 +146,87 @@ fn a_store_that_ignores_conditions_gets_no_records() {
         write(&cluster, 0..20).await;
         sleep(&cluster, 3).await;
         assert!(problems(&cluster, 1).await.contains("ignores conditional writes") && stored_bytes(&cluster) == 0);
+    });
+}
+
+/// Restores a successor, which evicts offsets 10 to 29, and lets the original write ten others and take the prefix back.
+async fn taken_back(meanwhile: impl AsyncFnOnce(&TestCluster)) -> (TestCluster, TestCluster) {
+    let mut original = evicted(1, &[], 10).await;
+    original.kill(1).await;
+    let successor = builder().second_cluster().combined(1).start().await;
+    assert_eq!(restore_with(&successor, |_| {}).await, "");
+    write(&successor, 100..120).await;
+    wait_for_eviction(&successor).await;
+    meanwhile(&successor).await;
+    sleep(&successor, 2).await;
+    original.restart(1).await;
+    write(&original, 10..20).await;
+    assert_eq!(claim(&original, true).await, Ok(()));
+    sleep(&original, 3).await;
+    (original, successor)
+}
+
+#[test]
+fn a_cluster_whose_records_were_replaced_serves_no_others_and_cannot_claim_again() {
+    simulate(12, async {
+        let (original, mut successor) = taken_back(async |successor| successor.create_topic("only-there", 1, 1, &TIERED).await).await;
+        assert_eq!(verify(&original, Depth::All).await + &problems(&original, 1).await, "");
+        successor.kill(11).await;
+        successor.restart(11).await;
+        assert_eq!(read(&successor, 11, 10).await, Err(ErrorCode::KafkaStorageError));
+        assert!(claim(&successor, true).await.unwrap_err().contains("has taken the prefix back"));
+    });
+}
+
+#[test]
+fn records_that_the_other_owner_deleted_are_reported_and_stop_a_restore() {
+    for (seed, deletes_topic) in [(13, true), (14, false)] {
+        simulate(seed, async move {
+            let delete = async |it: &TestCluster| if deletes_topic { delete_topic(it, TOPIC).await } else { delete_records(it, 15).await };
+            let (mut original, _successor) = taken_back(delete).await;
+            assert!(report(&original, 1).await.loss.unwrap().contains("offsets 0 to 9"));
+            original.kill(1).await;
+            let third = builder().third_cluster().combined(1).start().await;
+            assert!(verify(&third, Depth::None).await.contains("its leader had reported that the store lacks"));
+        });
+    }
+}
+
+#[test]
+fn a_disk_from_a_snapshot_changes_nothing_in_the_store_until_it_claims_the_prefix() {
+    simulate(15, async {
+        let mut cluster = evicted(1, &[], 10).await;
+        cluster.stop(1).await;
+        let snapshot = tree(&Disk::Sim(cluster.disk(1).clone()), Path::new(LOG_DIR));
+        cluster.restart(1).await;
+        write(&cluster, 100..120).await;
+        wait_for_eviction(&cluster).await;
+        cluster.stop(1).await;
+        cluster.remove(1, Path::new(LOG_DIR));
+        write_all(&Disk::Sim(cluster.disk(1).clone()), &snapshot);
+        let before = contents(&cluster);
+        cluster.restart(1).await;
+        write(&cluster, 10..15).await;
+        sleep(&cluster, 5).await;
+        assert!(report(&cluster, 1).await.loss.unwrap().contains("snapshot") && contents(&cluster) == before);
+        assert_eq!(claim(&cluster, false).await, Ok(()));
+        wait_for_eviction(&cluster).await;
+        assert_serves(&cluster, 0..15).await;
+    });
+}
+
+#[test]
+fn a_broker_stops_writing_when_a_copy_replaces_its_report() {
+    simulate(16, async {
+        let cluster = evicted(1, &[], 10).await;
+        cluster.network().store().with_objects(|all| {
+            let mut report = Report::parse(&all["reports/1-1"]).unwrap();
+            report.process ^= 1;
+            all.insert("reports/1-1".to_owned(), report.to_bytes().into());
+        });
+        wait_for_problem(&cluster, 1, "a copy of this cluster").await;
+        delete_topic(&cluster, TOPIC).await;
+        sleep(&cluster, 3).await;
+        assert_eq!(stored_bytes(&cluster), 10 * 170);
     });
 }

@@ -59,7 +59,10 @@ fn an_idle_partition_sends_no_requests() {
         sleep(&cluster, 310).await;
         let before = cluster.network().store().requests();
         sleep(&cluster, 30).await;
-        assert!(cluster.network().store().requests() - before <= 101 * 4, "each round reads the claim, lists the backups and reports");
+        assert!(
+            cluster.network().store().requests() - before <= 101 * 5,
+            "each round reads the claim and the report, lists the backups and reports"
+        );
     });
 }
 

@@ -251,6 +251,24 @@ fn an_earlier_backup_replaces_a_corrupt_one() {
 }
 
 #[test]
+fn a_backup_from_before_a_topic_was_tiered_is_not_restored_in_silence() {
+    for (seed, before) in [(21, "delete"), (22, "compact")] {
+        simulate(seed, async move {
+            let mut lost = builder().combined(1).options(&PROMPT).start().await;
+            lost.create_topic(TOPIC, 1, 1, &[("cleanup.policy", before)]).await;
+            sleep(&lost, 1).await;
+            let earlier = last_named(&lost, "metadata/").trim_start_matches("metadata/").parse().ok();
+            assert_eq!(configure(&lost, &[("cleanup.policy", "delete"), TIERED[0], TIERED[3]]).await, None);
+            write(&lost, 0..10).await;
+            wait_for_eviction(&lost).await;
+            lost.kill(1).await;
+            let cluster = builder().second_cluster().combined(1).start().await;
+            assert!(restore_with(&cluster, |options| options.backup = earlier).await.contains("would be incomplete"));
+        });
+    }
+}
+
+#[test]
 fn retention_waits_for_the_operator_after_a_restore_of_old_records() {
     for (seed, nodes) in [(16, 1), (17, 3)] {
         simulate(seed, async move {

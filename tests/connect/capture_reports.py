@@ -22,9 +22,10 @@ def wait_for_rows(pipeline: Pipeline, name: str, table: str, count: int) -> list
 def leave_the_publication(pipeline: Pipeline) -> None:
     """Two of the tables are as before by the time that the task looks at them."""
     database = pipeline.database
-    tables = ["p_calm", "p_left", "p_back", "p_logged", "p_again", "p_renamed"]
+    tables = ["p_calm", "p_left", "p_back", "p_logged", "p_again", "p_renamed", "p_column", "p_label"]
     database.sql("".join(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1);" for table in tables))
     database.sql("""
+        ALTER TABLE p_column ADD c text; CREATE TYPE size AS ENUM ('s'); ALTER TABLE p_label ADD c size[];
         CREATE UNLOGGED TABLE p_unlogged (id int PRIMARY KEY);
         CREATE TABLE p_parts (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE part (id int PRIMARY KEY);
         CREATE PUBLICATION everything FOR ALL TABLES WITH (publish = 'insert, update');
@@ -40,11 +41,13 @@ def leave_the_publication(pipeline: Pipeline) -> None:
         DROP TABLE p_again; CREATE TABLE p_again (id int PRIMARY KEY);
         ALTER TABLE p_renamed RENAME TO other;
         ALTER TABLE p_parts ATTACH PARTITION part FOR VALUES FROM (0) TO (9);
+        ALTER TABLE p_column DROP c, ADD c text; ALTER TYPE size RENAME VALUE 's' TO 'small';
         UPDATE p_calm SET id = 2; ALTER TABLE p_calm ADD n int;
         COMMIT;
     """)
     wait_for_warnings(pipeline, [f"table_not_published.*{table}" for table in ("p_left", "p_again")])
     changes = ["p_back.*joined it again", "p_logged.*rewritten", "p_renamed.*have left", "p_parts.*have joined"]
+    changes += ["p_column.*dropped or renamed", "p_label.*label"]
     wait_for_warnings(pipeline, [f"table_changed_outside_log.*{change}" for change in changes])
     assert not re.search("WARN.*p_calm", pipeline.log())
 
@@ -55,6 +58,8 @@ def change_the_key_behind_a_backlog(pipeline: Pipeline) -> None:
         database.sql(f"CREATE TABLE {table} (a int, b int NOT NULL); ALTER TABLE {table} REPLICA IDENTITY FULL")
         database.sql(f"ALTER TABLE {table} ADD PRIMARY KEY (a); INSERT INTO {table} VALUES (0, 0)")
     database.sql("CREATE TABLE k_sums (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED)")
+    database.sql("CREATE TABLE k_coded (id int PRIMARY KEY, code int NOT NULL UNIQUE)")
+    database.sql("ALTER TABLE k_coded REPLICA IDENTITY USING INDEX k_coded_code_key")
     capture(pipeline, "backlog", "k_.*", {})
     wait_for_rows(pipeline, "backlog", "k_moved", 1)
     pipeline.rest.call("PUT", "/connectors/backlog/stop")
@@ -62,9 +67,11 @@ def change_the_key_behind_a_backlog(pipeline: Pipeline) -> None:
     database.sql("""
         INSERT INTO k_kept VALUES (1, 7); INSERT INTO k_moved VALUES (1, 7), (2, 7); DELETE FROM k_moved WHERE a = 2;
         ALTER TABLE k_moved DROP CONSTRAINT k_moved_pkey, ADD PRIMARY KEY (b); INSERT INTO k_sums VALUES (1);
+        INSERT INTO k_coded VALUES (1, 1);
     """)
     pipeline.rest.call("PUT", "/connectors/backlog/resume")
     wait_for_warnings(pipeline, ["table_key_newer_than_change.*k_moved", "generated_column_not_logged.*k_sums.*twice"])
+    wait_for_warnings(pipeline, ['table_key_not_logged.*k_coded.*"id"'])
     assert not re.search("WARN.*k_kept", pipeline.log())
 
 
@@ -74,7 +81,7 @@ def lose_parts_of_values(pipeline: Pipeline) -> None:
     kinds = {"decimal(30,2)": ("1234567890123456789.01", "1.25"), "time(6)": ("'10:00:00.000001'", "'10:00:00.001'")}
     if isinstance(database, Postgres):
         kinds |= {"int[]": ("'[0:1]={1,2}'", "'{1,2}'"), "varbit(1)": ("''", "'0'"), "varbit": ("'01'", "'10'")}
-        kinds |= {"timetz": ("'24:00+00'", "'23:00+00'"), "interval": ("'1 month'", "'30 days 1 minute'")}
+        kinds |= {"timetz": ("'24:00+00'", "'23:00+00'"), "interval": ("'1 month'", "'720:01'"), "interval(6)": ("'1 day'", "'24:00'")}
     else:
         kinds |= {"date": ("'0000-00-00'", "'2020-01-01'"), "datetime": ("'0001-01-01'", "'0100-01-01'")}
     columns = ", ".join(f"lost{index} {kind}, kept{index} {kind}" for index, kind in enumerate(kinds))
@@ -82,8 +89,9 @@ def lose_parts_of_values(pipeline: Pipeline) -> None:
     key = "timestamp" if isinstance(database, Postgres) else "datetime(6)"
     database.sql(f"CREATE TABLE lossy (at {key} PRIMARY KEY, {columns}); INSERT INTO lossy VALUES ('2020-01-01 00:00:00.000001', {values})")
     modes = {"time.precision.mode": "connect", "decimal.handling.mode": "double"}
-    capture(pipeline, "lossy", "lossy", modes | ({"interval.handling.mode": "numeric"} if isinstance(database, Postgres) else {}))
-    wait_for_warnings(pipeline, [f'value_altered.*lossy.*"lost{index}"' for index in range(len(kinds))])
+    for name in ("lossy", "second"):
+        capture(pipeline, name, "lossy", modes | ({"interval.handling.mode": "numeric"} if isinstance(database, Postgres) else {}))
+        wait_for_warnings(pipeline, [f'{name}-0.*value_altered.*lossy.*"lost{index}"' for index in range(len(kinds))])
     wait_for_warnings(pipeline, ['value_altered.*lossy.*"at".*two rows can have the same record key'])
     assert not re.search('value_altered.*"kept', pipeline.log())
 

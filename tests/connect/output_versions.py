@@ -181,11 +181,52 @@ def ask_a_standalone_worker_for_the_version(pipeline: Pipeline) -> None:
     assert (site.directory / "days.txt").read_text().split() == ["1767225600000"]
 
 
+def report_rounded_numbers_and_ignored_digits(pipeline: Pipeline) -> None:
+    typed = struct({"single": ({"type": "float"}, 2**24 + 1), "double": ({"type": "double"}, 2**53 + 1), "kept": ({"type": "float"}, 0.1)})
+    plain = """{"text": "\\" 1e-400", "kept": [0.30000000000000004, 18446744073709551615], "long": [1, 12345678901234567.89],
+        "zoned": "2020-01-01T10:00:00+02:00", "kept_time": "2020-01-01T10:00:01+00:00"}"""
+    options = {"value.converter": "JsonConverter", "value.converter.schemas.enable": "false", "transforms": "zoned,kept_time"}
+    for field in ("zoned", "kept_time"):
+        own = {"type": "TimestampConverter$Value", "field": field, "target.type": "unix", "format": "yyyy-MM-dd'T'HH:mm:ss"}
+        options |= {f"transforms.{field}.{name}": value for name, value in own.items()}
+    for name, record, more, expected in (("typed", typed, {}, {"single", "double"}), ("plain", plain, options, {"long", "zoned"})):
+        pipeline.site.tool(pipeline.bootstrap, f"produce --topic {name}", record.replace("\n", ""))
+        pipeline.put(name, lake(pipeline, name) | more)
+        last_object(pipeline, name, 1)
+        assert set(re.findall(rf'name={name}-0.*value_altered.*field="(\w+)"', pipeline.log())) == expected
+
+
+def keep_the_doubt_about_a_standalone_source(pipeline: Pipeline) -> None:
+    database, site = pipeline.database, pipeline.site
+    database.sql("CREATE TABLE alone (id int PRIMARY KEY); CREATE PUBLICATION alone FOR TABLE alone")
+    lsn = int(database.sql("SELECT lsn - '0/0' FROM pg_create_logical_replication_slot('alone', 'pgoutput')")[0])
+    offset = {"lsn": lsn, "changes": 0, "system": database.sql("SELECT system_identifier FROM pg_control_system()")[0]}
+    rest = Rest(f"http://127.0.0.1:{broker.free_port()}")
+    worker = {"bootstrap.servers": pipeline.bootstrap, "key.converter": "Json", "value.converter": "Json", "listeners": rest.url}
+    file = site.properties("alone-worker", worker | {"offset.storage.file.filename": "alone-offsets", "offset.flush.interval.ms": 100})
+    source = database.source_options() | {"topic.prefix": "alone", "slot.name": "alone", "publication.name": "alone"}
+    source |= {"table.include.list": "public.alone"}
+    for count in (1, 2):
+        process = site.start(site.command("milena", "connect-standalone", file))
+        rest.wait_until_healthy()
+        assert rest.call("POST", "/connectors", {"name": "alone", "config": source, "initial_state": "STOPPED"})[0] == 201
+        if count == 1:
+            first = {"offsets": [{"partition": {"server": "alone"}, "offset": offset}]}
+            until("the offset", lambda first=first: rest.call("PATCH", "/connectors/alone/offsets", first)[0] == 200)  # type: ignore[misc]
+        rest.call("PUT", "/connectors/alone/resume")
+        database.sql(f"INSERT INTO alone VALUES ({count})")
+        until("the row", lambda count=count: site.end_offset(pipeline.bootstrap, "alone.public.alone") >= count)  # type: ignore[misc]
+        until("a commit", lambda: "format" in json.dumps(rest.call("GET", "/connectors/alone/offsets")[1]))
+        assert version(rest, "alone") is None
+        stop(process)
+
+
 def output_versions(site: Site) -> None:
     pipeline = Pipeline(site, Postgres(site))
     cases = [stop_a_sink_without_offsets_until_the_option_decides, keep_the_version_without_offsets]
     cases += [give_new_and_stamped_sinks_the_second_version, keep_the_dialect_when_the_stamps_are_lost]
     cases += [report_what_conversions_change, keep_a_boolean_key, keep_dropping_deletes]
+    cases += [report_rounded_numbers_and_ignored_digits, keep_the_doubt_about_a_standalone_source]
     for case in [*cases, ask_a_standalone_worker_for_the_version]:
         case(pipeline)
         print(f"  {case.__name__}", flush=True)

@@ -261,6 +261,32 @@ def say_what_is_unknown(pipeline: Pipeline) -> None:
     until("the warning", lambda: "source_offset_ahead" in pipeline.log())
 
 
+def notice_other_rows(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    for table in ("replaced", "steady"):
+        create(database, table)
+        database.sql(f"INSERT INTO {table} (n) VALUES (1)")
+    poll(pipeline, "tables", BY_ID | {"table.whitelist": "replaced,steady"})
+    poll(pipeline, "asked", BY_ID | {"query": "SELECT * FROM steady", "incrementing.column.name": "id"})
+    expect(pipeline, ["tables.replaced", "asked."], [1])
+    until("the offset", lambda: pipeline.rest.call("GET", "/connectors/asked/offsets")[1].get("offsets"))
+    if isinstance(database, Postgres):
+        database.sql("TRUNCATE replaced RESTART IDENTITY; INSERT INTO replaced (n) VALUES (2), (3)")
+        database.sql("""CREATE USER narrow PASSWORD 'narrow'; GRANT SELECT ON steady TO narrow;
+            ALTER TABLE steady ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON steady USING (n > 1)""")
+        login = {"connection.user": "narrow", "connection.password": "narrow"}
+    else:
+        # The time of creation has whole seconds.
+        database.sql("DO SLEEP(1); CREATE TABLE newer LIKE replaced; INSERT INTO newer (n) VALUES (2), (3)")
+        database.sql("ALTER TABLE newer ADD secret int INVISIBLE; RENAME TABLE replaced TO older, newer TO replaced")
+        login = {"table.whitelist": "replaced"}
+    poll(pipeline, "asked", BY_ID | {"query": "SELECT * FROM replaced", "incrementing.column.name": "id"})
+    poll(pipeline, "partly", {"mode": "bulk", "table.whitelist": "steady"} | login)
+    for warning in ("tables-0.*source_origin_changed.*replaced", "asked-0.*source_origin_changed", "partly-0.*source_data_hidden"):
+        until(warning, lambda warning=warning: re.search(warning, pipeline.log()))  # type: ignore[misc]
+    assert not re.search("tables-0.*(source_origin_changed|source_data_hidden).*steady", pipeline.log())
+
+
 def copy_in_bulk(pipeline: Pipeline) -> None:
     """Each value is the column's type, the row's value, and the field's type or name and its value."""
     database = pipeline.database
@@ -316,7 +342,7 @@ def run(site: Site, kind: type[Database], cases: list[Callable[[Pipeline], None]
 
 
 LATE = [commit_late]
-REST = [share_a_timestamp, take_over_from_confluent, say_what_is_unknown, copy_in_bulk, write_concurrently]
+REST = [share_a_timestamp, take_over_from_confluent, say_what_is_unknown, notice_other_rows, copy_in_bulk, write_concurrently]
 CHECKS: dict[str, Callable[[Site], None]] = {
     "postgres_late_commits": lambda site: run(site, Postgres, LATE),
     "mariadb_late_commits": lambda site: run(site, MariaDb, LATE),

@@ -225,6 +225,18 @@ def report_other_notations(pipeline: Pipeline) -> None:
         assert re.search(f"value_altered.*notes.*{report}", pipeline.log()), report
 
 
+def report_what_the_database_guesses(pipeline: Pipeline) -> None:
+    is_postgres = isinstance(pipeline.database, Postgres)
+    own = "leap timestamp" if is_postgres else "counter int AUTO_INCREMENT, KEY (counter)"
+    pipeline.database.sql(f"CREATE TABLE guessed (id int PRIMARY KEY, day date, kept_number int, kept_day date, {own})", "target")
+    row: dict[str, Any] = {"id": "007", "day": "01/02/03", "kept_number": "70", "kept_day": "2003-01-02"}
+    row |= {"leap": "2016-12-31 23:59:60"} if is_postgres else {"counter": ({"type": "int32"}, None)}
+    produce(pipeline, "guessed", [row])
+    pipeline.sink("guessed", {"topics": "guessed"})
+    wait_for_rows(pipeline, "SELECT id FROM guessed", ["7"])
+    assert set(re.findall('value_altered schema="guessed" field="(\\w+)"', pipeline.log())) == {name for name in row if "kept" not in name}
+
+
 def refuse_a_delete_that_a_policy_filters(pipeline: Pipeline) -> None:
     pipeline.database.sql(
         """CREATE USER limited PASSWORD 'limited'; CREATE TABLE guarded (id int PRIMARY KEY); INSERT INTO guarded VALUES (1), (2);
@@ -275,6 +287,7 @@ def never_merge_rows(pipeline: Pipeline) -> None:
 def check_exactness(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
     cases = [write_every_value_to_every_type, widen_columns, round_only_listed_fields, report_missing_values_and_rows]
+    cases += [report_what_the_database_guesses]
     if isinstance(database, Postgres):
         cases += [apply_a_compacted_delete, check_inner_values, report_other_notations, refuse_a_delete_that_a_policy_filters]
     else:

@@ -296,15 +296,18 @@ impl RegistryConverter {
         Ok((id, target))
     }
 
-    /// Tries a captured table's Avro schema again, with the optional fields of the subject's latest version. Otherwise returns `refusal`.
+    /// Tries a captured table's schema again, with the optional fields of the subject's latest version. Otherwise returns `refusal`.
     fn register_relaxed(&self, subject: &str, source: &Schema, refusal: milena_schema::Error) -> milena_schema::Result<i32> {
-        if self.format != Format::Avro || !relax::is_captured(source) || !matches!(refusal.kind(), ErrorKind::Registry(409 | 40901)) {
+        if self.format == Format::Protobuf || !relax::is_captured(source) || !matches!(refusal.kind(), ErrorKind::Registry(409 | 40901)) {
             return Err(refusal);
         }
         let latest = self.client.parse(&self.client.version(subject, None)?.definition)?;
-        let relaxed = avro::connect_schema(&latest).map(|latest| relax::relaxed(source, &latest, self.style.scrubs_names));
-        let Ok(text) = relaxed.and_then(|relaxed| avro::derive(&relaxed, self.style)) else { return Err(refusal) };
-        let id = self.client.register(subject, &Definition::new(Format::Avro, text), self.normalizes)?;
+        let is_avro = self.format == Format::Avro;
+        let latest = connect_schema(&latest, &[], self.style);
+        let relaxed = latest.map(|latest| relax::relaxed(source, &latest, is_avro && self.style.scrubs_names));
+        let derive = |relaxed| if is_avro { avro::derive(&relaxed, self.style) } else { Ok(json::derive(&relaxed, self.style)) };
+        let Ok(text) = relaxed.and_then(derive) else { return Err(refusal) };
+        let id = self.client.register(subject, &Definition::new(self.format, text), self.normalizes)?;
         tracing::info!(target: "milena_connect::convert", subject, id, "schema_fields_kept_optional");
         Ok(id)
     }

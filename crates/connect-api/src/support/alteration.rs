@@ -1,7 +1,7 @@
 //! Reports the values that a conversion changes by design, so that none changes silently.
 
+use std::cell::RefCell;
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::stable_hash;
@@ -12,8 +12,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
 /// The most reports within that time.
 const MAX_REPORTS: usize = 1000;
 
-/// The hashes of the reports since the given time. The process shares them, because most conversions have no state of their own.
-static REPORTED: Mutex<Option<(Instant, HashSet<u64>)>> = Mutex::new(None);
+thread_local! {
+    /// The hashes of the reports since the given time. Most conversions have no state of their own, but each task has its thread.
+    static REPORTED: RefCell<Option<(Instant, HashSet<u64>)>> = const { RefCell::new(None) };
+}
 
 /// A kind of change to a value.
 #[derive(Debug, Clone, Copy)]
@@ -27,15 +29,15 @@ impl Alteration {
         Self { change: "a null was replaced by the field's default", remedy }
     }
 
-    /// Logs `value_altered` for `field` of the struct named `schema`, unless that was done recently.
+    /// Logs `value_altered` for `field` of the struct named `schema`, unless this task has done that recently.
     #[cold]
     pub fn report(self, schema: Option<&str>, field: &str) {
-        let hash = stable_hash([schema.unwrap_or_default(), field, self.remedy].map(str::as_bytes));
-        let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
-        reported.take_if(|(since, _)| since.elapsed() >= REPEAT_INTERVAL);
-        let (_, hashes) = reported.get_or_insert_with(|| (Instant::now(), HashSet::new()));
-        let is_new = hashes.len() < MAX_REPORTS && hashes.insert(hash);
-        drop(reported);
+        let hash = stable_hash([schema.unwrap_or_default(), field, self.change, self.remedy].map(str::as_bytes));
+        let is_new = REPORTED.with_borrow_mut(|reported| {
+            reported.take_if(|(since, _)| since.elapsed() >= REPEAT_INTERVAL);
+            let (_, hashes) = reported.get_or_insert_with(|| (Instant::now(), HashSet::new()));
+            hashes.len() < MAX_REPORTS && hashes.insert(hash)
+        });
         if is_new {
             tracing::warn!(target: "milena_connect::convert", schema, field, change = self.change, remedy = self.remedy, "value_altered");
         }

@@ -115,7 +115,8 @@ impl Translation {
                 let remedy = "set field.name.adjustment.mode=avro in the source, or use the transform ReplaceField";
                 return Err(Error::data(format_args!("{:?} is not a valid field name; {remedy}", field.name)));
             }
-            let mut avro = json!({ "name": field_name, "type": self.schema(&field.schema, namespace)? });
+            let kind = self.schema(&field.schema, namespace).map_err(|error| error.context(format_args!("field {}", field.name)))?;
+            let mut avro = json!({ "name": field_name, "type": kind });
             if let Some(default) = default(&field.schema).or(field.schema.is_optional().then_some(Json::Null)) {
                 avro["default"] = default;
             }

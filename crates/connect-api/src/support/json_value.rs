@@ -8,11 +8,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-use super::Alteration;
+use super::{Alteration, is_exact_double};
 use crate::{Decimal, Error, Result, Schema, Struct, Type, Value};
 
 const NULL_TO_DEFAULT: Alteration = Alteration::null_to_default("set replace.null.with.default=false for JsonConverter");
 const DROPPED: Alteration = Alteration { change: "a member that the schema lacks was dropped", remedy: "add the field to the schema" };
+
+const ROUNDED: Alteration =
+    Alteration { change: "a JSON number was rounded to a float", remedy: "send it as a string, or with a decimal schema" };
 
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
@@ -59,6 +62,11 @@ impl Format {
     }
 
     pub fn read(self, schema: &Schema, text: &str) -> Result<Value> {
+        self.read_field(schema, text, (None, ""))
+    }
+
+    /// `place` is the name of the nearest struct and of its field.
+    fn read_field(self, schema: &Schema, text: &str, place: (Option<&str>, &str)) -> Result<Value> {
         let text = text.trim_ascii();
         if text == "null" {
             let value = self.default_for(schema).cloned().unwrap_or_default();
@@ -66,6 +74,10 @@ impl Format {
         }
         // The parser's own message would quote the record.
         let mismatch = |_| Error::data(format_args!("expected a JSON value of type {}", schema.kind().name()));
+        if is_rounded(schema.kind(), text) {
+            ROUNDED.report(place.0, place.1);
+        }
+        let read = |schema: &Schema, text: &RawValue| self.read_field(schema, text.get(), place);
         let float = || typed::<String>(text).ok().and_then(|name| name.parse::<f64>().ok()).filter(|number| !number.is_finite());
         match (schema.kind(), schema.name()) {
             (Type::Int32, Some(Schema::DATE)) => typed(text).map(Value::Date),
@@ -83,15 +95,15 @@ impl Format {
             (Type::Bytes, _) => return read_base64(text).map(|bytes| Value::Bytes(bytes.into())),
             (Type::Array(item), _) => {
                 let items: Vec<&RawValue> = typed(text).map_err(mismatch)?;
-                return items.iter().map(|text| self.read(item, text.get())).collect::<Result<_>>().map(Value::Array);
+                return items.iter().map(|text| read(item, text)).collect::<Result<_>>().map(Value::Array);
             }
             (Type::Map(keys, values), _) if *keys.kind() == Type::String => {
                 let entries = members(text).map_err(mismatch)?.into_iter();
-                return entries.map(|(key, text)| Ok((key.into(), self.read(values, text.get())?))).collect::<Result<_>>().map(Value::Map);
+                return entries.map(|(key, text)| Ok((key.into(), read(values, text)?))).collect::<Result<_>>().map(Value::Map);
             }
             (Type::Map(keys, values), _) => {
                 let pairs: Vec<(&RawValue, &RawValue)> = typed(text).map_err(mismatch)?;
-                let entries = pairs.iter().map(|(key, value)| Ok((self.read(keys, key.get())?, self.read(values, value.get())?)));
+                let entries = pairs.iter().map(|(key, value)| Ok((read(keys, key)?, read(values, value)?)));
                 return entries.collect::<Result<_>>().map(Value::Map);
             }
             (Type::Struct(fields), _) => {
@@ -102,7 +114,8 @@ impl Format {
                         return Ok(NULL_TO_DEFAULT.or_default(schema, field, &Value::Null).clone());
                     }
                     let text = text.unwrap_or("null");
-                    self.read(&field.schema, text).map_err(|error| error.context(format_args!("field {}", field.name)))
+                    let value = self.read_field(&field.schema, text, (schema.name(), &field.name));
+                    value.map_err(|error| error.context(format_args!("field {}", field.name)))
                 });
                 let row = Struct::new(schema.clone(), values.collect::<Result<_>>()?)?;
                 if fields.iter().filter(|field| members.contains_key(&field.name)).count() < members.len() {
@@ -162,6 +175,41 @@ pub fn schemaless(json: Json) -> Result<Value> {
             Value::Map(members.into_iter().map(|(name, json)| Ok((name.into(), schemaless(json)?))).collect::<Result<_>>()?)
         }
     })
+}
+
+/// Reports the numbers of a valid JSON text that [`schemaless`] rounds, each under the nearest name before it.
+pub fn report_rounding(mut text: &str) {
+    let (mut name, is_digit) = ("", |character: char| character.is_ascii_digit() || "+-.eE".contains(character));
+    while let Some(start) = text.bytes().position(|byte| byte == b'"' || byte == b'-' || byte.is_ascii_digit()) {
+        let token;
+        if let Some(rest) = text[start..].strip_prefix('"') {
+            let mut is_escaped = false;
+            let is_end = |byte| {
+                let was_escaped = is_escaped;
+                is_escaped = byte == b'\\' && !was_escaped;
+                byte == b'"' && !was_escaped
+            };
+            let Some(end) = rest.bytes().position(is_end) else { return };
+            (token, text) = (&rest[..end], &rest[end + 1..]);
+            name = if text.trim_ascii_start().starts_with(':') { token } else { name };
+        } else {
+            (token, text) = text[start..].split_at(text[start..].find(|it| !is_digit(it)).unwrap_or(text.len() - start));
+            if token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && is_rounded(&Type::Float64, token) {
+                ROUNDED.report(None, name);
+            }
+        }
+    }
+}
+
+fn is_rounded(kind: &Type, text: &str) -> bool {
+    match kind {
+        Type::Float64 => !is_exact_double(text),
+        // It is exact if it is the float's shortest text, or its value.
+        Type::Float32 => text.parse::<f32>().ok().zip(text.parse::<f64>().ok()).is_some_and(|(single, double)| {
+            f64::from(single) != double && single.to_string().parse() != Ok(double) || !is_exact_double(text)
+        }),
+        _ => false,
+    }
 }
 
 pub fn write_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) -> Result<()> {

@@ -86,7 +86,8 @@ pub(super) fn classify(sql: &str, database: &str) -> Statement {
     statement.unwrap_or(Statement::Other)
 }
 
-/// The tables whose rows the DDL `sql` adds, removes or exchanges. The server logs no rows for that.
+/// The tables whose rows the DDL `sql` may add, remove, exchange or change. The server logs no rows for that. A name without a table
+/// stands for a whole database.
 pub(super) fn replaced_tables(sql: &str, database: &str) -> Vec<TableName> {
     let tokens = tokens(sql);
     let [verb, rest @ ..] = from_verb(&tokens) else { return Vec::new() };
@@ -96,6 +97,19 @@ pub(super) fn replaced_tables(sql: &str, database: &str) -> Vec<TableName> {
             || is_any(&pair[0], &["DISCARD", "IMPORT"]) && is_any(&pair[1], &["PARTITION", "TABLESPACE"])
             || pair[0].is("RENAME") && !is_any(&pair[1], &["COLUMN", "INDEX", "KEY"])
     };
+    let changes_values = |pair: &[Token]| {
+        is_any(&pair[0], &["MODIFY", "CHANGE"])
+            || pair[0].is("RENAME") && pair[1].is("COLUMN")
+            || pair[0].is("CONVERT") && pair[1].is("TO")
+            || pair[0].is("DROP") && !is_any(&pair[1], &["INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "DEFAULT"])
+    };
+    let is_altered = verb.is("ALTER") && (rest.iter().take(2).any(|token| token.is("IGNORE")) || rest.windows(2).any(changes_values));
+    let is_replaced = verb.is("CREATE") && rest.get(1).is_some_and(|token| token.is("REPLACE"));
+    let is_dropped_database = verb.is("DROP") && rest.first().is_some_and(|token| is_any(token, &["DATABASE", "SCHEMA"]));
+    let names_index = rest.iter().take(4).any(|token| token.is("INDEX")) && verb.is("CREATE");
+    if (is_altered || is_replaced || is_dropped_database) && !names_index && !rest.windows(2).any(moves_rows) {
+        return if let Statement::Define(name) = classify(sql, database) { vec![name] } else { Vec::new() };
+    }
     let is_list = is_any(verb, &["RENAME", "DROP"]) && rest.first().is_some_and(|token| is_any(token, &["TABLE", "TABLES"]));
     if !(is_list || verb.is("ALTER") && rest.windows(2).any(moves_rows)) {
         return Vec::new();
@@ -197,7 +211,15 @@ mod tests {
             ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE s", "db.t db.s"),
             ("ALTER TABLE t TRUNCATE PARTITION p, q", "db.t"),
             ("ALTER TABLE n RENAME TO t", "db.n db.t"),
-            ("ALTER TABLE t RENAME COLUMN a TO b, COMMENT 'drop partition'", ""),
+            ("ALTER TABLE t RENAME COLUMN a TO b", "db.t"),
+            ("ALTER TABLE t MODIFY d DECIMAL(6,1)", "db.t"),
+            ("ALTER TABLE t DROP c, ADD c INT", "db.t"),
+            ("ALTER IGNORE TABLE t ADD UNIQUE (a)", "db.t"),
+            ("CREATE OR REPLACE TABLE t (id INT)", "db.t"),
+            ("DROP DATABASE IF EXISTS x", "x."),
+            ("CREATE OR REPLACE INDEX i ON t (a)", ""),
+            ("CREATE OR REPLACE VIEW v AS SELECT 1", ""),
+            ("ALTER TABLE t ADD `modify` INT, DROP INDEX i, COMMENT 'drop partition'", ""),
             ("DROP TEMPORARY TABLE t", ""),
         ];
         for (sql, tables) in cases {

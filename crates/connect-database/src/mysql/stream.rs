@@ -236,8 +236,7 @@ impl Reader<'_> {
             }
             Statement::Write(name) => self.report_statement(name),
             Statement::Truncate(name) | Statement::Define(name) if self.is_new() => {
-                let is_captured =
-                    if name.table.is_empty() { self.server.captures_database(&name.namespace) } else { self.server.captures(name) };
+                let is_captured = self.captures(name);
                 if is_captured && matches!(statement, Statement::Truncate(_)) {
                     let table = self.truncated(name).await?;
                     self.output.change(&table, Change::Truncate, self.origin(name, at, 0))?;
@@ -249,8 +248,11 @@ impl Reader<'_> {
             _ => {}
         }
         if matches!(statement, Statement::Define(_) | Statement::Other) && self.is_new() {
-            for table in replaced_tables(&sql, &query.schema()).iter().filter(|table| self.server.captures(table)) {
-                report_unlogged_change(table, "it was dropped or renamed, or a partition or its tablespace was moved or emptied");
+            for table in replaced_tables(&sql, &query.schema()).iter().filter(|table| self.captures(table)) {
+                report_unlogged_change(
+                    table,
+                    "DDL has dropped, renamed or replaced it, or one of its partitions or columns, or its database",
+                );
             }
         }
         if matches!(statement, Statement::Commit | Statement::Rollback) || self.current.start.group == Group::Statement {
@@ -258,6 +260,11 @@ impl Reader<'_> {
         }
         self.count_event();
         Ok(())
+    }
+
+    /// A name without a table stands for its database.
+    fn captures(&self, name: &TableName) -> bool {
+        if name.table.is_empty() { self.server.captures_database(&name.namespace) } else { self.server.captures(name) }
     }
 
     /// A statement for another table can reach a captured one through a join, a view, a trigger or a function. It does not fail the task,

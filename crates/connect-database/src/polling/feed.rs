@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_connect_api::support::stable_hash;
 use milena_connect_api::{Error, Json, Result, SourceBatch, SourceOffsets, Value};
 use tokio::sync::mpsc::Sender;
 
@@ -13,6 +14,8 @@ use super::{LOG_TARGET, selection};
 use crate::capture::table::TableName;
 
 const SECOND: i64 = 1_000_000;
+/// The member of an offset with a hash of the database, and of the table's identity or the query.
+const ORIGIN: &str = "origin";
 
 const NULLABLE: Doubt = Doubt {
     reason: "a column of the cursor can be null, and such rows are never read",
@@ -48,6 +51,8 @@ pub(super) struct Feed {
     /// What follows `FROM`.
     from: String,
     is_offset_ahead: bool,
+    /// What the cursor was read from. Confluent's offsets lack it.
+    origin: Option<String>,
 }
 
 impl Feed {
@@ -63,11 +68,26 @@ impl Feed {
             None => ("the query".to_owned(), prefix.to_owned(), format!("({}\n) AS polled", settings.query.as_deref().unwrap_or_default())),
         };
         let ordering = Ordering::new(dialect, Vec::new(), None, settings.conversions.zone)?;
-        Ok(Self { settings, table, subject, topic: topic.into(), ordering, cursor: Cursor::default(), from, is_offset_ahead: false })
+        Ok(Self {
+            settings,
+            table,
+            subject,
+            topic: topic.into(),
+            ordering,
+            cursor: Cursor::default(),
+            from,
+            is_offset_ahead: false,
+            origin: None,
+        })
     }
 
     /// Finds the cursor's columns and the stored offset. Returns why rows could be missed.
     pub(super) async fn open(&mut self, server: &mut dyn Server, offsets: &SourceOffsets) -> Result<Vec<Doubt>> {
+        if let Some(table) = &self.table
+            && let Some(Doubt { reason, remedy }) = server.hidden(table).await?
+        {
+            tracing::warn!(target: LOG_TARGET, subject = self.subject, reason, remedy, "source_data_hidden");
+        }
         if self.settings.mode == Mode::Bulk {
             return Ok(Vec::new());
         }
@@ -79,7 +99,9 @@ impl Feed {
         self.ordering = self.choose_ordering(&columns, &definition)?;
         if let Some(offset) = self.partitions().iter().find_map(|partition| offsets.get(partition)) {
             self.cursor = self.ordering.resume(offset)?;
+            self.origin = offset[ORIGIN].as_str().map(str::to_owned);
         }
+        self.check_origin(server).await?;
         let mut doubts = self.doubts(&definition)?;
         if self.ordering.timestamps.iter().any(|column| column.kind == ColumnType::Timestamp { has_zone: false }) {
             let now = server.clock().await?;
@@ -104,9 +126,23 @@ impl Feed {
     }
 
     pub(super) fn offsets(&self, cursor: Cursor) -> Result<SourceOffsets> {
-        let mut offsets = SourceOffsets::default();
-        offsets.set(self.partitions().swap_remove(0), self.ordering.offset(cursor)?);
+        let (mut offsets, mut offset) = (SourceOffsets::default(), self.ordering.offset(cursor)?);
+        offset[ORIGIN] = self.origin.clone().into();
+        offsets.set(self.partitions().swap_remove(0), offset);
         Ok(offsets)
+    }
+
+    /// It only warns, because a restored database or a rewritten table has the same rows under another identity.
+    async fn check_origin(&mut self, server: &mut dyn Server) -> Result<()> {
+        let identity = server.identity(self.table.as_ref()).await?;
+        let origin = format!("{:016x}", stable_hash([identity.as_bytes(), self.from.as_bytes()]));
+        if self.origin.as_ref().is_some_and(|earlier| *earlier != origin) && self.cursor != Cursor::default() {
+            let reason = "the database or the query is another one, or the table was recreated, truncated or rewritten";
+            let remedy = "if its rows are other ones, reset the offset; rows up to the offset are not read";
+            tracing::warn!(target: LOG_TARGET, subject = self.subject, reason, remedy, "source_origin_changed");
+        }
+        self.origin = Some(origin);
+        Ok(())
     }
 
     pub(super) async fn copy_all(&self, server: &mut dyn Server, batches: &Sender<SourceBatch>) -> Result<()> {
@@ -145,6 +181,7 @@ impl Feed {
     }
 
     async fn copy_through(&mut self, server: &mut dyn Server, mut bound: Cursor, batches: &Sender<SourceBatch>) -> Result<()> {
+        self.check_origin(server).await?;
         // A plain `LIMIT` could end among the rows of one cursor (P2).
         if let Some(limit) = self.settings.row_limit {
             let query = format!("{} LIMIT 1 OFFSET {}", self.select(bound)?, limit - 1);

@@ -30,6 +30,10 @@ const GENERATED: &str = "SELECT COLUMN_NAME, EXTRA LIKE '%auto_increment%' FROM 
     WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? \
     AND (EXTRA LIKE '%auto_increment%' OR LOWER(CONCAT_WS(' ', COLUMN_DEFAULT, EXTRA)) REGEXP '(current|utc)_timestamp|now[(]')";
 const ENGINE: &str = "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+const IDENTITY: &str = "SELECT CONCAT_WS(' ', DATABASE(), \
+    (SELECT CREATE_TIME FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?))";
+const HAS_INVISIBLE: &str =
+    "SELECT 1 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND EXTRA LIKE '%INVISIBLE%'";
 /// InnoDB lists its transactions, and the others have none.
 const KNOWN_ENGINES: &[&str] = &["InnoDB", "MyISAM", "Aria", "MEMORY", "CSV", "ARCHIVE"];
 const ACCESS_DENIED: u16 = 1227;
@@ -38,6 +42,7 @@ const BINARY_CHARSET: u16 = 63;
 const REFRESH_PAUSE_MS: u64 = 110;
 const MAX_REFRESH_ATTEMPTS: u64 = 20;
 
+const INVISIBLE: Doubt = Doubt { reason: "the table has INVISIBLE columns, which are left out", remedy: "name them in a query" };
 const NO_PRIVILEGE: Doubt =
     Doubt { reason: "the user cannot see the transactions of other users", remedy: "grant PROCESS on *.* to the user" };
 
@@ -109,6 +114,18 @@ impl Server for MySql {
         let columns: Vec<(String, bool)> = self.connection.exec(GENERATED, name).await.map_err(error)?;
         let generator = |is_counter| if is_counter { Generator::Counter } else { Generator::Clock };
         Ok(Definition { generated: columns.into_iter().map(|(name, is_counter)| (name, generator(is_counter))).collect(), doubt })
+    }
+
+    /// The time of creation has whole seconds, and a `TRUNCATE` does not always change it.
+    async fn identity(&mut self, table: Option<&TableName>) -> Result<String> {
+        let TableName { namespace, table } = table.cloned().unwrap_or_default();
+        let found: Option<String> = self.connection.exec_first(IDENTITY, (namespace, table)).await.map_err(error)?;
+        Ok(found.unwrap_or_default())
+    }
+
+    async fn hidden(&mut self, table: &TableName) -> Result<Option<Doubt>> {
+        let found: Option<i64> = self.connection.exec_first(HAS_INVISIBLE, (&table.namespace, &table.table)).await.map_err(error)?;
+        Ok(found.map(|_| INVISIBLE))
     }
 
     async fn clock(&mut self) -> Result<i64> {

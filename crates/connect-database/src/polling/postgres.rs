@@ -50,6 +50,10 @@ const DEFAULTS: &str = "BEGIN; SET LOCAL TimeZone TO DEFAULT; SET LOCAL lc_monet
 /// The digits of the int64 that stores `money`.
 const MONEY_PRECISION: i32 = 19;
 
+const ROW_SECURITY: Doubt = Doubt {
+    reason: "a row security policy applies to the user, and the offset passes the rows that it hides",
+    remedy: "give the user BYPASSRLS",
+};
 const HIDDEN_STARTS: Doubt = Doubt {
     reason: "the user cannot see when other statements began, and now() is earlier than its transaction if one message to the server \
         has several transactions",
@@ -177,6 +181,19 @@ impl Server for Postgres {
             definition.generated.push((row.get(0), generator));
         }
         Ok(definition)
+    }
+
+    async fn identity(&mut self, table: Option<&TableName>) -> Result<String> {
+        let TableName { namespace, table } = table.cloned().unwrap_or_default();
+        let query =
+            format!("SELECT concat(current_database(), (SELECT ' ' || oid || ' ' || relfilenode FROM pg_class WHERE oid = ({RELATION})))");
+        Ok(self.client.query_one(&query, &[&namespace, &table]).await.map_err(error)?.get(0))
+    }
+
+    async fn hidden(&mut self, table: &TableName) -> Result<Option<Doubt>> {
+        let query = format!("SELECT coalesce(row_security_active(({RELATION})), false)");
+        let is_filtered: bool = self.client.query_one(&query, &[&table.namespace, &table.table]).await.map_err(error)?.get(0);
+        Ok(is_filtered.then_some(ROW_SECURITY))
     }
 
     async fn clock(&mut self) -> Result<i64> {

@@ -19,6 +19,12 @@ pub(super) trait Server: Send {
 
     async fn describe(&mut self, table: &TableName) -> Result<Definition>;
 
+    /// What changes when `table`, or for a query the database, is replaced by another of the same name.
+    async fn identity(&mut self, table: Option<&TableName>) -> Result<String>;
+
+    /// What `SELECT *` does not return of `table`, and the remedy.
+    async fn hidden(&mut self, table: &TableName) -> Result<Option<Doubt>>;
+
     async fn clock(&mut self) -> Result<i64>;
 
     /// How far the default time zone of the server's sessions is ahead of UTC.
@@ -108,7 +114,7 @@ pub(super) enum Generator {
     Clock,
 }
 
-/// A reason why a row could appear below the offset (P3).
+/// A reason why a row could appear below the offset (P3), or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Doubt {
     pub(super) reason: &'static str,

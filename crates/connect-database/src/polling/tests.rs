@@ -60,6 +60,14 @@ impl Server for Listings {
         unreachable!()
     }
 
+    async fn identity(&mut self, _: Option<&TableName>) -> Result<String> {
+        unreachable!()
+    }
+
+    async fn hidden(&mut self, _: &TableName) -> Result<Option<Doubt>> {
+        unreachable!()
+    }
+
     async fn clock(&mut self) -> Result<i64> {
         Ok(NOW)
     }

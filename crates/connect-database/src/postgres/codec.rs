@@ -20,6 +20,7 @@ const AS_TEXT: &str = "store the value as text";
 const BOUNDS: Alteration = Alteration { change: "an array lost its lower bound", remedy: AS_TEXT };
 const BIT_LENGTH: Alteration = Alteration { change: "a bit string lost its length", remedy: AS_TEXT };
 const OFFSET: Alteration = Alteration { change: "a time with a zone became a time of day in UTC", remedy: AS_TEXT };
+const DAYS: Alteration = Alteration { change: "the days of an interval became 24 hours each", remedy: "set interval.handling.mode=string" };
 const MONTHS: Alteration = Alteration { change: "the months of an interval became days", remedy: "set interval.handling.mode=string" };
 
 /// The options and server settings that affect types.
@@ -234,6 +235,7 @@ impl Codec {
                 Some(OFFSET)
             }
             Mapping::MicroDuration if text.split('T').next().is_some_and(|date| date.contains(['Y', 'M'])) => Some(MONTHS),
+            Mapping::MicroDuration if text.contains('D') => Some(DAYS),
             Mapping::Time(Unit::Connect) | Mapping::Timestamp(Unit::Connect) => {
                 let fraction = text.split_once('.')?.1.trim_end_matches(" BC");
                 mapping.alters_time(format!("{fraction:0<6}").parse().ok()?)

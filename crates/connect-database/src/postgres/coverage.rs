@@ -2,7 +2,7 @@
 //!
 //! It compares the catalog with its previous reading, so it misses what was done and undone while the task was not running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -22,13 +22,16 @@ const PAUSE_FACTOR: u32 = 100;
 /// The letters of `skipped.operations` for what the publication omits. A truncation is skipped by default.
 const OMITTED: &str = "SELECT concat(CASE WHEN NOT pubinsert THEN 'c' END, CASE WHEN NOT pubupdate THEN 'u' END, \
     CASE WHEN NOT pubdelete THEN 'd' END, CASE WHEN NOT pubtruncate THEN 't' END) FROM pg_publication WHERE pubname = $1";
-/// Each table with the one under whose name its changes are published, and the ID of its entry in the publication.
+/// Each table with the one under whose name its changes are published, the ID of its entry in the publication, and its names.
 const TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publication_tables \
     JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON (relnamespace, relname) = (n.oid, tablename) WHERE pubname = $1) \
     SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = 'p', c.relfilenode, \
     CASE WHEN c.relpersistence <> 'p' THEN NULL WHEN c.oid IN (TABLE published) THEN c.oid WHEN c.relispartition \
     THEN (SELECT relid::oid FROM pg_partition_ancestors(c.oid) WHERE relid::oid IN (TABLE published) LIMIT 1) END, \
-    (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid WHERE prrelid = c.oid AND pubname = $1) \
+    (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid WHERE prrelid = c.oid AND pubname = $1), \
+    CASE WHEN c.oid IN (TABLE published) THEN ARRAY(SELECT attnum || ' ' || attname FROM pg_attribute \
+        WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped UNION SELECT e.oid || ' ' || enumlabel FROM pg_attribute \
+        JOIN pg_type t ON t.oid = atttypid JOIN pg_enum e ON enumtypid IN (t.oid, typelem, typbasetype) WHERE attrelid = c.oid) END \
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' \
     AND c.oid >= 16384";
 
@@ -48,6 +51,8 @@ struct Entry {
     published_as: Option<u32>,
     membership: Option<u32>,
     file: u32,
+    /// Its columns and the labels of their enums, each after its number. Only a published table has them.
+    names: BTreeSet<String>,
 }
 
 impl Coverage {
@@ -92,7 +97,8 @@ impl Coverage {
             let name = TableName::new(row.get::<_, &str>(1), row.get::<_, &str>(2));
             let published_as: Option<u32> = row.get(5);
             let is_selected = settings.captures(&name) && (has_list || published_as.is_some() || !row.get::<_, bool>(3));
-            tables.insert(row.get(0), Entry { name, is_selected, published_as, membership: row.get(6), file: row.get(4) });
+            let names = row.get::<_, Option<Vec<String>>>(7).into_iter().flatten().collect();
+            tables.insert(row.get(0), Entry { name, is_selected, published_as, membership: row.get(6), file: row.get(4), names });
         }
         Ok(Self { omitted, tables })
     }
@@ -117,6 +123,9 @@ impl Coverage {
                 }
                 (Some(_), Some(name)) if new.is_some_and(|new| new.file != old.file) => {
                     Some((name, "it was rewritten, as by TRUNCATE, SET UNLOGGED or a change of type; VACUUM FULL and CLUSTER are harmless"))
+                }
+                (Some(_), Some(name)) if new.is_some_and(|new| !old.names.is_subset(&new.names)) => {
+                    Some((name, "a column was dropped or renamed, or a label of its enum was renamed"))
                 }
                 (Some(_), Some(_)) => None,
             };

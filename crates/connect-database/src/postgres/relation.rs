@@ -135,6 +135,16 @@ impl Catalog {
         Ok(Relation { table: Arc::new(table), codecs, identity, oid: *oid })
     }
 
+    /// The server sends a row's old values only if a flagged column changes, so a change of any other key column goes unnoticed.
+    pub(super) fn report_uncovered_key(table: &Table, logged: &[ColumnInfo]) {
+        let mut uncovered = table.columns.iter().zip(logged).filter(|(column, info)| column.is_in_record_key() && !info.is_key());
+        if let Some((column, _)) = uncovered.next() {
+            let risk = "an update of this column is sent under its new key only, so a copy by key keeps the old row";
+            let remedy = "set REPLICA IDENTITY FULL, or an identity with all columns of the record key";
+            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), column = ?column.name, risk, remedy, "table_key_not_logged");
+        }
+    }
+
     /// Logs what the catalog and a relation message of `transaction` do not agree on. `flags_are_key` is as for `relation`.
     pub(super) async fn report_doubts(&self, definition: &Definition, table: &Table, flags_are_key: bool, transaction: u32) -> Result<()> {
         let name = &definition.name;

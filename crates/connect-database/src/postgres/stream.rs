@@ -104,6 +104,9 @@ impl Reader<'_> {
                     // With the identities FULL and NOTHING, all columns or none are flagged.
                     let flags_are_key = matches!(replica_identity, b'd' | b'i');
                     let described = relation.insert(self.catalog.relation(&definition, &columns, flags_are_key).await?);
+                    if flags_are_key {
+                        Catalog::report_uncovered_key(&described.table, &columns);
+                    }
                     if let Some(transaction) = &self.transaction {
                         self.catalog.report_doubts(&definition, &described.table, flags_are_key, transaction.id).await?;
                     }

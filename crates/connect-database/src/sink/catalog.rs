@@ -147,6 +147,7 @@ async fn postgres_columns(client: &tokio_postgres::Client, quoted: &str) -> Resu
             is_array,
             is_domain: row.get(5),
             replaces_null: false,
+            numbers_null: false,
             unit_bytes: None,
         });
     }

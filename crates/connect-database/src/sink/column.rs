@@ -14,6 +14,8 @@ pub(super) struct Column {
     pub(super) is_domain: bool,
     /// MariaDB stores the current time for a null in `TIMESTAMP NOT NULL`.
     pub(super) replaces_null: bool,
+    /// MySQL stores the next number for a null in `AUTO_INCREMENT`.
+    pub(super) numbers_null: bool,
     /// For MySQL's `TEXT` types, whose length is in bytes: the fewest that a character takes.
     pub(super) unit_bytes: Option<usize>,
 }
@@ -217,7 +219,8 @@ impl Column {
             _ => Some(1),
         };
         let replaces_null = declared.starts_with("timestamp") && field("Null") == "NO";
-        Self { name: field("Field"), kind, declared, capacity, is_array: false, is_domain: false, replaces_null, unit_bytes }
+        let numbers_null = field("Extra").contains("auto_increment");
+        Self { name: field("Field"), kind, declared, capacity, is_array: false, is_domain: false, replaces_null, numbers_null, unit_bytes }
     }
 }
 

@@ -1,7 +1,7 @@
-//! The values that a text column stores in another notation than their record has. Stored connectors rely on it, so it is reported.
+//! The values that a column stores in another notation than their record has, or has to guess. Stored connectors rely on it, so it is reported.
 
-use milena_connect_api::Schema;
 use milena_connect_api::support::Alteration;
+use milena_connect_api::{Schema, Type};
 
 use super::column::{Capacity, Column, ColumnKind};
 use super::parameter::Parameter;
@@ -10,13 +10,60 @@ use crate::capture::mapping::names;
 const HEXADECIMAL: Alteration = Alteration { change: "bytes were stored as hexadecimal text", remedy: "give the column the type bytea" };
 const WITHOUT_ZONE: Alteration =
     Alteration { change: "a timestamp was stored as text in UTC, without its zone", remedy: "give the column a timestamp type" };
+const RESPELLED_NUMBER: Alteration = Alteration {
+    change: "text that is no plain number was stored as one; for a key, two records can then have the same row",
+    remedy: "give the column a text type",
+};
+const GUESSED_TIME: Alteration = Alteration {
+    change: "the database has interpreted text that is no plain date or time in ISO 8601",
+    remedy: "convert the field with TimestampConverter, or give the column a text type",
+};
+const NUMBERED: Alteration = Alteration {
+    change: "a null became the next AUTO_INCREMENT number",
+    remedy: "exclude the field if the database is to number the rows",
+};
+/// PostgreSQL's other types that accept the hexadecimal form of bytes as a value of their own.
+const TAKE_ANY_TEXT: [&str; 8] = ["xml", "tsvector", "tsquery", "refcursor", "citext", "xid", "xid8", "cid"];
 
 impl Column {
     pub(super) fn respelling(&self, schema: &Schema, value: &Parameter) -> Option<Alteration> {
         match (value, &self.capacity) {
-            (Parameter::Bytes(_), Capacity::Text { .. }) if self.kind != ColumnKind::MySqlText => Some(HEXADECIMAL),
+            (Parameter::Bytes(_), Capacity::Text { .. } | Capacity::ShortText { .. }) if self.kind != ColumnKind::MySqlText => {
+                Some(HEXADECIMAL)
+            }
             (Parameter::Text(_), Capacity::Text { .. }) if schema.name() == Some(names::ZONED_TIMESTAMP) => Some(WITHOUT_ZONE),
+            (Parameter::Bytes(_), Capacity::Unchecked) if TAKE_ANY_TEXT.contains(&self.declared.as_str()) => Some(HEXADECIMAL),
+            (Parameter::Null, _) if self.numbers_null => Some(NUMBERED),
+            (Parameter::Text(_), _) if self.is_array || *schema.kind() != Type::String => None,
+            (
+                Parameter::Text(text),
+                Capacity::Integer { .. }
+                | Capacity::Decimal { .. }
+                | Capacity::AnyNumber
+                | Capacity::Float { .. }
+                | Capacity::Double { .. },
+            ) => (!is_plain_number(text)).then_some(RESPELLED_NUMBER),
+            (Parameter::Text(text), Capacity::Date | Capacity::Timestamp { .. }) => {
+                (!starts_with_year(text) || has_leap_second(text)).then_some(GUESSED_TIME)
+            }
+            (Parameter::Text(text), Capacity::Time { .. }) => (!text.contains(':') || has_leap_second(text)).then_some(GUESSED_TIME),
             _ => None,
         }
     }
+}
+
+fn is_plain_number(text: &str) -> bool {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let is_padded = digits.starts_with('0') && digits[1..].starts_with(|it: char| it.is_ascii_digit());
+    !is_padded && !text.starts_with('+') && text.parse::<f64>().is_ok()
+}
+
+/// Also true for infinity.
+fn starts_with_year(text: &str) -> bool {
+    let unsigned = text.trim_start_matches(['+', '-']);
+    unsigned == "infinity" || unsigned.bytes().take_while(u8::is_ascii_digit).count() >= 4
+}
+
+fn has_leap_second(text: &str) -> bool {
+    text.split(':').nth(2).is_some_and(|seconds| seconds.starts_with("60"))
 }

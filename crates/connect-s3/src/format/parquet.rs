@@ -209,6 +209,9 @@ fn node(name: &str, schema: &Schema, is_optional: bool) -> Result<TypePtr, Parqu
         (Type::Float32, _) => (Physical::FLOAT, None),
         (Type::Float64, _) => (Physical::DOUBLE, None),
         (Type::String, _) => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        (Type::Bytes, _) if schema.scale().is_some_and(|scale| scale < 0) => {
+            return Err(ParquetError::General(format!("field {name} is a decimal with a negative scale; cast it to a string")));
+        }
         (Type::Bytes, _) if schema.scale().is_some() && precision(schema) > MAX_PRECISION => {
             let remedy = "set decimal.handling.mode=string in the source, or cast it to a string";
             return Err(ParquetError::General(format!("field {name} is a decimal of more than {MAX_PRECISION} digits; {remedy}")));

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use milena_connect_api::support::OutputVersion;
 
 use super::json_schema::{read_schema, write_schema};
-use super::json_value::{Format, members, parse, schemaless};
+use super::json_value::{Format, members, parse, report_rounding, schemaless};
 use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Key, Kind, Result, Schema, Value};
 
 pub(super) const OPTIONS: &[Key] = &[
@@ -65,7 +65,7 @@ impl JsonConverter {
     fn read(&self, schema: Option<Schema>, payload: &str) -> Result<Data> {
         let value = match &schema {
             Some(schema) => self.format.read(schema, payload)?,
-            None => schemaless(parse(payload)?)?,
+            None => schemaless(parse(payload)?).inspect(|_| report_rounding(payload))?,
         };
         Ok(Data { schema, value })
     }

@@ -4,11 +4,16 @@
 //! task rewrites them, and an operator can reset them.
 
 use milena_connect_api::support::OutputVersion;
+use serde_json::json;
 
 use super::job::JobContext;
 use super::settings::Mode;
 use crate::storage::configs::{Output, output_entry};
-use crate::{Config, Result};
+use crate::storage::offsets::OffsetStore;
+use crate::{Config, Json, Result, SourceOffsets};
+
+/// In a standalone worker's offsets, the name under which the sources of an unknown version are listed.
+const UNDECIDED_SOURCES: &str = "__milena.undecided";
 
 /// The output of a task. `evidence` is what the offsets say, and must have been read before this call.
 pub(super) async fn decide(context: &JobContext, config: &Config, evidence: Output) -> Result<Output> {
@@ -32,10 +37,31 @@ pub(super) async fn decide(context: &JobContext, config: &Config, evidence: Outp
     Ok(output)
 }
 
+/// A source's commits replace its `evidence`, so a standalone worker keeps that beside the offsets, until they are reset.
+pub(super) async fn lasting_evidence(
+    context: &JobContext,
+    store: &OffsetStore,
+    offsets: &SourceOffsets,
+    evidence: OutputVersion,
+) -> Result<OutputVersion> {
+    if context.shared.settings.mode != Mode::Standalone {
+        return Ok(evidence);
+    }
+    let partition = json!({ "connector": context.job.connector });
+    let was_listed = store.read(UNDECIDED_SOURCES).await?.get(&partition).is_some();
+    let is_listed = evidence == OutputVersion::First || was_listed && !offsets.is_empty();
+    if is_listed != was_listed {
+        let mut entry = SourceOffsets::default();
+        entry.set(partition, if is_listed { json!({ "may_be_version": 1 }) } else { Json::Null });
+        store.write(UNDECIDED_SOURCES, &entry).await?;
+    }
+    Ok(if is_listed { OutputVersion::First } else { evidence })
+}
+
 /// A standalone worker stores no connectors, so the offsets are all that it has.
 fn standalone(evidence: OutputVersion) -> OutputVersion {
     match evidence {
-        // A Java worker leaves the same offsets for a sink, and a source's evidence would be gone at the next start.
+        // A Java worker leaves the same offsets for a sink.
         OutputVersion::First => OutputVersion::Unknown,
         // Without offsets, the connector counts as new.
         OutputVersion::Second | OutputVersion::Unknown => OutputVersion::Second,

@@ -23,6 +23,10 @@ const UNITS: [(&str, i128); 5] = [
 const OTHER_UNIT: Alteration =
     Alteration { change: "a time was read in another unit than its schema names", remedy: "set unix.precision to the field's unit" };
 const CUT: Alteration = Alteration { change: "TimestampConverter cut a time to milliseconds", remedy: "leave the field as it is" };
+const IGNORED: Alteration = Alteration {
+    change: "TimestampConverter ignored digits after the pattern, such as a fraction or a zone offset",
+    remedy: "add them to format",
+};
 const MISREAD_FRACTION: Alteration = Alteration {
     change: "the letter S counts milliseconds, so the digits after the second have another value in the text",
     remedy: "use SSS, and texts with three digits after the second",
@@ -112,9 +116,17 @@ impl TimestampConverter {
         match value {
             Value::Int64(_) if unit_nanos.is_some_and(|nanos| nanos != self.unit_nanos) => Some(OTHER_UNIT),
             _ if has_other_fraction(value) || has_other_fraction(result) => Some(MISREAD_FRACTION),
+            Value::String(text) if self.ignores_last_digits(text, millis) => Some(IGNORED),
             Value::Int64(units) if i128::from(*units) * self.unit_nanos % NANOS_PER_MILLI != 0 => Some(CUT),
             _ => None,
         }
+    }
+
+    /// Whether `text` is also read as `millis` without the value of its last digit other than zero.
+    fn ignores_last_digits(&self, text: &str, millis: i64) -> bool {
+        let Some(at) = text.rfind(|character| matches!(character, '1'..='9')) else { return false };
+        let changed = [&text[..at], "0", &text[at + 1..]].concat();
+        self.format.as_ref().is_some_and(|format| format.parse(&changed).is_ok_and(|other| other == millis))
     }
 
     /// Returns milliseconds since 1970.

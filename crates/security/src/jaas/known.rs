@@ -54,5 +54,8 @@ fn is_password_option(name: &str) -> bool {
 /// Kafka's listeners need an `unsecuredLogin*` option to start, even if they validate signed tokens.
 fn is_oauth_option(name: &str) -> bool {
     let is_tls = (name.starts_with("ssl.") || name.starts_with("milena.ssl.")) && milena_config::security::is_known(name);
-    is_tls || ["clientId", "clientSecret", "scope"].contains(&name) || name.starts_with("extension_") || name.starts_with("unsecuredLogin")
+    is_tls
+        || ["accessToken", "clientId", "clientSecret", "scope"].contains(&name)
+        || name.starts_with("extension_")
+        || name.starts_with("unsecuredLogin")
 }

@@ -32,6 +32,11 @@ enum Kind {
         source: Box<TokenSource>,
         extensions: Vec<(String, Secret)>,
     },
+    /// A token that was obtained elsewhere, and is never renewed.
+    AccessToken {
+        token: Secret,
+        extensions: Vec<(String, Secret)>,
+    },
 }
 
 impl Credentials {
@@ -56,6 +61,13 @@ impl Credentials {
                 let is_token = module.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
                 Kind::Scram { hash, user: user?, password: password?, is_token }
             }
+            Mechanism::OAuthBearer if let Some(token) = module.get("accessToken") => {
+                // A control character would add fields to the SASL message.
+                if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+                    return Err(ConfigError::new("sasl.jaas.config", "accessToken has characters that no token has"));
+                }
+                Kind::AccessToken { token: Secret::new(token), extensions: extensions(&module)? }
+            }
             Mechanism::OAuthBearer => {
                 Kind::OAuthBearer { source: Box::new(TokenSource::load(options, &module, read)?), extensions: extensions(&module)? }
             }
@@ -67,7 +79,7 @@ impl Credentials {
             Kind::Plain { .. } => Mechanism::Plain,
             #[cfg(feature = "scram")]
             Kind::Scram { hash, .. } => Mechanism::Scram(*hash),
-            Kind::OAuthBearer { .. } => Mechanism::OAuthBearer,
+            Kind::OAuthBearer { .. } | Kind::AccessToken { .. } => Mechanism::OAuthBearer,
         }
     }
 
@@ -90,6 +102,7 @@ impl Credentials {
             Kind::OAuthBearer { source, extensions } => {
                 (State::OAuthBearer, oauthbearer::client_first(&source.token(now_ms, read)?, extensions))
             }
+            Kind::AccessToken { token, extensions } => (State::OAuthBearer, oauthbearer::client_first(token, extensions)),
         };
         Ok(Exchange { mechanism: self.mechanism(), first: Secret::new(first), state })
     }

@@ -6,8 +6,13 @@ use std::str::FromStr;
 
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{Error, Result};
+
+/// The members of a rule set, in the order in which they are hashed. For Milena's registry; not a stable interface.
+#[doc(hidden)]
+pub const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
 
 /// A schema language.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,7 +53,7 @@ pub struct Metadata {
     pub sensitive: Option<BTreeSet<String>>,
 }
 
-/// A schema's text with its references and metadata. Equal definitions have the same ID.
+/// A schema's text with its references, metadata and rules. Equal definitions have the same ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Definition {
@@ -61,6 +66,9 @@ pub struct Definition {
     /// Its tags and properties.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Box<Metadata>>,
+    /// The rules of its data contract, in Confluent's JSON form. Serializers run them; this crate does not.
+    #[serde(rename = "ruleSet", default, skip_serializing_if = "Option::is_none")]
+    pub rule_set: Option<Box<Value>>,
     /// The schema.
     #[serde(rename = "schema")]
     pub text: String,
@@ -93,11 +101,48 @@ impl FromStr for Format {
 impl Definition {
     /// A definition without references and metadata.
     pub fn new(format: Format, text: impl Into<String>) -> Self {
-        Self { format, references: Vec::new(), metadata: None, text: text.into() }
+        Self { format, references: Vec::new(), metadata: None, rule_set: None, text: text.into() }
     }
 
-    /// The MD5 hash of the text, references and metadata.
+    /// The MD5 hash of the text, references, metadata and rules, as Confluent's registry computes it.
     pub fn guid(&self) -> Guid {
+        let mut hash = self.hash_of_schema();
+        if let Some(metadata) = &self.metadata {
+            hash.update([1]);
+            metadata.sections().into_iter().flatten().for_each(|text| hash.update(text));
+        }
+        if let Some(rule_set) = &self.rule_set {
+            hash.update([1]);
+            let rules = RULE_LISTS.into_iter().filter_map(|list| rule_set[list].as_array()).flatten();
+            rules.for_each(|rule| hash_rule(rule, &mut hash));
+        }
+        Guid(hash.finalize().into())
+    }
+
+    /// The GUID that earlier releases computed, which records may still carry. For Milena's registry; not a stable interface.
+    #[doc(hidden)]
+    pub fn former_guid(&self) -> Guid {
+        let mut hash = self.hash_of_schema();
+        for (marker, section) in (0..).zip(self.metadata.iter().flat_map(|it| it.sections())).filter(|(_, section)| !section.is_empty()) {
+            hash.update([marker]);
+            section.into_iter().for_each(|text| hash.update(text));
+        }
+        Guid(hash.finalize().into())
+    }
+
+    /// A copy whose references name their context, given the subject that it is stored under. For Milena's registry and tools; not a
+    /// stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn qualified(mut self, subject: &str) -> Self {
+        let context = subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or(":.:", |end| &subject[..end + 3]);
+        for reference in self.references.iter_mut().filter(|reference| !reference.subject.starts_with(":.")) {
+            reference.subject.insert_str(0, context);
+        }
+        self
+    }
+
+    fn hash_of_schema(&self) -> Md5 {
         let mut hash = Md5::new();
         hash.update(&self.text);
         for reference in &self.references {
@@ -105,17 +150,28 @@ impl Definition {
             hash.update(&reference.subject);
             hash.update(reference.version.to_be_bytes());
         }
-        if let Some(metadata) = &self.metadata {
-            // Only the form for properties is confirmed by a recorded GUID.
-            let tags = metadata.tags.iter().flatten().flat_map(|(path, tags)| [path].into_iter().chain(tags));
-            let properties = metadata.properties.iter().flatten().flat_map(|(name, value)| [name, value]);
-            let sections: [Vec<&String>; 3] = [tags.collect(), properties.collect(), metadata.sensitive.iter().flatten().collect()];
-            for (marker, section) in (0..).zip(sections).filter(|(_, section)| !section.is_empty()) {
-                hash.update([marker]);
-                section.into_iter().for_each(|text| hash.update(text));
-            }
-        }
-        Guid(hash.finalize().into())
+        hash
+    }
+}
+
+impl Metadata {
+    fn sections(&self) -> [Vec<&String>; 3] {
+        let tags = self.tags.iter().flatten().flat_map(|(path, tags)| [path].into_iter().chain(tags));
+        let properties = self.properties.iter().flatten().flat_map(|(name, value)| [name, value]);
+        [tags.collect(), properties.collect(), self.sensitive.iter().flatten().collect()]
+    }
+}
+
+fn hash_rule(rule: &Value, hash: &mut Md5) {
+    let text = |name: &str, default: &'static str| rule[name].as_str().unwrap_or(default);
+    let tags: BTreeSet<&str> = rule["tags"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let parameters = rule["params"].as_object().into_iter().flatten();
+    let parameters: BTreeMap<&str, &str> = parameters.map(|(name, value)| (&**name, value.as_str().unwrap_or_default())).collect();
+    let head = [text("name", ""), text("doc", ""), text("kind", "TRANSFORM"), text("mode", "WRITEREAD"), text("type", "")];
+    let tail = [text("expr", ""), text("onSuccess", ""), text("onFailure", "")];
+    head.into_iter().chain(tags).chain(parameters.into_iter().flat_map(<[&str; 2]>::from)).chain(tail).for_each(|text| hash.update(text));
+    if rule["disabled"] == true {
+        hash.update([1]);
     }
 }
 

@@ -110,7 +110,7 @@ impl Json {
         self
     }
 
-    fn visit(&mut self, visit: &mut dyn FnMut(&mut Self)) {
+    pub(crate) fn visit(&mut self, visit: &mut dyn FnMut(&mut Self)) {
         visit(self);
         match self {
             Self::Array(items) => items.iter_mut().for_each(|item| item.visit(visit)),

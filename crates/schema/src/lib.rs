@@ -22,8 +22,12 @@
 pub mod avro;
 #[cfg(feature = "client")]
 pub mod client;
+#[doc(hidden)]
+pub mod cost;
 mod definition;
 mod error;
+#[doc(hidden)]
+pub mod file;
 #[doc(hidden)]
 pub mod json;
 mod json_schema;
@@ -32,7 +36,7 @@ mod references;
 mod schema;
 pub mod wire;
 
-pub use definition::{Definition, Format, Guid, Metadata, Reference};
+pub use definition::{Definition, Format, Guid, Metadata, RULE_LISTS, Reference};
 pub use error::{Error, ErrorKind, Result};
 pub use milena_config::registry::SubjectNameStrategy;
 pub use references::Referenced;

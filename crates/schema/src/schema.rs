@@ -112,6 +112,9 @@ impl Schema {
     }
 
     /// The text that a registry stores with `normalize=true`.
+    ///
+    /// Protobuf's message indexes can change with it. They become those of the serializers that send the schema in this form: Java's,
+    /// which send text, then skip map entries, and Python's, which send descriptors, still count them.
     pub fn normalized_text(&self) -> String {
         match &self.0 {
             Parsed::Avro(avro) => avro.normalized_text(),
@@ -128,6 +131,28 @@ impl Schema {
             Parsed::Protobuf(protobuf) => Some(protobuf.qualified_text()),
             Parsed::Json(_) => None,
         }
+    }
+
+    /// Texts that are equal only for schemas that read every record alike: a normalized one, and a resolved one without the order of
+    /// Avro's properties. For Milena's registry; not a stable interface.
+    #[doc(hidden)]
+    pub fn comparable_texts(&self) -> (String, Option<String>) {
+        match &self.0 {
+            Parsed::Avro(avro) => (avro.normalized_text(), avro.comparable_text()),
+            Parsed::Protobuf(protobuf) => (protobuf.sorted_text(), Some(protobuf.qualified_text())),
+            Parsed::Json(json) => (json.normalized_text(), None),
+        }
+    }
+
+    /// A Protobuf text whose message indexes skip map entries, if this schema's count any. For Milena's registry; not a stable interface.
+    #[doc(hidden)]
+    pub fn text_without_map_entries(&self) -> Option<String> {
+        let Parsed::Protobuf(protobuf) = &self.0 else { return None };
+        Some(protobuf.folded_text()).filter(|text| *text != protobuf.sorted_text())
+    }
+
+    pub(crate) fn as_json(&self) -> Option<&JsonSchema> {
+        if let Parsed::Json(json) = &self.0 { Some(json) } else { None }
     }
 
     /// A Protobuf schema as a base64 `FileDescriptorProto`.
@@ -179,6 +204,17 @@ impl Schema {
         self.decode_in(JsonStyle::Text, payload, indexes)
     }
 
+    /// As [`Schema::decode_json`], with Avro's dates and times as text in ISO 8601.
+    pub fn decode_readable_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
+        self.decode_in(JsonStyle::Readable, payload, indexes)
+    }
+
+    /// As [`Schema::decode_json`], with Avro's decimals as numbers. For Milena's console; not a stable interface.
+    #[doc(hidden)]
+    pub fn decode_numeric_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
+        self.decode_in(JsonStyle::Numeric, payload, indexes)
+    }
+
     pub(crate) fn decode_in(&self, style: JsonStyle, payload: &[u8], indexes: &[usize]) -> Result<String> {
         match &self.0 {
             Parsed::Avro(avro) => Ok(avro.to_json(avro.root(), &avro.decode(payload)?, style)?.to_string()),
@@ -218,7 +254,7 @@ impl Schema {
     /// For Milena's Connect converters; not a stable interface.
     #[doc(hidden)]
     pub fn as_json_schema(&self) -> Option<crate::json_schema::Node<'_>> {
-        if let Parsed::Json(json) = &self.0 { Some(json.node()) } else { None }
+        self.as_json().map(JsonSchema::node)
     }
 }
 

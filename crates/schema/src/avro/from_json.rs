@@ -1,12 +1,13 @@
 //! Reads Avro values from JSON: the defaults in a schema, and the records that users write.
 //!
 //! In a record, a union's value may be bare or wrapped as `{"type": value}`, a decimal is a number or a string of digits, and bytes
-//! are a string of Latin-1 characters or an array of numbers.
+//! are a string of Latin-1 characters or an array of numbers. A date or time is a number or its text.
 
 use std::collections::HashMap;
 
 use num_bigint::{BigInt, Sign};
 
+use super::times::Temporal;
 use super::{Avro, Datum, Field, Id, Kind, Node};
 use crate::error::shortened;
 use crate::json::{Json, unscaled};
@@ -86,6 +87,8 @@ impl Reader<'_> {
         let rounds = |index: &usize| match avro.node(branches[*index]).kind {
             Kind::Float if dialect == Dialect::Record => 2,
             Kind::Double if dialect == Dialect::Record => 1,
+            // Text is read as a time only if no branch takes it as it is.
+            Kind::Int | Kind::Long if json.as_str().is_some() => 1,
             _ => 0,
         };
         let bare = (0..3).flat_map(|rank| (0..branches.len()).filter(move |index| rounds(index) == rank)).map(|index| (index, json));
@@ -131,6 +134,8 @@ fn scalar(node: &Node, json: &Json, dialect: Dialect) -> Option<Datum> {
     Some(match (&node.kind, json) {
         (Kind::Null, Json::Null) => Datum::Null,
         (Kind::Boolean, Json::Boolean(value)) => Datum::Boolean(*value),
+        (Kind::Int, Json::String(text)) if dialect == Dialect::Record => Datum::Int(Temporal::of(node)?.parse(text)?.try_into().ok()?),
+        (Kind::Long, Json::String(text)) if dialect == Dialect::Record => Datum::Long(Temporal::of(node)?.parse(text)?),
         (Kind::Int, _) => Datum::Int(json.as_number()?),
         (Kind::Long, _) => Datum::Long(json.as_number()?),
         (Kind::Float, Json::Number(_)) => Datum::Float(json.as_number().filter(|number: &f32| number.is_finite())?),
@@ -181,6 +186,9 @@ fn expectation(node: &Node) -> String {
         (_, Some((precision, scale))) => format!("a decimal of at most {precision} digits with {scale} after the point"),
         (Kind::Enum { name, .. }, _) => format!("a symbol of {}", name.full),
         (Kind::Fixed { size, .. }, _) => format!("{size} bytes"),
+        _ if let Some(temporal) = Temporal::of(node) => {
+            format!("a {} as a number, or as text like {}", node.logical_type().unwrap_or_default(), temporal.example())
+        }
         (kind, _) => kind.branch_name().to_owned(),
     }
 }

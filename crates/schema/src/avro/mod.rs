@@ -12,6 +12,7 @@ mod compat;
 mod from_json;
 mod parse;
 mod print;
+mod times;
 mod to_json;
 
 pub(crate) use self::binary::{read_long, read_varint, write_long};

@@ -1,20 +1,26 @@
 //! Parses an Avro schema by the rules of Avro's Java library.
+//!
+//! As since Avro 1.12, a type may be used before its definition, and defined twice alike. It is parsed where it is first used.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Avro, Field, Id, Kind, Name, Node};
 use crate::json::{Json, java_double};
 use crate::schema::Origin;
-use crate::{Error, Result, Source};
+use crate::{Error, MAX_DEPTH, Result, Source};
 
 const RESERVED: [&str; 10] = ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 const FIELD_RESERVED: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 /// Every type repeats its namespace in memory, so a long one would multiply.
 const MAX_NAME_BYTES: usize = 1024;
 
-struct Parser {
-    nodes: Vec<Node>,
-    names: HashMap<String, Id>,
+/// Parses one document.
+struct Parser<'a> {
+    nodes: &'a mut Vec<Node>,
+    names: &'a mut HashMap<String, Id>,
+    /// The first definition of each name in the document.
+    definitions: HashMap<String, &'a Json>,
+    depth: usize,
     /// The first node of the document being parsed. It may redefine the names of earlier documents.
     first_own: Id,
     origin: Origin,
@@ -22,27 +28,60 @@ struct Parser {
 
 impl Avro {
     pub(crate) fn parse(origin: Origin, text: &str, references: &[Source<'_>]) -> Result<Self> {
-        let mut parser = Parser { nodes: Vec::new(), names: HashMap::new(), first_own: 0, origin: Origin::Stored };
+        let (mut avro, mut names) = (Self { nodes: Vec::new(), root: 0, first_own: 0 }, HashMap::new());
         for source in references {
-            parser.document(source.text).map_err(|error| error.context(format_args!("reference {}", source.name)))?;
+            let added = avro.add_document(Origin::Stored, source.text, &mut names);
+            added.map_err(|error| error.context(format_args!("reference {}", source.name)))?;
         }
-        parser.origin = origin;
-        let root = parser.document(text)?;
-        let avro = Self { nodes: parser.nodes, root, first_own: parser.first_own };
+        avro.add_document(origin, text, &mut names)?;
         if origin == Origin::New {
             avro.check_defaults()?;
         }
         Ok(avro)
     }
+
+    /// Makes the document the root.
+    fn add_document(&mut self, origin: Origin, text: &str, names: &mut HashMap<String, Id>) -> Result<()> {
+        let (json, mut definitions) = (Json::parse_schema(text)?.with_fractions(java_double), HashMap::new());
+        collect_definitions(&json, "", &mut definitions);
+        self.first_own = self.nodes.len();
+        let mut parser = Parser { nodes: &mut self.nodes, names, definitions, depth: 0, first_own: self.first_own, origin };
+        self.root = parser.schema(&json, "")?;
+        Ok(())
+    }
 }
 
-impl Parser {
-    fn document(&mut self, text: &str) -> Result<Id> {
-        self.first_own = self.nodes.len();
-        self.schema(&Json::parse_schema(text)?.with_fractions(java_double), "")
+/// Parsing reports whatever is malformed.
+fn collect_definitions<'a>(json: &'a Json, namespace: &str, definitions: &mut HashMap<String, &'a Json>) {
+    let full = defined_name(json, namespace);
+    if full.as_ref().is_some_and(|full| full.len() > MAX_NAME_BYTES) {
+        return;
+    }
+    definitions.extend(full.iter().filter(|full| !definitions.contains_key(*full)).map(|full| (full.clone(), json)).next());
+    let fields = json.get("fields").and_then(Json::as_array).unwrap_or_default().iter().filter_map(|field| field.get("type"));
+    for inner in json.as_array().unwrap_or_default().iter().chain(json.get("items")).chain(json.get("values")).chain(fields) {
+        collect_definitions(inner, full.as_deref().map_or(namespace, |full| super::split_name(full).0), definitions);
+    }
+}
+
+fn defined_name(json: &Json, namespace: &str) -> Option<String> {
+    let name = json.get("name")?.as_str()?;
+    let is_named = ["record", "error", "enum", "fixed"].contains(&json.get("type")?.as_str()?);
+    is_named.then(|| full_name(name, json.get("namespace").and_then(Json::as_str).unwrap_or(namespace)))
+}
+
+impl Parser<'_> {
+    fn schema(&mut self, json: &Json, namespace: &str) -> Result<Id> {
+        if self.depth > MAX_DEPTH {
+            return Err(Error::schema(format_args!("the types are nested more than {MAX_DEPTH} levels deep")));
+        }
+        self.depth += 1;
+        let id = self.any(json, namespace);
+        self.depth -= 1;
+        id
     }
 
-    fn schema(&mut self, json: &Json, namespace: &str) -> Result<Id> {
+    fn any(&mut self, json: &Json, namespace: &str) -> Result<Id> {
         match json {
             Json::String(name) => match Kind::primitive(name) {
                 Some(kind) => Ok(self.add(kind, Json::Object(Vec::new()))),
@@ -59,9 +98,15 @@ impl Parser {
         self.nodes.len() - 1
     }
 
-    fn find(&self, name: &str, namespace: &str) -> Result<Id> {
-        let found = self.names.get(&full_name(name, namespace)).or_else(|| self.names.get(name));
-        found.copied().ok_or_else(|| Error::schema(format_args!("unknown type {name:?}; define it before its use, or add a reference")))
+    fn find(&mut self, name: &str, namespace: &str) -> Result<Id> {
+        let candidates = [full_name(name, namespace), name.to_owned()];
+        if let Some(id) = candidates.iter().find_map(|name| self.names.get(name)) {
+            return Ok(*id);
+        }
+        match candidates.iter().find_map(|full| Some((full, *self.definitions.get(full)?))) {
+            Some((full, definition)) => self.object(definition, super::split_name(full).0),
+            None => Err(Error::schema(format_args!("unknown type {name:?}; define it, or add a reference"))),
+        }
     }
 
     fn union(&mut self, branches: &[Json], namespace: &str) -> Result<Id> {
@@ -80,6 +125,10 @@ impl Parser {
 
     fn object(&mut self, json: &Json, namespace: &str) -> Result<Id> {
         let type_name = text(json, "type")?;
+        let full = defined_name(json, namespace).filter(|full| self.definitions.get(full) == Some(&json));
+        if let Some(id) = full.and_then(|full| self.names.get(&full)).filter(|id| **id >= self.first_own) {
+            return Ok(*id);
+        }
         let properties = others(json, |name| RESERVED.contains(&name) || (type_name == "enum" && name == "default"));
         let kind = match type_name {
             "record" | "error" => return self.record(json, namespace, properties),
@@ -112,7 +161,7 @@ impl Parser {
             return Err(Error::schema(format_args!("{full} is a primitive type, and cannot be defined")));
         }
         if self.names.insert(full.clone(), self.nodes.len()).is_some_and(|earlier| earlier >= self.first_own) {
-            return Err(Error::schema(format_args!("{full} is defined twice")));
+            return Err(Error::schema(format_args!("{full} is defined twice, in different ways")));
         }
         let aliases = distinct(strings(json, "aliases")?.iter().map(|alias| full_name(alias, super::split_name(&full).0)));
         Ok(Name { doc: doc(json), aliases, full })

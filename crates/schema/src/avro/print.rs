@@ -11,24 +11,38 @@ struct Printer<'a> {
     /// Named types before this node are printed by name only.
     first_defined: Id,
     normalizes: bool,
+    sorts_properties: bool,
     printed: HashSet<Id>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Written,
+    SortedProperties,
+    Normalized,
 }
 
 impl Avro {
     pub(crate) fn text(&self) -> String {
-        self.print(self.first_own, false).expect("a schema's own types are nested as in its text")
+        self.print(self.first_own, Form::Written).expect("a schema's own types are nested as in its text")
     }
 
     pub(crate) fn normalized_text(&self) -> String {
-        self.print(self.first_own, true).expect("a schema's own types are nested as in its text")
+        self.print(self.first_own, Form::Normalized).expect("a schema's own types are nested as in its text")
     }
 
     pub(crate) fn inlined_text(&self) -> Option<String> {
-        self.print(0, false)
+        self.print(0, Form::Written)
     }
 
-    fn print(&self, first_defined: Id, normalizes: bool) -> Option<String> {
-        Printer { avro: self, first_defined, normalizes, printed: HashSet::new() }.schema(self.root, "", 0).map(|json| json.to_string())
+    pub(crate) fn comparable_text(&self) -> Option<String> {
+        self.print(0, Form::SortedProperties)
+    }
+
+    fn print(&self, first_defined: Id, form: Form) -> Option<String> {
+        let (normalizes, sorts_properties) = (form == Form::Normalized, form != Form::Written);
+        let mut printer = Printer { avro: self, first_defined, normalizes, sorts_properties, printed: HashSet::new() };
+        printer.schema(self.root, "", 0).map(|json| json.to_string())
     }
 }
 
@@ -103,7 +117,7 @@ impl Printer<'_> {
     }
 
     fn properties(&self, properties: &Json, json: &mut Json) {
-        let properties = if self.normalizes { properties.clone().sorted() } else { properties.clone() };
+        let properties = if self.sorts_properties { properties.clone().sorted() } else { properties.clone() };
         properties.members().iter().for_each(|(name, value)| json.push(name, value.clone()));
     }
 

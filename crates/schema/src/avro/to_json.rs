@@ -2,6 +2,7 @@
 
 use num_bigint::{BigInt, Sign};
 
+use super::times::Temporal;
 use super::{Avro, Datum, Id, Kind, Node};
 use crate::json::{Json, with_point};
 use crate::{Error, Result};
@@ -13,6 +14,10 @@ const MAX_NAME_BYTES: usize = 64 << 20;
 pub(crate) enum JsonStyle {
     /// For people and tools. Bytes are Latin-1 strings, and a union with several non-null branches wraps its value.
     Text,
+    /// As `Text`, with dates and times in ISO 8601.
+    Readable,
+    /// As `Text`, with decimals as numbers.
+    Numeric,
     /// For serde. Bytes are arrays of numbers, and no union wraps its value.
     Serde,
 }
@@ -40,8 +45,8 @@ impl Writer<'_> {
         Ok(match (&node.kind, datum) {
             (_, Datum::Null) => Json::Null,
             (_, Datum::Boolean(value)) => Json::Boolean(*value),
-            (_, Datum::Int(value)) => Json::integer(*value),
-            (_, Datum::Long(value)) => Json::integer(*value),
+            (_, Datum::Int(value)) => self.integer(node, (*value).into()),
+            (_, Datum::Long(value)) => self.integer(node, *value),
             (_, Datum::Float(value)) => float(format!("{value:?}")),
             (_, Datum::Double(value)) => float(format!("{value:?}")),
             (_, Datum::String(text)) => text.as_str().into(),
@@ -67,6 +72,11 @@ impl Writer<'_> {
         })
     }
 
+    fn integer(&self, node: &Node, number: i64) -> Json {
+        let text = (self.style == JsonStyle::Readable).then(|| Temporal::of(node)?.text(number)).flatten();
+        text.map_or_else(|| Json::integer(number), Json::String)
+    }
+
     fn name(&mut self, name: &str) -> Result<String> {
         self.charge(name.len()).map(|()| name.to_owned())
     }
@@ -83,7 +93,8 @@ impl Writer<'_> {
                 self.charge(scale)?;
                 let number = BigInt::from_signed_bytes_be(bytes);
                 let sign = if number.sign() == Sign::Minus { "-" } else { "" };
-                Json::String(format!("{sign}{}", with_point(&number.magnitude().to_string(), scale)))
+                let text = format!("{sign}{}", with_point(&number.magnitude().to_string(), scale));
+                if self.style == JsonStyle::Numeric { Json::Number(text) } else { Json::String(text) }
             }
             None if self.style == JsonStyle::Serde => Json::Array(bytes.iter().map(|byte| Json::integer(*byte)).collect()),
             None => Json::String(bytes.iter().copied().map(char::from).collect()),

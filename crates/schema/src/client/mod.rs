@@ -49,6 +49,17 @@ pub struct RegistryClient {
 
 type Cached = (Instant, Result<Arc<Schema>>);
 
+/// The state of one node of a registry. For Milena's tools; not a stable interface.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Health {
+    Ready,
+    /// It responds with this error.
+    Failing(String),
+    /// It could not be asked, for this reason.
+    Unreachable(String),
+}
+
 /// A key or value with its schema.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -98,6 +109,12 @@ impl RegistryClient {
         self.transport.request(&method, path, query, body)
     }
 
+    /// Each URL with its state. For Milena's tools; not a stable interface.
+    #[doc(hidden)]
+    pub fn health(&self) -> Vec<(String, Health)> {
+        self.transport.health()
+    }
+
     /// The schema with this ID or GUID.
     pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
         if let Some((_, cached)) = lock(&self.cache).get(&id).filter(|(at, cached)| cached.is_ok() || at.elapsed() < REFUSAL_LIFETIME) {
@@ -119,7 +136,7 @@ impl RegistryClient {
             SchemaId::Id(id) => self.request(Method::GET, &["schemas", "ids", &id.to_string()], &[], None),
             SchemaId::Guid(guid) => self.request(Method::GET, &["schemas", "guids", &guid.to_string()], &[], None),
         }?;
-        // A GUID may belong to any context, and references stay in theirs.
+        // A GUID may belong to any context, and its references are relative to that one.
         let subject = entry["subject"].as_str().unwrap_or_default();
         let context = subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or("", |end| &subject[..end + 3]).to_owned();
         let definition: Definition = typed(entry)?;
@@ -135,7 +152,9 @@ impl RegistryClient {
         Referenced::collect(definition, |reference| {
             let subject = format!("{}{}", if reference.subject.starts_with(":.") { "" } else { context }, reference.subject);
             let path = ["subjects", &subject, "versions", &reference.version.to_string()];
-            typed(self.request(Method::GET, &path, &[("deleted", "true")], None)?).map(Arc::new)
+            let found: Definition = typed(self.request(Method::GET, &path, &[("deleted", "true")], None)?)?;
+            // A registry without contexts must not see their syntax.
+            Ok(Arc::new(if subject.starts_with(":.") { found.qualified(&subject) } else { found }))
         })
     }
 

@@ -11,6 +11,7 @@ use milena_security::{Options, Secret, read_file};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
 
+use super::Health;
 use super::RegistryClient;
 use crate::{Error, ErrorKind, Result};
 
@@ -91,6 +92,23 @@ impl Transport {
             }
         }
         Err(Error::new(ErrorKind::Unavailable, problems.join("; ")))
+    }
+
+    /// Asks each URL for its root, which needs no login here.
+    pub(super) fn health(&self) -> Vec<(String, Health)> {
+        let ask = |url: &str| {
+            let sent = self.http.send(Method::GET, &format!("{url}/"), self.authorization.as_ref().map(Secret::expose), Body::Empty);
+            match sent.and_then(|response| Ok((response.status(), response.read_body()?))) {
+                Err(error) => Health::Unreachable(error.as_io().and_then(explanation).unwrap_or_else(|| error.to_string())),
+                Ok((status, _)) if status.is_success() => Health::Ready,
+                Ok((status, bytes)) => {
+                    let body = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+                    let reason = body["message"].as_str().map_or_else(|| format!("HTTP {status}"), str::to_owned);
+                    if status.is_server_error() { Health::Failing(reason) } else { Health::Unreachable(reason) }
+                }
+            }
+        };
+        self.urls.iter().map(|url| (url.clone(), ask(url))).collect()
     }
 
     fn exchange(&self, method: &Method, url: &str, body: Option<&str>) -> Result<Value> {

@@ -14,7 +14,7 @@ use crate::json::Json;
 use crate::schema::Findings;
 use crate::{Incompatibility, MAX_DEPTH, Policy};
 
-const MAX_STEPS: usize = 1_000_000;
+pub(super) const MAX_STEPS: usize = 1_000_000;
 
 /// `Err` has the first reason found.
 pub(super) type Verdict = Result<(), Box<Incompatibility>>;
@@ -63,6 +63,11 @@ impl JsonSchema {
 
 pub(super) fn refuse(path: &str, rule: &'static str, reason: impl Display) -> Verdict {
     Err(Box::new(Incompatibility { path: path.to_owned(), rule, reason: reason.to_string() }))
+}
+
+/// Any other unknown target may have changed.
+fn is_meta_schema(reference: &str) -> bool {
+    ["http://json-schema.org/", "https://json-schema.org/"].iter().any(|start| reference.starts_with(start))
 }
 
 pub(super) fn below(path: &str, part: impl Display) -> String {
@@ -130,7 +135,7 @@ impl Comparison {
             self.steps += 1;
             let verdict = match (wanted, part) {
                 _ if self.steps > MAX_STEPS => break,
-                (Conjunct::Opaque(wanted), Conjunct::Opaque(given)) if wanted == given => Ok(()),
+                (Conjunct::Opaque(wanted), Conjunct::Opaque(given)) if wanted == given && is_meta_schema(wanted) => Ok(()),
                 (Conjunct::Keywords(reader), Conjunct::Keywords(node)) => self.keywords(*reader, Writer { node: *node, ..writer }, path),
                 (Conjunct::Keywords(reader), Conjunct::Branches { nodes, .. }) => self.each_branch_follows(*reader, nodes, writer, path),
                 (Conjunct::Branches { is_exclusive: true, .. }, Conjunct::Branches { is_exclusive: false, nodes }) if nodes.len() > 1 => {
@@ -154,7 +159,7 @@ impl Comparison {
         let whole = match wanted {
             Conjunct::Branches { nodes, is_exclusive } => self.branches_accept_whole(nodes, *is_exclusive, writer, path),
             Conjunct::Keywords(reader) => self.keywords(*reader, Writer { node: writer.node.child(&keywords::ANYTHING), ..writer }, path),
-            Conjunct::Opaque(reference) => refuse(path, "REFERENCE_CHANGED", format_args!("only the reader refers to {reference}")),
+            Conjunct::Opaque(reference) => refuse(path, "REFERENCE_CHANGED", format_args!("the reader's {reference} cannot be compared")),
         };
         whole.or_else(|finding| first.unwrap_or(Err(finding)))
     }

@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use regex::{Regex, RegexBuilder};
 
-use super::compat::{Comparison, Verdict, Writer, below, refuse};
+use super::compat::{Comparison, MAX_STEPS, Verdict, Writer, below, refuse};
+use super::patterns::Pattern;
 use super::refs::Node;
 use crate::Policy;
 use crate::json::{Json, java_decimal, unscaled};
@@ -13,6 +14,9 @@ pub(super) static ANYTHING: Json = Json::Boolean(true);
 const TYPES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
 /// What compiling a pattern counts against the comparison's steps.
 const PATTERN_STEPS: usize = 200;
+/// Its size counts too, which bounds the memory of all patterns together.
+const BYTES_PER_STEP: usize = 32;
+const MAX_PATTERN_BYTES: usize = 1 << 20;
 
 /// The schemas that an object's members have.
 struct Members<'a> {
@@ -162,8 +166,10 @@ impl Comparison {
         let mut patterns = Vec::new();
         for (pattern, schema) in node.named("patternProperties") {
             self.steps += PATTERN_STEPS;
-            let compile = || RegexBuilder::new(pattern).size_limit(1 << 20).build().ok();
-            patterns.push((pattern, (patterns.len() < 1000).then(compile).flatten(), schema));
+            let parsed = (self.steps <= MAX_STEPS).then(|| Pattern::parse(pattern).ok()).flatten();
+            self.steps += parsed.as_ref().map_or(0, |it| it.state_bytes.min(MAX_PATTERN_BYTES) / BYTES_PER_STEP);
+            let compile = |it: Pattern<'_>| RegexBuilder::new(&it.rust).size_limit(MAX_PATTERN_BYTES).dfa_size_limit(0).build().ok();
+            patterns.push((pattern, parsed.filter(|_| patterns.len() < 1000).and_then(compile), schema));
         }
         Members {
             named: node.named("properties").into_iter().collect(),

@@ -4,14 +4,18 @@
 
 mod compat;
 mod keywords;
+mod lenient;
+mod patterns;
 mod refs;
 mod unique;
 
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use jsonschema::{Draft, Retrieve, Uri, Validator};
+use jsonschema::{Draft, PatternOptions, Retrieve, Uri, Validator};
 use serde_json::Value;
 
+use self::patterns::{Pattern, Unusable};
 pub use self::refs::Node;
 use self::unique::UniqueMembers;
 use crate::json::{Json, java_decimal};
@@ -27,9 +31,16 @@ const DRAFTS: [(&str, Draft, &str); 5] = [
     ("2020-12", Draft::Draft202012, "https://json-schema.org/draft/2020-12/schema"),
     ("", Draft::Draft7, "http://json-schema.org/draft-07/schema#"),
 ];
+/// Checking a new schema compiles its patterns only if they need less memory than this.
+const MAX_CHECKED_PATTERN_BYTES: usize = 4 << 20;
+/// With more patterns than this, each gets a small cache instead of the default of 2 MiB.
+const FEW_PATTERNS: usize = 8;
+const SMALL_CACHE_BYTES: usize = 32 << 10;
 
 pub(crate) struct JsonSchema {
     documents: Arc<Documents>,
+    patterns: OnceLock<Arc<Patterns>>,
+    expansion: OnceLock<Result<usize>>,
     validator: OnceLock<Result<Validator>>,
 }
 
@@ -43,7 +54,21 @@ struct Document {
     targets: refs::Targets,
 }
 
-struct References(Arc<Documents>);
+/// The distinct patterns of all documents.
+#[derive(Default)]
+struct Patterns {
+    /// What the validator gets for each. An invalid pattern stays as it is, so that the validator reports it.
+    rewritten: HashMap<String, String>,
+    compiled_bytes: usize,
+}
+
+/// The documents as the validator gets them.
+struct References {
+    documents: Arc<Documents>,
+    patterns: Arc<Patterns>,
+    /// Whether valid patterns are replaced by literals, which cost nothing.
+    blanks_patterns: bool,
+}
 
 impl JsonSchema {
     pub(crate) fn parse(origin: Origin, text: &str, references: &[Source<'_>]) -> Result<Self> {
@@ -52,9 +77,10 @@ impl JsonSchema {
             documents
                 .push(Document::parse(source.name, source.text).map_err(|error| error.context(format_args!("reference {}", source.name)))?);
         }
-        let schema = Self { documents: Arc::new(Documents(documents)), validator: OnceLock::new() };
+        let documents = Arc::new(Documents(documents));
+        let schema = Self { documents, patterns: OnceLock::new(), expansion: OnceLock::new(), validator: OnceLock::new() };
         if origin == Origin::New {
-            schema.validator()?;
+            schema.build(schema.pattern_bytes() > MAX_CHECKED_PATTERN_BYTES)?;
         }
         Ok(schema)
     }
@@ -80,18 +106,37 @@ impl JsonSchema {
         })
     }
 
+    /// The memory that compiling all patterns needs.
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.patterns().compiled_bytes
+    }
+
+    /// The most subschemas that apply to one value.
+    pub(crate) fn expansion(&self) -> Result<usize> {
+        self.expansion.get_or_init(|| refs::check_expansion(self.node())).clone()
+    }
+
+    fn patterns(&self) -> &Arc<Patterns> {
+        self.patterns.get_or_init(|| Arc::new(Patterns::of(&self.documents)))
+    }
+
     fn validator(&self) -> Result<&Validator> {
-        let build = || {
-            refs::check_expansion(self.node())?;
-            let options =
-                jsonschema::options().with_draft(self.documents.0[0].draft).with_base_uri(BASE_URI).should_validate_formats(false);
-            let built = options.with_retriever(References(Arc::clone(&self.documents))).build(&self.documents.0[0].to_value());
-            built.map_err(|error| match error.instance_path().to_string() {
-                path if path.is_empty() => Error::schema(error.to_string().replace(BASE_URI, "")),
-                path => Error::schema(format_args!("at #{path}: {error}")),
-            })
-        };
-        self.validator.get_or_init(build).as_ref().map_err(Error::clone)
+        self.validator.get_or_init(|| self.build(false)).as_ref().map_err(Error::clone)
+    }
+
+    fn build(&self, blanks_patterns: bool) -> Result<Validator> {
+        self.expansion()?;
+        let references = References { documents: Arc::clone(&self.documents), patterns: Arc::clone(self.patterns()), blanks_patterns };
+        let mut options =
+            jsonschema::options().with_draft(self.documents.0[0].draft).with_base_uri(BASE_URI).should_validate_formats(false);
+        if references.patterns.rewritten.len() > FEW_PATTERNS {
+            options = options.with_pattern_options(PatternOptions::fancy_regex().dfa_size_limit(SMALL_CACHE_BYTES));
+        }
+        let root = references.value(0);
+        options.with_retriever(references).build(&root).map_err(|error| match error.instance_path().to_string() {
+            path if path.is_empty() => Error::schema(error.to_string().replace(BASE_URI, "")),
+            path => Error::schema(format_args!("at #{path}: {error}")),
+        })
     }
 }
 
@@ -118,7 +163,54 @@ impl Document {
 
 impl Retrieve for References {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-        let index = self.0.find(uri.as_str()).ok_or("no reference has this name, and URLs are never fetched")?;
-        Ok(self.0.0[index].to_value())
+        let decoded = percent_encoding::percent_decode_str(uri.as_str()).decode_utf8_lossy();
+        let index = self.documents.find(uri.as_str()).or_else(|| self.documents.find(&decoded));
+        Ok(self.value(index.ok_or("no reference has this name, and URLs are never fetched")?))
+    }
+}
+
+impl References {
+    fn value(&self, index: usize) -> Value {
+        let (mut value, mut count) = (self.documents.0[index].to_value(), 0);
+        lenient::rewrite(&mut value, &mut |text| {
+            count += 1;
+            match self.patterns.rewritten.get(text) {
+                Some(_) if self.blanks_patterns => format!("^{count}$"),
+                Some(rewritten) => rewritten.clone(),
+                None => text.to_owned(),
+            }
+        });
+        value
+    }
+}
+
+impl Patterns {
+    fn of(documents: &Documents) -> Self {
+        let mut patterns = Self::default();
+        for document in &documents.0 {
+            lenient::rewrite(&mut document.to_value(), &mut |text| {
+                patterns.add(text);
+                text.to_owned()
+            });
+        }
+        patterns
+    }
+
+    fn add(&mut self, text: &str) {
+        if self.rewritten.contains_key(text) {
+            return;
+        }
+        // Beyond the limit, the validator is not built in a broker, and reading more patterns would only take time.
+        match if self.compiled_bytes > patterns::MAX_BYTES { Err(Unusable::TooCostly) } else { Pattern::parse(text) } {
+            Ok(pattern) => {
+                self.compiled_bytes += pattern.compiled_bytes();
+                self.rewritten.insert(text.to_owned(), pattern.ecma.into_owned());
+            }
+            Err(Unusable::Invalid) => {}
+            Err(Unusable::TooCostly) => {
+                self.compiled_bytes += patterns::MAX_BYTES;
+                self.rewritten.insert(text.to_owned(), text.to_owned());
+            }
+        }
     }
 }

@@ -97,8 +97,11 @@ impl<'a> Node<'a> {
     /// `json`, which is part of this subschema, as a subschema.
     #[must_use]
     pub fn child(self, json: &'a Json) -> Self {
-        let is_resource = id(json).is_some_and(|id| !id.starts_with('#'));
-        Self { json, base: if is_resource { json } else { self.base }, ..self }
+        // Each draft knows one spelling of the identifier, and ignores it where `$ref` replaces the other keywords.
+        let keyword = if self.documents.0[self.document].draft == Draft::Draft4 { "id" } else { "$id" };
+        let has_url = json.get(keyword).and_then(Json::as_str).is_some_and(|id| !id.is_empty() && !id.starts_with('#'));
+        let child = Self { json, ..self };
+        if has_url && !child.is_only_reference() { Self { base: json, ..child } } else { child }
     }
 
     /// The subschema under `keyword`.
@@ -183,8 +186,9 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Refuses a schema whose validation of a single value would not end, or would exhaust the stack.
-pub(super) fn check_expansion(root: Node<'_>) -> Result<()> {
+/// Refuses a schema whose validation of a single value would not end, or would exhaust the stack. Returns the most subschemas that
+/// apply to one value.
+pub(super) fn check_expansion(root: Node<'_>) -> Result<usize> {
     let (mut pending, mut seen, mut measured) = (vec![root], HashSet::new(), HashMap::new());
     while let Some(node) = pending.pop() {
         if seen.insert(node.address()) {
@@ -194,7 +198,7 @@ pub(super) fn check_expansion(root: Node<'_>) -> Result<()> {
             );
         }
     }
-    Ok(())
+    Ok(measured.into_values().map(|(_, size)| size).max().unwrap_or(1))
 }
 
 /// The longest chain from `node`, and the number of subschemas that it applies.

@@ -1,15 +1,19 @@
 //! Resolves a file against its references and the built-in files. Nothing else can be imported.
 
+use std::collections::HashSet;
+
 use prost_reflect::{DescriptorPool, FileDescriptor};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption};
 
+use super::print::default_json_name;
 use super::{options, read_text};
 use crate::schema::Origin;
 use crate::{Error, Result, Source};
 
 /// Files other than `google/protobuf/*`, each after a line `=== NAME`.
 const BUILT_IN: &str = include_str!("builtin/files.txt");
+const CONFLUENT_OPTIONS: &str = "confluent/meta.proto";
 /// Every type repeats its scope in memory, so a long name would multiply.
 const MAX_NAME_BYTES: usize = 512;
 
@@ -44,7 +48,15 @@ impl Imports {
             }
         }
         prepare_map_entries(&mut file.message_type);
+        if file.syntax() != "proto3" {
+            separate_json_names(&mut file.message_type);
+        }
         let mut added = self.pool.add_file_descriptor_proto(file.clone());
+        // Confluent's converter uses these options without an import.
+        if added.is_err() && uses_confluent_options(&mut file) && self.add_built_in(CONFLUENT_OPTIONS) == Ok(true) {
+            file.dependency.push(CONFLUENT_OPTIONS.to_owned());
+            added = self.pool.add_file_descriptor_proto(file.clone());
+        }
         if added.is_err() && origin == Origin::Stored {
             visit_options(&mut file, &mut |options| options.retain(|option| options::name(option) == "allow_alias"));
             added = self.pool.add_file_descriptor_proto(file);
@@ -92,6 +104,27 @@ fn prepare_map_entries(messages: &mut [DescriptorProto]) {
             message.options = Some(prost_types::MessageOptions { map_entry: Some(true), ..Default::default() });
         }
         prepare_map_entries(&mut message.nested_type);
+    }
+}
+
+/// Whether the file has options of Confluent's, and lacks their import.
+fn uses_confluent_options(file: &mut FileDescriptorProto) -> bool {
+    let is_confluents = |option: &UninterpretedOption| options::name(option).trim_start_matches(['(', '.']).starts_with("confluent.");
+    let mut is_used = false;
+    visit_options(file, &mut |options| is_used |= options.iter().any(is_confluents));
+    is_used && !file.dependency.iter().any(|name| name == CONFLUENT_OPTIONS)
+}
+
+/// proto2 allows `user_id` beside `userId`, and the resolver refuses their equal JSON names. Such fields keep their own names.
+fn separate_json_names(messages: &mut [DescriptorProto]) {
+    for message in messages {
+        let mut seen = HashSet::new();
+        let names = message.field.iter().map(|field| field.json_name.clone().unwrap_or_else(|| default_json_name(field.name())));
+        let shared: HashSet<String> = names.filter(|name| !seen.insert(name.clone())).collect();
+        for field in message.field.iter_mut().filter(|it| it.json_name.is_none() && shared.contains(&default_json_name(it.name()))) {
+            field.json_name.clone_from(&field.name);
+        }
+        separate_json_names(&mut message.nested_type);
     }
 }
 

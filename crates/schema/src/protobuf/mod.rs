@@ -2,6 +2,7 @@
 //!
 //! A schema that arrives as a descriptor is printed as text first, so that only text is stored.
 
+mod any;
 mod compat;
 mod descriptor;
 mod imports;
@@ -27,16 +28,18 @@ pub(crate) struct Protobuf {
     /// With names and options as they were written.
     written: FileDescriptorProto,
     resolved: FileDescriptor,
+    is_descriptor: bool,
 }
 
 impl Protobuf {
     pub(crate) fn parse(origin: Origin, text: &str, references: &[Source<'_>]) -> Result<Self> {
-        let written = match BASE64_STANDARD.decode(text.trim()) {
-            Ok(bytes) if !bytes.is_empty() => read_text(FILE_NAME, &descriptor::to_text(&bytes, Imports::new(origin, references)?)?)?,
-            _ => read_text(FILE_NAME, text)?,
+        let descriptor = decode_base64(text);
+        let written = match &descriptor {
+            Some(bytes) => read_text(FILE_NAME, &descriptor::to_text(bytes, Imports::new(origin, references)?)?)?,
+            None => read_text(FILE_NAME, text)?,
         };
         let resolved = Imports::new(origin, references)?.resolve(&written, origin)?;
-        Ok(Self { written, resolved })
+        Ok(Self { written, resolved, is_descriptor: descriptor.is_some() })
     }
 
     pub(crate) fn text(&self) -> String {
@@ -48,6 +51,16 @@ impl Protobuf {
     }
 
     pub(crate) fn normalized_text(&self) -> String {
+        if self.is_descriptor { self.sorted_text() } else { self.folded_text() }
+    }
+
+    /// Normalized, with message indexes that skip map entries.
+    pub(crate) fn folded_text(&self) -> String {
+        print::file(&self.written, Style::Folded(self.resolved.parent_pool()))
+    }
+
+    /// Normalized as far as the message indexes stay the same.
+    pub(crate) fn sorted_text(&self) -> String {
         print::file(&self.written, Style::Normalized(self.resolved.parent_pool()))
     }
 
@@ -57,8 +70,13 @@ impl Protobuf {
 
     pub(crate) fn message(&self, indexes: &[usize]) -> Result<MessageDescriptor> {
         let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
-        let outer = self.resolved.messages().nth(*first);
-        let found = nested.iter().fold(outer, |message, index| message?.child_messages().nth(*index));
+        let find = |counts_entries: bool| {
+            let child =
+                |message: MessageDescriptor, index| message.child_messages().filter(|it| counts_entries || !it.is_map_entry()).nth(index);
+            nested.iter().fold(self.resolved.messages().nth(*first), |message, index| child(message?, *index))
+        };
+        // No record is a map entry, so such indexes come from a serializer that skips the entries.
+        let found = find(true).filter(|message| !message.is_map_entry()).or_else(|| find(false));
         found.ok_or_else(|| Error::data(format_args!("the schema has no message with the indexes {indexes:?}")))
     }
 
@@ -70,6 +88,12 @@ impl Protobuf {
         // A path alternates between a field number of the descriptor and an index.
         Ok(message.path().iter().skip(1).step_by(2).filter_map(|index| usize::try_from(*index).ok()).collect())
     }
+}
+
+/// The `base64` command breaks its output into lines.
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    let joined: String = text.trim_start_matches('\u{feff}').trim().chars().filter(|character| !matches!(character, '\r' | '\n')).collect();
+    BASE64_STANDARD.decode(joined).ok().filter(|bytes| !bytes.is_empty())
 }
 
 fn read_text(name: &str, text: &str) -> Result<FileDescriptorProto> {

@@ -4,9 +4,9 @@
 //! Unknown fields are valid, since Protobuf requires programs to pass them on.
 
 use prost::encoding::WireType;
-use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
+use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, SerializeOptions};
 
-use super::{Protobuf, numbers};
+use super::{Protobuf, any, numbers};
 use crate::avro::read_varint;
 use crate::json::Json;
 use crate::{Error, Result};
@@ -22,10 +22,7 @@ impl Protobuf {
     pub(crate) fn decode_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
         self.validate(payload, indexes)?;
         let message = DynamicMessage::decode(self.message(indexes)?, payload).map_err(Error::data)?;
-        let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false).stringify_64_bit_integers(false);
-        let mut serializer = serde_json::Serializer::new(Vec::new());
-        message.serialize_with_options(&mut serializer, &options).map_err(Error::data)?;
-        String::from_utf8(serializer.into_inner()).map_err(Error::data)
+        to_json(&message).or_else(|_| any::to_json_with_unknown_types(&message.descriptor(), payload))
     }
 
     pub(crate) fn encode_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
@@ -36,6 +33,13 @@ impl Protobuf {
         let payload = numbers::encode(&message);
         self.validate(&payload, indexes).map(|()| payload)
     }
+}
+
+pub(super) fn to_json(message: &DynamicMessage) -> Result<String> {
+    let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false).stringify_64_bit_integers(false);
+    let mut serializer = serde_json::Serializer::new(Vec::new());
+    message.serialize_with_options(&mut serializer, &options).map_err(Error::data)?;
+    String::from_utf8(serializer.into_inner()).map_err(Error::data)
 }
 
 fn check_message(message: &MessageDescriptor, mut input: &[u8], depth: usize) -> Result<()> {

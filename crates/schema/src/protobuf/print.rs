@@ -27,11 +27,14 @@ pub(super) enum Style<'a> {
     Qualified(&'a DescriptorPool),
     /// Fields, enum values and reservations are sorted too.
     Normalized(&'a DescriptorPool),
+    /// Every map entry is folded too, even where that changes the index of a message.
+    Folded(&'a DescriptorPool),
 }
 
 struct Printer<'a> {
     pool: Option<&'a DescriptorPool>,
     sorts: bool,
+    keeps_indexes: bool,
     is_proto3: bool,
     /// The line and column of each source location with a path, in ascending order.
     starts: HashMap<&'a [i32], Vec<&'a [i32]>>,
@@ -65,9 +68,10 @@ pub(super) fn file(file: &FileDescriptorProto, style: Style<'_>) -> String {
     let (pool, sorts) = match style {
         Style::Written => (None, false),
         Style::Qualified(pool) => (Some(pool), false),
-        Style::Normalized(pool) => (Some(pool), true),
+        Style::Normalized(pool) | Style::Folded(pool) => (Some(pool), true),
     };
-    let mut printer = Printer { pool, sorts, is_proto3: file.syntax() == "proto3", starts: HashMap::new() };
+    let keeps_indexes = !matches!(style, Style::Folded(_));
+    let mut printer = Printer { pool, sorts, keeps_indexes, is_proto3: file.syntax() == "proto3", starts: HashMap::new() };
     for location in file.source_code_info.iter().flat_map(|info| &info.location).filter(|_| pool.is_none()) {
         printer.starts.entry(&location.path).or_default().push(location.span.get(..2).unwrap_or_default());
     }
@@ -92,9 +96,12 @@ pub(super) fn file(file: &FileDescriptorProto, style: Style<'_>) -> String {
 }
 
 pub(super) fn has_default_json_name(field: &FieldDescriptorProto) -> bool {
+    field.json_name() == default_json_name(field.name())
+}
+
+pub(super) fn default_json_name(name: &str) -> String {
     let capitalized = |word: &str| word.chars().take(1).map(|first| first.to_ascii_uppercase()).chain(word.chars().skip(1)).collect();
-    let words = field.name().split('_').enumerate().map(|(index, word)| if index == 0 { word.to_owned() } else { capitalized(word) });
-    field.json_name() == words.collect::<String>()
+    name.split('_').enumerate().map(|(index, word)| if index == 0 { word.to_owned() } else { capitalized(word) }).collect()
 }
 
 fn block(head: &str, sections: &[String]) -> String {
@@ -147,11 +154,15 @@ impl Printer<'_> {
             .collect()
     }
 
-    /// Tells of each message whether it is printed as a `map<..>` field instead. A declared entry type stays if another message
-    /// follows it, because records name that message by its index.
+    /// Tells of each message whether it is printed as a `map<..>` field instead. To keep indexes, a declared entry type stays if
+    /// another message follows it.
     fn folding<'m>(&self, messages: &'m [DescriptorProto]) -> impl Iterator<Item = (&'m DescriptorProto, bool)> + use<'m> {
-        let first_foldable = self.pool.map_or(usize::MAX, |_| messages.iter().rposition(|it| !is_map_entry(it)).map_or(0, |last| last + 1));
-        messages.iter().enumerate().map(move |(index, message)| (message, is_generated(message) || index >= first_foldable))
+        let last_kept = messages.iter().rposition(|it| self.keeps_indexes && !is_map_entry(it));
+        let first_foldable = self.pool.map_or(usize::MAX, |_| last_kept.map_or(0, |last| last + 1));
+        messages
+            .iter()
+            .enumerate()
+            .map(move |(index, message)| (message, is_generated(message) || index >= first_foldable && is_map_entry(message)))
     }
 
     fn message(&self, message: &DescriptorProto, scope: &Scope) -> String {

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use milena_schema::{ErrorKind, Format, MAX_SCHEMA_BYTES, Policy, Schema};
+use milena_schema::{ErrorKind, Format, MAX_SCHEMA_BYTES, Policy, Schema, cost};
 
 use crate::golden::{lines, parse};
 use crate::payloads::{AVRO, AVRO_VALUE, PROTOBUF};
@@ -17,6 +17,12 @@ fn definitions(count: usize, body: impl Fn(String) -> String) -> String {
     format!(r##"{{"$ref":"#/definitions/d0","definitions":{{{},"d{count}":{{}}}}}}"##, all.join(","))
 }
 
+/// Each record uses the next one before its definition.
+fn forward_chain(count: usize) -> String {
+    let record = |at: usize| format!(r#"{{"type":"record","name":"R{at}","fields":[{{"name":"a","type":"R{}"}}]}}"#, (at + 1) % count);
+    format!("[{}]", (0..count).map(record).collect::<Vec<_>>().join(","))
+}
+
 #[test]
 fn invalid_schemas_are_refused_with_the_reason() {
     let field = |field: &str| format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#);
@@ -26,6 +32,13 @@ fn invalid_schemas_are_refused_with_the_reason() {
         (Format::Avro, field(r#"{"name":"a","type":"R","default":{}}"#), "too deeply nested"),
         (Format::Avro, field(r#"{"name":"a-b","type":"int"}"#), "not a valid name"),
         (Format::Avro, field(r#"{"name":"a","type":"Missing"}"#), "field a: unknown type"),
+        (
+            Format::Avro,
+            format!("[{}]", [1, 2].map(|size| format!(r#"{{"type":"fixed","name":"F","size":{size}}}"#)).join(",")),
+            "different",
+        ),
+        (Format::Avro, forward_chain(2000), "levels deep"),
+        (Format::Json, r#"{"pattern":"("}"#.to_owned(), "pattern"),
         (Format::Avro, r#"["int","int"]"#.to_owned(), "twice"),
         (Format::Avro, "{\n\"type\": }".to_owned(), "line 2 column 9"),
         (Format::Protobuf, nested("message M {", "", "}", 50_000), "recursion limit"),
@@ -84,6 +97,24 @@ fn the_deepest_allowed_schemas_fit_the_stack() {
     assert_eq!(arrays.incompatibilities(&arrays, Policy::Strict), []);
     let value = nested("[", "1", "]", 127);
     assert_eq!(arrays.decode_json(&arrays.encode_json(&value, &[]).unwrap(), &[]).unwrap(), value);
+}
+
+#[test]
+fn costly_schemas_are_recognized_before_the_work() {
+    let is_too_large = |error: milena_schema::Error| error.kind() == ErrorKind::TooLarge;
+    let patterns = |count: usize| {
+        let all: Vec<String> = (0..count).map(|at| format!(r#""p{at}":{{"pattern":"^[\\p{{L}} ]{{1,100}}({at})?$"}}"#)).collect();
+        parse(Format::Json, &format!(r#"{{"properties":{{{}}}}}"#, all.join(",")))
+    };
+    assert!(cost::of_validator(&patterns(600)).is_err_and(is_too_large));
+    assert!(cost::of_validator(&patterns(2)).is_ok());
+    let fields: String = (1..18_999).chain(20_000..40_000).map(|number| format!("int32 f{number}={number};")).collect();
+    assert!(cost::of_parsing(Format::Protobuf, &format!("message M {{{fields}}}"), &[]).is_err_and(is_too_large));
+    let branches: Vec<String> = (0..5000).map(|at| format!(r#"{{"minimum":{}}}"#, 5000 - at)).collect();
+    let wide = parse(Format::Json, &format!(r#"{{"items":{{"anyOf":[{}]}}}}"#, branches.join(",")));
+    let ones = |count: usize| format!("[{}1]", "1,".repeat(count)).into_bytes();
+    assert!(cost::check_validation(&wide, &ones(100_000)).is_err_and(is_too_large));
+    assert_eq!(cost::check_validation(&wide, &ones(5000)), Ok(()));
 }
 
 #[test]
@@ -153,8 +184,7 @@ fn a_mutated_payload_decodes_if_it_is_valid() {
         for _ in 0..5000 {
             let payload = mutated(&payload, &mut random);
             let (checked, decoded) = (schema.validate(&payload, &[]), schema.decode_json(&payload, &[]));
-            // An Any of an unknown type is valid, but has no JSON form.
-            assert!(checked.is_ok() == decoded.is_ok() || payload.contains(&0x1a), "{payload:?}: {checked:?} {decoded:?}");
+            assert!(checked.is_ok() == decoded.is_ok(), "{payload:?}: {checked:?} {decoded:?}");
             valid += usize::from(checked.is_ok());
         }
         assert!(valid > 100);

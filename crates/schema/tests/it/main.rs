@@ -1,5 +1,6 @@
 //! The schema formats, through the public interface.
 
+mod accepted;
 mod bad_input;
 mod golden;
 mod payloads;

@@ -96,8 +96,51 @@ fn forms_that_number_their_messages_differently_stay_different() {
         |field: &str| parse(Format::Protobuf, &format!("syntax = \"proto3\"; message M {{ {field} message A {{}} message B {{}} }}"));
     let (text, descriptor) = (file("map<string, int32> m = 1;"), file(&format!("repeated MEntry m = 1; {entry}")));
     assert_ne!(text.resolved_text(), descriptor.resolved_text());
-    assert_eq!(parse(Format::Protobuf, &descriptor.normalized_text()).record_name(&[0, 1]).unwrap(), "M.A");
-    assert_eq!(parse(Format::Protobuf, &text.normalized_text()).record_name(&[0, 1]).unwrap(), "M.B");
+    let second_nested = |schema: &milena_schema::Schema| parse(Format::Protobuf, &schema.normalized_text()).record_name(&[0, 1]).unwrap();
+    assert_eq!(second_nested(&text), "M.B");
+    // Java's serializer sends this text, and skips the entry when it normalizes. Python's sends a descriptor, and counts it.
+    assert_eq!(descriptor.normalized_text(), text.normalized_text());
+    assert_eq!(second_nested(&parse(Format::Protobuf, &descriptor.serialized().unwrap())), "M.A");
+    assert_eq!(descriptor.record_name(&[0, 0]).unwrap(), "M.A", "an index that leads to an entry is read without the entries");
+    assert_eq!((descriptor.text_without_map_entries(), text.text_without_map_entries()), (Some(text.normalized_text()), None));
+    assert_ne!(descriptor.comparable_texts().0, text.comparable_texts().0);
+}
+
+#[test]
+fn an_any_of_an_unknown_type_is_printed_with_its_bytes() {
+    let field = |tag: u8, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).unwrap()], bytes].concat();
+    let any = |url: &str, bytes: &[u8]| field(0x1a, &[field(0x0a, url.as_bytes()), field(0x12, bytes)].concat());
+    let decoded = parse(Format::Protobuf, PROTOBUF).decode_json(&any("x/p.M", &any("x/shop.Paid", b"\x08\x01")), &[]).unwrap();
+    let decoded: serde_json::Value = serde_json::from_str(&decoded).unwrap();
+    assert_eq!(decoded["any"]["any"], serde_json::json!({ "@type": "x/shop.Paid", "value": "CAE=" }));
+}
+
+#[test]
+fn dates_and_times_are_read_and_shown_as_text() {
+    for (base, logical, number, text) in [
+        ("int", "date", -1, "1969-12-31"),
+        ("int", "time-millis", 86_399_999, "23:59:59.999"),
+        ("long", "time-micros", 1, "00:00:00.000001"),
+        ("long", "timestamp-millis", -1, "1969-12-31T23:59:59.999Z"),
+        ("long", "timestamp-micros", 1_700_000_000_000_000, "2023-11-14T22:13:20Z"),
+        ("long", "timestamp-nanos", i64::MAX, "2262-04-11T23:47:16.854775807Z"),
+        ("long", "local-timestamp-millis", 1000, "1970-01-01T00:00:01"),
+    ] {
+        let schema = parse(Format::Avro, &format!(r#"{{"type":"{base}","logicalType":"{logical}"}}"#));
+        let payload = schema.encode_json(&format!("{text:?}"), &[]).unwrap();
+        assert_eq!(schema.decode_json(&payload, &[]).unwrap(), number.to_string());
+        assert_eq!(schema.decode_readable_json(&payload, &[]).unwrap(), format!("{text:?}"));
+    }
+    let millis = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
+    let schema = parse(Format::Avro, millis);
+    assert_eq!(schema.encode_json(r#""1970-01-01T02:00:00+02:00""#, &[]).unwrap(), [0]);
+    for inexact in ["1970-01-01T00:00:00.0001Z", "1970-01-01T00:00:00", "2016-12-31T23:59:60Z", "1970-01-01T00:00:00.0000000001Z"] {
+        assert!(schema.encode_json(&format!("{inexact:?}"), &[]).is_err(), "{inexact}");
+    }
+    let beyond = schema.encode_json(&i64::MAX.to_string(), &[]).unwrap();
+    assert_eq!(schema.decode_readable_json(&beyond, &[]).unwrap(), i64::MAX.to_string());
+    let either = parse(Format::Avro, &format!(r#"[{millis},"string"]"#));
+    assert_eq!(either.encode_json(r#""1970-01-01T00:00:00Z""#, &[]).unwrap()[0], 2, "a string branch comes first");
 }
 
 #[test]

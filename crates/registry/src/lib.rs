@@ -10,11 +10,14 @@
 //! - R4: a response includes every change that was acknowledged before its request. The exception is a schema that is served from
 //!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
 //!
-//! Reading order: `record`, `state`, `rules`, `store`, `api`, `access`, `validation`.
+//! Reading order: `record`, `state`, `rules`, `store`, `api`, `login`, `access`, `validation`.
 
 mod access;
 mod api;
+mod certificate;
 mod failure;
+mod login;
+mod metrics;
 mod parsed;
 mod record;
 mod rules;
@@ -30,13 +33,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use milena_config::properties::Properties;
 use tokio::sync::Semaphore;
 
-use self::access::Logins;
-use self::parsed::ParsedCache;
+use self::certificate::Certificate;
+use self::login::Logins;
+use self::metrics::Metrics;
+use self::parsed::{ParsedCache, Purpose};
 use self::settings::Settings;
 use self::store::Store;
 pub use self::validation::{Refusal, Validator};
 
-/// How many requests may parse and compare schemas at the same time.
+/// How many requests may parse and compare schemas at the same time, and how many others may run beside them.
 const MAX_WORKERS: usize = 4;
 
 /// Why the registry cannot start.
@@ -65,7 +70,12 @@ struct App {
     default_level: rules::Level,
     /// `None` if everyone may do everything.
     logins: Option<Logins>,
-    workers: Arc<Semaphore>,
+    certificate: Option<Certificate>,
+    metrics: Metrics,
+    parsers: Arc<Semaphore>,
+    readers: Arc<Semaphore>,
+    /// A permit for each byte of the large request bodies in memory.
+    bodies: Semaphore,
 }
 
 impl Registry {
@@ -112,10 +122,24 @@ impl Registry {
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
         let logins = settings.login.map(|login| Logins::new(login, bootstrap_servers, &settings.topic));
-        let workers = Arc::new(Semaphore::new(MAX_WORKERS));
-        let app = Arc::new(App { store, parsed: ParsedCache::default(), default_level: settings.default_level, logins, workers });
+        let app = Arc::new(App {
+            store,
+            parsed: ParsedCache::new(Purpose::Requests),
+            default_level: settings.default_level,
+            logins,
+            certificate: settings.tls,
+            metrics: Metrics::default(),
+            parsers: Arc::new(Semaphore::new(MAX_WORKERS)),
+            readers: Arc::new(Semaphore::new(MAX_WORKERS)),
+            bodies: Semaphore::new(api::MAX_BUFFERED_BYTES),
+        });
         Ok((Validator::new(Arc::clone(&app)), async move {
-            tokio::join!(Box::pin(app.store.run(readers)), api::serve(socket, settings.tls, Arc::clone(&app)));
+            let watching = async {
+                if let Some(certificate) = app.certificate.clone() {
+                    certificate.watch().await;
+                }
+            };
+            tokio::join!(Box::pin(app.store.run(readers)), api::serve(socket, Arc::clone(&app)), watching);
         }))
     }
 }

@@ -1,27 +1,35 @@
-//! Parses stored schemas on demand. Loading the topic parses none, so invalid ones load too.
+//! Parses stored schemas on demand. Loading the topic needs none of them to be valid.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use milena_schema::{Definition, Guid, Referenced, Schema};
+use milena_schema::{Definition, Guid, Referenced, Schema, cost};
 
 use crate::failure::{Code, Failure, Result};
 use crate::lock;
 use crate::state::{State, Stored, Version};
 use crate::subject::{self, context_of};
 
-/// The cache is emptied when it holds this much schema text, including references.
-const MAX_CACHED_BYTES: usize = 8 << 20;
 /// What an entry counts at least.
-const MIN_ENTRY_BYTES: usize = 2 << 10;
+const MIN_ENTRY_BYTES: usize = 16 << 10;
 
-#[derive(Default)]
-pub(crate) struct ParsedCache(Mutex<Entries>);
+pub(crate) struct ParsedCache {
+    purpose: Purpose,
+    entries: Mutex<Entries>,
+}
+
+/// Requests and the broker have a cache each, so that a registration cannot make the broker parse again.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Purpose {
+    Requests,
+    Validation,
+}
 
 #[derive(Default)]
 struct Entries {
     /// By the address of the stored schema, which the entry keeps allocated.
     schemas: HashMap<usize, (Arc<Stored>, Result<Arc<Schema>>)>,
+    /// An estimate of their memory.
     bytes: usize,
 }
 
@@ -36,35 +44,51 @@ pub(crate) struct Fingerprints {
 impl Fingerprints {
     pub(crate) fn of(schema: &Schema) -> Self {
         let hash = |text: String| Definition::new(schema.format(), text).guid();
-        Self { text: hash(schema.text()), normalized: hash(schema.normalized_text()), resolved: schema.resolved_text().map(hash) }
+        let (normalized, resolved) = schema.comparable_texts();
+        Self { text: hash(schema.text()), normalized: hash(normalized), resolved: resolved.map(hash) }
+    }
+}
+
+impl Purpose {
+    /// The cache is emptied before it would exceed this.
+    fn max_bytes(self) -> usize {
+        match self {
+            Self::Requests => 16 << 20,
+            Self::Validation => 64 << 20,
+        }
     }
 }
 
 impl ParsedCache {
-    pub(crate) fn get(&self, state: &State, version: &Version) -> Result<Arc<Schema>> {
+    pub(crate) fn new(purpose: Purpose) -> Self {
+        Self { purpose, entries: Mutex::default() }
+    }
+
+    /// `reserve` is called with the memory that parsing needs, before it begins.
+    pub(crate) fn get(&self, state: &State, version: &Version, reserve: impl FnOnce(usize)) -> Result<Arc<Schema>> {
         let (address, definition) = (Arc::as_ptr(&version.stored).addr(), &version.stored.definition);
-        if let Some((_, parsed)) = lock(&self.0).schemas.get(&address) {
+        if let Some((_, parsed)) = lock(&self.entries).schemas.get(&address) {
             return parsed.clone();
         }
         let referenced = referenced(state, context_of(&version.subject), definition)?;
-        let sources = referenced.sources();
-        let parsed = Schema::parse_stored(definition.format, &definition.text, &sources).map(Arc::new).map_err(Failure::from);
-        let bytes = MIN_ENTRY_BYTES.max(definition.text.len() + sources.iter().map(|source| source.text.len()).sum::<usize>());
-        let mut entries = lock(&self.0);
-        // Dropped after the lock is released, because brokers take it too.
-        let evicted = (entries.bytes > MAX_CACHED_BYTES).then(|| std::mem::take(&mut *entries));
-        entries.bytes += bytes;
-        entries.schemas.insert(address, (Arc::clone(&version.stored), parsed.clone()));
-        drop((entries, evicted));
+        let mut bytes = MIN_ENTRY_BYTES;
+        let parsed = cost::of_parsing(definition.format, &definition.text, &referenced.sources()).and_then(|needed| {
+            reserve(needed);
+            let schema = Schema::parse_stored(definition.format, &definition.text, &referenced.sources())?;
+            bytes += needed + if self.purpose == Purpose::Validation { cost::of_validator(&schema)? } else { 0 };
+            Ok(Arc::new(schema))
+        });
+        let parsed = parsed.map_err(Failure::from);
+        // The broker keeps even the largest schema, because it would otherwise parse it for every batch.
+        if bytes <= self.purpose.max_bytes() || self.purpose == Purpose::Validation {
+            let mut entries = lock(&self.entries);
+            // Dropped after the lock is released, because other request threads take it too.
+            let evicted = (entries.bytes + bytes > self.purpose.max_bytes()).then(|| std::mem::take(&mut *entries));
+            entries.bytes += bytes;
+            entries.schemas.insert(address, (Arc::clone(&version.stored), parsed.clone()));
+            drop((entries, evicted));
+        }
         parsed
-    }
-
-    pub(crate) fn fingerprints<'a>(&self, state: &State, version: &'a Version) -> Option<&'a Fingerprints> {
-        version
-            .stored
-            .fingerprints
-            .get_or_init(|| self.get(state, version).ok().map(|schema| Box::new(Fingerprints::of(&schema))))
-            .as_deref()
     }
 }
 
@@ -72,8 +96,19 @@ impl ParsedCache {
 pub(crate) fn referenced(state: &State, context: &str, definition: &Definition) -> Result<Referenced> {
     Referenced::collect(definition, |reference| {
         let found = state.version(&subject::qualify(context, &reference.subject), reference.version);
-        found.map(|version| Arc::new(version.stored.definition.clone())).ok_or_else(|| missing_reference(reference))
+        found.map(|it| Arc::new(it.stored.definition.clone().qualified(&it.subject))).ok_or_else(|| missing_reference(reference))
     })
+}
+
+/// Whether two definitions of `subject` have the same schema. Registries have changed how they print one.
+pub(crate) fn is_same_schema(state: &State, subject: &str, first: &Definition, second: &Definition) -> bool {
+    let tokens = |definition: &Definition| definition.text.split_whitespace().collect::<String>();
+    let printed = |definition: &Definition| {
+        let referenced = referenced(state, context_of(subject), definition).ok()?;
+        cost::of_parsing(definition.format, &definition.text, &referenced.sources()).ok()?;
+        Some(Schema::parse_stored(definition.format, &definition.text, &referenced.sources()).ok()?.comparable_texts().0)
+    };
+    tokens(first) == tokens(second) || printed(first).is_some_and(|text| printed(second) == Some(text))
 }
 
 pub(crate) fn missing_reference(reference: &milena_schema::Reference) -> Failure {

@@ -9,6 +9,7 @@
 //! | `CONTEXT` | tenant, context | The same two |
 //! | `NOOP` | subject `__milena.erased:CONTEXT:ID` | [`ErasedValue`]. Other registries ignore a `NOOP`. |
 //! | `NOOP` | subject `__milena.truncation` | [`TruncationValue`] |
+//! | `NOOP` | subject `__milena.discarded:OFFSET` | The value of a `SCHEMA` record that reused an ID. Only written. |
 //!
 //! Compaction compares keys as bytes, so the members of a key have Confluent's order.
 
@@ -56,7 +57,6 @@ pub(crate) struct SchemaValue {
     pub(crate) references: Option<Vec<Reference>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) metadata: Option<Box<Metadata>>,
-    /// Kept and served if another registry stored it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rule_set: Option<Box<Value>>,
     pub(crate) schema: String,
@@ -104,7 +104,7 @@ impl SchemaValue {
             schema_type: Some(definition.format),
             references: Some(definition.references.clone()).filter(|references| !references.is_empty()),
             metadata: definition.metadata.clone(),
-            rule_set: None,
+            rule_set: definition.rule_set.clone(),
             schema: definition.text.clone(),
             deleted: false,
         }
@@ -124,6 +124,10 @@ impl Record {
         let name = subject::name_of(prefix);
         let key = Key { tenant: Some("default".to_owned()), context: Some(name.to_owned()), ..Key::of_scope("CONTEXT", "") };
         Self::new(&key, &serde_json::json!({ "tenant": "default", "context": name }))
+    }
+
+    pub(crate) fn discarded(offset: i64, value: &[u8]) -> Self {
+        Self { key: Key::of_scope("NOOP", &format!("__milena.discarded:{offset}")).bytes(), value: Some(value.to_vec()) }
     }
 
     pub(crate) fn truncation(accepted: TruncationValue) -> Self {

@@ -7,12 +7,11 @@ use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_http::server::Tls;
-use milena_security::sasl::Mechanism;
-use milena_security::tls::ServerTls;
-use milena_security::{Options, jaas, read_file};
+use milena_security::sasl::{Hash, Mechanism};
+use milena_security::{Options, jaas};
 
 use crate::StartError;
+use crate::certificate::Certificate;
 use crate::rules::Level;
 
 const AUTHENTICATION: &str = "registry.authentication";
@@ -21,14 +20,15 @@ const TOPIC: &str = "registry.topic";
 const REPLICATION_FACTOR: &str = "registry.topic.replication.factor";
 const OPTIONS: [&str; 5] = ["registry.listener", AUTHENTICATION, LEVEL, TOPIC, REPLICATION_FACTOR];
 /// These belong to the registry's own identity, and must not reach a user's client.
-const CREDENTIALS: [&str; 4] = ["sasl.jaas.config", "sasl.username", "sasl.password", jaas::FILE_OPTION];
+const CREDENTIALS: [&str; 6] =
+    ["sasl.jaas.config", "sasl.username", "sasl.password", "sasl.mechanism", "sasl.mechanisms", jaas::FILE_OPTION];
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Settings {
     pub(crate) client: ClientConfig,
     pub(crate) login: Option<Login>,
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<Certificate>,
     pub(crate) topic: String,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) default_level: Level,
@@ -38,7 +38,8 @@ pub(crate) struct Settings {
 pub(crate) struct Login {
     /// Without credentials.
     pub(crate) client: ClientConfig,
-    pub(crate) mechanism: Mechanism,
+    /// Those with which a password is tried, in order.
+    pub(crate) mechanisms: Vec<Mechanism>,
 }
 
 impl Settings {
@@ -63,13 +64,13 @@ impl Settings {
         if let Some((name, _)) = connection.iter().find(|(name, _)| is_declaration(name)) {
             return Err(invalid(name, "placeholders must be resolved before the registry starts"));
         }
-        let tls = (tls != Options::default()).then(|| ServerTls::load(&tls, &read_file)).transpose();
+        let tls = (tls != Options::default()).then(|| Certificate::load(tls)).transpose();
         let factor =
             |text: &str| text.parse().ok().filter(|factor| *factor > 0).ok_or_else(|| invalid(REPLICATION_FACTOR, "expected 1 or more"));
         let settings = Self {
             client: client(connection.iter())?,
             login: login(options.get(AUTHENTICATION), &connection)?,
-            tls: tls.map_err(|error| invalid("registry.ssl.*", error))?.map(|tls| tls.config()),
+            tls: tls.map_err(|error| invalid("registry.ssl.*", error))?,
             topic: options.get(TOPIC).unwrap_or("_schemas").to_owned(),
             replication_factor: options.get(REPLICATION_FACTOR).map(factor).transpose()?,
             default_level: options
@@ -108,10 +109,14 @@ fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option
         Some(other) => return Err(invalid(AUTHENTICATION, format_args!("`{other}` is neither basic nor none"))),
     }
     let name = connection.get("sasl.mechanism").or(connection.get("sasl.mechanisms")).unwrap_or("GSSAPI").trim().to_ascii_uppercase();
-    let mechanism = name.parse::<Mechanism>().ok().filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer));
-    let mechanism =
-        mechanism.ok_or_else(|| invalid(AUTHENTICATION, format_args!("basic needs sasl.mechanism PLAIN or SCRAM, not {name}")))?;
-    Ok(Some(Login { client: client(connection.iter().filter(|(name, _)| !CREDENTIALS.contains(name)))?.connection_only(), mechanism }))
+    let scram = [Mechanism::Scram(Hash::Sha512), Mechanism::Scram(Hash::Sha256)];
+    // PLAIN reveals the password to the network, so a registry that uses SCRAM does not try it.
+    let mechanisms = match name.parse() {
+        Ok(own @ (Mechanism::Plain | Mechanism::Scram(_))) => [own].into_iter().chain(scram.into_iter().filter(|it| *it != own)).collect(),
+        Ok(Mechanism::OAuthBearer) | Err(_) => scram.into_iter().chain([Mechanism::Plain]).collect(),
+    };
+    let is_own = |name: &str| CREDENTIALS.contains(&name) || name.starts_with("sasl.oauthbearer.");
+    Ok(Some(Login { client: client(connection.iter().filter(|(name, _)| !is_own(name)))?.connection_only(), mechanisms }))
 }
 
 fn invalid(option: &str, reason: impl Display) -> StartError {

@@ -8,7 +8,7 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::parsed::Fingerprints;
+use crate::parsed::{self, Fingerprints};
 use crate::record::{ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue, TRUNCATION_SUBJECT, TruncationValue};
 use crate::subject::{self, context_of};
 
@@ -30,6 +30,10 @@ pub(crate) struct State {
     pub(crate) modes: Map<String, Members>,
     /// The other byte forms in which a key is in the topic.
     spellings: Map<Vec<u8>, Set<Vec<u8>>>,
+    /// The keys whose last record reused an ID, each with a copy of that record under another key.
+    pub(crate) discarded: Map<Place, Record>,
+    /// The size of the record of each ID.
+    pub(crate) stored_bytes: usize,
     /// The offset of the last record; `None` for an empty topic.
     pub(crate) last_offset: Option<i64>,
     /// The offset that reading began at. Records were lost unless it is 0.
@@ -62,7 +66,9 @@ pub(crate) struct Version {
 pub(crate) struct Stored {
     pub(crate) definition: Definition,
     pub(crate) guid: Guid,
-    pub(crate) rule_set: Option<Box<Value>>,
+    /// Differs from `guid` only for some schemas with metadata or rules.
+    former_guid: Guid,
+    bytes: usize,
     /// `None` inside if the text cannot be parsed.
     pub(crate) fingerprints: OnceLock<Option<Box<Fingerprints>>>,
 }
@@ -76,6 +82,21 @@ pub(crate) enum ReplayError {
     Incomplete,
     #[error("Redpanda wrote it for offset {0}: it lost a race, or the topic was copied with other offsets")]
     Misplaced(i64),
+    #[error("the ID {0} belongs to an earlier schema")]
+    DuplicateId(i32),
+}
+
+impl Stored {
+    /// `bytes` is the size of its record.
+    pub(crate) fn new(definition: Definition, bytes: usize) -> Self {
+        let guid = definition.guid();
+        let former_guid = if definition.metadata.is_none() && definition.rule_set.is_none() { guid } else { definition.former_guid() };
+        Self { definition, guid, former_guid, bytes, fingerprints: OnceLock::new() }
+    }
+
+    pub(crate) fn guids(&self) -> [Guid; 2] {
+        [self.guid, self.former_guid]
+    }
 }
 
 impl Version {
@@ -90,7 +111,7 @@ impl Version {
 
     pub(crate) fn value(&self) -> SchemaValue {
         let value = SchemaValue::new(&self.subject, self.number, self.id, &self.stored.definition);
-        SchemaValue { rule_set: self.stored.rule_set.clone(), deleted: self.is_deleted, ..value }
+        SchemaValue { deleted: self.is_deleted, ..value }
     }
 }
 
@@ -165,7 +186,12 @@ impl State {
             ("SCHEMA", _) => {
                 let number = key.version.ok_or(ReplayError::Incomplete)?;
                 self.note_spelling(&Key::of_version(scope, number), key_bytes, value.is_some());
-                return self.replay_version((scope, number), value, misplaced, timestamp);
+                let (replayed, place) = (self.replay_version((scope, number), value, misplaced, timestamp), (scope.into(), number));
+                match (&replayed, value) {
+                    (Err(ReplayError::DuplicateId(_)), Some(value)) => self.discarded.insert_mut(place, Record::discarded(offset, value)),
+                    _ => drop(self.discarded.remove_mut(&place)),
+                }
+                return replayed;
             }
             (_, Some(_)) if let Some(seq) = misplaced => return Err(ReplayError::Misplaced(seq)),
             ("CONFIG" | "MODE", _) => {
@@ -231,17 +257,22 @@ impl State {
         let value = misplaced.map_or(Ok(parsed?), |seq| Err(ReplayError::Misplaced(seq)))?;
         let mut definition = Definition::new(value.schema_type.unwrap_or_default(), value.schema);
         (definition.references, definition.metadata) = (value.references.unwrap_or_default(), value.metadata);
-        let guid = definition.guid();
+        definition.rule_set = value.rule_set;
         // References are resolved in a context, so a schema is shared only within one.
-        let known = self.with_id(context_of(subject), id).next().map(|version| &version.stored);
-        if known.is_some_and(|known| known.guid != guid) {
-            tracing::warn!(id, subject = ?subject, version = number, "registry_id_has_two_schemas");
-        }
-        let known = known.filter(|known| known.definition == definition && known.rule_set == value.rule_set).cloned();
-        let stored =
-            known.unwrap_or_else(|| Arc::new(Stored { definition, guid, rule_set: value.rule_set, fingerprints: OnceLock::new() }));
+        let stored = match self.with_id(context_of(subject), id).next().map(|version| &version.stored) {
+            Some(known) if known.definition == definition => Arc::clone(known),
+            Some(known) => {
+                tracing::warn!(id, subject = ?subject, version = number, "registry_id_has_two_schemas");
+                // Confluent's registry ignores the record in this case, so no producer has used the ID for it (R2).
+                if !parsed::is_same_schema(self, subject, &known.definition, &definition) {
+                    return Err(ReplayError::DuplicateId(id));
+                }
+                Arc::new(Stored::new(definition, bytes.len()))
+            }
+            None => Arc::new(Stored::new(definition, bytes.len())),
+        };
         let earlier = self.version(subject, number).cloned();
-        if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.id != id || earlier.stored.guid != guid) {
+        if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.id != id || earlier.stored.guid != stored.guid) {
             self.erase(earlier);
         }
         let subject = self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| Arc::clone(name));
@@ -265,8 +296,11 @@ impl State {
     }
 
     fn insert(&mut self, version: Version) {
-        link(&mut self.context(context_of(&version.subject)).by_id, version.id, version.place());
-        link(&mut self.by_guid, version.stored.guid, version.place());
+        let by_id = &mut self.context(context_of(&version.subject)).by_id;
+        let added_bytes = if by_id.contains_key(&version.id) { 0 } else { version.stored.bytes };
+        link(by_id, version.id, version.place());
+        self.stored_bytes += added_bytes;
+        version.stored.guids().into_iter().for_each(|guid| link(&mut self.by_guid, guid, version.place()));
         version.targets().for_each(|target| link(&mut self.referrers, target, version.place()));
         match self.subjects.get_mut(&version.subject) {
             Some(versions) => versions.insert_mut(version.number, Arc::new(version)),
@@ -277,11 +311,13 @@ impl State {
     fn erase(&mut self, version: &Version) {
         let context = self.context(context_of(&version.subject));
         unlink(&mut context.by_id, &version.id, &version.place());
-        if !context.by_id.contains_key(&version.id) && !context.erased.contains_key(&version.id) {
+        let is_last = !context.by_id.contains_key(&version.id);
+        if is_last && !context.erased.contains_key(&version.id) {
             context.erased.insert_mut(version.id, version.stored.guid);
             context.unrecorded.insert_mut(version.id);
         }
-        unlink(&mut self.by_guid, &version.stored.guid, &version.place());
+        self.stored_bytes = self.stored_bytes.saturating_sub(if is_last { version.stored.bytes } else { 0 });
+        version.stored.guids().iter().for_each(|guid| unlink(&mut self.by_guid, guid, &version.place()));
         version.targets().for_each(|target| unlink(&mut self.referrers, &target, &version.place()));
         if self.subjects.get_mut(&version.subject).is_some_and(|versions| versions.remove_mut(&version.number) && versions.is_empty()) {
             self.subjects.remove_mut(&version.subject);

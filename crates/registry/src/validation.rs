@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use milena_config::registry::{SchemaCheck, SchemaValidation};
 use milena_protocol::batch::{Record, RecordIter};
 use milena_schema::wire::{Framed, Part, SchemaId};
-use milena_schema::{Format, Schema, SubjectNameStrategy};
+use milena_schema::{Format, Schema, SubjectNameStrategy, cost};
 
+use crate::parsed::{ParsedCache, Purpose};
 use crate::rules::alias_target;
 use crate::state::State;
 use crate::subject::context_of;
@@ -21,14 +22,22 @@ use crate::{App, lock};
 const MAX_FAULTS: usize = 100;
 /// A full table of misses is emptied.
 const MAX_MISSES: usize = 10_000;
-/// After this time a miss needs a new confirmation. It exceeds the retry back-off of producers.
-const MISS_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a miss waits for the producer's retry. It exceeds the default delivery timeout, and so any back-off.
+const MISS_LIFETIME: Duration = Duration::from_secs(300);
+/// This long after its first refusal, a miss needs a new confirmation.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Checks records against the registry.
 pub struct Validator {
     app: Arc<App>,
-    /// When each reason for a miss was first seen.
-    misses: Mutex<HashMap<String, Instant>>,
+    parsed: ParsedCache,
+    /// By reason.
+    misses: Mutex<HashMap<String, Miss>>,
+}
+
+struct Miss {
+    first_seen: Instant,
+    first_refused: Option<Instant>,
 }
 
 /// Why a batch is not accepted.
@@ -48,7 +57,7 @@ enum Fault {
 
 /// Checks the keys or the values of one batch.
 struct Checker<'a> {
-    app: &'a App,
+    parsed: &'a ParsedCache,
     state: &'a State,
     topic: &'a str,
     part: Part,
@@ -68,7 +77,7 @@ struct Accepted {
 
 impl Validator {
     pub(crate) fn new(app: Arc<App>) -> Self {
-        Self { app, misses: Mutex::default() }
+        Self { app, parsed: ParsedCache::new(Purpose::Validation), misses: Mutex::default() }
     }
 
     /// Checks the records of one batch. Null keys and values are valid.
@@ -76,7 +85,7 @@ impl Validator {
         let confirmed_at =
             self.app.store.confirmed_at().ok_or_else(|| Refusal::Undecided("the schema registry is still loading".to_owned()))?;
         let state = self.app.store.state();
-        let checker = |part, check| Checker { app: &self.app, state: &state, topic, part, check, last: None };
+        let checker = |part, check| Checker { parsed: &self.parsed, state: &state, topic, part, check, last: None };
         let mut checkers = [validation.key.map(|it| checker(Part::Key, it)), validation.value.map(|it| checker(Part::Value, it))];
         let (mut faults, mut undecided, mut count) = (Vec::new(), None, 0);
         for (index, record) in (0..).zip(records) {
@@ -92,7 +101,10 @@ impl Validator {
             }
         }
         match undecided {
-            _ if !faults.is_empty() => Err(Refusal::Invalid(faults)),
+            _ if !faults.is_empty() => {
+                self.app.metrics.invalid_batches.add();
+                Err(Refusal::Invalid(faults))
+            }
             Some(reason) => Err(Refusal::Undecided(format!("{reason}, as far as this broker has read the schemas; retry"))),
             None => Ok(()),
         }
@@ -100,14 +112,22 @@ impl Validator {
 
     fn is_confirmed(&self, reason: &str, confirmed_at: Instant) -> bool {
         let mut misses = lock(&self.misses);
-        let first_seen = misses.get(reason).copied().filter(|at| at.elapsed() < MISS_LIFETIME);
-        if first_seen.is_some_and(|at| confirmed_at >= at) {
-            return true;
+        let is_current = |miss: &&mut Miss| {
+            miss.first_seen.elapsed() < MISS_LIFETIME && miss.first_refused.is_none_or(|at| at.elapsed() < REFUSAL_LIFETIME)
+        };
+        match misses.get_mut(reason).filter(is_current) {
+            Some(miss) if confirmed_at >= miss.first_seen => {
+                miss.first_refused.get_or_insert_with(Instant::now);
+                return true;
+            }
+            Some(_) => {}
+            None => {
+                if misses.len() >= MAX_MISSES {
+                    misses.clear();
+                }
+                misses.insert(reason.to_owned(), Miss { first_seen: Instant::now(), first_refused: None });
+            }
         }
-        if misses.len() >= MAX_MISSES {
-            misses.clear();
-        }
-        misses.insert(reason.to_owned(), first_seen.unwrap_or_else(Instant::now));
         self.app.store.request_refresh();
         false
     }
@@ -132,8 +152,8 @@ impl Checker<'_> {
         let Some(Accepted { format, schema: Some(schema), indexes: checked, .. }) = &self.last else { return Ok(()) };
         let (indexes, payload) = framed.split(*format).map_err(invalid)?;
         if self.check.payload {
-            schema
-                .validate(payload, &indexes)
+            cost::check_validation(schema, payload)
+                .and_then(|()| schema.validate(payload, &indexes))
                 .map_err(|error| Fault::Invalid(format!("{} does not match {}: {error}", part.name(), framed.id)))?;
         }
         if checked.as_ref().is_some_and(|checked| *checked != indexes) {
@@ -155,7 +175,7 @@ impl Checker<'_> {
         let any = any.ok_or_else(|| Fault::Miss(format!("{part}: {id} is not registered")))?;
         let format = any.stored.definition.format;
         let schema = (self.check.payload || !by_topic)
-            .then(|| self.app.parsed.get(self.state, any))
+            .then(|| self.parsed.get(self.state, any, drop))
             .transpose()
             .map_err(|it| invalid(it.message))?;
         let (subject, indexes) = match schema.as_ref().filter(|_| !by_topic) {
@@ -169,7 +189,7 @@ impl Checker<'_> {
         let subject = alias_target(self.state, &subject);
         let is_registered = match id {
             SchemaId::Id(id) => self.state.with_id_in(&subject, id).any(|version| !version.is_deleted),
-            SchemaId::Guid(guid) => self.state.live_versions(&subject).rev().any(|version| version.stored.guid == guid),
+            SchemaId::Guid(guid) => self.state.live_versions(&subject).rev().any(|version| version.stored.guids().contains(&guid)),
         };
         match is_registered {
             true => Ok(Accepted { id, format, schema, indexes }),

@@ -4,32 +4,48 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, StatusCode, header};
-use milena_http::server::{Event, IncomingRequest, Mode, Server, Tls, service_fn};
+use milena_http::server::{Event, IncomingRequest, Mode, Server, service_fn};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::SemaphorePermit;
+use tokio::time::timeout;
 
 use super::Call;
 use super::route::Route;
 use crate::failure::{Code, Result};
 use crate::rules::Query;
-use crate::{App, subject};
+use crate::{App, metrics, subject};
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const REQUEST_TYPES: [&str; 4] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 /// Room for the largest schema with every character escaped once.
 const MAX_BODY_BYTES: usize = 2 * milena_schema::MAX_SCHEMA_BYTES + (100 << 10);
+/// Bodies beyond this size wait until all of them together have at most `MAX_BUFFERED_BYTES`.
+const SMALL_BODY_BYTES: usize = 32 << 10;
+pub(crate) const MAX_BUFFERED_BYTES: usize = 8 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(socket: TcpListener, tls: Option<Tls>, app: Arc<App>) {
+pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
+    let mut server = Server::new(Mode::Persistent, log);
+    if let Some(certificate) = app.certificate.clone() {
+        server = server.reloading_tls(move || certificate.config());
+    }
     let service = service_fn(move |request: IncomingRequest| {
         let app = Arc::clone(&app);
-        async move { Ok::<_, Infallible>(response(Box::pin(handle(&app, request)).await)) }
+        async move {
+            if request.method() == "GET" && request.uri().path() == "/metrics" {
+                return Ok(response(Ok(metrics::render(&app).await), "text/plain; version=0.0.4"));
+            }
+            let response = response(Box::pin(handle(&app, request)).await, CONTENT_TYPE);
+            app.metrics.count_response(response.status().as_u16());
+            Ok::<_, Infallible>(response)
+        }
     });
-    Server::new(Mode::Persistent, log).tls(tls).serve(socket, service).await;
+    server.serve(socket, service).await;
 }
 
 fn log(event: Event) {
@@ -43,10 +59,7 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<String> {
     let (parts, body) = request.into_parts();
     let segments = segments(parts.uri.path())?;
     // The body is read first, because closing a connection with unread data can discard the response.
-    let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(Body::new(body), MAX_BODY_BYTES)).await;
-    let body = body.map_err(|_| Code::RequestTimeout.because("The request body did not arrive in time"))?;
-    let body =
-        body.map_err(|_| Code::TooLarge.because(format_args!("The request body is incomplete or has more than {MAX_BODY_BYTES} bytes")))?;
+    let (body, _permit) = read_body(app, Body::new(body)).await?;
     let session = match &app.logins {
         // Health probes need no login.
         Some(logins) if !segments.is_empty() => Some(logins.authenticate(text(&parts, header::AUTHORIZATION)).await?),
@@ -60,12 +73,30 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<String> {
     };
     let method = if parts.method == "HEAD" { "GET" } else { parts.method.as_str() };
     let route = Route::parse(method, &context, path, &body)?;
+    drop(body);
     let parameters = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+    let client = text(&parts, header::HeaderName::from_static("confluent-client-version")).unwrap_or_default();
+    let query = Query { parameters, context, skips_map_entries: client.starts_with("javascript/") };
     let is_text = route.is_text();
-    Ok(match app.respond(Call { route, query: Query { parameters, context } }, session.as_deref()).await? {
+    Ok(match app.respond(Call { route, query }, session.as_deref()).await? {
         Value::String(text) if is_text => text,
         value => value.to_string(),
     })
+}
+
+/// The permit stands for the body's memory until the response is ready.
+async fn read_body(app: &App, body: Body) -> Result<(Bytes, SemaphorePermit<'_>)> {
+    let permits = |bytes: usize| if bytes <= SMALL_BODY_BYTES { 0 } else { bytes };
+    let declared = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(MAX_BODY_BYTES);
+    let permit = timeout(BODY_TIMEOUT, app.bodies.acquire_many(permits(declared).try_into().expect("it is at most the limit"))).await;
+    let mut permit = permit.ok().and_then(|it| it.ok()).ok_or_else(super::busy)?;
+    let body = timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await;
+    let body = body.map_err(|_| Code::RequestTimeout.because("The request body did not arrive in time"))?;
+    let body =
+        body.map_err(|_| Code::TooLarge.because(format_args!("The request body is incomplete or has more than {MAX_BODY_BYTES} bytes")))?;
+    // A chunked body has no declared length.
+    drop(permit.split(permit.num_permits().saturating_sub(permits(body.len()))));
+    Ok((body, permit))
 }
 
 /// Leading and trailing slashes are ignored. An empty segment inside the path is kept, so it matches no subject.
@@ -94,7 +125,7 @@ fn check_headers(parts: &Parts, body: &[u8]) -> Result<()> {
     }
 }
 
-fn response(result: Result<String>) -> Response<Body> {
+fn response(result: Result<String>, content_type: &'static str) -> Response<Body> {
     let (status, text) = match result {
         Ok(text) => (200, text),
         Err(failure) => (failure.code.status(), json!({ "error_code": failure.code as u16, "message": failure.message }).to_string()),
@@ -102,7 +133,7 @@ fn response(result: Result<String>) -> Response<Body> {
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = StatusCode::from_u16(status).expect("every code starts with a status");
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     // Serializers call rarely, and their idle connections would use up the server's limit.
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));

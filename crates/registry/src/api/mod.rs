@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use milena_client::admin::AclOperation;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
-pub(crate) use self::http::serve;
+pub(crate) use self::http::{MAX_BUFFERED_BYTES, serve};
 use self::route::{Mutation, Read, Route};
 use crate::App;
 use crate::access::Session;
-use crate::failure::{Code, Result};
-use crate::rules::{Change, Query, Rules};
+use crate::failure::{Code, Failure, Result};
+use crate::rules::{Change, Query, Rules, Selector};
 use crate::state::State;
 use crate::subject;
 
@@ -49,11 +50,13 @@ impl App {
             None => None,
         };
         let Call { route, query } = call;
+        let workers = if route.schema().is_some() || query.get("format").is_some() { &self.parsers } else { &self.readers };
         match route {
             Route::Mutate(mutation) => self.mutate(mutation, query, state, session).await,
             Route::Read(read) => {
-                let response = self
-                    .work(state, move |rules| read.run(rules, &query, &|subject| visible.as_ref().is_none_or(|it| it.contains(subject))));
+                let response = self.work(workers, state, move |rules| {
+                    read.run(rules, &query, &|subject| visible.as_ref().is_none_or(|it| it.contains(subject)))
+                });
                 // A state that may be stale cannot tell that something does not exist (R4).
                 response.await.map_err(|failure| outage.filter(|_| failure.code.status() == 404).unwrap_or(failure))
             }
@@ -66,10 +69,10 @@ impl App {
         let decide = move |app: &Arc<Self>, request: &Arc<(Mutation, Query)>, state| {
             let (app, request) = (Arc::clone(app), Arc::clone(request));
             async move {
-                let decided = app.work(state, move |rules| {
+                let decided = app.work(&app.parsers, state, move |rules| {
                     let mut change = request.0.decide(rules, &request.1)?;
                     if !change.records.is_empty() {
-                        change.records.extend(rules.unrecorded_ids());
+                        change.records = rules.with_repairs(change.records);
                     }
                     Ok(change)
                 });
@@ -85,6 +88,7 @@ impl App {
         // A task of its own finishes the transaction even if the client disconnects.
         let committing = tokio::spawn(async move {
             let response = app.store.change(|state| decide(&app, &request, state)).await?;
+            app.metrics.changes.add();
             let (action, scope) = request.0.describe();
             tracing::info!(action, subject = ?scope, id = response["id"].as_i64(), user = user.as_ref().map(tracing::field::debug), "registry_changed");
             Ok(response)
@@ -95,15 +99,15 @@ impl App {
     /// Runs `work` on a thread for blocking work, because parsing and comparing schemas can take seconds.
     async fn work<T: Send + 'static>(
         self: &Arc<Self>,
+        workers: &Arc<Semaphore>,
         state: Arc<State>,
         work: impl FnOnce(&Rules<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let permit = tokio::time::timeout(WORKER_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
-        let (permit, app) =
-            (permit.map_err(|_| Code::TooManyRequests.because("The registry is busy; try again in a moment"))?, Arc::clone(self));
+        let permit = tokio::time::timeout(WORKER_TIMEOUT, Arc::clone(workers).acquire_owned()).await;
+        let (permit, app) = (permit.map_err(|_| busy())?, Arc::clone(self));
         let worked = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            work(&Rules { state: &state, parsed: &app.parsed, default_level: app.default_level })
+            work(&Rules::new(&state, &app.parsed, app.default_level))
         });
         worked.await.map_err(|error| Code::Internal.because(error))?
     }
@@ -112,9 +116,14 @@ impl App {
 /// Checks what the route requires, and returns those of the subjects that it may list which the user may see.
 async fn authorize(session: &Session, route: &Route, state: &State) -> Result<HashSet<String>> {
     if let Some((operation, scope)) = route.requirement() {
-        session.require(operation, scope).await?;
+        match route {
+            Route::Read(Read::Version(_, Selector::Number(number)) | Read::Text(_, Selector::Number(number))) => {
+                require_readable(session, state, scope, *number).await?;
+            }
+            _ => session.require(operation, scope).await?,
+        }
         for reference in route.schema().and_then(|request| request.references.as_ref()).into_iter().flatten() {
-            session.require(AclOperation::Describe, &subject::qualify(subject::context_of(scope), &reference.subject)).await?;
+            require_readable(session, state, &subject::qualify(subject::context_of(scope), &reference.subject), reference.version).await?;
         }
     }
     let listed: Vec<String> = match route {
@@ -130,6 +139,27 @@ async fn authorize(session: &Session, route: &Route, state: &State) -> Result<Ha
         _ => Vec::new(),
     };
     session.allowed(AclOperation::Describe, &listed).await
+}
+
+/// A version is part of the schemas that refer to it, directly or not. So a user who may see one of those may read it.
+async fn require_readable(session: &Session, state: &State, subject: &str, number: i32) -> Result<()> {
+    let (mut subjects, mut seen) = (vec![subject.to_owned()], HashSet::new());
+    if !session.allowed(AclOperation::Describe, &subjects).await?.is_empty() {
+        return Ok(());
+    }
+    let mut pending: Vec<_> = state.version(subject, number).into_iter().collect();
+    while let Some(version) = pending.pop() {
+        subjects.push(version.subject.to_string());
+        pending.extend(state.referrers(version).filter(|it| seen.insert((Arc::clone(&it.subject), it.number))));
+    }
+    if session.allowed(AclOperation::Describe, &subjects).await?.is_empty() {
+        return session.require(AclOperation::Describe, subject).await;
+    }
+    Ok(())
+}
+
+fn busy() -> Failure {
+    Code::TooManyRequests.because("The registry is busy; try again in a moment")
 }
 
 fn cluster_scope(id: &str) -> Value {

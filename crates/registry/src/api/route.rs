@@ -9,6 +9,9 @@ use crate::rules::{Change, Query, Rules, SchemaRequest, Selector, alias_target};
 use crate::state::{Members, State};
 use crate::subject;
 
+/// A parsed value needs far more memory than its text.
+const MAX_BODY_VALUES: usize = 10_000;
+
 pub(super) enum Route {
     Constant(Value),
     ClusterId,
@@ -57,8 +60,25 @@ pub(super) enum Mutation {
 
 fn json_body<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T> {
     let invalid = |error| Code::BadRequest.because(format_args!("The request body is invalid: {error}"));
+    if count_values(body) > MAX_BODY_VALUES {
+        return Err(Code::TooLarge.because(format_args!("The request body has more than {MAX_BODY_VALUES} JSON values")));
+    }
     // A struct would also be read from an array.
     serde_json::from_value(serde_json::from_slice::<Members>(body).map_err(invalid)?.into()).map_err(invalid)
+}
+
+/// Counts the separators outside strings.
+fn count_values(json: &[u8]) -> usize {
+    let (mut bytes, mut in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => drop(bytes.next()),
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 impl Route {
@@ -84,6 +104,9 @@ impl Route {
         Ok(Some(Self::Read(match (method, path) {
             ("GET", ["schemas", "types"]) => return Ok(Some(Self::Constant(json!(["JSON", "PROTOBUF", "AVRO"])))),
             ("GET", ["associations", ..]) => return Ok(Some(Self::Constant(json!([])))),
+            ("GET", ["v1", "metadata", "version"]) => {
+                return Ok(Some(Self::Constant(json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "milena" }))));
+            }
             ("GET", ["v1", "metadata", "id"]) => return Ok(Some(Self::ClusterId)),
             ("GET" | "POST", []) => Read::Root,
             ("GET", ["subjects"]) => Read::Subjects,

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use milena_schema::Schema;
+use milena_schema::{Definition, Schema};
 use serde_json::{Value, json};
 
+use super::register::Strictness;
 use super::{Deleted, Query, Rules, SchemaRequest, Selector};
 use crate::failure::{Code, Result};
 use crate::state::Version;
@@ -20,10 +21,13 @@ impl Rules<'_> {
             Some(number) => Some(self.select(subject, number, Deleted::Excluded).map_err(|it| Code::VersionNotFound.because(it.message))?),
             None => None,
         };
-        let candidate = self.candidate(subject, request, query, false)?;
+        let mut candidate = self.candidate(subject, self.requested(subject, request)?, query, Strictness::New)?;
+        self.complete_contract(subject, self.next_number(subject)?, &mut candidate.definition)?;
+        let group = |definition| self.compatibility_group(subject, definition);
         let messages = match against {
+            Some(version) if group(&version.stored.definition) != group(&candidate.definition) => Vec::new(),
             Some(version) => self.problems_with(subject, &candidate.schema, [&**version])?,
-            None => self.problems(subject, &candidate.schema)?,
+            None => self.problems(subject, &candidate.definition, &candidate.schema)?,
         };
         let is_compatible = messages.is_empty();
         Ok(if query.flag("verbose") {
@@ -34,9 +38,12 @@ impl Rules<'_> {
     }
 
     /// Why `schema` cannot be the next version of `subject`.
-    pub(super) fn problems(&self, subject: &str, schema: &Schema) -> Result<Vec<String>> {
+    pub(super) fn problems(&self, subject: &str, definition: &Definition, schema: &Schema) -> Result<Vec<String>> {
         let count = if self.level(subject)?.is_transitive() { usize::MAX } else { 1 };
-        self.problems_with(subject, schema, self.state.live_versions(subject).rev().take(count).map(|version| &**version))
+        let group = self.compatibility_group(subject, definition);
+        let versions =
+            self.state.live_versions(subject).rev().filter(|it| self.compatibility_group(subject, &it.stored.definition) == group);
+        self.problems_with(subject, schema, versions.take(count).map(|version| &**version))
     }
 
     /// Stops at the first version that is incompatible.
@@ -48,7 +55,7 @@ impl Rules<'_> {
                 return Err(Code::Timeout.because(format_args!("Comparing with the versions of {subject} took more than {TIME_LIMIT:?}")));
             }
             let number = version.number;
-            let old = match self.parsed.get(self.state, version) {
+            let old = match self.parse(version) {
                 Ok(old) => old,
                 Err(failure) => {
                     return Ok(vec![format!("Version {number} cannot be compared; delete it, or use the level NONE. {}", failure.message)]);

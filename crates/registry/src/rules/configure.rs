@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use milena_schema::Policy;
 use serde_json::{Value, json};
 
+use super::contract::{self, METADATA_SETTINGS, RULE_SETTINGS};
 use super::{Change, Rules, subject_not_found};
 use crate::failure::{Code, Result};
 use crate::record::{Key, Record};
@@ -13,8 +14,9 @@ use crate::subject::{self, GLOBAL, context_of};
 
 const LEVEL: &str = "compatibilityLevel";
 /// Confluent's settings that would change what is stored or allowed, and that this registry does not implement.
-const UNSUPPORTED: [&str; 6] =
-    ["compatibilityGroup", "defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet", "validateFields"];
+const UNSUPPORTED: [&str; 1] = ["validateFields"];
+const MAX_STORED_BYTES: &str = "maxStoredBytes";
+const DEFAULT_MAX_STORED_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Level(&'static str);
@@ -80,7 +82,12 @@ fn setting(scope: &str, name: &str, value: &Value) -> Result<Option<(String, Val
     let stored = match name {
         _ if value.is_null() => return Ok(None),
         "compatibility" | LEVEL => return Ok(Some((LEVEL.to_owned(), Level::parse(&text)?.name().into()))),
-        "normalize" => text.to_lowercase().parse::<bool>().map_err(|_| invalid("expected true or false"))?.into(),
+        "normalize" | "validateNewSchemas" => text.to_lowercase().parse::<bool>().map_err(|_| invalid("expected true or false"))?.into(),
+        "compatibilityGroup" => value.as_str().ok_or_else(|| invalid("expected the name of a metadata property"))?.into(),
+        _ if METADATA_SETTINGS.contains(&name) => json!(contract::metadata(name, value)?),
+        _ if RULE_SETTINGS.contains(&name) => contract::checked(value).map_err(|problem| invalid(&problem))?,
+        MAX_STORED_BYTES if !scope.is_empty() => return Err(invalid("only the registry as a whole can have it; use PUT /config")),
+        MAX_STORED_BYTES => text.parse::<u64>().map_err(|_| invalid("expected a number of bytes"))?.into(),
         "compatibilityPolicy" if text == "STRICT" || text == "LENIENT" => text.into(),
         "compatibilityPolicy" => return Err(invalid("expected STRICT or LENIENT")),
         "alias" if subject::split(scope).1.is_empty() => return Err(invalid("only a subject can have one")),
@@ -94,7 +101,7 @@ fn setting(scope: &str, name: &str, value: &Value) -> Result<Option<(String, Val
 }
 
 impl Rules<'_> {
-    fn inherited(&self, scope: &str, name: &str) -> Option<&Value> {
+    pub(super) fn inherited(&self, scope: &str, name: &str) -> Option<&Value> {
         scopes(scope).into_iter().find_map(|scope| self.state.configs.get(scope)?.get(name))
     }
 
@@ -104,6 +111,20 @@ impl Rules<'_> {
 
     pub(super) fn normalizes(&self, subject: &str) -> bool {
         self.inherited(subject, "normalize").is_some_and(|value| *value == true)
+    }
+
+    pub(super) fn validates_new_schemas(&self, subject: &str) -> bool {
+        self.inherited(subject, "validateNewSchemas").is_none_or(|value| *value != false)
+    }
+
+    /// Every node keeps all schemas in memory, so their total is limited.
+    pub(super) fn check_space(&self, added_bytes: usize) -> Result<()> {
+        let limit = self.inherited("", MAX_STORED_BYTES).and_then(Value::as_u64).unwrap_or(DEFAULT_MAX_STORED_BYTES);
+        if (self.state.stored_bytes + added_bytes) as u64 <= limit {
+            return Ok(());
+        }
+        let remedy = format_args!("delete some permanently, or raise {MAX_STORED_BYTES} with PUT /config");
+        Err(Code::TooLarge.because(format_args!("The registry's schemas would have more than {limit} bytes; {remedy}")))
     }
 
     pub(super) fn policy(&self, subject: &str) -> Policy {
@@ -137,7 +158,7 @@ impl Rules<'_> {
         subject::check_scope(scope)?;
         let given: Members = request.iter().filter_map(|(name, value)| setting(scope, name, value).transpose()).collect::<Result<_>>()?;
         if given.is_empty() {
-            return Err(Code::InvalidConfig.because("The request has none of compatibility, normalize, alias and compatibilityPolicy"));
+            return Err(Code::InvalidConfig.because("The request has no known setting, such as compatibility, normalize or alias"));
         }
         self.check_writable(scope)?;
         let members = self.state.configs.get(scope).cloned().into_iter().flatten().chain(given.clone()).collect();

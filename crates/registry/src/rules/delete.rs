@@ -77,8 +77,24 @@ impl Rules<'_> {
         Ok(Change { records, response })
     }
 
+    /// The records of `change`, with those that secure what another registry has left in the topic.
+    pub(crate) fn with_repairs(&self, change: Vec<Record>) -> Vec<Record> {
+        self.duplicate_ids().chain(change).chain(self.unrecorded_ids()).collect()
+    }
+
+    /// Moves the records that reused an ID to other keys. Otherwise compaction could make one of them the first with that ID.
+    fn duplicate_ids(&self) -> impl Iterator<Item = Record> {
+        self.state.discarded.iter().flat_map(|((subject, number), copy)| {
+            let replacements = match self.state.version(subject, *number) {
+                Some(valid) => vec![valid.value().record()],
+                None => self.state.tombstones(&Key::of_version(subject, *number)),
+            };
+            [copy.clone()].into_iter().chain(replacements)
+        })
+    }
+
     /// Records for the IDs that another registry has erased, highest first, while their traces are still in the topic.
-    pub(crate) fn unrecorded_ids(&self) -> impl Iterator<Item = Record> {
+    fn unrecorded_ids(&self) -> impl Iterator<Item = Record> {
         const MAX_PER_CONTEXT: usize = 1000;
         self.state.contexts.iter().flat_map(|(prefix, context)| {
             context

@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod configure;
+mod contract;
 mod delete;
 mod read;
 mod register;
@@ -9,22 +10,32 @@ mod register;
 mod tests;
 mod truncation;
 
-use std::sync::Arc;
+use std::cell::OnceCell;
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use milena_schema::Schema;
 use serde_json::Value;
 
 pub(crate) use self::configure::{Level, alias_target};
 pub(crate) use self::read::{Deleted, Query};
 pub(crate) use self::register::SchemaRequest;
 use crate::failure::{Code, Failure, Result};
-use crate::parsed::ParsedCache;
+use crate::lock;
+use crate::parsed::{Fingerprints, ParsedCache};
 use crate::record::Record;
 use crate::state::{State, Version};
 
+/// Only one request of the process at a time parses schemas that need more memory than this.
+const LARGE_BYTES: usize = 4 << 20;
+static LARGE_SCHEMAS: Mutex<()> = Mutex::new(());
+
+/// The decisions of one request.
 pub(crate) struct Rules<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) parsed: &'a ParsedCache,
-    pub(crate) default_level: Level,
+    state: &'a State,
+    parsed: &'a ParsedCache,
+    default_level: Level,
+    /// Held from the request's first large schema.
+    large_schemas: OnceCell<MutexGuard<'static, ()>>,
 }
 
 /// Records to commit together, and the response once they have.
@@ -53,6 +64,31 @@ impl Selector {
 }
 
 impl<'a> Rules<'a> {
+    pub(crate) fn new(state: &'a State, parsed: &'a ParsedCache, default_level: Level) -> Self {
+        Self { state, parsed, default_level, large_schemas: OnceCell::new() }
+    }
+
+    /// Waits until a schema that needs `bytes` of memory may be parsed.
+    fn reserve(&self, bytes: usize) {
+        if bytes > LARGE_BYTES {
+            self.large_schemas.get_or_init(|| lock(&LARGE_SCHEMAS));
+        }
+    }
+
+    fn parse(&self, version: &Version) -> Result<Arc<Schema>> {
+        self.parsed.get(self.state, version, |bytes| self.reserve(bytes))
+    }
+
+    fn fingerprints<'v>(&self, version: &'v Version) -> Option<&'v Fingerprints> {
+        let known = &version.stored.fingerprints;
+        // Not computed inside the cell, because a request that waits there may hold the lock for large schemas.
+        if known.get().is_none() {
+            let computed = self.parse(version).ok().map(|schema| Box::new(Fingerprints::of(&schema)));
+            known.get_or_init(|| computed);
+        }
+        known.get()?.as_deref()
+    }
+
     fn select(&self, subject: &str, selector: Selector, deleted: Deleted) -> Result<&'a Arc<Version>> {
         let latest = self.state.versions(subject).rfind(|version| deleted.includes(version)).ok_or_else(|| subject_not_found(subject))?;
         let Selector::Number(number) = selector else { return Ok(latest) };

@@ -13,12 +13,14 @@ use crate::subject::{self, context_of};
 
 type Visible<'v> = &'v dyn Fn(&str) -> bool;
 
-/// A request's query parameters, and the context in its path.
-#[derive(Debug, Default)]
+/// A request's query parameters, the context in its path, and what its client needs.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Query {
     pub(crate) parameters: Vec<(String, String)>,
     /// The prefix.
     pub(crate) context: String,
+    /// Whether the client's message indexes skip the map entries that its Protobuf descriptors have.
+    pub(crate) skips_map_entries: bool,
 }
 
 /// Which of the soft-deleted versions a request is about.
@@ -40,7 +42,7 @@ impl Query {
         self.parameters.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
 
@@ -89,7 +91,7 @@ fn schema_not_found(id: impl std::fmt::Display) -> Failure {
 impl<'a> Rules<'a> {
     /// The entry, with its text in the requested `format`.
     pub(super) fn formatted(&self, version: &Version, query: &Query) -> Result<Value> {
-        let parsed = || self.parsed.get(self.state, version);
+        let parsed = || self.parse(version);
         let text = match (query.get("format").map(str::to_lowercase).as_deref(), version.stored.definition.format) {
             (Some("serialized"), Format::Protobuf) => parsed()?.serialized(),
             (Some("resolved"), Format::Avro) => {
@@ -181,13 +183,19 @@ impl<'a> Rules<'a> {
     }
 
     pub(crate) fn by_id(&self, id: i32, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
-        self.without_id(self.users(id, query, is_visible)?[0], query)
+        let version = self.users(id, query, is_visible)?[0];
+        let mut entry = self.without_id(version, query)?;
+        if query.flag("fetchMaxId") {
+            entry["maxId"] = self.state.contexts.get(context_of(&version.subject)).map_or(id, |context| context.max_id).into();
+        }
+        Ok(entry)
     }
 
     pub(crate) fn by_guid(&self, guid: Guid, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
         self.state.with_guid(guid).next().ok_or_else(|| schema_not_found(guid))?;
         let visible = self.state.with_guid(guid).filter(|version| is_visible(&version.subject));
-        self.without_id(visible.min_by_key(|it| (context_of(&it.subject) != query.context, it.is_deleted)).ok_or_else(not_visible)?, query)
+        let rank = |it: &&Arc<Version>| (it.stored.guid != guid, context_of(&it.subject) != query.context, it.is_deleted);
+        self.without_id(visible.min_by_key(rank).ok_or_else(not_visible)?, query)
     }
 
     fn without_id(&self, version: &Version, query: &Query) -> Result<Value> {

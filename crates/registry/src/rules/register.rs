@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use milena_schema::{Definition, Format, MAX_SCHEMA_BYTES, Metadata, Reference, Schema};
+use milena_schema::{Definition, Format, MAX_SCHEMA_BYTES, Metadata, Reference, Schema, cost};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::configure::Mode;
 use super::read::entry;
-use super::{Change, Deleted, Query, Rules, Selector};
+use super::{Change, Deleted, Query, Rules, Selector, contract};
 use crate::failure::{Code, Result};
 use crate::parsed::{self, Fingerprints, missing_reference};
 use crate::record::{Record, SchemaValue};
@@ -23,7 +23,7 @@ pub(crate) struct SchemaRequest {
     schema_type: Option<String>,
     pub(crate) references: Option<Vec<Reference>>,
     metadata: Option<Box<Metadata>>,
-    rule_set: Option<serde_json::Map<String, Value>>,
+    rule_set: Option<Box<Value>>,
     schema_tags_to_add: Option<Vec<Value>>,
     schema_tags_to_remove: Option<Vec<Value>>,
     id: Option<i32>,
@@ -32,18 +32,34 @@ pub(crate) struct SchemaRequest {
 
 /// A request's schema, as it would be stored.
 pub(super) struct Candidate {
-    definition: Definition,
+    pub(super) definition: Definition,
     pub(super) schema: Schema,
     is_normalized: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Strictness {
+    New,
+    /// Accepts what older registries did, and references to soft-deleted versions.
+    Stored,
 }
 
 impl Rules<'_> {
     pub(crate) fn look_up(&self, subject: &str, request: &SchemaRequest, query: &Query) -> Result<Value> {
         self.select(subject, Selector::Latest, query.deleted())?;
+        let requested = self.requested(subject, request)?;
         // A stored schema may be invalid by today's rules, and must still be found.
-        let candidate = self.candidate(subject, request, query, true)?;
-        let found = self.find(subject, &candidate, Deleted::Excluded).or_else(|| self.find(subject, &candidate, query.deleted()));
-        self.formatted(found.ok_or_else(|| Code::SchemaNotFound.because("Schema not found"))?, query)
+        let candidate = self.candidate(subject, requested.clone(), query, Strictness::Stored);
+        let find = |deleted| match &candidate {
+            Ok(candidate) => self.find(subject, candidate, deleted),
+            Err(_) => self.find_verbatim(subject, &requested, deleted),
+        };
+        let found = find(Deleted::Excluded).or_else(|| find(query.deleted()));
+        if found.is_none() && query.skips_map_entries {
+            // Other registries and earlier releases have stored such a client's descriptor as it is.
+            return self.look_up(subject, request, &Query { skips_map_entries: false, ..query.clone() });
+        }
+        self.formatted(found.ok_or_else(|| candidate.err().unwrap_or_else(|| Code::SchemaNotFound.because("Schema not found")))?, query)
     }
 
     pub(crate) fn register(&self, subject: &str, request: &SchemaRequest, query: &Query) -> Result<Change> {
@@ -57,16 +73,29 @@ impl Rules<'_> {
         }
         // Clients that do not omit the member send 0.
         let id = id.filter(|id| *id > 0);
-        let (candidate, invalid) = match self.candidate(subject, request, query, false) {
-            Ok(candidate) => (candidate, None),
-            Err(failure) if failure.code == Code::TooLarge => return Err(failure),
-            Err(failure) => (self.candidate(subject, request, query, true).map_err(|_| failure.clone())?, Some(failure)),
+        let (requested, next) = (self.requested(subject, request)?, self.next_number(subject));
+        let parse = |strictness| self.candidate(subject, requested.clone(), query, strictness);
+        let (mut candidate, invalid) = match parse(Strictness::New) {
+            Ok(candidate) => (Ok(candidate), None),
+            Err(failure) if failure.code == Code::TooLarge => (Err(failure), None),
+            Err(failure) => (parse(Strictness::Stored).map_err(|_| failure.clone()), Some(failure)),
         };
-        let known = self.find(subject, &candidate, Deleted::Excluded);
+        let known = match &mut candidate {
+            Ok(candidate) => {
+                // The settings may have changed since the schema was registered, and then it gets a new version.
+                if self.has_contract_settings(subject) {
+                    self.complete_contract(subject, next.clone()?, &mut candidate.definition)?;
+                }
+                self.find(subject, candidate, Deleted::Excluded)
+            }
+            Err(_) => self.find_verbatim(subject, &requested, Deleted::Excluded),
+        };
+        let known = known.filter(|known| self.satisfies(request, known));
         if let Some(known) = known.filter(|known| id.is_none_or(|id| id == known.id) && number.is_none_or(|number| number == known.number))
         {
             return Ok(Change { records: Vec::new(), response: registered(known) });
         }
+        let Candidate { mut definition, schema, .. } = candidate?;
         invalid.map_or(Ok(()), Err)?;
         self.check_writable(subject)?;
         self.check_ids_are_known()?;
@@ -74,63 +103,90 @@ impl Rules<'_> {
         if id.is_some() {
             return Err(Code::NotPermitted.because(format_args!("Subject {subject} is not in import mode, so the request must have no id")));
         }
-        let next = self.next_number(subject)?;
+        let next = next?;
         if number.is_some_and(|number| number != next) {
             return Err(Code::InvalidSchema.because(format_args!("Version is not one more than previous version; the next is {next}")));
         }
-        let problems = self.problems(subject, &candidate.schema)?;
+        self.complete_contract(subject, next, &mut definition)?;
+        let problems = self.problems(subject, &definition, &schema)?;
         if !problems.is_empty() {
             let (level, problems) = (self.level(subject)?.name(), problems.join("; "));
             let lead = "Schema being registered is incompatible with an earlier schema for subject";
             return Err(Code::Incompatible.because(format_args!("{lead} \"{subject}\" under {level}: {problems}")));
         }
-        let mut definition = candidate.definition;
-        let inherited = || self.state.live_versions(subject).next_back()?.stored.definition.metadata.clone();
-        definition.metadata = definition.metadata.or_else(inherited);
-        self.store(subject, next, self.id_for(context_of(subject), &definition)?, definition)
+        let id = self.id_for(context_of(subject), &definition)?;
+        let change = self.store(subject, next, id, definition)?;
+        if self.state.with_id(context_of(subject), id).next().is_none() {
+            self.check_space(change.records.iter().filter_map(|record| record.value.as_ref()).map(Vec::len).sum())?;
+        }
+        Ok(change)
     }
 
-    /// `is_lenient` accepts what older registries did, and references to soft-deleted versions.
-    pub(super) fn candidate(&self, subject: &str, request: &SchemaRequest, query: &Query, is_lenient: bool) -> Result<Candidate> {
-        let text =
-            request.schema.as_deref().filter(|text| !text.trim().is_empty()).ok_or_else(|| Code::InvalidSchema.because("Empty schema"))?;
-        let has_rules = request.rule_set.iter().flatten().any(|(_, rules)| rules.as_array().is_some_and(|rules| !rules.is_empty()));
-        let has_tags = [&request.schema_tags_to_add, &request.schema_tags_to_remove].into_iter().flatten().any(|tags| !tags.is_empty());
-        if !is_lenient && has_rules || has_tags {
-            return Err(Code::InvalidSchema.because("This registry does not support ruleSet, schemaTagsToAdd or schemaTagsToRemove"));
-        }
-        let format = request.schema_type.as_deref().filter(|name| !name.is_empty()).map_or(Ok(Format::Avro), str::parse)?;
-        let is_normalized = query.flag("normalize") || self.normalizes(subject);
-        let mut definition = Definition::new(format, "");
+    /// Whether a version with the request's schema makes a new one needless. A request that names no schema, or that removes rules,
+    /// is about the latest version.
+    fn satisfies(&self, request: &SchemaRequest, known: &Version) -> bool {
+        let Some(latest) = self.state.live_versions(&known.subject).next_back() else { return true };
+        let removes_rules =
+            request.rule_set.is_some() && known.stored.definition.rule_set.as_deref().is_none_or(|it| !contract::has_rules(it));
+        let has_rules = latest.stored.definition.rule_set.as_deref().is_some_and(contract::has_rules);
+        known.number == latest.number || request.text().is_some() && !(removes_rules && has_rules)
+    }
+
+    /// What a request asks for. One with only metadata or rules takes the schema of the latest version.
+    pub(super) fn requested(&self, subject: &str, request: &SchemaRequest) -> Result<Definition> {
+        let latest = self.state.live_versions(subject).next_back().filter(|_| request.metadata.is_some() || request.rule_set.is_some());
+        let mut definition = match (request.text(), latest) {
+            (None, Some(latest)) => latest.stored.definition.clone(),
+            _ => request.definition()?,
+        };
+        let invalid = |problem| Code::InvalidSchema.because(format_args!("Invalid ruleSet: {problem}"));
         definition.metadata = request.metadata.clone().filter(|metadata| **metadata != Metadata::default());
-        definition.references = self.pin(subject, request.references.as_deref().unwrap_or_default(), is_lenient)?;
+        definition.rule_set = request.rule_set.as_deref().map(contract::checked).transpose().map_err(invalid)?.map(Box::new);
+        request.check_supported().map(|()| definition)
+    }
+
+    pub(super) fn candidate(&self, subject: &str, mut definition: Definition, query: &Query, strictness: Strictness) -> Result<Candidate> {
+        let (format, is_normalized) = (definition.format, query.flag("normalize") || self.normalizes(subject));
+        definition.references = self.pin(subject, &definition.references, strictness == Strictness::Stored)?;
         if is_normalized {
             definition.references.sort();
         }
         let referenced = parsed::referenced(self.state, context_of(subject), &definition)?;
+        let (text, sources) = (std::mem::take(&mut definition.text), referenced.sources());
+        let is_lenient = strictness == Strictness::Stored || !self.validates_new_schemas(subject);
         let parse = if is_lenient && text.len() <= MAX_SCHEMA_BYTES { Schema::parse_stored } else { Schema::parse };
-        let mut schema = parse(format, text, &referenced.sources())?;
-        definition.text = if is_normalized { schema.normalized_text() } else { schema.text() };
+        self.reserve(cost::of_parsing(format, &text, &sources)?);
+        let mut schema = parse(format, &text, &sources)?;
+        let folded = query.skips_map_entries.then(|| schema.text_without_map_entries()).flatten();
+        // That text is normalized.
+        let is_folded = folded.is_some();
+        definition.text = folded.unwrap_or_else(|| if is_normalized { schema.normalized_text() } else { schema.text() });
         if definition.text != text {
+            drop(schema);
             // What is stored must be readable, and is what later versions are compared with.
-            schema = Schema::parse_stored(format, &definition.text, &referenced.sources())?;
+            self.reserve(cost::of_parsing(format, &definition.text, &sources)?);
+            schema = Schema::parse_stored(format, &definition.text, &sources)?;
         }
-        Ok(Candidate { definition, schema, is_normalized })
+        Ok(Candidate { definition, schema, is_normalized: is_normalized || is_folded })
     }
 
-    /// An import keeps the text as it is, because records may name the schema by the GUID of that text.
+    /// An import keeps everything as it is, because records may name the schema by its GUID. As in a takeover, the text need not be
+    /// valid, and its references need not exist.
     fn verbatim(&self, subject: &str, request: &SchemaRequest, query: &Query) -> Result<Definition> {
-        if request.rule_set.iter().flatten().any(|(_, rules)| rules.as_array().is_some_and(|rules| !rules.is_empty())) {
-            return Err(Code::InvalidSchema.because("This registry does not support ruleSet"));
+        request.check_supported()?;
+        let definition = request.definition()?;
+        let is_descriptor = definition.format == Format::Protobuf && !definition.text.contains([';', '{']);
+        if query.flag("normalize") {
+            return Ok(self.candidate(subject, definition, query, Strictness::Stored)?.definition);
         }
-        let mut definition = self.candidate(subject, request, query, true)?.definition;
-        let text = request.schema.as_deref().unwrap_or_default();
-        let is_descriptor = definition.format == Format::Protobuf && !text.contains([';', '{']);
-        if !is_descriptor && !query.flag("normalize") {
-            text.clone_into(&mut definition.text);
-            definition.references = self.pin(subject, request.references.as_deref().unwrap_or_default(), true)?;
+        if is_descriptor && let Ok(candidate) = self.candidate(subject, definition.clone(), query, Strictness::Stored) {
+            return Ok(candidate.definition);
         }
-        Ok(definition)
+        let mut pinned = definition;
+        if pinned.references.iter().any(|reference| reference.version == -1) {
+            pinned.references = self.pin(subject, &pinned.references, true)?;
+        }
+        Ok(pinned)
     }
 
     /// Checks the direct references, and replaces version -1 by the latest.
@@ -140,9 +196,6 @@ impl Rules<'_> {
             let target = subject::qualify(context_of(subject), &reference.subject);
             let invalid =
                 |problem| Code::InvalidSchema.because(format_args!("Invalid schema: the reference {:?} {problem}", reference.name));
-            if context_of(&target) != context_of(subject) {
-                return Err(invalid("is in another context"));
-            }
             let found = match reference.version {
                 -1 => self.state.live_versions(&target).next_back(),
                 number => self.state.version(&target, number).filter(|version| allows_deleted || !version.is_deleted),
@@ -159,25 +212,12 @@ impl Rules<'_> {
     /// The newest version with the candidate's text, or else the newest with the same schema in another spelling.
     fn find(&self, subject: &str, candidate: &Candidate, deleted: Deleted) -> Option<&Arc<Version>> {
         let wanted = &candidate.definition;
-        let versions = || {
-            self.state.versions(subject).rev().filter(|version| {
-                let stored = &version.stored.definition;
-                deleted.includes(version)
-                    && stored.format == wanted.format
-                    && (wanted.metadata.is_none() || wanted.metadata == stored.metadata)
-            })
-        };
-        let references = |definition: &Definition| {
-            let key = |it: &Reference| (it.name.clone(), subject::qualify(context_of(subject), &it.subject), it.version);
-            definition.references.iter().map(key).collect::<HashSet<_>>()
-        };
-        let wanted_references = references(wanted);
-        let has_same_references = |version: &Version| references(&version.stored.definition) == wanted_references;
-        versions().find(|version| version.stored.definition.text == wanted.text && has_same_references(version)).or_else(|| {
-            let ours = Fingerprints::of(&candidate.schema);
+        self.find_verbatim(subject, wanted, deleted).or_else(|| {
+            let (ours, wanted_references) = (Fingerprints::of(&candidate.schema), references(subject, wanted));
+            let has_same_references = |version: &Version| references(subject, &version.stored.definition) == wanted_references;
             let is_inline = wanted.format == Format::Avro && wanted.references.is_empty();
-            versions().filter(|version| is_inline || has_same_references(version)).find(|version| {
-                self.parsed.fingerprints(self.state, version).is_some_and(|theirs| {
+            self.with_contract(subject, wanted, deleted).filter(|version| is_inline || has_same_references(version)).find(|version| {
+                self.fingerprints(version).is_some_and(|theirs| {
                     let is_same_text = theirs.text == ours.text || candidate.is_normalized && theirs.normalized == ours.normalized;
                     is_same_text && has_same_references(version) || ours.resolved.is_some() && theirs.resolved == ours.resolved
                 })
@@ -185,14 +225,28 @@ impl Rules<'_> {
         })
     }
 
-    fn next_number(&self, subject: &str) -> Result<i32> {
+    fn find_verbatim(&self, subject: &str, wanted: &Definition, deleted: Deleted) -> Option<&Arc<Version>> {
+        let is_same = |stored: &Definition| stored.text == wanted.text && references(subject, stored) == references(subject, wanted);
+        self.with_contract(subject, wanted, deleted).find(|version| is_same(&version.stored.definition))
+    }
+
+    /// The versions with the format, metadata and rules of `wanted`, newest first.
+    fn with_contract(&self, subject: &str, wanted: &Definition, deleted: Deleted) -> std::vec::IntoIter<&Arc<Version>> {
+        let versions = self.state.versions(subject).rev().filter(|version| {
+            let stored = &version.stored.definition;
+            deleted.includes(version) && stored.format == wanted.format && contract::matches(wanted, stored)
+        });
+        versions.collect::<Vec<_>>().into_iter()
+    }
+
+    pub(super) fn next_number(&self, subject: &str) -> Result<i32> {
         let last = self.state.versions(subject).next_back().map_or(0, |version| version.number);
         last.checked_add(1).ok_or_else(|| Code::NotPermitted.because(format_args!("Subject {subject} has used the highest version number")))
     }
 
     /// The ID of an equal schema in the context, or else one that has never been used.
     fn id_for(&self, context: &str, definition: &Definition) -> Result<i32> {
-        let is_equal = |version: &Arc<Version>| version.stored.definition == *definition && version.stored.rule_set.is_none();
+        let is_equal = |version: &Arc<Version>| version.stored.definition == *definition;
         let mut equal =
             self.state.with_guid(definition.guid()).filter(|version| context_of(&version.subject) == context && is_equal(version));
         if let Some(version) = equal.find(|version| self.state.with_id(context, version.id).all(is_equal)) {
@@ -203,9 +257,9 @@ impl Rules<'_> {
     }
 
     fn import(&self, subject: &str, id: i32, number: Option<i32>, definition: Definition) -> Result<Change> {
-        let (context, guid) = (context_of(subject), definition.guid());
+        let (context, guids) = (context_of(subject), [definition.guid(), definition.former_guid()]);
         let erased = self.state.contexts.get(context).and_then(|context| context.erased.get(&id));
-        if self.state.with_id(context, id).any(|version| version.stored.definition != definition) || erased.is_some_and(|it| *it != guid) {
+        if self.state.with_id(context, id).any(|version| version.stored.guid != guids[0]) || erased.is_some_and(|it| !guids.contains(it)) {
             return Err(
                 Code::NotPermitted.because(format_args!("Overwrite new schema with id {id} is not permitted: it has had another schema"))
             );
@@ -235,12 +289,41 @@ impl Rules<'_> {
         let context = context_of(subject);
         let is_new_context = !context.is_empty() && !self.state.contexts.contains_key(context);
         let records = is_new_context.then(|| Record::context(context)).into_iter().chain([record]).collect();
-        let stored = Arc::new(Stored { guid: definition.guid(), definition, rule_set: None, fingerprints: Default::default() });
+        let stored = Arc::new(Stored::new(definition, size));
         Ok(Change {
             records,
             response: registered(&Version { subject: subject.into(), number, id, stored, is_deleted: false, timestamp: -1 }),
         })
     }
+}
+
+impl SchemaRequest {
+    fn text(&self) -> Option<&str> {
+        self.schema.as_deref().filter(|text| !text.trim().is_empty())
+    }
+
+    /// Exactly as it was sent.
+    fn definition(&self) -> Result<Definition> {
+        let format = self.schema_type.as_deref().filter(|name| !name.is_empty()).map_or(Ok(Format::Avro), str::parse)?;
+        let mut definition = Definition::new(format, self.text().ok_or_else(|| Code::InvalidSchema.because("Empty schema"))?);
+        definition.references = self.references.clone().unwrap_or_default();
+        definition.metadata.clone_from(&self.metadata);
+        definition.rule_set.clone_from(&self.rule_set);
+        Ok(definition)
+    }
+
+    fn check_supported(&self) -> Result<()> {
+        if [&self.schema_tags_to_add, &self.schema_tags_to_remove].into_iter().flatten().any(|tags| !tags.is_empty()) {
+            return Err(Code::InvalidSchema.because("This registry does not support schemaTagsToAdd or schemaTagsToRemove"));
+        }
+        Ok(())
+    }
+}
+
+/// A definition's references, as they apply to `subject`.
+fn references(subject: &str, definition: &Definition) -> HashSet<(String, String, i32)> {
+    let key = |it: &Reference| (it.name.clone(), subject::qualify(context_of(subject), &it.subject), it.version);
+    definition.references.iter().map(key).collect()
 }
 
 fn registered(version: &Version) -> Value {

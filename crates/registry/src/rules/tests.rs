@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use milena_schema::{Definition, Format};
 use serde_json::json;
 
 use super::*;
@@ -16,7 +17,8 @@ struct Log {
 impl Log {
     fn append(&mut self, records: impl IntoIterator<Item = Record>) {
         for record in records {
-            self.state.replay(self.records.len().try_into().unwrap(), 0, &record.key, record.value.as_deref()).unwrap();
+            let replayed = self.state.replay(self.records.len().try_into().unwrap(), 0, &record.key, record.value.as_deref());
+            assert!(matches!(replayed, Ok(()) | Err(crate::state::ReplayError::DuplicateId(_))), "{replayed:?}");
             self.records.push(record);
         }
     }
@@ -26,10 +28,10 @@ impl Log {
     }
 
     fn apply(&mut self, decide: impl FnOnce(&Rules<'_>) -> Result<Change>) -> Result<Value> {
-        let (state, parsed) = (self.state.clone(), ParsedCache::default());
-        let rules = Rules { state: &state, parsed: &parsed, default_level: Level::parse("NONE").unwrap() };
+        let (state, parsed) = (self.state.clone(), ParsedCache::new(crate::parsed::Purpose::Requests));
+        let rules = Rules::new(&state, &parsed, Level::parse("NONE").unwrap());
         let change = decide(&rules)?;
-        self.append(change.records.into_iter().chain(rules.unrecorded_ids()));
+        self.append(rules.with_repairs(change.records));
         Ok(change.response)
     }
 
@@ -125,7 +127,7 @@ fn a_stored_schema_is_found_although_it_is_invalid_or_spelled_differently() {
     let mut log = Log::default();
     let invalid = r#"{ "type": "record", "name": "R", "fields": [{"name": "a-b", "type": {"type": "int"}}] }"#;
     for (number, text) in [(1, "not a schema"), (2, invalid)] {
-        log.append([SchemaValue::new("a", number, number, &milena_schema::Definition::new(milena_schema::Format::Avro, text)).record()]);
+        log.append([SchemaValue::new("a", number, number, &Definition::new(Format::Avro, text)).record()]);
     }
     assert_eq!(log.register("a", json!({ "schema": invalid.replace(' ', "") })).unwrap()["id"], 2);
     assert_eq!(log.register("b", json!({ "schema": invalid })).unwrap_err().code, Code::InvalidSchema);
@@ -142,4 +144,40 @@ fn written_records_have_confluents_bytes() {
         log.records[1],
         Record { key: golden[16]["key"].as_str().unwrap().into(), value: golden[16]["value"].as_str().map(Into::into) }
     );
+}
+
+#[test]
+fn a_reused_id_keeps_its_first_schema_through_deletion_and_compaction() {
+    let version = |subject: &str, size| SchemaValue::new(subject, 1, 7, &Definition::new(Format::Avro, fixed(size))).record();
+    for (later_subject, is_permanent) in [("b", false), ("b", true), ("a", false)] {
+        let mut log = Log::default();
+        log.append([version("a", 1), version(later_subject, 2)]);
+        log.apply(|rules| rules.delete_subject("a", false)).unwrap();
+        if is_permanent {
+            log.apply(|rules| rules.delete_subject("a", true)).unwrap();
+        }
+        log.compact_and_restart();
+        let texts: Vec<String> = log.state.with_id("", 7).map(|it| it.stored.definition.text.clone()).collect();
+        assert_eq!(texts, Vec::from_iter((!is_permanent).then(|| fixed(1))));
+        assert!(log.records.iter().any(|record| record.value == version(later_subject, 2).value), "the record is kept under another key");
+    }
+}
+
+#[test]
+fn an_id_may_be_repeated_in_another_spelling() {
+    let mut log = Log::default();
+    for (subject, text) in [("a", r#"{"type":"int"}"#), ("b", r#""int""#), ("c", r#"{ "type": "int" }"#)] {
+        log.append([SchemaValue::new(subject, 1, 7, &Definition::new(Format::Avro, text)).record()]);
+    }
+    assert_eq!(log.state.with_id("", 7).count(), 3);
+}
+
+#[test]
+fn the_guid_of_an_earlier_release_stays_readable() {
+    let mut log = Log::default();
+    let text = r#"{"type":"record","name":"Customer","fields":[{"name":"email","type":"string"}]}"#;
+    let current = log.register("a", json!({ "schema": text, "metadata": { "tags": { "Customer.email": ["PII"] } } })).unwrap();
+    for guid in [current["guid"].as_str().unwrap(), "e7926022-50c4-a943-56f9-ba71980fa72e"] {
+        assert_eq!(log.state.with_guid(guid.parse().unwrap()).count(), 1, "{guid}");
+    }
 }

@@ -74,7 +74,7 @@ fn versions_follow_the_compatibility_level() {
         ("POST /subjects/s/versions", record(&["b"]), json!(40901)),
         ("POST /subjects/s/versions", json!({ "schemaType": "JSON", "schema": "{}" }), json!(40901)),
         ("PUT /config/s", json!({ "compatibility": "SOME" }), json!(42203)),
-        ("PUT /config/s", json!({ "compatibilityGroup": "major" }), json!(42203)),
+        ("PUT /config/s", json!({ "validateFields": true }), json!(42203)),
         ("GET /config/other", NONE, json!(40408)),
         ("DELETE /config/s", NONE, json!({ "compatibilityLevel": "FORWARD" })),
         ("POST /subjects/s", record(&["a", "b?"]), json!({ "subject": "s", "version": 2 })),
@@ -151,6 +151,94 @@ fn modes_and_contexts_guard_ids() {
         ("DELETE /mode", NONE, json!({ "mode": "IMPORT" })),
         ("POST /subjects/i/versions", json!({ "schema": "\"null\"" }), json!({ "id": 50 })),
         ("POST /subjects/j/versions", json!({ "schema": "\"float\"" }), json!({ "id": 51 })),
+    ]);
+}
+
+#[test]
+fn rules_and_metadata_are_stored_inherited_and_merged() {
+    let rule = |name: &str| json!({ "name": name, "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "CEL", "disabled": false });
+    let rules = |names: &[&str]| json!({ "domainRules": names.iter().map(|name| rule(name)).collect::<Value>() });
+    let with = |fields: &[&str], name: &str, value: Value| json!({ "schema": record(fields)["schema"], name: value });
+    let properties = |properties: Value| json!({ "properties": properties });
+    let post = "POST /subjects/s/versions";
+    script(&[
+        (post, record(&["a"]), json!({ "id": 1 })),
+        (
+            post,
+            with(&["a"], "ruleSet", json!({ "domainRules": [{ "name": "r", "type": "CEL" }] })),
+            json!({ "id": 2, "ruleSet": rules(&["r"]) }),
+        ),
+        (post, with(&["a"], "ruleSet", rules(&["r"])), json!({ "id": 2 })),
+        ("POST /subjects/s", with(&["a"], "ruleSet", rules(&["other"])), json!(40403)),
+        (post, with(&["a"], "ruleSet", json!({})), json!({ "id": 3, "ruleSet": {} })),
+        (post, with(&["a"], "ruleSet", json!({})), json!({ "id": 3 })),
+        (post, json!({ "ruleSet": rules(&["r"]) }), json!({ "id": 2, "version": 4 })),
+        (post, record(&["a", "b?"]), json!({ "version": 5, "ruleSet": rules(&["r"]) })),
+        (post, json!({ "metadata": properties(json!({ "major": "1", "confluent:version": "6" })) }), json!({ "ruleSet": rules(&["r"]) })),
+        (post, record(&["a", "c?"]), json!({ "metadata": properties(json!({ "major": "1", "confluent:version": "7" })) })),
+        ("PUT /config/s", json!({ "compatibilityGroup": "major" }), json!({ "compatibilityGroup": "major" })),
+        (post, record(&["z"]), json!(40901)),
+        (
+            "POST /compatibility/subjects/s/versions/latest",
+            with(&["z"], "metadata", properties(json!({ "major": "2" }))),
+            json!({ "is_compatible": true }),
+        ),
+        (post, with(&["z"], "metadata", properties(json!({ "major": "2" }))), json!({ "version": 8 })),
+        (
+            "PUT /config",
+            json!({ "defaultRuleSet": rules(&["d", "r"]), "overrideMetadata": properties(json!({ "owner": "a" })) }),
+            json!({}),
+        ),
+        (
+            post,
+            record(&["z"]),
+            json!({ "version": 9, "ruleSet": rules(&["d", "r"]), "metadata": properties(json!({ "major": "2", "owner": "a" })) }),
+        ),
+        (post, record(&["z"]), json!({ "version": 9 })),
+        (post, with(&["z"], "ruleSet", rules(&["r", "r"])), json!(42201)),
+        (post, with(&["z"], "ruleSet", json!({ "domainRule": [rule("r")] })), json!(42201)),
+        (post, with(&["z"], "ruleSet", json!({ "migrationRules": [rule("r")] })), json!(42201)),
+        ("PUT /config", json!({ "overrideRuleSet": { "domainRules": [1] } }), json!(42203)),
+    ]);
+}
+
+#[test]
+fn an_import_keeps_what_cannot_be_parsed() {
+    let broken = json!({ "schemaType": "PROTOBUF", "schema": "edition = \"2023\";", "id": 5, "metadata": {}, "ruleSet": { "future": 1 } });
+    let dangling = json!({ "schema": "\"R\"", "id": 6, "references": [{ "name": "R", "subject": "gone", "version": 1 }] });
+    let text = json!({ "schemaType": "PROTOBUF", "schema": broken["schema"] });
+    script(&[
+        ("PUT /mode", json!({ "mode": "IMPORT" }), json!({})),
+        ("POST /subjects/s/versions", broken.clone(), broken),
+        ("POST /subjects/t/versions", dangling.clone(), dangling),
+        ("DELETE /mode", NONE, json!({})),
+        ("POST /subjects/s", text.clone(), json!({ "id": 5 })),
+        ("POST /subjects/s/versions", text.clone(), json!({ "id": 5 })),
+        ("POST /subjects/u/versions", text, json!(42201)),
+        ("GET /schemas/ids/5?fetchMaxId=true", NONE, json!({ "maxId": 6 })),
+    ]);
+}
+
+#[test]
+fn what_confluent_accepts_is_registered() {
+    let decimal = |members: &str| json!({ "schema": format!(r#"{{"type":"bytes","logicalType":"decimal",{members}}}"#) });
+    let referring = |text: &str, name: &str, subject: &str| json!({ "schema": text, "references": [{ "name": name, "subject": subject, "version": 1 }] });
+    let legacy = json!({ "schema": r#"{"type":"record","name":"my-app.R","fields":[{"name":"a","type":"string","default":null}]}"# });
+    let outer = r#"{"type":"record","name":"O","fields":[{"name":"r","type":"R"}]}"#;
+    script(&[
+        ("POST /subjects/d/versions", decimal(r#""precision":9,"scale":2"#), json!({ "id": 1 })),
+        ("POST /subjects/d", decimal(r#""scale":2,"precision":9"#), json!({ "id": 1 })),
+        ("POST /subjects/d/versions", decimal(r#""scale":2,"precision":9"#), json!({ "id": 1 })),
+        ("POST /subjects/l/versions", legacy.clone(), json!(42201)),
+        ("PUT /config/l", json!({ "validateNewSchemas": false }), json!({ "validateNewSchemas": false })),
+        ("POST /subjects/l/versions", legacy, json!({ "id": 2 })),
+        ("POST /subjects/:.shared:r/versions", record(&["a"]), json!({ "id": 1 })),
+        ("POST /subjects/:.shared:o/versions", referring(outer, "R", "r"), json!({ "id": 2 })),
+        ("POST /subjects/top/versions", referring(r#"["O"]"#, "O", ":.shared:o"), json!({ "id": 3 })),
+        ("PUT /config", json!({ "maxStoredBytes": 100 }), json!({ "maxStoredBytes": 100 })),
+        ("POST /subjects/full/versions", record(&["new"]), json!(42209)),
+        ("POST /subjects/full/versions", decimal(r#""precision":9,"scale":2"#), json!({ "id": 1 })),
+        ("POST /subjects/full/versions", json!({ "schema": "\"int\"", "other": vec![0; 20_000] }), json!(42209)),
     ]);
 }
 

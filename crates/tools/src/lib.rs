@@ -39,4 +39,5 @@ use milena_admin::{records, units};
 pub use connect::{OptionsError, Target, client_options};
 pub use dispatch::{Builtin, dispatch};
 pub use profile::is_client_variable;
+pub use schemas::{RegistryHealth, registry_health};
 pub use signals::{StopSignal, StopSignals};

@@ -7,10 +7,11 @@ use milena_os::Os;
 use milena_os::net::ListenOptions;
 
 const DEFAULT_PORT: u16 = 8081;
+const CONNECT_PORT: u16 = 8083;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Registries {
-    /// Also serve a schema registry from every node, by default on ports from 8081.
+    /// Also serve a schema registry from every node, by default on ports from 8081, except Connect's 8083.
     #[arg(long)]
     registry: bool,
     /// The registry's port on node 1. The other nodes follow it; 0 selects free ports. Implies --registry.
@@ -23,7 +24,8 @@ impl Registries {
     pub(super) fn addresses(&self, os: &Os, nodes: usize) -> anyhow::Result<Vec<SocketAddr>> {
         let Some(first) = self.registry_port.or(self.registry.then_some(DEFAULT_PORT)) else { return Ok(Vec::new()) };
         let bind = |index: u16| {
-            let port = if first == 0 { 0 } else { first.checked_add(index).context("--registry-port is too high")? };
+            let skipped = u16::from(self.registry_port.is_none() && index >= CONNECT_PORT - DEFAULT_PORT);
+            let port = if first == 0 { 0 } else { first.checked_add(index + skipped).context("--registry-port is too high")? };
             let bound = os.net.bind((Ipv4Addr::LOCALHOST, port).into(), ListenOptions::default());
             bound.with_context(|| format!("the schema registry cannot use port {port}; choose others with --registry-port"))
         };

@@ -4,6 +4,7 @@ use indicatif::HumanBytes;
 use milena_admin::health::{self, BrokerView, ClusterView, Contact, DiskReport, Health, NodeState, NodeView, Severity, Status};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_tools::RegistryHealth;
 use serde_json::{Value, json};
 
 use super::findings::{self, Format, TIMEOUT};
@@ -16,7 +17,8 @@ const PARTITIONS_NAMED: usize = 5;
 /// Show the metadata quorum, the brokers and any problems.
 ///
 /// Exits with code 1 if it finds a problem or cannot check something. Problems include a missing controller, a voter, broker or log
-/// directory that is down, a full disk, a corrupt replica, an expired certificate, and a partition that is offline or under-replicated.
+/// directory that is down, a full disk, a corrupt replica, an expired certificate, a partition that is offline or under-replicated, and a
+/// schema registry that responds with an error.
 #[derive(Debug, clap::Args)]
 #[command(visible_aliases = ["info", "health"])]
 pub(super) struct Arguments {
@@ -30,16 +32,26 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let admin = arguments.connection.admin(TIMEOUT)?;
     let view = health::collect(&admin).await;
-    let health = health::assess(&view);
+    let mut health = health::assess(&view);
+    // A broker that is down would delay the search for registries, and is a problem already.
+    let registries = if health.status == Status::Healthy { milena_tools::registry_health(&admin, Vec::new()).await } else { Vec::new() };
+    if registries.iter().any(|registry| registry.is_ready == Some(false)) {
+        health.status = Status::Degraded;
+    }
     match (arguments.output, view.gaps.first()) {
-        (Format::Json, _) => println!("{:#}", document(&view, &health)),
+        (Format::Json, _) => {
+            let mut document = document(&view, &health);
+            document["registries"] =
+                registries.iter().map(|it| json!({"url": it.url, "ready": it.is_ready, "detail": it.detail})).collect();
+            println!("{document:#}");
+        }
         (Format::Text, Some(gap)) if view.cluster_id.is_empty() && view.nodes.is_empty() => anyhow::bail!("{}", gap.message),
-        (Format::Text, _) => print(&admin, &view, &health).await,
+        (Format::Text, _) => print(&admin, &view, &health, &registries).await,
     }
     if health.status == Status::Healthy { Ok(()) } else { Err(crate::Told.into()) }
 }
 
-async fn print(admin: &Admin, view: &ClusterView, health: &Health) {
+async fn print(admin: &Admin, view: &ClusterView, health: &Health, registries: &[RegistryHealth]) {
     println!("Cluster {}", view.cluster_id);
     if let Some(line) = quorum_line(view) {
         println!("{line}");
@@ -48,6 +60,7 @@ async fn print(admin: &Admin, view: &ClusterView, health: &Health) {
         println!("{}, {}", count(topics.len(), "topic"), count(view.partitions().count(), "partition"));
     }
     println!("\n{}", broker_table(view));
+    registries.iter().for_each(|registry| println!("Schema registry {}: {}", registry.url, registry.detail));
     let moving = view.partitions().filter(|(_, partition)| partition.is_reassigning());
     let moving: Vec<TopicPartition> = moving.map(|(topic, partition)| TopicPartition::new(topic.name.as_str(), partition.index)).collect();
     if !moving.is_empty() {

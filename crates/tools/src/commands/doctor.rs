@@ -20,6 +20,7 @@ use crate::connect::{Connection, Settings};
 use crate::context::{Context, Mode};
 use crate::failure::{Result, rejected, usage};
 use crate::probe::{self, Link, Problem};
+use crate::schemas;
 
 /// The lowest versions with which Milena's client can produce and consume: those of the current record format.
 const NEEDED: [(ApiKey, i16); 3] = [(ApiKey::Produce, 3), (ApiKey::Fetch, 4), (ApiKey::Metadata, 1)];
@@ -33,7 +34,7 @@ const FIX_ADVERTISED: &str = "Clients connect to the address that a broker adver
 ///
 /// For each bootstrap address it checks name resolution, the connection, TLS, the protocol versions, SASL and the metadata. It then does the same
 /// for the address that each broker advertises. Finally it checks the quorum, the brokers, their disks and the partitions, as
-/// `milena cluster status` does. It changes nothing.
+/// `milena cluster status` does, and the schema registry. It changes nothing.
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Arguments {
     /// The addresses that your clients are configured with, separated by commas [default: MILENA_BOOTSTRAP_SERVER, the selected profile
@@ -143,6 +144,8 @@ impl Examination<'_> {
 
     /// Records the findings of the health model. Clients work without the permissions and APIs that it needs, so their absence is no failure.
     async fn health(&mut self, settings: Settings, addresses: &[String]) {
+        let options =
+            settings.iter().filter(|(name, _)| schemas::is_option(name)).map(|(name, value)| (name.into(), value.into())).collect();
         let admin = match admin(settings, addresses, self.limit) {
             Ok(admin) => admin,
             Err(error) => return self.record(CLUSTER, HEALTH, format!("not checked: {error}"), None),
@@ -158,6 +161,10 @@ impl Examination<'_> {
                 finding.severity != Severity::Warning && ![Finding::NOT_AUTHORIZED, Finding::NOT_SUPPORTED].contains(&finding.code);
             let (detail, fix) = (finding.message.clone(), is_failure.then(|| finding.remedy.clone()));
             self.add(Check { subject: CLUSTER.to_owned(), step: HEALTH, detail, fix, finding: Some(finding) });
+        }
+        for registry in schemas::registry_health(&admin, options).await {
+            let fix = (registry.is_ready == Some(false)).then_some("Its log has the cause, in registry_topic_unavailable.");
+            self.record(&format!("schema registry {}", registry.url), HEALTH, registry.detail, fix);
         }
     }
 

@@ -1,26 +1,29 @@
 //! Finds the schema registry, and encodes and decodes records with it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use milena_client::{ConsumerRecord, ProducerRecord};
 use milena_schema::client::{RegistryClient, SchemaCodec};
 use milena_schema::wire::Part;
-use milena_schema::{Definition, ErrorKind, Format};
+use milena_schema::{Definition, ErrorKind, Format, file};
 
-use super::{Address, Converted, Decoding, Encoding, is_option};
+use super::{Address, Converted, Decoding, Encoding, URL, is_option};
 use crate::connect::Settings;
-use crate::context::Context;
+use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, usage};
 use crate::files;
 
-const URL: &str = "schema.registry.url";
 const DEFAULT_URL: &str = "http://127.0.0.1:8081";
+/// How long a command waits to learn whether its topic has a schema.
+const HINT_TIMEOUT: Duration = Duration::from_millis(500);
 const PARTS: [Part; 2] = [Part::Key, Part::Value];
 
 pub(crate) struct Decoder {
     client: RegistryClient,
     /// For the key and for the value.
     decodes: [bool; 2],
+    has_iso_times: bool,
 }
 
 pub(crate) struct Encoder {
@@ -47,16 +50,28 @@ pub(crate) fn client(address: &Address, settings: &Settings, context: &mut Conte
     RegistryClient::from_properties(options.into_iter().chain([(URL, url)])).map_err(|error| Failure::Setup(error.to_string()))
 }
 
-/// Reads a schema file. Without `format`, its extension decides.
+/// Whether the registry has a schema for the values of `topic`. It is false if no registry responds at once, and under Kafka's names.
+pub(crate) fn has_subject(topic: &str, settings: &Settings, context: &mut Context) -> bool {
+    let Some(Ok(client)) = (context.mode == Mode::Milena).then(|| client(&Address::default(), settings, context)) else { return false };
+    let ((sender, receiver), subject) = (std::sync::mpsc::channel(), format!("{topic}-value"));
+    let asking = std::thread::Builder::new().spawn(move || sender.send(client.versions(&subject).is_ok_and(|all| !all.is_empty())));
+    asking.is_ok() && receiver.recv_timeout(HINT_TIMEOUT) == Ok(true)
+}
+
+/// Reads a schema file. Without `format`, its content or else its extension decides.
 pub(crate) fn definition(path: &Path, format: Option<Format>) -> Result<Definition> {
-    let format = match (format, path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref()) {
-        (Some(format), _) => format,
-        (None, Some("avsc")) => Format::Avro,
-        (None, Some("proto")) => Format::Protobuf,
-        (None, Some("json")) => Format::Json,
-        (None, _) => return usage(format!("cannot tell the type of the schema {}: expected .avsc, .proto or .json", path.display())),
+    let usual = match path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref() {
+        Some("avsc") => Some(Format::Avro),
+        Some("proto") => Some(Format::Protobuf),
+        Some("json") => Some(Format::Json),
+        _ => None,
     };
-    Ok(Definition::new(format, files::text(path)?))
+    match files::text(path).and_then(|text| file::read(&text, format, usual).map_err(|error| files::invalid(path, error))) {
+        Err(_) if format.or(usual).is_none() => {
+            usage(format!("cannot tell the type of the schema {}: expected .avsc, .proto or .json", path.display()))
+        }
+        read => read,
+    }
 }
 
 pub(crate) fn failure(error: milena_schema::Error) -> Failure {
@@ -69,7 +84,7 @@ impl Decoder {
             return if flags.address.registry.is_some() { usage("--registry requires --decode") } else { Ok(None) };
         }
         let decodes = [super::Part::Key, super::Part::Value].map(|part| flags.decode.contains(&part));
-        Ok(Some(Self { client: client(&flags.address, settings, context)?, decodes }))
+        Ok(Some(Self { client: client(&flags.address, settings, context)?, decodes, has_iso_times: flags.iso_times }))
     }
 
     /// The inner error is a fault of the record. The outer one is the registry's, so the record must not be skipped.
@@ -77,7 +92,7 @@ impl Decoder {
         let mut decoded = Converted::default();
         for (index, bytes) in [record.key(), record.value()].into_iter().enumerate().filter(|(index, _)| self.decodes[*index]) {
             let part = PARTS[index];
-            decoded[index] = match bytes.map(|bytes| self.client.decode_json(bytes, part.find_header(record.headers()))).transpose() {
+            decoded[index] = match bytes.map(|bytes| self.json(bytes, part.find_header(record.headers()))).transpose() {
                 Ok(json) => json.map(String::into_bytes),
                 Err(error) if matches!(error.kind(), ErrorKind::Data | ErrorKind::Schema | ErrorKind::Registry(40403)) => {
                     return Ok(Err(format!("{}: {error}", part.name())));
@@ -86,6 +101,13 @@ impl Decoder {
             };
         }
         Ok(Ok(decoded))
+    }
+
+    fn json(&self, bytes: &[u8], header: Option<&[u8]>) -> milena_schema::Result<String> {
+        let payload = self.client.read(bytes, header)?;
+        let readable = self.has_iso_times.then(|| payload.schema.decode_readable_json(payload.bytes, &payload.indexes).ok()).flatten();
+        // The client's error names the schema.
+        readable.map_or_else(|| self.client.decode_json(bytes, header), Ok)
     }
 }
 

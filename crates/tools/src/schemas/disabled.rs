@@ -37,3 +37,7 @@ impl Encoder {
         match *self {}
     }
 }
+
+pub(crate) fn has_subject(_: &str, _: &Settings, _: &mut Context) -> bool {
+    false
+}

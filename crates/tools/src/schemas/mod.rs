@@ -2,13 +2,37 @@
 
 #[cfg_attr(not(feature = "schemas"), path = "disabled.rs")]
 mod codecs;
+#[cfg(feature = "schemas")]
+mod health;
 
-pub(crate) use self::codecs::{Decoder, Encoder};
+pub(crate) use self::codecs::{Decoder, Encoder, has_subject};
 #[cfg(feature = "schemas")]
 pub(crate) use self::codecs::{client, definition, failure};
 
 /// The names of the headers that may hold the schema ID of a key and of a value.
 pub(crate) const ID_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
+
+#[cfg(feature = "schemas")]
+const URL: &str = "schema.registry.url";
+
+/// The state of one node of a schema registry.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RegistryHealth {
+    pub url: String,
+    /// `None` if it could not be asked, as it may listen only on another network, or with TLS.
+    pub is_ready: Option<bool>,
+    pub detail: String,
+}
+
+/// Asks the registry that the client `options` name, or else those in the brokers. A build without schemas asks none.
+#[cfg_attr(not(feature = "schemas"), expect(unused_variables, clippy::unused_async, reason = "it has the same signature in both builds"))]
+pub async fn registry_health(admin: &milena_client::admin::Admin, options: Vec<(String, String)>) -> Vec<RegistryHealth> {
+    #[cfg(feature = "schemas")]
+    return health::check(admin, options).await;
+    #[cfg(not(feature = "schemas"))]
+    Vec::new()
+}
 
 /// A new key and value. `None` leaves that part of the record as it is.
 pub(crate) type Converted = [Option<Vec<u8>>; 2];
@@ -34,6 +58,9 @@ pub(crate) struct Decoding {
     #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',', num_args = 0..=1, require_equals = true, default_missing_value = "value")]
     #[arg(conflicts_with_all = ["formatter", "key_deserializer", "value_deserializer"])]
     decode: Vec<Part>,
+    /// Print Avro's dates and times as text in ISO 8601 instead of as numbers.
+    #[arg(long, requires = "decode")]
+    iso_times: bool,
     #[command(flatten)]
     address: Address,
 }

@@ -141,6 +141,11 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let mut settings = settings(&mut arguments, context)?;
     bounds.configure(&arguments, &mut settings, context.mode)?;
     let decoder = Decoder::new(&bounds.decoding, &settings, context)?;
+    if let Some(topic) =
+        arguments.topic.as_ref().filter(|topic| decoder.is_none() && crate::schemas::has_subject(topic, &settings, context))
+    {
+        context.note(format!("The topic {topic} has a schema. Add --decode to print its values as JSON."));
+    }
     let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;
     let is_missing = source::check_topic(&consumer, &arguments, &bounds, context).await?;
     // JSON is the input of copies, which cannot tell an aborted record from a committed one.

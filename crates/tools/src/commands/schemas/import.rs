@@ -41,7 +41,8 @@ type Place = (String, i64);
 struct Version {
     id: i64,
     definition: Definition,
-    rule_set: Value,
+    /// If the source has GUIDs.
+    guid: Option<String>,
     is_deleted: bool,
 }
 
@@ -71,10 +72,15 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
     }
     let mut failed = 0;
     for place @ (subject, number) in missing {
-        let Version { id, definition, rule_set, .. } = &wanted[place];
+        let Version { id, definition, guid, .. } = &wanted[place];
         let mut body = serde_json::to_value(definition).map_err(|error| Failure::Rejected(error.to_string()))?;
-        (body["id"], body["version"], body["ruleSet"]) = ((*id).into(), (*number).into(), rule_set.clone());
+        (body["id"], body["version"]) = ((*id).into(), (*number).into());
         let posted = target.request(Method::POST, &["subjects", subject, "versions"], &[], Some(&body));
+        if let (Some(guid), Ok(_)) = (guid, &posted)
+            && ![definition.guid(), definition.former_guid()].iter().any(|known| known.to_string() == *guid)
+        {
+            context.warn(format!("ID {id} of {subject:?} has the GUID {guid} only in the source, so records that carry it are unreadable"));
+        }
         failed += report(posted, &format!("version {number} of {subject:?}, with ID {id}"), context)?;
     }
     if failed > 0 {
@@ -126,9 +132,9 @@ fn read_all(client: &RegistryClient) -> Result<Versions> {
             let malformed = || Failure::Rejected(format!("a response for {subject:?} is not a version of that subject"));
             let (id, number) =
                 entry["id"].as_i64().zip(entry["version"].as_i64()).filter(|_| entry["subject"] == subject).ok_or_else(malformed)?;
-            let (rule_set, is_deleted) = (entry["ruleSet"].clone(), !live.contains(&entry["version"]));
+            let (guid, is_deleted) = (entry["guid"].as_str().map(str::to_owned), !live.contains(&entry["version"]));
             let definition = serde_json::from_value(entry).map_err(|_| malformed())?;
-            versions.insert((subject.to_owned(), number), Version { id, definition, rule_set, is_deleted });
+            versions.insert((subject.to_owned(), number), Version { id, definition, guid, is_deleted });
         }
     }
     Ok(versions)
@@ -187,7 +193,7 @@ fn references_first(versions: &Versions) -> Vec<&Place> {
             pending.push((place, true));
             for reference in &versions[place].definition.references {
                 let prefix = if context_of(&reference.subject).is_empty() { context_of(&place.0) } else { "" };
-                let target = (format!("{prefix}{}", reference.subject), reference.version.into());
+                let target = (format!("{prefix}{}", reference.subject.trim_start_matches(":.:")), reference.version.into());
                 pending.extend(versions.get_key_value(&target).map(|(target, _)| (target, false)));
             }
         }

@@ -83,9 +83,9 @@ enum Command {
 struct Candidate {
     /// The subject, such as orders-value for the values of the topic orders.
     subject: String,
-    /// An .avsc, .proto or .json file.
+    /// An .avsc, .proto or .json file. It may also hold the body of a request, or the output of `get --output json`.
     file: PathBuf,
-    /// avro, protobuf or json [default: by the file's extension]
+    /// avro, protobuf or json [default: by the file's content or extension]
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<Format>,
     /// A schema that this one refers to, by its Avro name, import path or $ref URL. VERSION may be latest. May be repeated.
@@ -201,7 +201,8 @@ fn list(client: &RegistryClient, subject: Option<&str>, includes_deleted: bool, 
 impl Candidate {
     fn post(&self, client: &RegistryClient, path: &[&str]) -> Result<Value> {
         let mut definition: Definition = definition(&self.file, self.kind)?;
-        definition.references.clone_from(&self.reference);
+        definition.references.retain(|own| self.reference.iter().all(|given| given.name != own.name));
+        definition.references.extend_from_slice(&self.reference);
         let body = serde_json::to_value(definition).map_err(|error| Failure::Rejected(error.to_string()))?;
         client.request(Method::POST, path, &[("normalize", flag(self.normalize)), ("verbose", "true")], Some(&body)).map_err(failure)
     }

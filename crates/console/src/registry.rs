@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use axum::http::StatusCode;
 use milena_client::ConsumerRecord;
 use milena_config::properties::Properties;
-use milena_schema::client::{Method, RegistryClient};
+use milena_schema::client::{Method, RegistryClient, SchemaCodec};
 use milena_schema::wire::{Framed, Part, SchemaId};
-use milena_schema::{ErrorKind, Schema};
-use serde_json::Value;
+use milena_schema::{ErrorKind, Schema, cost};
+use serde_json::{Value, json};
 
 use crate::failure::{Failure, Result};
 use crate::settings::invalid;
@@ -28,6 +28,14 @@ pub(crate) struct Registry(Vec<(String, String)>);
 pub(crate) struct Schemas {
     client: Option<RegistryClient>,
     found: Arc<Mutex<HashMap<SchemaId, milena_schema::Result<Arc<Schema>>>>>,
+}
+
+/// How Avro's decimals, dates and times are decoded.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Notation {
+    #[default]
+    Text,
+    Numbers,
 }
 
 impl Registry {
@@ -51,16 +59,50 @@ impl Registry {
 
 /// `None` if the registry has no such subject, version or config.
 pub(crate) async fn get(client: Option<&RegistryClient>, path: &[&str], query: &'static [(&str, &str)]) -> Result<Option<Value>> {
-    let client = client.ok_or_else(|| Failure::not_found("no schema registry is configured"))?.clone();
+    send(client, Method::GET, path, query, None).await
+}
+
+/// As [`get`], for any request.
+pub(crate) async fn send(
+    client: Option<&RegistryClient>,
+    method: Method,
+    path: &[&str],
+    query: &'static [(&str, &str)],
+    body: Option<Value>,
+) -> Result<Option<Value>> {
     let path: Vec<String> = path.iter().map(|segment| (*segment).to_owned()).collect();
-    let call =
-        tokio::task::spawn_blocking(move || client.request(Method::GET, &path.iter().map(String::as_str).collect::<Vec<_>>(), query, None));
-    match call.await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))? {
+    call(client, move |client| client.request(method, &path.iter().map(String::as_str).collect::<Vec<_>>(), query, body.as_ref())).await
+}
+
+/// Encodes `json` with the latest version of the topic's subject.
+pub(crate) async fn encode(client: Option<&RegistryClient>, topic: &str, part: Part, json: String) -> Result<Vec<u8>> {
+    let (topic, subject) = (topic.to_owned(), format!("{topic}-{}", part.name()));
+    let missing = Failure::not_found(format_args!("subject {subject} does not exist"));
+    let encoded = call(client, move |client| {
+        let id = client.version(&subject, None)?.id;
+        // The console may share its process with a broker.
+        let schema = client.schema(SchemaId::Id(id))?;
+        cost::of_validator(&schema).and_then(|_| cost::check_validation(&schema, json.as_bytes()))?;
+        SchemaCodec::new(client.clone()).schema_id(id).encode_json(&topic, part, &json)
+    });
+    encoded.await?.ok_or(missing)
+}
+
+async fn call<T: Send + 'static>(
+    client: Option<&RegistryClient>,
+    work: impl FnOnce(&RegistryClient) -> milena_schema::Result<T> + Send + 'static,
+) -> Result<Option<T>> {
+    let client = client.ok_or_else(|| Failure::not_found("no schema registry is configured"))?.clone();
+    match tokio::task::spawn_blocking(move || work(&client))
+        .await
+        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
+    {
         Ok(value) => Ok(Some(value)),
         Err(error) => match error.kind() {
             ErrorKind::Registry(40400..40500) => Ok(None),
             ErrorKind::Registry(403 | 40300..40400) => Err(Failure::forbidden(error)),
-            ErrorKind::Config | ErrorKind::Registry(42200..42300) => Err(Failure::invalid(error)),
+            ErrorKind::Registry(409 | 40901) => Err(Failure::new(StatusCode::CONFLICT, error)),
+            ErrorKind::Config | ErrorKind::Data | ErrorKind::TooLarge | ErrorKind::Registry(42200..42300) => Err(Failure::invalid(error)),
             // Passing a 401 on would end the user's console session.
             _ => Err(Failure::new(StatusCode::BAD_GATEWAY, error)),
         },
@@ -98,15 +140,28 @@ impl Schemas {
         }
     }
 
+    /// The format and the ID or GUID of the schema that a key or value names, if that is known.
+    pub(crate) fn describe(&self, part: Part, record: &ConsumerRecord) -> Option<Value> {
+        let id = framed(part, record)?.id;
+        let format = lock(&self.found).get(&id)?.as_ref().ok()?.format();
+        Some(match id {
+            SchemaId::Id(id) => json!({ "format": format, "id": id }),
+            SchemaId::Guid(guid) => json!({ "format": format, "id": guid.to_string() }),
+        })
+    }
+
     /// The JSON form of a key or value, or why there is none. `None` if it does not name a registered schema.
-    pub(crate) fn decode(&self, part: Part, record: &ConsumerRecord) -> Option<std::result::Result<String, String>> {
+    pub(crate) fn decode(&self, part: Part, record: &ConsumerRecord, notation: Notation) -> Option<std::result::Result<String, String>> {
         let framed = self.client.as_ref().and_then(|_| framed(part, record))?;
         let found = lock(&self.found).get(&framed.id).cloned();
         let decoded = match found {
             None => return Some(Err(format!("the records name more than {MAX_LOOKUPS} schema IDs; this one was not looked up"))),
             Some(Err(error)) if error.kind() == ErrorKind::Registry(40403) => return None,
             Some(Err(error)) => return Some(Err(error.to_string())),
-            Some(Ok(schema)) => framed.split(schema.format()).and_then(|(indexes, payload)| schema.decode_json(payload, &indexes)),
+            Some(Ok(schema)) => framed.split(schema.format()).and_then(|(indexes, payload)| match notation {
+                Notation::Text => schema.decode_readable_json(payload, &indexes),
+                Notation::Numbers => schema.decode_numeric_json(payload, &indexes),
+            }),
         };
         Some(decoded.map_err(|error| format!("{}: {error}", framed.id)))
     }

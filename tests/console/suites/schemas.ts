@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { expectRows, fill, follow, inspect, page, see } from "../support/browser";
+import { act, click, dialog, expectRows, fill, follow, inspect, page, see } from "../support/browser";
 import { Cluster, embeddedConsole } from "../support/cluster";
 import { file, Milena, run } from "../support/process";
 
@@ -36,6 +36,56 @@ export function schemas(): void {
     await fill({ "JSON fields": 'value.note == "urgent"' });
     await page.keyboard.press("Enter");
     await expectRows("Records", [/"id":2/]);
+    await page.goto((await Cluster.get()).url);
+  });
+
+  it("creates, checks and deletes schemas, and produces and filters with them", async (test) => {
+    const options = ["listeners=PLAINTEXT://127.0.0.1:0", "log.dirs=bills-data", "metrics.listener=", "registry.listener=127.0.0.1:0"];
+    const server = new Milena("server", file("bills", ...options), ...embeddedConsole());
+    test.after(() => server.kill());
+    const url = await server.printed(/console_started url=(\S+)\n/);
+    const bootstrap = await server.printed(/listening listener=PLAINTEXT address=(\S+)\n/);
+    const registry = await server.printed(/registry_started url=(\S+)\n/);
+    const total = { name: "total", type: { type: "bytes", logicalType: "decimal", precision: 9, scale: 2 } };
+    const at = { name: "at", type: { type: "long", logicalType: "timestamp-millis" } };
+    const bill = (...more: object[]) => JSON.stringify({ type: "record", name: "Bill", fields: [total, at, ...more] });
+    await page.goto(`${url}/schemas`);
+    await act("Create schema", { Subject: "bills-value", Schema: bill() }, "Register");
+    await see("bills-value has the schema with ID 1.");
+    await click("New version");
+    await fill({ Schema: bill({ name: "note", type: "string" }) });
+    await click("Check");
+    await see("needs a default", dialog());
+    await inspect("schema-check");
+    await fill({ Schema: bill({ name: "note", type: "string", default: "" }) });
+    await click("Check");
+    await see("valid and compatible", dialog());
+    await click("Register");
+    await act("Delete version 2", { "Type its name to confirm": "bills-value" }, "Delete version");
+    await see("Deleted version 2 of bills-value.");
+
+    await run(["topics", "create", "bills", "-p", "1", "-b", bootstrap]);
+    await page.goto(`${url}/topics/bills`);
+    await act("Produce", { Value: '{"total": "9.999", "at": 0}' }, "Produce");
+    await see(/field total: expected a decimal/i, dialog());
+    await fill({ "Value format": "Text" });
+    await see("cannot read plain text", dialog());
+    await fill({ Value: '{"total": "99.50", "at": 0}', "Value format": "JSON as Avro, ID 1" });
+    await click("Produce");
+    await expectRows("Records", [/Avro, ID 1.*"1970-01-01T00:00:00Z"/]);
+    await act("Produce", { Value: '{"total": 100.5, "at": "2024-05-06T19:30:00+02:00"}' }, "Produce");
+    await expectRows("Records", 2);
+    const consumed = await run(["consume", "bills", "--to-end", "--decode", "-b", bootstrap, "--registry", registry]);
+    assert.equal(consumed, '{"total":"99.50","at":0}\n{"total":"100.50","at":1715016600000}\n');
+    const filters = ["value.total > 100", "value.total <= 100", "value.at > 2024-05-06T18:00:00+02:00", "value.at < 1000"];
+    for (const [index, filter] of filters.entries()) {
+      await fill({ "JSON fields": filter });
+      await page.keyboard.press("Enter");
+      await expectRows("Records", [index % 2 ? /99\.50/ : /100\.50/]);
+    }
+    await page.goto(`${url}/schemas/bills-value`);
+    await act("Delete subject", { "Type its name to confirm": "bills-value" }, "Delete subject");
+    await see("No schemas yet");
     await page.goto((await Cluster.get()).url);
   });
 }

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use milena_client::{ConsumerRecord, ProducerRecord, TopicPartition};
+use milena_schema::wire;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -24,7 +25,7 @@ use crate::records::export::{self, Selection};
 use crate::records::outcome::{Outcomes, Unmarked};
 use crate::records::scan::{Request, Scan};
 use crate::records::view::{DETAIL, record_json};
-use crate::registry::Schemas;
+use crate::registry::{self, Schemas};
 use crate::session::{Session, User};
 use crate::{App, records};
 
@@ -61,6 +62,8 @@ pub(super) struct NewRecord {
 enum Data {
     Text(String),
     Base64(String),
+    /// JSON, to be encoded with the latest schema of the topic.
+    Schema(String),
 }
 
 pub(super) async fn scan(
@@ -155,8 +158,8 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
     if let Some(index) = new.partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
         return Err(Failure::invalid(format_args!("topic {name} has no partition {index}")));
     }
-    let key = new.key.map(|data| data.decode("key")).transpose()?;
-    let value = new.value.map(|data| data.decode("value")).transpose()?;
+    let key = Data::bytes(new.key, wire::Part::Key, &name, &session).await?;
+    let value = Data::bytes(new.value, wire::Part::Value, &name, &session).await?;
     let record = key.iter().fold(ProducerRecord::new(&name), ProducerRecord::key);
     let record = value.iter().fold(record, ProducerRecord::value);
     let record = new.partition.into_iter().fold(record, ProducerRecord::partition);
@@ -183,12 +186,15 @@ impl Address {
 }
 
 impl Data {
-    fn decode(self, part: &str) -> Result<Vec<u8>> {
-        match self {
-            Self::Text(text) => Ok(text.into_bytes()),
-            Self::Base64(text) => BASE64_STANDARD
+    async fn bytes(data: Option<Self>, part: wire::Part, topic: &str, session: &Session) -> Result<Option<Vec<u8>>> {
+        match data {
+            None => Ok(None),
+            Some(Self::Text(text)) => Ok(Some(text.into_bytes())),
+            Some(Self::Base64(text)) => BASE64_STANDARD
                 .decode(text.split_whitespace().collect::<String>())
-                .map_err(|error| Failure::invalid(format_args!("the {part} is not valid Base64: {error}"))),
+                .map(Some)
+                .map_err(|error| Failure::invalid(format_args!("the {} is not valid Base64: {error}", part.name()))),
+            Some(Self::Schema(json)) => registry::encode(session.registry.as_ref(), topic, part, json).await.map(Some),
         }
     }
 }

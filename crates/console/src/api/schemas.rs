@@ -2,18 +2,34 @@
 
 use axum::Json;
 use axum::extract::Query;
+use milena_schema::client::Method;
+use milena_schema::{Format, file};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Named, Paging};
-use crate::failure::{Failure, Reply};
-use crate::registry::get;
+use super::{Named, Paging, done};
+use crate::failure::{Failure, Reply, Result};
+use crate::registry::{get, send};
 use crate::session::User;
 
 #[derive(Deserialize)]
 pub(super) struct Version {
     name: String,
     version: u32,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Deletion {
+    name: String,
+    /// All versions if it is absent.
+    version: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Candidate {
+    format: Format,
+    text: String,
 }
 
 pub(super) async fn list(User(session): User, Query(paging): Query<Paging>) -> Reply {
@@ -34,4 +50,41 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
 pub(super) async fn version(User(session): User, Query(Version { name, version }): Query<Version>) -> Reply {
     let entry = get(session.registry.as_ref(), &["subjects", &name, "versions", &version.to_string()], &[("deleted", "true")]).await?;
     entry.map(Json).ok_or_else(|| Failure::not_found(format_args!("subject {name} has no version {version}")))
+}
+
+/// The latest version of the subjects of a topic's keys and values.
+pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    let latest = async |part: &str| {
+        let entry = get(session.registry.as_ref(), &["subjects", &format!("{name}-{part}"), "versions", "latest"], &[]).await?;
+        Ok::<_, Failure>(entry.map(|it| json!({ "format": it["schemaType"].as_str().unwrap_or("AVRO"), "id": it["id"] })))
+    };
+    Ok(Json(json!({ "key": latest("key").await?, "value": latest("value").await? })))
+}
+
+pub(super) async fn check(User(session): User, Query(Named { name }): Query<Named>, Json(candidate): Json<Candidate>) -> Reply {
+    let path = ["compatibility", "subjects", &name, "versions"];
+    let verdict = send(session.registry.as_ref(), Method::POST, &path, &[("verbose", "true")], Some(candidate.body()?)).await?;
+    let verdict = verdict.ok_or_else(|| Failure::not_found(format_args!("subject {name} does not exist")))?;
+    Ok(Json(json!({ "compatible": verdict["is_compatible"], "reasons": verdict["messages"].as_array().cloned().unwrap_or_default() })))
+}
+
+pub(super) async fn register(User(session): User, Query(Named { name }): Query<Named>, Json(candidate): Json<Candidate>) -> Reply {
+    let registered = send(session.registry.as_ref(), Method::POST, &["subjects", &name, "versions"], &[], Some(candidate.body()?)).await?;
+    let registered = registered.ok_or_else(|| Failure::not_found("the registry does not have a subject that the schema refers to"))?;
+    Ok(Json(json!({ "id": registered["id"], "version": registered["version"] })))
+}
+
+/// A soft deletion, so that records stay readable.
+pub(super) async fn delete(User(session): User, Query(Deletion { name, version }): Query<Deletion>) -> Reply {
+    let version = version.map(|number| number.to_string());
+    let path: Vec<&str> = ["subjects", &name].into_iter().chain(version.iter().flat_map(|number| ["versions", number])).collect();
+    let deleted = send(session.registry.as_ref(), Method::DELETE, &path, &[], None).await?;
+    deleted.ok_or_else(|| Failure::not_found(format_args!("subject {name} or that version does not exist")))?;
+    done()
+}
+
+impl Candidate {
+    fn body(&self) -> Result<Value> {
+        file::read(&self.text, None, Some(self.format)).map(|definition| json!(definition)).map_err(Failure::invalid)
+    }
 }

@@ -7,7 +7,7 @@ use milena_client::ConsumerRecord;
 use milena_schema::wire::Part;
 use serde::Deserialize;
 
-use crate::registry::Schemas;
+use crate::registry::{Notation, Schemas};
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -30,6 +30,8 @@ enum Decoder {
 pub(crate) struct Decoders {
     key: Decoder,
     value: Decoder,
+    #[serde(skip)]
+    pub(super) notation: Notation,
 }
 
 /// A key or value that is not null.
@@ -55,12 +57,12 @@ impl Decoders {
         let (family, key) = (family(record.topic()), record.key().unwrap_or_default());
         let key_form = |bytes| match family {
             Some(family) if self.key == Decoder::Auto => internal_key(family, bytes).into(),
-            None if self.key == Decoder::Auto => schemas.decode(Part::Key, record).map_or(Form::Raw, Form::from),
+            None if self.key == Decoder::Auto => schemas.decode(Part::Key, record, self.notation).map_or(Form::Raw, Form::from),
             _ => self.key.form(bytes),
         };
         let value_form = |bytes| match family {
             Some(family) if self.value == Decoder::Auto => internal_value(family, key, bytes).into(),
-            None if self.value == Decoder::Auto => schemas.decode(Part::Value, record).map_or(Form::Raw, Form::from),
+            None if self.value == Decoder::Auto => schemas.decode(Part::Value, record, self.notation).map_or(Form::Raw, Form::from),
             _ => self.value.form(bytes),
         };
         [

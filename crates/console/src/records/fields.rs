@@ -6,12 +6,16 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use regex::Regex;
 use serde_json::value::RawValue;
 
 /// Each step parses its part of the document again.
 const MAX_STEPS: usize = 16;
 const OPERATORS: &str = "==, !=, <, <=, >, >=, contains, exists or missing";
+
+/// A key and a value.
+pub(super) type Contents<'a> = [Option<&'a [u8]>; 2];
 
 /// Matches if all conditions of one alternative hold.
 #[derive(Debug)]
@@ -45,8 +49,8 @@ enum Test {
 #[derive(Debug)]
 enum Scalar {
     Text(String),
-    Integer(i128),
-    Float(f64),
+    /// As JSON writes it.
+    Number(String),
     Boolean(bool),
     Null,
     /// An object or an array, which equals nothing.
@@ -79,8 +83,14 @@ impl FieldFilter {
         }
     }
 
-    pub(super) fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
-        self.0.iter().any(|all| all.iter().all(|it| it.holds(if it.is_on_key { key } else { value })))
+    pub(super) fn has_numbers(&self) -> bool {
+        self.0.iter().flatten().any(|condition| condition.test.has_number())
+    }
+
+    /// A condition with a number reads `numeric`, and any other reads `shown`.
+    pub(super) fn matches(&self, shown: Contents<'_>, numeric: Contents<'_>) -> bool {
+        let content = |it: &Condition| (if it.test.has_number() { numeric } else { shown })[usize::from(!it.is_on_key)];
+        self.0.iter().any(|all| all.iter().all(|it| it.holds(content(it))))
     }
 }
 
@@ -191,6 +201,10 @@ fn any_field(json: &RawValue, path: &[Step], test: &dyn Fn(&Scalar) -> bool) -> 
 }
 
 impl Test {
+    fn has_number(&self) -> bool {
+        matches!(self, Self::Equal(Scalar::Number(_)) | Self::NotEqual(Scalar::Number(_)) | Self::Ordered(Scalar::Number(_), _))
+    }
+
     /// [`Condition::holds`] negates the result for `Missing`.
     fn accepts(&self, field: &Scalar) -> bool {
         match self {
@@ -210,23 +224,44 @@ impl Scalar {
             "true" => Self::Boolean(true),
             "false" => Self::Boolean(false),
             text if text.starts_with('"') => serde_json::from_str(text).map_or(Self::Composite, Self::Text),
-            text => text.parse().map(Self::Integer).or_else(|_| text.parse().map(Self::Float)).unwrap_or(Self::Composite),
+            text if text.starts_with(['{', '[']) => Self::Composite,
+            text => Self::Number(text.to_owned()),
         }
     }
 
     /// `None` for values of different types.
     fn compare(&self, other: &Self) -> Option<Ordering> {
         match (self, other) {
-            (Self::Text(a), Self::Text(b)) => Some(a.cmp(b)),
-            (Self::Integer(a), Self::Integer(b)) => Some(a.cmp(b)),
-            (Self::Integer(a), Self::Float(b)) => (*a as f64).partial_cmp(b),
-            (Self::Float(a), Self::Integer(b)) => a.partial_cmp(&(*b as f64)),
-            (Self::Float(a), Self::Float(b)) => a.partial_cmp(b),
+            (Self::Text(a), Self::Text(b)) => Some(moment(b).and_then(|b| Some(moment(a)?.cmp(&b))).unwrap_or_else(|| a.cmp(b))),
+            (Self::Number(a), Self::Number(b)) => compare_numbers(a, b),
             (Self::Boolean(a), Self::Boolean(b)) => Some(a.cmp(b)),
             (Self::Null, Self::Null) => Some(Ordering::Equal),
             _ => None,
         }
     }
+}
+
+/// A date, a timestamp or a time of day in ISO 8601. Without a zone, it is in UTC.
+fn moment(text: &str) -> Option<(Option<NaiveDate>, NaiveTime)> {
+    let zoned = DateTime::parse_from_rfc3339(text).map(|it| it.naive_utc());
+    let dated = zoned.or_else(|_| text.parse::<NaiveDateTime>()).or_else(|_| text.parse::<NaiveDate>().map(NaiveDateTime::from));
+    dated.map(|it| (Some(it.date()), it.time())).or_else(|_| text.parse().map(|time| (None, time))).ok()
+}
+
+/// Exact for any number of digits. `None` unless both are numbers as JSON writes them.
+fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {
+    // The sign, the exponent of the first digit, and the digits without zeros at either end.
+    let parts = |text: &str| {
+        let found = token!(r"^(-?)(0|[1-9][0-9]*)(?:\.([0-9]+))?(?:[eE]([-+]?[0-9]{1,9}))?$").captures(text)?;
+        let group = |index| found.get(index).map_or("", |it| it.as_str());
+        let digits = [group(2), group(3)].concat();
+        let significant = digits.trim_start_matches('0');
+        let exponent = group(4).parse().unwrap_or(0) + significant.len() as i64 - group(3).len() as i64;
+        let sign = if group(1).is_empty() { 1 } else { -1 };
+        Some(if significant.is_empty() { (0, 0, String::new()) } else { (sign, exponent, significant.trim_end_matches('0').to_owned()) })
+    };
+    let (a, b) = (parts(a)?, parts(b)?);
+    Some(if a.0 < 0 && b.0 < 0 { b.cmp(&a) } else { a.cmp(&b) })
 }
 
 #[cfg(test)]
@@ -239,7 +274,27 @@ mod tests {
         "items": [{"sku": "A-1"}, {"sku": "B-2", "count": 3}]} "#;
 
     fn matches(filter: &str, key: Option<&str>, value: &str) -> bool {
-        FieldFilter::parse(filter).unwrap().matches(key.map(str::as_bytes), Some(value.as_bytes()))
+        let contents = [key.map(str::as_bytes), Some(value.as_bytes())];
+        FieldFilter::parse(filter).unwrap().matches(contents, contents)
+    }
+
+    #[test]
+    fn decimals_and_times_compare_by_value() {
+        let numbers = ["-1e30", "-10.5", "-9", "-0.001", "0", "1e-5", "9.99", "100", "12345678901234567890.01", "12345678901234567890.02"];
+        let times = ["2024-01-01", "2024-01-01T03:00:00+02:00", "2024-01-01T02:00:00Z", "2024-01-01T02:00:00.500Z"];
+        for (ascending, quote) in [(&numbers[..], ""), (&times, "\""), (&["09:00:00", "09:00:00.001"], "\"")] {
+            for (left, right) in (0..ascending.len()).flat_map(|left| (0..ascending.len()).map(move |right| (left, right))) {
+                let holds = |operator| {
+                    matches(
+                        &format!("value.a {operator} {}", ascending[right]),
+                        None,
+                        &format!("{{\"a\":{quote}{}{quote}}}", ascending[left]),
+                    )
+                };
+                assert_eq!([holds("<"), holds("=="), holds(">")], [left < right, left == right, left > right], "{left} and {right}");
+            }
+        }
+        assert!(matches("value.a == 100 and value.b != 7 and value.c == -0", None, r#"{"a":100.00,"b":"7","c":0.0}"#));
     }
 
     #[test]
@@ -305,7 +360,8 @@ mod tests {
         fn missing_is_the_opposite_of_exists(path in r#"(key|value)(\.id|\.items|\[\*\]|\[1\]|\[|\]|"|'|\\|\.|é| |=|<|1| or key){0,6}"#) {
             let results = ["exists", "missing"].map(|test| FieldFilter::parse(&format!("{path} {test}")));
             if let [Ok(exists), Ok(missing)] = results && exists.0.len() == 1 && matches!(exists.0[0][0].test, Test::Exists) {
-                prop_assert_ne!(exists.matches(None, Some(ORDER.as_bytes())), missing.matches(None, Some(ORDER.as_bytes())));
+                let contents = [None, Some(ORDER.as_bytes())];
+                prop_assert_ne!(exists.matches(contents, contents), missing.matches(contents, contents));
             }
         }
     }

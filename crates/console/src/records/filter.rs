@@ -10,9 +10,9 @@ use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::decode::{Decoded, Decoders};
-use super::fields::FieldFilter;
+use super::fields::{Contents, FieldFilter};
 use crate::failure::{Failure, Result};
-use crate::registry::Schemas;
+use crate::registry::{Notation, Schemas};
 
 const MAX_PATTERN_BYTES: usize = 1000;
 const MAX_COMPILED_BYTES: usize = 1 << 20;
@@ -91,7 +91,19 @@ impl Filter {
                 || (covers(Scope::Value) && found(value))
                 || (covers(Scope::Headers) && record.headers().any(|(name, value)| found(Some(name)) || found(value)))
         });
-        has_text && self.fields.as_ref().is_none_or(|fields| fields.matches(key, value))
+        has_text && self.fields.as_ref().is_none_or(|fields| self.has_fields(fields, record, [key, value]))
+    }
+
+    /// A condition with a number sees decimals and times as numbers, and any other sees them as they are shown.
+    fn has_fields(&self, fields: &FieldFilter, record: &ConsumerRecord, shown: Contents<'_>) -> bool {
+        if !fields.has_numbers() {
+            return fields.matches(shown, shown);
+        }
+        let mut decoders = self.decoders;
+        decoders.notation = Notation::Numbers;
+        let decoded = decoders.decode(record, &self.schemas);
+        let contents = decoded.each_ref().map(|part| part.as_ref().map(Decoded::content));
+        fields.matches(shown, contents.each_ref().map(Option::as_deref))
     }
 }
 

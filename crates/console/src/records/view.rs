@@ -2,6 +2,7 @@
 
 use milena_admin::dead_letters::{DeadLetter, Field};
 use milena_client::ConsumerRecord;
+use milena_schema::wire::Part;
 use serde_json::{Value, json};
 
 use super::decode::{Decoded, Decoders, Form};
@@ -21,7 +22,12 @@ pub(crate) const SUMMARY: Limits = Limits { field_bytes: 240, headers: 0, header
 pub(crate) const DETAIL: Limits = Limits { field_bytes: 64 << 10, headers: 100, header_bytes: 2 << 10 };
 
 pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, schemas: &Schemas, limits: &Limits) -> Value {
-    let [key, value] = decoders.decode(record, schemas).map(|part| part.map(|part| decoded_field(&part, limits.field_bytes)));
+    let [mut key, mut value] = decoders.decode(record, schemas).map(|part| part.map(|part| decoded_field(&part, limits.field_bytes)));
+    for (part, field) in [(Part::Key, &mut key), (Part::Value, &mut value)] {
+        if let (Some(field), Some(schema)) = (field, schemas.describe(part, record)) {
+            field["schema"] = schema;
+        }
+    }
     let header = |(name, value)| json!({ "name": field(Some(name), limits.header_bytes), "value": field(value, limits.header_bytes) });
     json!({
         "partition": record.partition(),

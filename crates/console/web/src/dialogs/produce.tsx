@@ -1,11 +1,15 @@
 // Produces one record.
 
 import { useState } from "preact/hooks";
-import { change, url } from "../api";
+import { change, url, useApi } from "../api";
 import { FormDialog } from "../components/dialog";
 import { Field, Input, optionalNumber, Select, TextArea } from "../components/fields";
+import { Notice } from "../components/states";
 import { parsePairs } from "../properties";
 import { recordsChanged } from "../records/browser";
+import { schemaLabel } from "../records/payload";
+import type { SchemaName } from "../records/scan";
+import { useSession } from "../session";
 import type { TopicSummary } from "../types";
 
 const KEY_FORMATS = [
@@ -14,11 +18,21 @@ const KEY_FORMATS = [
 ] as const;
 const VALUE_FORMATS = [...KEY_FORMATS, ["null", "Null (tombstone)"]] as const;
 
+function withSchema(schema: SchemaName | null | undefined, formats: readonly (readonly [string, string])[]) {
+  return schema ? [["schema", `JSON as ${schemaLabel(schema)}`] as const, ...formats] : formats;
+}
+
 export function Produce({ topic }: { topic: TopicSummary }) {
+  const target = useSession().hasRegistry ? url("topic/schemas", { name: topic.name }) : undefined;
+  const schemas = useApi<Record<"key" | "value", SchemaName | null>>(target, { poll: false });
+  const isLoading = target !== undefined && !schemas.data && !schemas.error;
   const [key, setKey] = useState("");
-  const [keyFormat, setKeyFormat] = useState("text");
+  const [chosenKeyFormat, setKeyFormat] = useState<string>();
+  const keyFormat = chosenKeyFormat ?? (schemas.data?.key ? "schema" : "text");
   const [value, setValue] = useState("");
-  const [valueFormat, setValueFormat] = useState("text");
+  const [chosenValueFormat, setValueFormat] = useState<string>();
+  const valueFormat = chosenValueFormat ?? (schemas.data?.value ? "schema" : "text");
+  const skipsSchema = (schemas.data?.key && keyFormat === "text") || (schemas.data?.value && valueFormat === "text");
   const [headers, setHeaders] = useState("");
   const [partition, setPartition] = useState("");
   const produce = async () => {
@@ -32,7 +46,9 @@ export function Produce({ topic }: { topic: TopicSummary }) {
     return `Produced offset ${stored.offset} of partition ${stored.partition}.`;
   };
   return (
-    <FormDialog title={`Produce to ${topic.name}`} class="wide" submit="Produce" onSubmit={produce}>
+    <FormDialog title={`Produce to ${topic.name}`} class="wide" submit="Produce" disabled={isLoading} onSubmit={produce}>
+      {schemas.error && <Notice tone="warn">It is unknown whether this topic has a schema: {schemas.error.message}</Notice>}
+      {skipsSchema && <Notice tone="warn">This topic has a schema. Consumers that expect it cannot read plain text.</Notice>}
       <Field label="Key" hint="An empty key is sent as null.">
         <Input value={key} set={setKey} />
       </Field>
@@ -44,10 +60,10 @@ export function Produce({ topic }: { topic: TopicSummary }) {
       </Field>
       <div class="columns">
         <Field label="Key format">
-          <Select value={keyFormat} set={setKeyFormat} options={KEY_FORMATS} />
+          <Select value={keyFormat} set={setKeyFormat} options={withSchema(schemas.data?.key, KEY_FORMATS)} />
         </Field>
         <Field label="Value format">
-          <Select value={valueFormat} set={setValueFormat} options={VALUE_FORMATS} />
+          <Select value={valueFormat} set={setValueFormat} options={withSchema(schemas.data?.value, VALUE_FORMATS)} />
         </Field>
         <Field label="Partition">
           <Input type="number" min={0} max={topic.partitions - 1} placeholder="Automatic" value={partition} set={setPartition} />

@@ -1,17 +1,21 @@
 // One subject: the text of a version, and its differences from another.
 
+import { Plus, Trash2 } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import { url, useApi } from "../api";
+import { change, request, url, useApi } from "../api";
+import { Action } from "../components/action";
+import { ConfirmByName } from "../components/dialog";
 import { Field, Select } from "../components/fields";
 import { Header } from "../components/header";
 import { Name } from "../components/name";
 import { Loaded } from "../components/states";
 import { Stats } from "../components/stats";
 import { type Column, Table } from "../components/table";
+import { RegisterSchema } from "../dialogs/register-schema";
 import { diff } from "../diff";
 import { UNKNOWN } from "../format";
 import { indentedText } from "../records/payload";
-import { setQuery, useQuery } from "../router";
+import { navigate, setQuery, useQuery } from "../router";
 
 interface Subject {
   versions: number[];
@@ -29,6 +33,8 @@ interface Entry {
   schemaType?: string;
   schema: string;
   references?: Reference[];
+  metadata?: unknown;
+  ruleSet?: unknown;
 }
 
 const REFERENCE_COLUMNS: Column<Reference>[] = [
@@ -42,15 +48,59 @@ export function Schema({ name }: { name: string }) {
   const subject = useApi<Subject>(url("schema", { name }));
   return (
     <>
-      <Header title={name} parent={["Schemas", "/schemas"]} />
+      <Header title={name} parent={["Schemas", "/schemas"]}>
+        {subject.data && <Actions name={name} versions={subject.data.versions} />}
+      </Header>
       <Loaded from={subject}>{(data) => <Versions name={name} {...data} />}</Loaded>
     </>
   );
 }
 
+function useShownVersion(versions: number[]): number | undefined {
+  const query = useQuery();
+  return versions.find((it) => String(it) === query("version")) ?? versions.at(-1);
+}
+
+function Actions({ name, versions }: { name: string; versions: number[] }) {
+  const version = useShownVersion(versions) ?? 1;
+  const entry = useApi<Entry>(url("schema/version", { name, version }), { poll: false }).data;
+  const remove = async (only: { version?: number }) => {
+    const isLast = only.version === undefined || versions.length === 1;
+    // The page must not load a subject that is gone.
+    await (isLast ? request : change)("DELETE", url("schema/versions", { name, ...only }));
+    if (isLast) navigate("/schemas");
+    return only.version === undefined ? `Deleted ${name}.` : `Deleted version ${version} of ${name}.`;
+  };
+  const note = <p>Records stay readable. Producers must register the schema again, and validation refuses it until then.</p>;
+  return (
+    <>
+      <Action label={`Delete version ${version}`} class="danger">
+        <ConfirmByName title={`Delete version ${version}?`} name={name} submit="Delete version" onSubmit={() => remove({ version })}>
+          {note}
+        </ConfirmByName>
+      </Action>
+      <Action label="Delete subject" icon={Trash2} class="danger">
+        <ConfirmByName title="Delete all versions?" name={name} submit="Delete subject" onSubmit={() => remove({})}>
+          {note}
+        </ConfirmByName>
+      </Action>
+      {entry && (
+        <Action label="New version" icon={Plus} class="primary">
+          <RegisterSchema initial={{ name, format: entry.schemaType ?? "AVRO", text: editable(entry) }} />
+        </Action>
+      )}
+    </>
+  );
+}
+
+/** Only the body of a request can hold references. */
+function editable({ schemaType, schema, references }: Entry): string {
+  return references?.length ? JSON.stringify({ schemaType, schema, references }, null, 2) : indentedText(schema);
+}
+
 function Versions({ name, versions, compatibility }: Subject & { name: string }) {
   const query = useQuery();
-  const version = versions.find((it) => String(it) === query("version")) ?? versions.at(-1);
+  const version = useShownVersion(versions);
   const other = versions.find((it) => String(it) === query("compare") && it !== version);
   const entry = useApi<Entry>(url("schema/version", { name, version: version ?? 1 }), { poll: false });
   const base = useApi<Entry>(url("schema/version", { name, version: other ?? version ?? 1 }), { poll: false });
@@ -90,10 +140,11 @@ function Versions({ name, versions, compatibility }: Subject & { name: string })
   );
 }
 
-/** References are lines too, because a version may differ only in them. */
-function linesOf({ schema, references }: Entry): string[] {
+/** References, metadata and rules are lines too, because a version may differ only in them. */
+function linesOf({ schema, references, metadata, ruleSet }: Entry): string[] {
   const referenced = (references ?? []).map((it) => `// ${it.name}: version ${it.version} of ${it.subject}`);
-  return [...referenced, ...indentedText(schema).trimEnd().split("\n")];
+  const contract = Object.entries({ metadata, ruleSet }).flatMap(([name, it]) => (it ? [`// ${name}: ${JSON.stringify(it)}`] : []));
+  return [...referenced, ...contract, ...indentedText(schema).trimEnd().split("\n")];
 }
 
 function Text({ before, after }: { before: Entry; after: Entry }) {

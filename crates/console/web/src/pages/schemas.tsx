@@ -1,12 +1,14 @@
 // The list of subjects in the schema registry.
 
-import { Braces } from "lucide-preact";
+import { Braces, Plus } from "lucide-preact";
 import { type Paged, url, useApi } from "../api";
+import { Action } from "../components/action";
 import { Filter } from "../components/filter";
 import { Header } from "../components/header";
 import { Name } from "../components/name";
 import { Empty, Loaded, NoMatch } from "../components/states";
 import { type Column, Table, usePaging } from "../components/table";
+import { RegisterSchema } from "../dialogs/register-schema";
 import { useSession } from "../session";
 
 interface Subject {
@@ -16,10 +18,17 @@ interface Subject {
 const COLUMNS: Column<Subject>[] = [{ title: "Subject", cell: (it) => <Name section="schemas" name={it.name} />, class: "main" }];
 
 export function Schemas() {
+  const { hasRegistry } = useSession();
   return (
     <>
-      <Header title="Schemas" />
-      {useSession().hasRegistry ? (
+      <Header title="Schemas">
+        {hasRegistry && (
+          <Action label="Create schema" icon={Plus} class="primary">
+            <RegisterSchema />
+          </Action>
+        )}
+      </Header>
+      {hasRegistry ? (
         <List />
       ) : (
         <Empty icon={Braces} title="No schema registry is configured">

@@ -2,16 +2,22 @@
 
 import type { ComponentChildren } from "preact";
 import { Badge } from "../components/badge";
-import type { Payload } from "./scan";
+import type { Payload, SchemaName } from "./scan";
 
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 const MAX_INDENT = 20;
+export const SCHEMA_FORMATS = [
+  ["AVRO", "Avro"],
+  ["PROTOBUF", "Protobuf"],
+  ["JSON", "JSON Schema"],
+] as const;
 
 /** One line. */
 export function Preview({ payload }: { payload: Payload | null }) {
   if (!payload || payload.size === 0) return <em class="muted">{payload ? "empty" : "null"}</em>;
   return (
     <code>
+      {payload.schema && <Badge tone="info">{schemaLabel(payload.schema)}</Badge>}
       {payload.problem ? <Badge tone="warn">not decoded</Badge> : payload.binary && <Badge>binary</Badge>}{" "}
       {payload.binary ? payload.text.replace(/../g, "$& ") : payload.text}
       {payload.shown < payload.size && "…"}
@@ -20,8 +26,20 @@ export function Preview({ payload }: { payload: Payload | null }) {
 }
 
 export function Content({ payload }: { payload: Payload }) {
-  if (payload.binary) return <pre class="hex">{hexDump(payload.text)}</pre>;
-  return <pre>{isJson(payload.text) ? indented(payload.text) : payload.text}</pre>;
+  return (
+    <>
+      {payload.schema && <p class="muted">Schema: {schemaLabel(payload.schema)}</p>}
+      {payload.binary ? (
+        <pre class="hex">{hexDump(payload.text)}</pre>
+      ) : (
+        <pre>{isJson(payload.text) ? indented(payload.text) : payload.text}</pre>
+      )}
+    </>
+  );
+}
+
+export function schemaLabel({ format, id }: SchemaName): string {
+  return `${SCHEMA_FORMATS.find(([name]) => name === format)?.[1] ?? format}, ID ${id}`;
 }
 
 function isJson(text: string): boolean {

@@ -15,6 +15,13 @@ export interface Payload {
   text: string;
   /** Why the chosen decoder could not read it. */
   problem?: string;
+  schema?: SchemaName;
+}
+
+/** The format of a schema, and its ID or GUID. */
+export interface SchemaName {
+  format: string;
+  id: number | string;
 }
 
 export type Decoders = Record<"key" | "value", string>;

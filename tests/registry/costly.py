@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from nodes import Node, Site
+from nodes import Node, Site, call
 
 CAP_MIB = 256
 CLIENTS = 100
@@ -85,7 +85,7 @@ def costly(site: Site) -> None:
                 print(f"  {shape}: {statuses}, {peak()} MiB", flush=True)
                 assert set(statuses) <= {200, 409, 422} and 200 in statuses and peak() <= CAP_MIB
             node.tool("topics create patterns15 -p 1 --config milena.value.payload.validation=true")
-            prefix = node.rest.call("GET", "/subjects/patterns15-value/versions/1")[1]["id"].to_bytes(5, "big").decode()
+            prefix = call(node.rest, "GET", "/subjects/patterns15-value/versions/1")[1]["id"].to_bytes(5, "big").decode()
             node.tool("produce patterns15 --input json", json.dumps({"value": f'{prefix}"a"'}), "compiling the schema's patterns")
             shapes = list(SHAPES)
             outcomes = Counter(pool.map(lambda at: register(f"s{at}", shapes[at % len(shapes)], 1 + at % 3, 2 + at), range(together)))

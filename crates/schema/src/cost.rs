@@ -8,12 +8,18 @@ use crate::{Error, ErrorKind, Format, Result, Schema, Source};
 pub const MAX_PARSED_BYTES: usize = 48 << 20;
 /// The most memory that the compiled patterns of one JSON Schema may need.
 const MAX_PATTERN_BYTES: usize = 32 << 20;
+/// Building a validator takes quadratic time in their number.
+const MAX_REFS: usize = 5000;
 /// The most pairs of a JSON value and a subschema that validating one payload may visit.
 const MAX_VALIDATION_STEPS: usize = 50_000_000;
 
-/// The memory for parsing `text` with `references`. It fails beyond [`MAX_PARSED_BYTES`].
+/// The memory for parsing `text` with `references`. It fails beyond [`MAX_PARSED_BYTES`], or if that would take too long.
 pub fn of_parsing(format: Format, text: &str, references: &[Source<'_>]) -> Result<usize> {
-    let bytes = references.iter().map(|source| source.text).chain([text]).map(|text| of_text(format, text)).sum();
+    let texts = || references.iter().map(|source| source.text).chain([text]);
+    if format == Format::Json && texts().map(|text| text.matches("$ref\"").count()).sum::<usize>() > MAX_REFS {
+        return Err(Error::new(ErrorKind::TooLarge, format_args!("a schema with its references may have at most {MAX_REFS} `$ref`s")));
+    }
+    let bytes = texts().map(|text| of_text(format, text)).sum();
     within(bytes, MAX_PARSED_BYTES, "parsing the schema with its references")
 }
 

@@ -110,6 +110,7 @@ fn costly_schemas_are_recognized_before_the_work() {
     assert!(cost::of_validator(&patterns(2)).is_ok());
     let fields: String = (1..18_999).chain(20_000..40_000).map(|number| format!("int32 f{number}={number};")).collect();
     assert!(cost::of_parsing(Format::Protobuf, &format!("message M {{{fields}}}"), &[]).is_err_and(is_too_large));
+    assert!(cost::of_parsing(Format::Json, &definitions(5000, |next| next), &[]).is_err_and(is_too_large));
     let branches: Vec<String> = (0..5000).map(|at| format!(r#"{{"minimum":{}}}"#, 5000 - at)).collect();
     let wide = parse(Format::Json, &format!(r#"{{"items":{{"anyOf":[{}]}}}}"#, branches.join(",")));
     let ones = |count: usize| format!("[{}1]", "1,".repeat(count)).into_bytes();

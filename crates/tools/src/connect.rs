@@ -202,7 +202,6 @@ impl Settings {
         self.0.get(name).map(|value| value.trim())
     }
 
-    #[cfg(feature = "schemas")]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }

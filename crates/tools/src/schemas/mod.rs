@@ -26,7 +26,7 @@ pub struct RegistryHealth {
 }
 
 /// Asks the registry that the client `options` name, or else those in the brokers. A build without schemas asks none.
-#[cfg_attr(not(feature = "schemas"), expect(unused_variables, clippy::unused_async, reason = "it has the same signature in both builds"))]
+#[cfg_attr(not(feature = "schemas"), expect(unused_variables, reason = "it has the same signature in both builds"))]
 pub async fn registry_health(admin: &milena_client::admin::Admin, options: Vec<(String, String)>) -> Vec<RegistryHealth> {
     #[cfg(feature = "schemas")]
     return health::check(admin, options).await;

@@ -68,6 +68,9 @@ def read_duckdb(file: Path) -> Iterator[Row]:
 
 
 def is_equal(found: object, expected: object) -> bool:
+    # pyarrow reads a map as a list of pairs.
+    if isinstance(expected, dict) and isinstance(found, list):
+        found = dict(found)
     if isinstance(expected, list) and isinstance(found, list):
         return len(found) == len(expected) and all(map(is_equal, found, expected))
     if isinstance(expected, dict) and isinstance(found, dict):

@@ -147,6 +147,7 @@ def widen_columns(pipeline: Pipeline) -> None:
     pipeline.sink("grown", {"topics": "grown", "widen.columns": "true"})
     condition = "(price, weight, lat, due) IN ((1.5, 1, 1.5, '2024-01-01'), (0.0049, 0.25, 52.520008123456, '2024-05-06 17:30:00'))"
     wait_for_rows(pipeline, f"SELECT id FROM grown WHERE {condition} ORDER BY 1", ["1", str(2**40)])
+    assert re.findall('value_altered schema="grown" field="(\\w+)"', pipeline.log()) == ["lat"]
     assert database.sql("INSERT INTO grown (id) VALUES (3); SELECT id FROM grown WHERE price = 7", "target") == ["3"]
     for price in ("NULL", "-1"):
         assert database.attempt(f"INSERT INTO grown (id, price) VALUES (4, {price})", "target").returncode, f"the column took {price}"
@@ -173,19 +174,37 @@ def report_missing_values_and_rows(pipeline: Pipeline) -> None:
         until(report, lambda report=report: re.search(f"value_altered.*{report}", pipeline.log()))  # type: ignore[misc]
 
 
+def named(name: str, fields: dict[str, Any]) -> str:
+    record = json.loads(struct(fields))
+    record["schema"]["name"] = name
+    return json.dumps(record)
+
+
+def nested(fields: dict[str, Any]) -> Column:
+    record = json.loads(struct(fields))
+    return record["schema"], record["payload"]
+
+
+def report_a_shared_table(pipeline: Pipeline) -> None:
+    """The names of the topics differ only in case."""
+    assert "sink_table_shared" not in pipeline.log()
+    produce(pipeline, "Items", [{"id": 1, "n": 1}])
+    produce(pipeline, "items", [{"id": 1, "n": 2}])
+    pipeline.sink("items", {"topics": "Items,items", "tasks.max": "1"})
+    until("the warning", lambda: re.search("sink_table_shared table=.*items.* topics=.*Items", pipeline.log()))
+
+
+def report_unapplied_events(pipeline: Pipeline) -> None:
+    events = [named("db.keyless.Envelope", {"op": op, "after": nested({"id": 1})}) for op in "cdtu"]
+    pipeline.site.tool(pipeline.bootstrap, "produce --topic keyless", "\n".join(events))
+    pipeline.sink("keyless", {"topics": "keyless", "insert.mode": "insert", "primary.key.mode": "none", "delete.enabled": "false"})
+    wait_for_rows(pipeline, "SELECT id FROM keyless", ["1", "1"])
+    assert re.findall(r"value_altered.*keyless.Envelope.* (\w+) event was", pipeline.log()) == ["delete", "truncate", "update"]
+
+
 def apply_a_compacted_delete(pipeline: Pipeline) -> None:
     """Only the tombstone of row 2 is left, and no event names the table of the other key schema."""
     pipeline.database.sql("CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (2), (4)", "target")
-
-    def named(name: str, fields: dict[str, Any]) -> str:
-        record = json.loads(struct(fields))
-        record["schema"]["name"] = name
-        return json.dumps(record)
-
-    def nested(fields: dict[str, Any]) -> Column:
-        record = json.loads(struct(fields))
-        return record["schema"], record["payload"]
-
     event = named("db.users.Envelope", {"op": "c", "after": nested({"id": 3}), "source": nested({"table": "users"})})
     lines = [f"{named('db.users.Key', {'id': 3})}\t{event}"]
     lines += [f"{named('db.users.Key', {'id': 2})}\tnull", f"{named('db.other.Key', {'id': 4})}\tnull"]
@@ -287,9 +306,10 @@ def never_merge_rows(pipeline: Pipeline) -> None:
 def check_exactness(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
     cases = [write_every_value_to_every_type, widen_columns, round_only_listed_fields, report_missing_values_and_rows]
-    cases += [report_what_the_database_guesses]
+    cases += [report_what_the_database_guesses, report_unapplied_events]
     if isinstance(database, Postgres):
         cases += [apply_a_compacted_delete, check_inner_values, report_other_notations, refuse_a_delete_that_a_policy_filters]
+        cases += [report_a_shared_table]
     else:
         cases += [never_merge_rows, refuse_what_mysql_misreads, keep_padded_keys_apart]
     for case in cases:

@@ -4,8 +4,8 @@
 //! upserts and deletes tolerate.
 //!
 //! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
-//! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `batch` (transactions), `sql`,
-//! `connection`.
+//! `tombstones`, `tables` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `sharing`, `batch`
+//! (transactions), `sql`, `connection`.
 
 mod batch;
 mod catalog;
@@ -18,6 +18,7 @@ mod operation;
 pub(super) mod options;
 mod parameter;
 mod respelling;
+mod sharing;
 pub(super) mod sql;
 mod tables;
 mod tombstones;
@@ -39,6 +40,7 @@ use self::naming::Target;
 use self::operation::{Action, Rules};
 use self::options::Settings;
 pub(super) use self::options::Vendor;
+use self::sharing::Sharing;
 use self::tables::Tables;
 use self::tombstones::Tombstones;
 use self::url::Url;
@@ -59,6 +61,7 @@ struct Task {
     /// They are looked up again after a failure.
     tables: Tables,
     tombstones: Tombstones,
+    sharing: Sharing,
     /// The first offsets of a batch that was not written at all. The worker replaces the task after such a batch.
     unwritten: SinkOffsets,
 }
@@ -93,6 +96,7 @@ impl SinkConnector for JdbcSink {
             tolerates_errors: task.config.is("errors.tolerance", "all"),
             tables: Tables::default(),
             tombstones: Tombstones::default(),
+            sharing: Sharing::default(),
             unwritten: SinkOffsets::new(),
         }))
     }
@@ -171,6 +175,9 @@ impl Task {
                 Ok(Some(operation)) => self.tables.bind(connection, &self.rules.settings, operation).await,
                 other => other,
             };
+            if let Ok(Some(operation)) = &bound {
+                self.sharing.observe(&record.record.topic, operation);
+            }
             match batch::split(bound).map_err(|error| blame(record, error))? {
                 // The tombstone that follows a delete repeats it.
                 Ok(Some(operation)) if operation.action == Action::Delete && planned.last().is_some_and(|(_, last)| *last == operation) => {

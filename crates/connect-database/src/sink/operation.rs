@@ -17,6 +17,12 @@ const SHADOWED: Alteration = Alteration {
     change: "a field was dropped, because the key has another value under its name",
     remedy: "rename one of them with the transform ReplaceField",
 };
+const DELETE_IGNORED: Alteration =
+    Alteration { change: "a delete event was ignored, so its row stays", remedy: "set delete.enabled=true, which needs a record key" };
+const TRUNCATE_IGNORED: Alteration =
+    Alteration { change: "a truncate event was ignored, so the rows stay", remedy: "set truncate.enabled=true" };
+const UPDATE_INSERTED: Alteration =
+    Alteration { change: "an update event was inserted as another row", remedy: "set insert.mode=upsert, which needs a key" };
 
 pub(super) struct Rules {
     dialect: Dialect,
@@ -163,6 +169,7 @@ impl Rules {
                     (_, Some(after)) => (write, Some(after)),
                     (_, None) => return Err(Error::data("the change event has no `after`")),
                 };
+                self.report_unapplied(event);
                 Request { action, row, source: member(event, "source") }
             }
             (Value::Struct(value), Vendor::Debezium) if name(value).starts_with("io.debezium.connector.") => return Ok(None),
@@ -173,6 +180,18 @@ impl Rules {
         };
         let is_disabled = request.action == Action::Delete && !deletes || request.action == Action::Truncate && !truncates;
         Ok((!is_disabled).then_some(request))
+    }
+
+    /// Reports a change event after which the options leave the table different from its source.
+    fn report_unapplied(&self, event: &Struct) {
+        let Some(Value::String(op)) = event.get("op") else { return };
+        let alteration = match op.as_str() {
+            "d" if !self.settings.deletes => DELETE_IGNORED,
+            "t" if !self.settings.truncates => TRUNCATE_IGNORED,
+            "u" if self.settings.write == Action::Insert => UPDATE_INSERTED,
+            _ => return,
+        };
+        alteration.report(Some(name(event)), "op");
     }
 
     fn key(&self, consumed: &SinkRecord, row: Option<&Struct>) -> Result<Vec<Cell>> {

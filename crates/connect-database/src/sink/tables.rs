@@ -8,7 +8,7 @@ use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::LOG_TARGET;
 use super::catalog::{Description, Keys, UniqueIndex};
-use super::column::Column;
+use super::column::{Capacity, Column};
 use super::connection::{Connection, no_data_error};
 use super::naming::{Case, Target};
 use super::operation::{Action, Cell, Operation};
@@ -22,6 +22,10 @@ const MAX_DDL_ATTEMPTS: usize = 8;
 const MAX_DESCRIPTION_AGE: Duration = Duration::from_secs(5);
 const INEXACT: Alteration =
     Alteration { change: "the database converted a value that its column cannot hold", remedy: "change the type of the column" };
+const WIDENED_FLOATS: Alteration = Alteration {
+    change: "widening showed the stored floats with more digits, so that 0.1 no longer matches its row",
+    remedy: "copy the rows again into an empty table whose column is a double",
+};
 
 /// The tables written so far, by the name that their records ask for.
 #[derive(Default)]
@@ -185,6 +189,9 @@ impl Table {
                 let statement = connection.type_change(&self.name, column, &wider).await?;
                 connection.run(&statement).await?;
                 tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+                if matches!(column.capacity, Capacity::Float { .. }) {
+                    WIDENED_FLOATS.report(Some(&self.name.table), &column.name);
+                }
             }
             connection.unlock_types().await
         };

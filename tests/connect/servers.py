@@ -63,7 +63,7 @@ class Rest:
             return 0, None
         with response:
             # Java answers with HTML while it starts.
-            is_json = response.headers.get_content_type() == "application/json"
+            is_json = response.headers.get_content_type().endswith("json")
             return response.status, json.loads(response.read() or "null") if is_json else None
 
     def wait_until_healthy(self) -> None:

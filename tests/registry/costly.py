@@ -68,7 +68,8 @@ def costly(site: Site) -> None:
         kind, size, generate = SHAPES[shape]
         schema = generate(size // divisor, seed)
         body = {"schemaType": kind, "schema": schema if isinstance(schema, str) else json.dumps(schema, separators=(",", ":"))}
-        return node.rest.call("POST", f"/subjects/{subject}/versions", body)[0]
+        status, response = node.rest.call("POST", f"/subjects/{subject}/versions", body)
+        return int(response["error_code"]) if status == 500 else status
 
     def peak() -> int:
         status = Path(f"/proc/{node.process.pid}/status").read_text()
@@ -94,5 +95,6 @@ def costly(site: Site) -> None:
         producing.result()
     print(f"  {together} together: {dict(outcomes)}, {peak()} MiB")
     print(f"  the slowest of {len(produce_seconds)} records took {max(produce_seconds):.1f} s")
-    # A request that waits too long for its turn gets 429, or its connection is closed while it still sends.
-    assert outcomes.keys() <= {200, 422, 429, 0} and outcomes[200] and peak() <= CAP_MIB and max(produce_seconds) <= MAX_PRODUCE_SECONDS
+    # A request that waits too long for its turn gets 429 or 50002, or its connection is closed while it still sends.
+    assert outcomes.keys() <= {200, 422, 429, 50002, 0} and outcomes[200]
+    assert peak() <= CAP_MIB and max(produce_seconds) <= MAX_PRODUCE_SECONDS

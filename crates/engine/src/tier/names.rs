@@ -3,7 +3,7 @@
 //! ```text
 //! owner/NUMBER                                        the claim of the cluster that may write here
 //! reports/OWNER_EPOCH-BROKER                          that broker's latest report
-//! deleted/TOPIC_ID                                    when the objects of a deleted topic were removed
+//! deleted/TOPIC_ID                                    `begun`, or when the objects of a deleted topic were removed
 //! metadata/NUMBER                                     a backup of the cluster's metadata
 //! topics/TOPIC_ID/PARTITION/manifests/NUMBER          the partition's tier segments
 //! topics/TOPIC_ID/PARTITION/segments/SEGMENT/index    one segment's index

@@ -23,6 +23,8 @@ const BACKUPS_KEPT: usize = 10;
 const LATE_UPLOADS: Duration = Duration::from_millis(LATE_UPLOADS_MS.unsigned_abs());
 /// How often the store is checked although the metadata has not changed.
 const RECHECK: Duration = Duration::from_secs(3600);
+/// The note of a deleted topic while its objects are being removed for the first time.
+const DELETION_BEGUN: &[u8] = b"begun";
 
 /// What this broker has done since it took on the work.
 #[derive(Debug, Default)]
@@ -149,6 +151,10 @@ async fn delete_topics(tier: &Tier, owner: Owner, image: &Image, has_backups: bo
         let (now, emptied_at) = (tier.node.now().wall, emptied_at(tier, id).await?);
         if may_delete_topic(now, is_in_backup, emptied_at) {
             assert!(image.topic_by_id(id).is_none() && !is_in_backup, "T8: neither the cluster nor a restore has the topic");
+            // A fence cannot stop the requests that follow the check, so a successor learns about them from the note.
+            if emptied_at.is_none() {
+                tier.store.put(&names::deleted(id), DELETION_BEGUN.into()).await?;
+            }
             tier.confirm_owner(owner).await?;
             tier.store.delete_directory(&names::topic(id)).await?;
             if emptied_at.is_none() {
@@ -162,10 +168,16 @@ async fn delete_topics(tier: &Tier, owner: Owner, image: &Image, has_backups: bo
 /// When the objects of a deleted topic were removed. A note that cannot be read counts as old, which deletes nothing.
 async fn emptied_at(tier: &Tier, id: TopicId) -> Result<Option<Timestamp>, TierError> {
     match tier.store.get(&names::deleted(id), None).await {
+        Ok(text) if text == DELETION_BEGUN => Ok(None),
         Ok(text) => Ok(Some(Timestamp(String::from_utf8_lossy(&text).parse().unwrap_or(0)))),
         Err(StoreError::NotFound(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Whether an owner has begun to remove the objects of a topic that has a note, and may still do so.
+pub(super) async fn is_being_emptied(tier: &Tier, id: TopicId) -> Result<bool, TierError> {
+    Ok(emptied_at(tier, id).await?.is_none())
 }
 
 async fn note_emptied(tier: &Tier, id: TopicId, time: Timestamp) -> Result<(), TierError> {

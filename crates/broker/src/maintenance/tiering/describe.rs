@@ -111,6 +111,8 @@ impl Plan {
             listed.pinned = pinned.iter().filter(|(name, _)| *name == listed.name).map(|(_, option)| option.clone()).collect();
             if listed.has_records && !stored_topics.contains(&topic.id) && (emptied.contains(&topic.id) || latest.is_deleted(topic.id)) {
                 report.problems.push(format!("topic {} was deleted after this backup, and its records are gone", topic.name));
+            } else if emptied.contains(&topic.id) && backup::is_being_emptied(tier, topic.id).await? {
+                report.problems.push(format!("topic {} was deleted after this backup, and its records are being removed", topic.name));
             }
             let later = latest.topic_by_id(topic.id).map(|later| describe_topic(tier, (&latest, &image), later, &BTreeMap::new()));
             let has_changed = later.is_some_and(|later| later.has_records && (!listed.has_records || later.is_tiered != listed.is_tiered));

@@ -95,6 +95,8 @@ pub async fn execute(brokers: &impl Brokers, preview: Preview, allows_incomplete
     if !is_new && options.is_rehearsal {
         // The owner has gone on since the first run, whose ends are no longer known.
         verification.partitions.values_mut().for_each(|partition| partition.stored.end = partition.stored.start);
+        let ends = "the ends of the partitions, because the rehearsal was interrupted; rehearse again on a new cluster";
+        verification.findings.unchecked.push(ends.to_owned());
     }
     let partitions = await_partitions(brokers, &mut verification).await?;
     Ok(Restored { verification, partitions, is_unfinished: is_new || before.backup.is_restore_unfinished })

@@ -80,6 +80,11 @@ pub(super) fn print_owner(backup: &BackupReport) {
         OwnerState::Running if backup.is_restored => println!("The cluster that owns the store's prefix is running."),
         OwnerState::Running => println!("The cluster that owns the store's prefix is running, so only --rehearse restores beside it."),
         OwnerState::Stopped => println!("The cluster that owns the store's prefix has stopped."),
+        OwnerState::Undecided { .. } => {
+            println!(
+                "The cluster that owns the store's prefix has reported recently. A takeover first waits to be sure that it has stopped."
+            );
+        }
         _ => println!("It is not known whether the cluster that owns the store's prefix is running."),
     }
 }

@@ -144,7 +144,9 @@ impl Image {
         let (stored, mut pinned) = (self.configs(&defaults_resource()).cloned().unwrap_or_default(), Vec::new());
         let topics: Vec<String> = self.topics().map(|topic| topic.name.to_string()).filter(|name| !is_internal(name)).collect();
         for (name, current) in deleting_options(defaults) {
-            let is_shared = is_whole && self.configs(&ConfigResource::cluster()).is_some_and(|it| it.contains_key(&format!("log.{name}")));
+            let synonyms = [format!("log.{name}"), format!("log.cleaner.{name}")];
+            let shared = self.configs(&ConfigResource::cluster()).filter(|_| is_whole);
+            let is_shared = shared.is_some_and(|options| synonyms.iter().any(|synonym| options.contains_key(synonym)));
             let Some(value) = stored.get(name).filter(|value| **value != current && !is_shared) else { continue };
             for topic in &topics {
                 if self.topic_configs(topic).is_none_or(|options| !options.contains_key(name)) {
@@ -185,7 +187,8 @@ impl Image {
         Some(image)
     }
 
-    /// The requests that restore this backup, in order. Access control comes before the topics that it protects.
+    /// The requests that restore this backup, in order. Access control comes before the topics that it protects. The internal topics
+    /// come last, because a coordinator deletes the offsets of the topics that do not exist when it loads.
     pub fn restore_requests(&self) -> Option<Vec<RestoreBackup>> {
         self.restore_requests_replacing(|_| None)
     }
@@ -204,7 +207,9 @@ impl Image {
             request(&credentials.iter().filter(is_named).cloned().collect::<Vec<_>>(), None)
         });
         let others = others.chunks(RECORDS_PER_REQUEST).map(|records| request(records, None));
-        let topics = self.backed_up_topics().map(|topic| request(&self.topic_records(topic), empty_topic(&topic.name)));
+        let mut topics: Vec<&Topic> = self.backed_up_topics().collect();
+        topics.sort_by_key(|topic| is_internal(&topic.name));
+        let topics = topics.into_iter().map(|topic| request(&self.topic_records(topic), empty_topic(&topic.name)));
         others.chain(credentials).chain(topics).collect()
     }
 
@@ -252,11 +257,17 @@ fn defaults_resource() -> ConfigResource {
     ConfigResource { kind: ConfigKind::Broker, name: "topic-defaults".to_owned() }
 }
 
-fn deleting_options(config: &TopicConfig) -> [(&'static str, String); 3] {
+fn deleting_options(config: &TopicConfig) -> [(&'static str, String); 5] {
     let policies = [("compact", config.cleanup_policy.compact), ("delete", config.cleanup_policy.delete)];
     let policy: Vec<&str> = policies.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
     let limit = |limit: Option<i64>| limit.unwrap_or(-1).to_string();
-    [("cleanup.policy", policy.join(",")), ("retention.bytes", limit(config.retention_bytes)), ("retention.ms", limit(config.retention_ms))]
+    [
+        ("cleanup.policy", policy.join(",")),
+        ("delete.retention.ms", config.delete_retention_ms.to_string()),
+        ("min.compaction.lag.ms", config.min_compaction_lag_ms.to_string()),
+        ("retention.bytes", limit(config.retention_bytes)),
+        ("retention.ms", limit(config.retention_ms)),
+    ]
 }
 
 impl Metadata {
@@ -336,6 +347,17 @@ mod tests {
             metadata.replay(&Record::Scram { user: ScramUser { name, mechanism }, credential: Some(credential) });
         }
         metadata
+    }
+
+    #[test]
+    fn the_offsets_are_restored_after_the_topics_that_they_refer_to() {
+        let mut backup = Image::default();
+        for (number, name) in (1..).zip(["A", "__consumer_offsets", "__share_group_state", "z"]) {
+            backup.apply(&Record::Topic { name: name.to_owned(), topic_id: TopicId([number; 16]) });
+        }
+        let images = backup.restore_requests().unwrap().into_iter().map(|request| Image::from_entry(&request.entry).unwrap());
+        let order: Vec<String> = images.filter_map(|image| image.topics().next().map(|topic| topic.name.to_string())).collect();
+        assert_eq!(order, ["A", "z", "__consumer_offsets", "__share_group_state"]);
     }
 
     #[test]

@@ -258,6 +258,8 @@ fn judge_cluster(
         Some("this cluster is a rehearsal, and can never write to the store; restore into a new cluster".to_owned())
     } else if options.is_rehearsal && tenancy.standing != Standing::Rehearsal && (has_any || image.store_role().claim.is_some()) {
         Some("this cluster has written to an object store; rehearse on a new cluster with the same rsm.config options".to_owned())
+    } else if options.is_rehearsal && has_any && !image.store_role().is_restore_unfinished {
+        Some("this cluster has finished its rehearsal, and does not follow the store; rehearse again on a new cluster".to_owned())
     } else if has_any && !may_read {
         let remedy = "to make it the owner again, run `milena cluster tier claim`";
         Some(format!("this cluster has the backup's topics already, but does not own the store's prefix; {remedy}"))

@@ -31,7 +31,11 @@ impl Visit<'_> {
             manifest = self.secure(manifest, writer).await?;
             progress.secured_as = Some(writer);
         }
+        // The owner has gone on since the rehearsal, and its later records are no part of this cluster.
+        let has_rehearsed = writer.is_none() && !self.tier.node.image().store_role().is_restore_unfinished;
         let is_complete = match manifest.segments().last() {
+            Some(_) if has_rehearsed && end == Offset::ZERO => return Err(TierError::RehearsalLost),
+            Some(_) if has_rehearsed => true,
             Some(_) if self.keeps_own_log(&manifest).await? => {
                 let mut next = Manifest::clone(&manifest);
                 self.reconcile(&mut next, Precedence::Log)?;

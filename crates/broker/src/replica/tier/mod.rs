@@ -108,6 +108,8 @@ pub(crate) enum TierError {
     Claim(String),
     #[error("this cluster is a rehearsal, and only reads the store")]
     Rehearsal,
+    #[error("this rehearsal has lost the partition's log, and the store's later records are the owner's; rehearse again on a new cluster")]
+    RehearsalLost,
     #[error("a later owner of the prefix has written the manifest, which may list other records than this cluster's")]
     LaterOwner,
     #[error("nothing is uploaded: {0}")]

@@ -101,6 +101,37 @@ fn a_rehearsal_follows_the_owners_retention_and_never_writes() {
 }
 
 #[test]
+fn a_finished_rehearsal_takes_no_later_record_of_the_owner() {
+    for replicas in [1, 2] {
+        simulate(8, async move {
+            let live = builder().combined(1).brokers(1).options(&PROMPT).start().await;
+            live.create_topic(TOPIC, 1, replicas, &TIERED).await;
+            write(&live, 0..20).await;
+            sleep(&live, 4).await;
+            let mut rehearsal = builder().second_cluster().controllers(1).brokers(2).options(&PROMPT).start().await;
+            assert_eq!(restore_with(&rehearsal, |options| options.is_rehearsal = true).await, "");
+            write(&live, 20..40).await;
+            sleep(&live, 4).await;
+            assert!(restore_with(&rehearsal, |options| options.is_rehearsal = true).await.contains("rehearse again on a new cluster"));
+
+            let leader = rehearsal.wait_for_leader(TOPIC, 0).await;
+            rehearsal.stop(leader).await;
+            if replicas == 1 {
+                rehearsal.wipe(leader);
+                rehearsal.restart(leader).await;
+                wait_for_problem(&rehearsal, leader, "has lost the partition's log").await;
+            } else {
+                sleep(&rehearsal, 5).await;
+                rehearsal.restart(leader).await;
+                assert_ne!(rehearsal.wait_for_leader(TOPIC, 0).await, leader);
+                assert_eq!(state(&rehearsal, TOPIC).await.log_end, 20);
+                assert_serves(&rehearsal, 0..20).await;
+            }
+        });
+    }
+}
+
+#[test]
 fn a_broker_with_another_prefix_reports_it_and_evicts_nothing() {
     for wrong in [1, 2] {
         simulate(9, async move {

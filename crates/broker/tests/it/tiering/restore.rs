@@ -70,6 +70,35 @@ fn tiered_and_compacted_topics_and_group_offsets_come_back() {
 }
 
 #[test]
+fn a_group_keeps_its_offsets_in_every_topic() {
+    simulate(1, async {
+        let mut lost = builder().combined(1).options(&PROMPT).start().await;
+        let mut commit = OffsetCommitRequest { group_id: "g".to_owned(), ..Default::default() };
+        for name in (0..40).map(|number| format!("topic-{number}")) {
+            lost.create_topic(&name, 1, 1, &[]).await;
+            let partitions = vec![OffsetCommitRequestPartition::default()];
+            commit.topics.push(OffsetCommitRequestTopic { name, partitions, ..Default::default() });
+        }
+        let is_committed = async || {
+            call_coordinator(&lost, &commit, 8).await.filter(|it| it.topics.iter().all(|topic| topic.partitions[0].error_code == 0))
+        };
+        lost.create_topic(TOPIC, 1, 1, &TIERED).await;
+        lost.wait_for("a commit", is_committed).await;
+        sleep(&lost, 4).await;
+        lost.power_off(&[1]).await;
+
+        // Each topic takes a round of the quorum, which leaves a coordinator time to load in between.
+        let cluster = builder().second_cluster().combined(3).options(&PROMPT).start().await;
+        assert_eq!(restore_with(&cluster, |_| {}).await, "");
+        sleep(&cluster, 2).await;
+        let fetch = OffsetFetchRequest { group_id: "g".to_owned(), topics: None, ..Default::default() };
+        let offsets =
+            cluster.wait_for("the group", async || call_coordinator(&cluster, &fetch, 7).await.filter(|it| it.error_code == 0)).await;
+        assert_eq!(offsets.topics.len(), 40);
+    });
+}
+
+#[test]
 fn an_empty_cluster_with_the_same_id_does_not_replace_the_backup() {
     simulate(2, async {
         let mut cluster = evicted(1, &[], 10).await;

@@ -78,6 +78,11 @@ pub async fn execute(brokers: &impl Brokers, preview: Preview, allows_incomplete
         return Err(obstacle.clone());
     }
     let is_new = !before.backup.is_restored;
+    if let Some(number) = options.backup.filter(|_| !is_new && !before.backup.is_restore_unfinished) {
+        return Err(format!(
+            "this cluster has the topics of backup {number} already, so nothing was changed; restore it into a new cluster"
+        ));
+    }
     let is_whole = before.findings.problems.is_empty() && before.partitions.values().all(StoredPartition::is_intact);
     if is_new && !is_whole && !allows_incomplete {
         return Err("the restore would be incomplete, so nothing was changed; repair the store, or add --allow-incomplete".to_owned());

@@ -89,6 +89,8 @@ pub struct BackupReport {
     pub is_restore_unfinished: bool,
     /// What a restore would leave out or get wrong.
     pub problems: Vec<String>,
+    /// What the store does not tell.
+    pub unchecked: Vec<String>,
     pub warnings: Vec<String>,
 }
 

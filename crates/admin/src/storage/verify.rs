@@ -155,7 +155,8 @@ pub async fn verify(brokers: &impl Brokers, backup: BackupReport, depth: Depth) 
             brokers.show_progress(&format!("Checked {done} of {total} partitions in the store, and read {records} records."));
         }
     }
-    let mut findings = Findings { problems: backup.problems.clone(), warnings: backup.warnings.clone(), ..Findings::default() };
+    let mut findings =
+        Findings { problems: backup.problems.clone(), unchecked: backup.unchecked.clone(), warnings: backup.warnings.clone() };
     for topic in &backup.topics {
         for (index, reported) in (0..).zip(&topic.reported) {
             let partition = verification.partitions.entry((topic.name.clone(), index)).or_default();

@@ -97,7 +97,7 @@ impl Plan {
         report.is_owner = tenancy.standing == Standing::Owner;
         judge_age(&tenancy, options, &mut report);
         if options.topic.is_none() {
-            judge_other_topics(tier, (&whole, &latest), (&stored_topics, &reported), options, &mut report);
+            judge_other_topics(tier, (&whole, &latest), (&stored_topics, &reported), &mut report);
         }
 
         let pinned = whole.pin_defaults(&backup::topic_defaults(tier), options.topic.is_none());
@@ -158,11 +158,6 @@ fn no_such_topic(name: &str, report: &BackupReport) -> String {
     format!("backup {} has no user topic {name:?}{hint}", report.number)
 }
 
-/// An operator who names a backup knows that it may be outdated.
-fn add_finding(report: &mut BackupReport, options: &RestoreOptions, finding: String) {
-    if options.backup.is_some() { report.warnings.push(finding) } else { report.problems.push(finding) }
-}
-
 fn judge_age(tenancy: &Tenancy, options: &RestoreOptions, report: &mut BackupReport) {
     let number = report.number;
     let finding = match tenancy.reports.backup() {
@@ -178,12 +173,19 @@ fn judge_age(tenancy: &Tenancy, options: &RestoreOptions, report: &mut BackupRep
         }
         _ => report.numbers.last().filter(|last| **last != number).map(|last| format!("backup {number} is older than backup {last}")),
     };
-    finding.into_iter().for_each(|finding| add_finding(report, options, finding));
-    report.warnings.extend(tenancy.corrupt_reports.iter().map(|name| format!("the report {name} is corrupt")));
+    // An operator who names a backup knows that it may be outdated.
+    let findings = if options.backup.is_some() { &mut report.warnings } else { &mut report.problems };
+    findings.extend(finding);
+
+    // Only the reports show that a latest manifest is missing. The owner replaces its own, and release afcace05 wrote none.
+    let expects_reports = tenancy.standing != Standing::Owner && tenancy.claim.as_ref().is_some_and(|claim| claim.stamp.is_some());
+    let findings = if expects_reports { &mut report.unchecked } else { &mut report.warnings };
+    let describe = |name: &String| format!("the report {name} is corrupt, so it is unknown how recent its broker's records are");
+    findings.extend(tenancy.corrupt_reports.iter().map(describe));
     if tenancy.reports.0.is_empty() {
-        let warning =
+        let finding =
             "the store has no reports from its cluster, so it is unknown whether that cluster runs and how recent the records are";
-        report.warnings.push(warning.to_owned());
+        findings.push(finding.to_owned());
     }
 }
 
@@ -192,7 +194,6 @@ fn judge_other_topics(
     tier: &Tier,
     (backup, latest): (&Image, &Image),
     (stored, reported): (&BTreeSet<TopicId>, &BTreeMap<Key, ReportedPartition>),
-    options: &RestoreOptions,
     report: &mut BackupReport,
 ) {
     for &id in stored.iter().filter(|id| backup.topic_by_id(**id).is_none()) {
@@ -200,8 +201,8 @@ fn judge_other_topics(
         let was_in_use = reported.is_empty() || reported.keys().any(|key| key.topic == id);
         match latest.topic_by_id(id) {
             _ if latest.is_deleted(id) => report.warnings.push(format!("{directory} has objects of a deleted topic")),
-            Some(topic) => add_finding(report, options, format!("topic {} was created after this backup", topic.name)),
-            None if was_in_use => add_finding(report, options, format!("{directory} has the records of a topic that no backup describes")),
+            Some(topic) => report.problems.push(format!("topic {} was created after this backup", topic.name)),
+            None if was_in_use => report.problems.push(format!("{directory} has the records of a topic that no backup describes")),
             None => report.warnings.push(format!("{directory} has objects of a topic that no backup describes")),
         }
     }
@@ -250,6 +251,10 @@ fn judge_cluster(
     let may_read = matches!(tenancy.standing, Standing::Owner | Standing::Rehearsal);
     // The backup's options and ACLs would undo what has changed here since.
     report.is_restored = may_read && has_any && missing.is_empty() && deleted.is_none();
+    if has_any && !may_read && !matches!(tenancy.standing, Standing::Unconfirmed(_)) {
+        let problem = "this cluster does not own the store's prefix, so it uploads nothing, and the recovery point is not its own";
+        report.problems.push(problem.to_owned());
+    }
     let brokers = image.brokers().filter(|broker| image.is_live(broker.id)).count();
     let replicas = |topic: &Topic| topic.partitions.values().map(|partition| partition.replicas.len()).min().unwrap_or(1);
     let is_copied = |topic: &BackupTopic| topic.has_records && !topic.is_tiered;

@@ -422,3 +422,47 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
         });
     }
 }
+
+#[test]
+fn a_restore_without_intact_reports_is_unchecked() {
+    for is_removed in [false, true] {
+        simulate(19, async move {
+            let mut lost = evicted(1, &[], 10).await;
+            lost.power_off(&[1]).await;
+            flip_last_bit(&lost, "reports/1-1");
+            lost.network().store().with_objects(|all| all.retain(|name, _| !(is_removed && name.starts_with("reports/"))));
+            let cluster = builder().second_cluster().combined(1).start().await;
+            let findings = cluster.restore(RestoreOptions::default(), false).await.unwrap().verification.findings;
+            assert!(findings.unchecked.iter().any(|item| item.contains("how recent")), "{findings:?}");
+            assert_serves(&cluster, 0..10).await;
+        });
+    }
+}
+
+#[test]
+fn a_chosen_backup_omits_no_stored_topic_and_is_not_ignored() {
+    simulate(20, async {
+        let mut lost = builder().combined(1).options(&PROMPT).start().await;
+        lost.create_topic("first", 1, 1, &TIERED).await;
+        sleep(&lost, 3).await;
+        let earlier = last_named(&lost, "metadata/").trim_start_matches("metadata/").parse().ok();
+        lost.create_topic(TOPIC, 1, 1, &TIERED).await;
+        write(&lost, 0..10).await;
+        sleep(&lost, 4).await;
+        lost.power_off(&[1]).await;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert!(restore_with(&cluster, |options| options.backup = earlier).await.contains("would be incomplete"));
+        assert_eq!(restore_with(&cluster, |_| {}).await, "");
+        assert!(restore_with(&cluster, |options| options.backup = earlier).await.contains("restore it into a new cluster"));
+    });
+}
+
+#[test]
+fn a_fenced_cluster_does_not_pass_its_verification() {
+    simulate(21, async {
+        let fenced = evicted(1, &[], 10).await;
+        let cluster = builder().second_cluster().combined(1).start().await;
+        assert_eq!(restore_with(&cluster, |options| options.fences_live_owner = true).await, "");
+        assert!(verify(&fenced, Depth::None).await.contains("uploads nothing"));
+    });
+}

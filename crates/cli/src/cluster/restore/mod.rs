@@ -12,8 +12,8 @@ mod streams;
 use std::collections::BTreeSet;
 
 use anyhow::Context;
-use milena_admin::storage::RestoreOptions;
 use milena_admin::storage::restore::{self, Preview, Restored};
+use milena_admin::storage::{BackupReport, RestoreOptions};
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, TopicPartition};
 
@@ -67,11 +67,12 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         println!("Nothing was changed. Add --execute to restore, or --rehearse to restore without taking the store over.");
         return concluded;
     }
+    let earlier_topics = earlier_topics(&preview.verification.backup).filter(|_| arguments.topic.is_none()).collect();
     let executed = restore::execute(&brokers, preview, arguments.allow_incomplete).await;
     let mut restored = executed.inspect_err(|_| store::print_findings(&findings)).map_err(anyhow::Error::msg)?;
     print_partitions(restored.partitions.values().filter(|partition| !partition.topic.starts_with("__")).collect());
     if restored.is_unfinished {
-        let reconciled = reconcile(&admin, client, &mut restored, arguments.topic.is_none()).await;
+        let reconciled = reconcile(&admin, client, &mut restored, arguments.topic.is_none(), &earlier_topics).await;
         reconciled.inspect_err(|_| store::print_findings(&restored.verification.findings)).context("the restore is unfinished")?;
         restore::finish(&brokers).await.map_err(anyhow::Error::msg)?;
     }
@@ -90,6 +91,12 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         println!("This is a rehearsal: the store was not changed, and what clients write here is never uploaded.");
     }
     Ok(())
+}
+
+/// The topics that a finished restore has brought into this cluster already, so that clients may have written to them.
+fn earlier_topics(backup: &BackupReport) -> impl Iterator<Item = String> {
+    let led = backup.topics.iter().filter(|topic| topic.reported.iter().any(|partition| partition.leader.is_some()));
+    led.filter(|_| !backup.is_restore_unfinished).map(|topic| topic.name.clone())
 }
 
 fn print_preview(preview: &Preview) {
@@ -112,13 +119,21 @@ fn print_preview(preview: &Preview) {
 }
 
 /// What cannot be reconciled becomes an unchecked item. With `is_whole`, more than one topic was restored.
-async fn reconcile(admin: &Admin, client: ClientConfig, restored: &mut Restored, is_whole: bool) -> anyhow::Result<()> {
+async fn reconcile(
+    admin: &Admin,
+    client: ClientConfig,
+    restored: &mut Restored,
+    is_whole: bool,
+    earlier_topics: &BTreeSet<String>,
+) -> anyhow::Result<()> {
     let served = restored.partitions.values().filter(|partition| !partition.is_restoring);
     let ends = served.map(|partition| (TopicPartition::new(partition.topic.as_str(), partition.partition), partition.log_end)).collect();
     let (groups, mut lowered) = (admin.list_groups().await.context("cannot list the restored groups")?, BTreeSet::new());
     for group in &groups {
         let context = || format!("group {:?} may be ahead of the restored records", group.id);
-        if groups::lower_offsets(admin, group, &ends).await.with_context(context)? {
+        let offsets = groups::offsets(admin, group).await.with_context(context)?;
+        restored.verification.findings.unchecked.extend(groups::in_earlier_topics(&group.id, &offsets, earlier_topics));
+        if groups::lower_offsets(admin, group, &offsets, &ends).await.with_context(context)? {
             lowered.insert(group.id.as_str());
         }
     }

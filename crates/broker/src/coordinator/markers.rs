@@ -95,7 +95,7 @@ impl Coordinator {
             Outcome::Commit => replicas.node.metrics.transactions_committed.increment(),
             Outcome::Abort => replicas.node.metrics.transactions_aborted.increment(),
         }
-        if let Ok(shard) = self.transactions.get(partition) {
+        if let Some(shard) = self.transactions.get_for_completion(partition) {
             shard.submit(replicas, &lease, Request::MarkersWritten { id });
         }
     }

@@ -34,8 +34,12 @@ impl<M: Machine> Shards<M> {
     }
 
     pub(super) fn get(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, CoordinatorError> {
-        let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
-        shards.get(&index).filter(|shard| !shard.partition.is_in_doubt()).map(Arc::clone).ok_or(CoordinatorError::NotCoordinator)
+        self.get_for_completion(index).filter(|shard| !shard.partition.is_in_doubt()).ok_or(CoordinatorError::NotCoordinator)
+    }
+
+    /// Also returns the shard of an isolated broker. Its machine survives the isolation, and would never repeat a finished effect.
+    pub(super) fn get_for_completion(&self, index: PartitionIndex) -> Option<Arc<Shard<M>>> {
+        self.shards.read().unwrap_or_else(PoisonError::into_inner).get(&index).map(Arc::clone)
     }
 
     /// In partition order.

@@ -215,3 +215,28 @@ async fn groups_are_spread_as_kafka_spreads_them() {
     assert_eq!(broker.coordinator.shards().len(), 3);
     server.shutdown(Duration::from_secs(10)).await;
 }
+
+#[tokio::test]
+async fn a_transaction_whose_markers_are_written_during_an_isolation_completes() {
+    use milena_engine::transaction::{Operation, Outcome, Partitions, Protocol};
+
+    let server = started(&Os::in_memory()).await;
+    let broker = server.broker();
+    let topics = vec![broker.node.cluster.topic_on_first_use(TRANSACTIONS_TOPIC)];
+    broker.node.cluster.forward.create_topics(topics, false, Patience::Endless).await.expect("answered");
+    let transact = |operation| broker.coordinator.transact(&broker.replicas, "t", operation);
+    let producer = transact(Operation::Init { timeout_ms: 60_000, current: None }).await.expect("a producer");
+    let partitions = Partitions::from([("orders".into(), [PartitionIndex(0)].into())]);
+    transact(Operation::Add { producer, partitions: partitions.clone() }).await.expect("added");
+    let shard = broker.coordinator.transaction_shard(&broker.node, "t").expect("led here");
+
+    // The first poll records the decision. The delivery runs in another task, and therefore after the isolation has begun.
+    let ended = transact(Operation::End { producer, outcome: Outcome::Commit, protocol: Protocol::V1 });
+    let isolated = async { shard.partition.set_doubt(true, &mut Vec::new()) };
+    futures_util::future::join(ended, isolated).await.0.expect("ended");
+    while broker.node.metrics.transactions_committed.get() == 0 {
+        broker.node.os.clock.sleep(Duration::from_millis(1)).await;
+    }
+    shard.partition.set_doubt(false, &mut Vec::new());
+    assert_eq!(transact(Operation::Add { producer, partitions }).await, Ok(producer));
+}

@@ -6,6 +6,7 @@ import time
 import urllib.parse
 import urllib.request
 from collections.abc import Callable
+from functools import partial
 from xml.etree import ElementTree
 
 import fixture
@@ -67,13 +68,17 @@ def fetch(url: str, method: str = "GET") -> bytes | None:
         return None
 
 
-def milena(cluster: Cluster, *arguments: str) -> str:
+def run_milena(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
     command = [str(cluster.program.binary), *arguments, "--bootstrap-server", cluster.bootstrap]
     if isinstance(cluster, SecuredCluster):
         properties = cluster.directory / "admin.properties"
         properties.write_text("".join(f"{line}\n" for line in cluster.java_properties("admin")))
         command += ["--command-config", str(properties)]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=4 * TIMEOUT_SECONDS)
+    return subprocess.run(command, capture_output=True, text=True, timeout=4 * TIMEOUT_SECONDS)
+
+
+def milena(cluster: Cluster, *arguments: str) -> str:
+    result = run_milena(cluster, *arguments)
     check(result.returncode == 0, f"`milena {' '.join(arguments)}` failed: {result.stdout}{result.stderr}")
     return result.stdout
 
@@ -143,11 +148,17 @@ def tiered_faults(context: Context) -> None:
     wait_for(lambda: f"the removal of {bucket.names(prefix)[:3]}", lambda: not bucket.names(prefix))
 
 
-def write_history(clients: Clients) -> tuple[int, Producer]:
+def wait_for_recovery_point(cluster: Cluster) -> None:
+    wait_for("a verified recovery point", lambda: run_milena(cluster, "cluster", "tier", "verify").returncode == 0)
+
+
+def write_history(cluster: Cluster, clients: Clients) -> tuple[int, Producer]:
     """Returns the number of records in each partition, and a producer whose transaction stays open."""
     clients.create_topic(TOPIC, PARTITIONS, 3, TIERED)
     clients.create_topic("ledger", 1, 3, TIERED)
     clients.create_topic("table", 1, 3, {"cleanup.policy": "compact"})
+    # The open transaction holds the recovery point back, so the leaders must have one before it.
+    wait_for_recovery_point(cluster)
     numbers = NumberProducer(clients, TOPIC, PARTITIONS, {}, interval=0.02)
     producer = Producer(clients.options | {"transactional.id": "ledger", "transaction.timeout.ms": 600_000})
     producer.init_transactions(TIMEOUT_SECONDS)
@@ -179,13 +190,16 @@ def tiered_restore(context: Context) -> None:
     lost.allow("app", "--producer", "--consumer", *(f"--topic={topic}" for topic in (TOPIC, "ledger", "table")), "--group=*")
     lost.allow("app", "--operation=Write", "--transactional-id=ledger")
     with Clients(lost, lost.librdkafka_options("app")) as clients:
-        count, _open = write_history(clients)
+        count, _open = write_history(lost, clients)
         consumer = Consumer(clients.options | {"group.id": "readers"})
         # The second offset stands for a group that has read records which never reached the store.
         consumer.commit(offsets=[TopicPartition(TOPIC, 0, 1), TopicPartition(TOPIC, 1, count + 50)], asynchronous=False)
         consumer.close()
         wait_for_eviction(lost, TOPIC, count)
         wait_for("the group's offsets in the store", lambda: is_uploaded(milena(lost, "cluster", "tier"), "__consumer_offsets"))
+        for topic in ("ledger", "table"):
+            wait_for(f"the ended transactions of {topic}", partial(is_uploaded_up_to_open_record, lost, topic))
+        wait_for_recovery_point(lost)
     for node in lost.nodes.values():
         node.kill()
         node.wipe()
@@ -217,9 +231,13 @@ def tiered_restore(context: Context) -> None:
     wait_for("the new transaction", lambda: [message.value() for message in read_all(clients, "ledger", 1)] == [b"committed", b"later"])
 
 
-def is_uploaded(table: str, topic: str) -> bool:
+def is_uploaded(table: str, topic: str, left: int = 0) -> bool:
     """The last columns are NOT-UPLOADED and DELAY."""
-    return any(row.split()[0] == topic and row.split()[-3] == "0" for row in table.splitlines() if row.strip())
+    return any(row.split()[0] == topic and row.split()[-3] == str(left) for row in table.splitlines() if row.strip())
+
+
+def is_uploaded_up_to_open_record(cluster: Cluster, topic: str) -> bool:
+    return is_uploaded(milena(cluster, "cluster", "tier"), topic, left=1)
 
 
 SCENARIOS: dict[str, Callable[[Context], None]] = {"tiered_faults": tiered_faults, "tiered_restore": tiered_restore}

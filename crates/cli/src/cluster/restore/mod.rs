@@ -58,7 +58,11 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let (brokers, mut options) = (store::Remote::new(&admin), RestoreOptions::default());
     (options.topic, options.backup) = (arguments.topic.clone(), arguments.backup);
     (options.is_rehearsal, options.fences_live_owner) = (arguments.rehearse, arguments.fence_live_owner);
-    let preview = restore::preview(&brokers, options).await.map_err(anyhow::Error::msg)?;
+    let mut preview = restore::preview(&brokers, options).await.map_err(anyhow::Error::msg)?;
+    if preview.verification.recovery_point().is_none() && preview.verification.findings.problems.is_empty() {
+        let unknown = "the recovery point, so any number of the latest records may be missing; the AGE column shows the topics";
+        preview.verification.findings.unchecked.push(unknown.to_owned());
+    }
     print_preview(&preview);
     let findings = preview.verification.findings.clone();
     if !arguments.execute && !arguments.rehearse {

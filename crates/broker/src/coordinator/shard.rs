@@ -675,6 +675,8 @@ impl<M: Machine> Active<M> {
 /// A name for one use of the append turn: two tasks that append for one shard must not be taken for one. It wakes nobody; the shard
 /// parks by its own number.
 pub(super) fn one_writer() -> Waiter {
-    static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
-    Waiter(NEXT.fetch_add(1, Ordering::Relaxed))
+    /// The low half of a waiter is its place among the broker's waiters, and no task has this one.
+    const NOBODY: u64 = u32::MAX as u64;
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    Waiter((NEXT.fetch_add(1, Ordering::Relaxed) << u32::BITS) | NOBODY)
 }

@@ -3,6 +3,7 @@ pub mod authorizer;
 pub mod balance;
 pub mod group;
 pub mod journal;
+pub mod link;
 pub mod log;
 pub mod metadata;
 pub mod planted;

@@ -18,7 +18,7 @@ use super::shard::{Decision, Group, GroupShard};
 use super::timers::Timer;
 use super::turn::Turn;
 use super::{GroupId, MemberId, Reply, TopicName, watch};
-use crate::types::{Now, PartitionIndex, ProducerId, TopicId};
+use crate::types::{Now, Offset, PartitionIndex, ProducerId, TopicId};
 
 /// Partitions by topic, then by number.
 type ByPartition = BTreeMap<TopicName, BTreeMap<PartitionIndex, Committed>>;
@@ -242,6 +242,22 @@ impl GroupShard {
             Ok(results)
         });
         decision.replies.push((waiter, Reply::CommitOffsets(reply)));
+    }
+
+    pub(super) fn import_offsets(&self, now: Now, ask: &CommitOffsets, expected: &[Option<Offset>], decision: &mut Decision) {
+        if self.groups.get(&ask.group).is_none_or(Group::is_share) || self.offsets_of(&ask.group).is_none() {
+            return decision.replies.push((ask.waiter, Reply::CommitOffsets(Err(CommitError::Dead))));
+        }
+        let mut results = Vec::new();
+        for (partition, expected) in ask.partitions.iter().zip(expected) {
+            let own = self.fetch_offset(&ask.group, (&partition.topic, partition.topic_id), partition.partition, Stability::Required);
+            let result = self.may_commit_partition(partition);
+            if result.is_ok() && own.is_ok_and(|own| own.map(|own| own.offset) == *expected) {
+                decision.records.push(offset_record(now, ask, partition));
+            }
+            results.push(result);
+        }
+        decision.replies.push((ask.waiter, Reply::CommitOffsets(Ok(results))));
     }
 
     /// What refuses one partition alone.

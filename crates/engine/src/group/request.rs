@@ -21,6 +21,8 @@ pub enum Request {
     /// From a client that is subject to ACLs: patterns that it resolves match only the topics that it may describe.
     ConsumerHeartbeatAs(ConsumerHeartbeat, Subject),
     CommitOffsets(CommitOffsets),
+    /// A cluster link's commit to a group that may have members. A partition is skipped unless it still has the offset given for it.
+    ImportOffsets(CommitOffsets, Vec<Option<crate::types::Offset>>),
     DeleteOffsets(DeleteOffsets),
     DeleteGroup(DeleteGroup),
     /// Topics that exist no more: what groups have committed for them goes too. Nobody waits for it.

@@ -236,6 +236,7 @@ impl GroupShard {
             Request::ConsumerHeartbeat(ask) => self.consumer_heartbeat(now, &ask, None, &mut decision),
             Request::ConsumerHeartbeatAs(ask, subject) => self.consumer_heartbeat(now, &ask, Some(subject), &mut decision),
             Request::CommitOffsets(ask) => self.commit_offsets(now, ask, Committer::Consumer, &mut decision),
+            Request::ImportOffsets(ask, expected) => self.import_offsets(now, &ask, &expected, &mut decision),
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),

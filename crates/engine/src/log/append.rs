@@ -99,6 +99,28 @@ impl Log {
         self.append_unsequenced(now, epoch, batch, header)
     }
 
+    /// As [`Log::append`], in a log that lacks the records that its former source had from `copied_end` on.
+    ///
+    /// A producer's first batch here may skip the sequences that the source has acknowledged. It could not send those batches again.
+    pub fn append_after_failover(
+        &mut self,
+        now: Now,
+        epoch: LeaderEpoch,
+        batch: &mut [u8],
+        header: &BatchHeader,
+        copied_end: Offset,
+    ) -> Result<Appended, AppendError> {
+        let known = self.producers.get(ProducerId(header.producer_id));
+        let last = known.and_then(|producer| producer.last_batch());
+        let has_new_epoch = known.is_some_and(|producer| header.producer_epoch > producer.epoch.get());
+        let skips =
+            last.is_none_or(|last| last.last_offset < copied_end && (has_new_epoch || header.base_sequence > last.last_sequence.get()));
+        match self.append(now, epoch, batch, header) {
+            Err(AppendError::Producer(ProducerError::OutOfOrder { .. })) if skips => self.append_unsequenced(now, epoch, batch, header),
+            result => result,
+        }
+    }
+
     /// As [`Log::append`], without checking the producer's epoch and sequence. The group coordinator's batches have no sequences.
     pub fn append_unsequenced(
         &mut self,

@@ -30,6 +30,7 @@ pub struct Gate {
 }
 
 pub(super) const LINKS: Gate = Gate { feature: LINK_FEATURE, level: 1, title: "cluster links", releases: &["afcace05"] };
+pub(super) const LINK_EXCLUSIONS: Gate = Gate { feature: LINK_FEATURE, level: 2, title: "link exclusions", releases: &[] };
 pub(super) const TIERING: Gate = Gate { feature: TIER_FEATURE, level: 1, title: "tiered storage", releases: &["afcace05"] };
 pub(super) const OWNER_EPOCHS: Gate = Gate { feature: TIER_FEATURE, level: 2, title: "owner epochs", releases: &[] };
 /// Release afcace05 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
@@ -37,7 +38,7 @@ pub(super) const OWNER_EPOCHS: Gate = Gate { feature: TIER_FEATURE, level: 2, ti
 const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, title: "schema validation", releases: &["afcace05"] };
 
 /// Every gated feature. `tests/system/cluster/releases.py` starts the earlier releases against each row.
-pub const GATES: &[Gate] = &[LINKS, TIERING, OWNER_EPOCHS, VALIDATION];
+pub const GATES: &[Gate] = &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION];
 
 /// The features of the other voters, as the active controller has just read them. `None` for a voter that did not respond.
 pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
@@ -123,6 +124,9 @@ impl Image {
             Request::CreateTopics(ask) => ask.topics.iter().flat_map(|topic| &topic.configs).any(|setting| opens(&setting.name)),
             Request::AlterConfigs(ask) => ask.resources.iter().any(|(_, change)| change.names().any(opens)),
             Request::Link(LinkChange { step: LinkStep::Create { .. }, .. }) => !self.uses(LINKS),
+            Request::Link(LinkChange { step: LinkStep::CreateExcluding { .. } | LinkStep::Select { .. } | LinkStep::Split(_), .. }) => {
+                !self.uses(LINK_EXCLUSIONS)
+            }
             Request::Link(LinkChange { step: LinkStep::CopyTopics(topics), .. }) => {
                 let mut options = topics.iter().flat_map(|topic| topic.options.iter().flatten());
                 options.any(|option| option.value == "true" && is_copied_option(&option.name) && opens(&option.name))
@@ -195,7 +199,12 @@ mod tests {
         };
         let request = match gate {
             LINKS => {
-                let step = LinkStep::Create { spec: LinkSpec::default(), connection: LinkConnection(String::new()) };
+                let step = LinkStep::Create { spec: Box::default(), connection: LinkConnection(String::new()) };
+                Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
+            }
+            LINK_EXCLUSIONS => {
+                let spec = LinkSpec { exclude: "canary".to_owned(), ..LinkSpec::default() };
+                let step = LinkStep::CreateExcluding { spec: Box::new(spec), connection: LinkConnection(String::new()) };
                 Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
             }
             TIERING => set("remote.storage.enable"),

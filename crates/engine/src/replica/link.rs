@@ -1,9 +1,9 @@
 //! The decisions of a leader that copies its partition from another cluster.
 //!
-//! Such a leader starts no epoch of its own, so the log's epoch history stays the source's. It never removes a record: where the source
-//! does not continue the copy, copying stops.
+//! Such a leader starts no epoch of its own, so the log's epoch history stays the source's. It removes no record that the source
+//! still has: where the source does not continue the copy, copying stops.
 
-use crate::log::Log;
+use crate::log::{Log, TimeOffset};
 use crate::planted::Planted;
 use crate::types::{LeaderEpoch, Offset};
 
@@ -48,6 +48,17 @@ pub enum CopyError {
     Diverged(Offset),
     #[error("the source has deleted offsets {} to {} before they were copied", .end, .source_start.plus(-1))]
     Outrun { end: Offset, source_start: Offset },
+    #[error("the source has other records at the copied offsets, so it was restored, or the topic was deleted and created again")]
+    Replaced,
+}
+
+/// What the source has found for the largest timestamp of a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Identity {
+    Same,
+    Replaced,
+    /// It lacks the record. That is right only if compaction or retention has removed it.
+    RecordAbsent,
 }
 
 impl CopyPosition {
@@ -68,6 +79,17 @@ impl CopyPosition {
         }
         let last = self.end.plus(-1);
         Err(CopyError::Diverged(if source_end < Offset::ZERO { last } else { source_end.min(last) }))
+    }
+
+    /// `found` is the source's first record with the timestamp of `newest` or a later one. No record of the copy is later than `newest`,
+    /// except those that compaction has removed below `compacted_below`.
+    pub fn identity(self, newest: TimeOffset, compacted_below: Offset, found: Option<TimeOffset>) -> Identity {
+        match found.filter(|found| found.offset < self.end) {
+            _ if Planted::LinkIgnoresHistory.is_on() => Identity::Same,
+            Some(found) if found.timestamp > newest.timestamp && found.offset >= compacted_below => Identity::Replaced,
+            Some(_) => Identity::Same,
+            None => Identity::RecordAbsent,
+        }
     }
 
     /// The source, which begins at `source_start`, has refused `fetched` as out of range. `Ok` if another fetch may succeed.
@@ -112,6 +134,22 @@ mod tests {
         for (name, (epoch, end), expected) in cases {
             let checked = position(&[(1, 5), (3, 5)]).check_history(LeaderEpoch(epoch), Offset(end));
             assert_eq!(checked, expected.map_err(|offset| CopyError::Diverged(Offset(offset))), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_later_timestamp_within_the_copied_offsets_is_another_record() {
+        let at = |timestamp, offset| TimeOffset { timestamp: crate::types::Timestamp(timestamp), offset: Offset(offset) };
+        let cases = [
+            (Some(at(100, 4)), Identity::Same),
+            (Some(at(100, 2)), Identity::Same),
+            (Some(at(101, 1)), Identity::Replaced),
+            (Some(at(101, 0)), Identity::Same),
+            (Some(at(101, 5)), Identity::RecordAbsent),
+            (None, Identity::RecordAbsent),
+        ];
+        for (found, expected) in cases {
+            assert_eq!(position(&[(1, 5)]).identity(at(100, 4), Offset(1), found), expected, "{found:?}");
         }
     }
 

@@ -1,6 +1,6 @@
-//! Copies a source's ACLs, quotas and group options. A link removes only the ACLs and quotas that it has added.
+//! Copies a source's quotas and group options, and its ACLs through `acls`. A link removes only the quotas that it has added.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use milena_config::dynamic::Operation;
 use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};
@@ -10,9 +10,7 @@ use twox_hash::XxHash3_128;
 
 use super::stored::{self, FENCES, QUOTAS, Values};
 use super::{Link, LinkNotice, LinkNoticeKind};
-use crate::metadata::{
-    Acl, AclId, ConfigChange, ConfigResource, Metadata, QuotaChange, QuotaEntity, QuotaPart, Record, is_internal, quotas,
-};
+use crate::metadata::{Acl, ConfigChange, ConfigResource, Metadata, QuotaChange, QuotaEntity, QuotaPart, Record, quotas};
 
 /// A member is `None` if it is not copied, or could not be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +56,15 @@ impl SourceAcl {
         }
     }
 
-    fn parse(&self) -> Result<Acl, String> {
+    /// Whether it applies to `topic`.
+    pub fn covers(&self, topic: &str) -> bool {
+        let is_prefixed = self.pattern_type == AclPatternType::Prefixed.to_wire();
+        let name = self.resource_name.as_str();
+        self.resource_type == AclResourceType::Topic.to_wire()
+            && if is_prefixed { topic.starts_with(name) } else { name == "*" || name == topic }
+    }
+
+    pub(super) fn parse(&self) -> Result<Acl, String> {
         let Self { resource_type, resource_name, pattern_type, principal, host, operation, permission_type } = self.clone();
         let record = AccessControlEntryRecord {
             resource_type,
@@ -75,7 +81,7 @@ impl SourceAcl {
     }
 }
 
-type Copied = (Vec<Record>, Vec<LinkNotice>);
+pub(super) type Copied = (Vec<Record>, Vec<LinkNotice>);
 
 impl Metadata {
     pub(super) fn copy_access(&self, link: &Link, access: SourceAccess) -> Copied {
@@ -104,48 +110,6 @@ impl Metadata {
         noted.chain(stored::link_records(&self.image, &Link { is_source_fenced: true, ..link })).collect()
     }
 
-    fn copy_acls(&self, link: &Link, acls: &[SourceAcl], (records, notices): &mut Copied) {
-        let mut wanted = BTreeSet::new();
-        for source in acls.iter().filter(|acl| !self.image.is_link_fence(acl)) {
-            match source.parse() {
-                Ok(acl) => drop(wanted.insert(acl)),
-                Err(error) => {
-                    let message = format!("the ACL of {:?} on {:?} is not copied: {error}", source.principal, source.resource_name);
-                    notices.push(notice(LinkNoticeKind::Acl, message));
-                }
-            }
-        }
-        let revoked = self.image.acls().iter().filter(|(id, acl)| !wanted.contains(&***acl) && *id == acl_id(link, acl));
-        records.extend(revoked.map(|(id, _)| Record::Acl { id, acl: None }));
-        for acl in wanted.into_iter().filter(|acl| !self.image.acls().contains(acl)) {
-            match self.own_topic_opened_by(link, &acl) {
-                None => records.push(Record::Acl { id: acl_id(link, &acl), acl: Some(acl) }),
-                Some(topic) => {
-                    let (principal, pattern) = (&acl.principal, &acl.resource_name);
-                    let cause = format!("it would also grant access to {topic}, which is not linked; add it here if you want that");
-                    notices.push(notice(
-                        LinkNoticeKind::Acl,
-                        format!("the ACL of {principal:?} on topics {pattern:?} is not copied: {cause}"),
-                    ));
-                }
-            }
-        }
-    }
-
-    /// A topic outside `link` to which `acl` would allow access.
-    fn own_topic_opened_by(&self, link: &Link, acl: &Acl) -> Option<&str> {
-        if (acl.resource_type, acl.permission) != (AclResourceType::Topic, AclPermissionType::Allow) {
-            return None;
-        }
-        let is_own = |name: &&str| !is_internal(name) && self.image.unfinished_link_of(name) != Some(&link.name);
-        let mut names = self.image.topics().map(|topic| &*topic.name);
-        match (acl.pattern_type, acl.resource_name.as_str()) {
-            (AclPatternType::Prefixed, prefix) => names.filter(|name| name.starts_with(prefix)).find(is_own),
-            (_, "*") => names.find(is_own),
-            (_, name) => self.image.topic(name).map(|topic| &*topic.name).filter(is_own),
-        }
-    }
-
     fn copy_quotas(&self, link: &Link, source: &[SourceQuota], (records, notices): &mut Copied) {
         let (resource, mut owned) = (stored::resource(QUOTAS, &link.name), Values::new());
         for SourceQuota { entity: named, key, value } in source {
@@ -172,15 +136,8 @@ impl Metadata {
     }
 }
 
-fn notice(kind: LinkNoticeKind, message: String) -> LinkNotice {
+pub(super) fn notice(kind: LinkNoticeKind, message: String) -> LinkNotice {
     LinkNotice { kind, subject: String::new(), message }
-}
-
-/// Derived from the contents, so that a link recognizes its own ACLs. It is stored, so it must not change.
-fn acl_id(link: &Link, acl: &Acl) -> AclId {
-    let numbers = [acl.resource_type.to_wire(), acl.pattern_type.to_wire(), acl.operation.to_wire(), acl.permission.to_wire()];
-    let numbers = numbers.map(i8::cast_unsigned);
-    AclId(hash([link.name.as_bytes(), &numbers, acl.resource_name.as_bytes(), acl.principal.as_bytes(), acl.host.as_bytes()]).to_be_bytes())
 }
 
 /// It is stored, so it must not change.
@@ -190,6 +147,6 @@ fn quota_key(entity: &QuotaEntity, key: &str) -> String {
     format!("{:032x}", hash(parts.chain([key]).map(str::as_bytes)))
 }
 
-fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u128 {
+pub(super) fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u128 {
     XxHash3_128::oneshot(&parts.into_iter().flat_map(|part| part.iter().copied().chain([0xff])).collect::<Vec<u8>>())
 }

@@ -1,7 +1,8 @@
 //! Creates, changes, ends and deletes links.
 
 use super::stored::{
-    self, CONNECTION, EARLIER_PRODUCERS, GROUPS, IMPORTED_PRODUCERS, INDEX, LINK, PRODUCER_ID_FLOOR, QUOTAS, Values, resource,
+    self, CONNECTION, EARLIER_PRODUCERS, FORMER_LINK, GROUPS, IMPORTED_PRODUCERS, INDEX, LINK, PRODUCER_ID_FLOOR, QUOTAS, SHARED_ACLS,
+    Values, resource,
 };
 use super::topics::raised;
 use super::{CopiedState, Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkSpec, LinkState, LinkStep};
@@ -35,8 +36,10 @@ impl Metadata {
     fn decide_link(&self, now: Timestamp, LinkChange { name, generation, random, step }: LinkChange) -> Decided {
         use LinkState::{Active, FailedOver, FailingOver, Frozen, Paused, Promoted};
         let Some(link) = self.image.link(&name) else {
-            let LinkStep::Create { spec, connection } = step else { return Err(LinkError::Unknown(name)) };
-            return Ok((self.create_link(now, name, (spec, &connection), random)?, Vec::new()));
+            let (LinkStep::Create { spec, connection } | LinkStep::CreateExcluding { spec, connection }) = step else {
+                return Err(LinkError::Unknown(name));
+            };
+            return Ok((self.create_link(now, name, (*spec, &connection), random)?, Vec::new()));
         };
         if generation.is_some_and(|generation| generation != link.generation) {
             return Err(LinkError::Stale);
@@ -44,7 +47,11 @@ impl Metadata {
         let enter =
             |state| stored::link_records(&self.image, &Link { state, generation: link.generation + 1, changed_at: now, ..link.clone() });
         let records = match (step, link.state) {
-            (LinkStep::Create { .. }, _) => return Err(LinkError::Exists(name)),
+            (LinkStep::Create { .. } | LinkStep::CreateExcluding { .. }, _) => return Err(LinkError::Exists(name)),
+            (LinkStep::Select { topics, exclude, groups }, Active | Paused) => {
+                self.select(&link, LinkSpec { topics, exclude, groups, ..link.spec.clone() })?
+            }
+            (LinkStep::Split(wave), Active | Paused) => self.split(now, &link, wave)?,
             (LinkStep::Update { connection, bytes_per_second }, _) => self.update_link(link.clone(), connection, bytes_per_second)?,
             (LinkStep::Delete { with_topics }, _) => self.delete_link(&link, with_topics)?,
             (LinkStep::Pause, Paused) | (LinkStep::Resume, Active) => Vec::new(),
@@ -75,15 +82,8 @@ impl Metadata {
 
     fn create_link(&self, now: Timestamp, name: String, given: (LinkSpec, &LinkConnection), random: u64) -> Result<Vec<Record>, LinkError> {
         let (image, (spec, connection)) = (&self.image, given);
-        if name.len() > NAME_MAX || check_topic_name(&name).is_err() {
-            return Err(LinkError::Name);
-        }
-        if image.links().len() >= LINKS_MAX {
-            return Err(LinkError::TooMany(LINKS_MAX));
-        }
-        if [&spec.topics, &spec.groups, &spec.source_cluster_id].iter().any(|text| text.len() > MAX_TEXT) {
-            return Err(LinkError::TooLarge(MAX_TEXT));
-        }
+        self.check_new_link(&name)?;
+        let higher_level = self.check_selection(&spec)?;
         let level = self.open_gate(image, gates::LINKS).map_err(|error| match error {
             // A forwarding broker of release afcace05 can decode only this form.
             GateError::OldBroker { id, .. } => LinkError::OldBroker(id.get()),
@@ -101,13 +101,30 @@ impl Metadata {
                 records.extend([stored::set(&index, PRODUCER_ID_FLOOR, floor), allocate_from(floor)]);
             }
         }
-        records.extend(image.has_imported_producers().then(|| self.mark_foreign_producers()));
+        records.extend(higher_level);
+        records.extend(image.has_producers_from_outside(&spec.source_cluster_id).then(|| self.mark_foreign_producers()));
         records.extend(self.connection_records(&name, connection)?);
-        // Seeded, so that a step for a deleted link of the same name is stale.
-        let generation = image.offset().get().unsigned_abs() << 16;
+        let generation = self.first_generation();
         let link =
             Link { name, spec, state: LinkState::Active, generation, changed_at: now, is_source_fenced: false, had_producers: false };
         Ok([records, stored::link_records(image, &link)].concat())
+    }
+
+    pub(super) fn check_new_link(&self, name: &str) -> Result<(), LinkError> {
+        if name.len() > NAME_MAX || check_topic_name(name).is_err() {
+            Err(LinkError::Name)
+        } else if self.image.link(name).is_some() {
+            Err(LinkError::Exists(name.to_owned()))
+        } else if self.image.links().len() >= LINKS_MAX {
+            Err(LinkError::TooMany(LINKS_MAX))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Seeded, so that a step for a deleted link of the same name is stale.
+    pub(super) fn first_generation(&self) -> u64 {
+        self.image.offset().get().unsigned_abs() << 16
     }
 
     fn update_link(&self, mut link: Link, connection: Option<LinkConnection>, rate: Option<u64>) -> Result<Vec<Record>, LinkError> {
@@ -135,9 +152,9 @@ impl Metadata {
             (false, true) => records.extend(topics.iter().map(|linked| Record::RemoveTopic { topic_id: linked.topic.id })),
             (_, false) => {}
         }
-        let retired = Values::from([("retired".to_owned(), String::new())]);
-        records.extend(image.topic_resources(&link.name).flat_map(|topic| stored::replace(image, topic, &retired)));
-        for prefix in [LINK, CONNECTION, GROUPS, QUOTAS] {
+        records.extend(image.topic_resources(&link.name).flat_map(|topic| stored::retire(image, topic, link.state)));
+        records.push(stored::set(&resource(INDEX, ""), &format!("{FORMER_LINK}{}", link.name), &link.spec.source_cluster_id));
+        for prefix in [LINK, CONNECTION, GROUPS, QUOTAS, SHARED_ACLS] {
             records.extend(stored::replace(image, &resource(prefix, &link.name), &Values::new()));
         }
         records.push(Record::Config { resource: resource(INDEX, ""), name: format!("{LINK}{}", link.name), value: None });
@@ -146,14 +163,20 @@ impl Metadata {
 
     /// Records where the copies end, and starts a leader epoch of this cluster's own in each.
     fn end_copying(&self, link: &Link, copied: &CopiedState, epoch_step: i32) -> Result<Vec<Record>, LinkError> {
-        let mut records = vec![stored::set(&resource(INDEX, ""), IMPORTED_PRODUCERS, "")];
-        let has_others = self.image.links().iter().any(|other| other.name != link.name && !other.state.is_finished());
-        records.extend(has_others.then(|| self.mark_foreign_producers()));
+        // The waves of one migration have the same producers. After a failover, the source may be restored and reuse their IDs.
+        let source = link.spec.source_cluster_id.as_str();
+        let is_sole_source = epoch_step != FAILOVER_EPOCH_STEP && !self.image.has_producers_from_outside(source);
+        let mut records = vec![stored::set(&resource(INDEX, ""), IMPORTED_PRODUCERS, if is_sole_source { source } else { "" })];
+        let is_other = |other: &Link| !other.state.is_finished() && other.spec.source_cluster_id != source;
+        records.extend(self.image.links().iter().any(is_other).then(|| self.mark_foreign_producers()));
         for linked in self.image.linked_topics(&link.name) {
             let topic = &linked.topic;
             let ends = copied.ends.get(&*topic.name).filter(|ends| ends.len() == topic.partitions.size()).ok_or(LinkError::Stale)?;
             let resource = stored::topic_resource(topic.id);
             records.extend((0..).map(PartitionIndex).zip(ends).map(|(index, end)| stored::set(&resource, &stored::end_key(index), end)));
+            for &(index, first) in copied.first_open.get(&*topic.name).into_iter().flatten() {
+                records.push(stored::set(&resource, &stored::aborted_key(PartitionIndex(index)), first));
+            }
             for (index, partition) in &topic.partitions {
                 let epoch = partition.leader_epoch.get().checked_add(epoch_step).ok_or(LinkError::Exhausted)?;
                 records.extend(raised(topic.id, *index, partition, LeaderEpoch(epoch)));

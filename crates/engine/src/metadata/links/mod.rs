@@ -5,7 +5,7 @@
 //!                            └─────► FailingOver ──► FailedOver
 //! ```
 //!
-//! Not here: talking to the source (`broker/link`), and a copy's own decisions (`replica/link`).
+//! Not here: talking to the source (`broker/link`), the driver's decisions (`link`), and a copy's own decisions (`replica/link`).
 //!
 //! Invariants:
 //! - K1: a linked topic is created and marked as linked in one entry, so no client can write to it.
@@ -14,10 +14,12 @@
 //! - K4: a step applies only in the generation in which it was decided. Every change of state starts a new one.
 //! - K5: a topic ID is linked at most once.
 //!
-//! Reading order: this file, `stored`, `lifecycle`, `topics`, `access`.
+//! Reading order: this file, `stored`, `lifecycle`, `selection`, `topics`, `access`, `acls`.
 
 mod access;
+mod acls;
 mod lifecycle;
+mod selection;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -29,12 +31,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::access::{SourceAccess, SourceAcl, SourceQuota};
+pub use self::selection::Wave;
 pub use self::stored::LinkedTopic;
 pub(super) use self::topics::is_copied_option;
 pub use self::topics::{SourceOption, SourceTopic};
 use crate::types::Timestamp;
 
-/// The first link sets it to 1, after which a broker without links cannot register.
+/// The first link sets it to 1, after which a broker without links cannot register. The first exclusion sets it to 2.
 pub const LINK_FEATURE: &str = "milena.link.version";
 
 /// A link as the metadata holds it.
@@ -59,6 +62,9 @@ pub struct LinkSpec {
     pub source_cluster_id: String,
     /// Regular expressions for whole names.
     pub topics: String,
+    /// Topics that match it are left out. Empty for none.
+    #[serde(default)]
+    pub exclude: String,
     pub groups: String,
     /// The limit for each broker; 0 for none.
     pub bytes_per_second: u64,
@@ -124,9 +130,21 @@ pub struct LinkChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkStep {
     Create {
-        spec: LinkSpec,
+        spec: Box<LinkSpec>,
         connection: LinkConnection,
     },
+    /// As `Create`. A controller of release afcace05 cannot decode it, whereas it would ignore the exclusion in that step.
+    CreateExcluding {
+        spec: Box<LinkSpec>,
+        connection: LinkConnection,
+    },
+    /// Replaces the regular expressions. Existing copies stay linked.
+    Select {
+        topics: String,
+        exclude: String,
+        groups: String,
+    },
+    Split(Wave),
     Update {
         connection: Option<LinkConnection>,
         bytes_per_second: Option<u64>,
@@ -154,11 +172,11 @@ pub enum LinkStep {
 pub enum CopyNote {
     /// The partition's history differs from the source's, so it is never copied again.
     Diverged { topic: String, partition: i32, cause: String },
-    /// `None` for a topic that is not compacted.
+    /// Release afcace05 sends `None` for a topic that is not compacted.
     Checkpoint { topic: String, checkpoint: Option<CopyCheckpoint> },
 }
 
-/// A time up to which a compacted copy has missed no tombstone and no transaction marker.
+/// A time up to which a copy has missed no tombstone and no transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyCheckpoint {
     pub at: i64,
@@ -171,6 +189,9 @@ pub struct CopyCheckpoint {
 pub struct CopiedState {
     /// The end of each partition, by topic name.
     pub ends: BTreeMap<String, Vec<i64>>,
+    /// The first offset of the oldest open transaction, by topic name and partition. A failover aborts it.
+    #[serde(default)]
+    pub first_open: BTreeMap<String, Vec<(i32, i64)>>,
     pub max_producer_id: i64,
     /// The highest coordinator epoch in a copied transaction marker.
     pub max_coordinator_epoch: i32,

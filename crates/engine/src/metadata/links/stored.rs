@@ -1,13 +1,15 @@
 //! How links are stored: as options of broker resources whose names are no node ID, which clients can neither describe nor alter.
 //!
 //! ```text
-//! links                  link/NAME, producer.id.floor, earlier.producers, imported.producers
+//! links                  link/NAME, former/NAME, producer.id.floor, earlier.producers, imported.producers
 //! link-fences            one key per topic whose source a promotion has fenced
 //! link/NAME              state, generation, changed.at, source.fenced, and the members of `LinkSpec`
 //! link-connection/NAME   the connection, in numbered pieces
 //! link-groups/NAME       one key per held group
 //! link-quotas/NAME       one key per copied quota
-//! link-topic/HEX_ID      link, source.id, checkpoint, diverged.PARTITION, end.PARTITION; only `retired` once its link is deleted (K5)
+//! link-acls/NAME         one key per ACL that was added here, covers no topic, and has been seen in the source
+//! link-topic/HEX_ID      link, source.id, checkpoint, diverged.PARTITION, end.PARTITION, aborted.PARTITION
+//!                        once its link is deleted: `retired` (K5), and end.PARTITION after a failover
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,23 +18,28 @@ use std::sync::Arc;
 
 use super::{CopyCheckpoint, CopyNote, LINK_FEATURE, Link, LinkConnection, LinkSpec, LinkState, SourceAcl};
 use crate::metadata::configs::MAX_TEXT;
+use crate::metadata::gates::LINK_EXCLUSIONS;
 use crate::metadata::{ConfigKind, ConfigResource, Image, Record, Topic};
 use crate::replica::link::LinkMode;
 use crate::types::{Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
 
 pub(super) const INDEX: &str = "links";
 pub(super) const LINK: &str = "link/";
+/// A deleted link, with its source's cluster ID. The IDs of the ACLs that it has copied depend on its name.
+pub(super) const FORMER_LINK: &str = "former/";
 pub(super) const CONNECTION: &str = "link-connection/";
 pub(super) const GROUPS: &str = "link-groups/";
 pub(super) const QUOTAS: &str = "link-quotas/";
+pub(super) const SHARED_ACLS: &str = "link-acls/";
 pub(super) const FENCES: &str = "link-fences";
 const TOPIC: &str = "link-topic/";
 pub(super) const PRODUCER_ID_FLOOR: &str = "producer.id.floor";
 /// A source may use the producer IDs below its value too.
 pub(super) const EARLIER_PRODUCERS: &str = "earlier.producers";
-/// A link has ended, so producers from its source may be running here.
+/// A link has ended, so producers from its source may be running here. The value is that cluster's ID, or empty if they may be any.
 pub(super) const IMPORTED_PRODUCERS: &str = "imported.producers";
 const CHECKPOINT: &str = "checkpoint";
+const END: &str = "end.";
 
 pub(super) type Values = BTreeMap<String, String>;
 
@@ -52,15 +59,24 @@ impl LinkedTopic {
         self.values.get(&end_key(index))?.parse().ok().map(Offset)
     }
 
+    /// Where the oldest transaction begins that a failover has aborted.
+    pub fn first_aborted(&self, index: PartitionIndex) -> Option<Offset> {
+        self.values.get(&aborted_key(index))?.parse().ok().map(Offset)
+    }
+
     /// Why the partition is not copied any more.
     pub fn divergence(&self, index: PartitionIndex) -> Option<&str> {
         self.values.get(&format!("diverged.{index}")).map(String::as_str)
     }
 
     pub fn checkpoint(&self) -> Option<CopyCheckpoint> {
-        let (at, end_sum) = self.values.get(CHECKPOINT)?.split_once(' ')?;
-        Some(CopyCheckpoint { at: at.parse().ok()?, end_sum: end_sum.parse().ok()? })
+        checkpoint_in(&self.values)
     }
+}
+
+fn checkpoint_in(values: &Values) -> Option<CopyCheckpoint> {
+    let (at, end_sum) = values.get(CHECKPOINT)?.split_once(' ')?;
+    Some(CopyCheckpoint { at: at.parse().ok()?, end_sum: end_sum.parse().ok()? })
 }
 
 impl ConfigResource {
@@ -87,6 +103,7 @@ impl Image {
         let spec = LinkSpec {
             source_cluster_id: text("source.cluster.id"),
             topics: text("topics"),
+            exclude: text("exclude"),
             groups: text("groups"),
             bytes_per_second: text("bytes.per.second").parse().ok()?,
             copies_acls: text("acls") == "true",
@@ -136,6 +153,31 @@ impl Image {
         self.link_of(id).filter(|_| self.link_mode(id) != LinkMode::Unlinked)
     }
 
+    /// The link that has created a topic, until that link is deleted.
+    pub fn link_of_topic(&self, topic: &str) -> Option<&str> {
+        self.link_of(self.topic(topic)?.id)
+    }
+
+    /// Whether a copy has yet to reach the ends of its source for the first time.
+    pub fn is_first_copy(&self, topic: TopicId) -> bool {
+        self.configs(&topic_resource(topic)).is_some_and(|values| checkpoint_in(values).is_none_or(|checkpoint| checkpoint.end_sum < 0))
+    }
+
+    /// Whether a new copy lacks the offsets of the source's groups. The driver stores its first checkpoint once it has copied them.
+    pub fn awaits_group_offsets(&self, topic: &str) -> bool {
+        let Some(id) = self.has_been_linked().then(|| self.topic(topic)).flatten().map(|topic| topic.id) else { return false };
+        let is_new =
+            self.link_mode(id) == LinkMode::Copying && self.configs(&topic_resource(id)).and_then(|it| checkpoint_in(it)).is_none();
+        // A driver of release afcace05 stores checkpoints only for compacted topics.
+        is_new && self.brokers().all(|broker| LINK_EXCLUSIONS.is_among(&broker.features))
+    }
+
+    /// Where the copied records end, if a failover has ended the partition's link.
+    pub fn failover_end(&self, topic: TopicId, index: PartitionIndex) -> Option<Offset> {
+        let end = self.configs(&topic_resource(topic))?.get(&end_key(index))?.parse().ok()?;
+        self.link_of(topic).is_none_or(|name| self.link_state(name) == Some(LinkState::FailedOver)).then_some(Offset(end))
+    }
+
     pub fn has_unfinished_link(&self) -> bool {
         self.link_names().any(|name| self.link_state(name).is_some_and(|state| !state.is_finished()))
     }
@@ -166,8 +208,24 @@ impl Image {
         self.link_value(FENCES, "", &acl.resource_name).is_some() && *acl == SourceAcl::fence(&acl.resource_name)
     }
 
-    pub(super) fn has_imported_producers(&self) -> bool {
-        self.link_value(INDEX, "", IMPORTED_PRODUCERS).is_some()
+    /// Whether producers may have come here from another cluster than `source`.
+    pub(super) fn has_producers_from_outside(&self, source: &str) -> bool {
+        self.link_value(INDEX, "", IMPORTED_PRODUCERS).is_some_and(|imported| imported.is_empty() || imported != source)
+    }
+
+    /// The names of the present and deleted links whose source is the cluster `source`.
+    pub(super) fn links_from(&self, source: &str) -> BTreeSet<String> {
+        let index = self.configs(&resource(INDEX, "")).into_iter().flat_map(|index| index.iter());
+        let former = index.filter(|(_, id)| *id == source).filter_map(|(key, _)| key.strip_prefix(FORMER_LINK));
+        let mut names: BTreeSet<String> = former.map(str::to_owned).collect();
+        for link in self.links() {
+            if link.spec.source_cluster_id == source {
+                names.insert(link.name);
+            } else {
+                names.remove(&link.name);
+            }
+        }
+        names
     }
 
     pub(super) fn was_linked(&self, topic: TopicId) -> bool {
@@ -212,7 +270,19 @@ pub(super) fn hex(id: TopicId) -> String {
 }
 
 pub(super) fn end_key(index: PartitionIndex) -> String {
-    format!("end.{index}")
+    format!("{END}{index}")
+}
+
+pub(super) fn aborted_key(index: PartitionIndex) -> String {
+    format!("aborted.{index}")
+}
+
+/// The records that reduce a topic's resource to what outlives its link.
+pub(super) fn retire(image: &Image, topic: &ConfigResource, state: LinkState) -> Vec<Record> {
+    let mut values = image.configs(topic).map(|values| Values::clone(values)).unwrap_or_default();
+    values.retain(|key, _| state == LinkState::FailedOver && key.starts_with(END));
+    values.insert("retired".to_owned(), String::new());
+    replace(image, topic, &values)
 }
 
 pub(super) fn set(resource: &ConfigResource, key: &str, value: impl ToString) -> Record {
@@ -226,7 +296,7 @@ pub(super) fn replace(image: &Image, resource: &ConfigResource, new: &Values) ->
 }
 
 pub(super) fn link_records(image: &Image, link: &Link) -> Vec<Record> {
-    let LinkSpec { source_cluster_id, topics, groups, bytes_per_second, copies_acls, copies_quotas, keeps_topic_ids } = &link.spec;
+    let LinkSpec { source_cluster_id, topics, exclude, groups, bytes_per_second, copies_acls, copies_quotas, keeps_topic_ids } = &link.spec;
     let values: [(&str, &dyn ToString); 11] = [
         ("source.cluster.id", source_cluster_id),
         ("topics", topics),
@@ -240,7 +310,11 @@ pub(super) fn link_records(image: &Image, link: &Link) -> Vec<Record> {
         ("changed.at", &link.changed_at),
         ("source.fenced", &link.is_source_fenced),
     ];
-    replace(image, &resource(LINK, &link.name), &values.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect())
+    let mut values: Values = values.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect();
+    if !exclude.is_empty() {
+        values.insert("exclude".to_owned(), exclude.clone());
+    }
+    replace(image, &resource(LINK, &link.name), &values)
 }
 
 /// `None` if the topic does not belong to `link` any more.

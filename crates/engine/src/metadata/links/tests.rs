@@ -11,15 +11,19 @@ use crate::types::{PartitionIndex, ProducerId, TopicId};
 const ORDERS: TopicId = TopicId([7; 16]);
 
 fn change(metadata: &mut Metadata, generation: Option<u64>, link_step: LinkStep) -> LinkResult {
+    change_of(metadata, "east", generation, link_step)
+}
+
+fn change_of(metadata: &mut Metadata, name: &str, generation: Option<u64>, link_step: LinkStep) -> LinkResult {
     let random = metadata.image().offset().get().unsigned_abs();
-    let decision = step(metadata, Request::Link(LinkChange { name: "east".to_owned(), generation, random, step: link_step }));
+    let decision = step(metadata, Request::Link(LinkChange { name: name.to_owned(), generation, random, step: link_step }));
     let Reply::Link(result) = &decision.replies[0].1 else { panic!("{decision:?}") };
     result.clone()
 }
 
 fn create() -> LinkStep {
     let spec = LinkSpec { keeps_topic_ids: true, ..LinkSpec::default() };
-    LinkStep::Create { spec, connection: LinkConnection("é".repeat(40_000)) }
+    LinkStep::Create { spec: Box::new(spec), connection: LinkConnection("é".repeat(40_000)) }
 }
 
 fn orders(leader_epochs: &[i32], options: &[(&str, &str, bool)]) -> LinkStep {
@@ -37,6 +41,10 @@ fn linked() -> Metadata {
     assert_eq!(change(&mut metadata, None, create()), Ok(vec![]));
     assert_eq!(change(&mut metadata, None, orders(&[6], &[])), Ok(vec![]));
     metadata
+}
+
+fn no_transactions() -> CopiedState {
+    CopiedState { max_coordinator_epoch: -1, ..CopiedState::default() }
 }
 
 fn epochs(metadata: &Metadata) -> Vec<i32> {
@@ -71,7 +79,8 @@ fn options_are_copied_or_reported() {
     ];
     let notices = change(&mut metadata, None, orders(&[6], &options)).unwrap();
     assert!(matches!(&notices[..], [notice] if notice.message.contains("confluent.placement.constraints")), "{notices:?}");
-    assert_eq!(Vec::from_iter(metadata.image().topic_configs("orders").unwrap().keys()), ["cleanup.policy", "retention.ms", "segment.ms"]);
+    let pinned = ["cleanup.policy", "message.timestamp.type", "retention.ms", "segment.bytes", "segment.ms"];
+    assert_eq!(Vec::from_iter(metadata.image().topic_configs("orders").unwrap().keys()), pinned);
 
     let mut alter = |name: &str| {
         let resources =
@@ -87,7 +96,7 @@ fn options_are_copied_or_reported() {
 fn promotion_needs_the_current_generation_and_every_partition() {
     let mut metadata = linked();
     let copied = |ends: Vec<i64>| {
-        LinkStep::Promote(CopiedState { ends: [("orders".to_owned(), ends)].into(), max_producer_id: 1 << 60, max_coordinator_epoch: -1 })
+        LinkStep::Promote(CopiedState { ends: [("orders".to_owned(), ends)].into(), max_producer_id: 1 << 60, ..no_transactions() })
     };
     assert_eq!(change(&mut metadata, None, copied(vec![9])), Err(LinkError::State(LinkState::Active)));
     let before = metadata.image().link("east").unwrap().generation;
@@ -152,7 +161,7 @@ fn a_later_link_knows_the_fences_and_producers_of_an_earlier_one() {
     let mut metadata = linked();
     change(&mut metadata, None, LinkStep::NoteSourceFenced).unwrap();
     change(&mut metadata, None, LinkStep::Freeze).unwrap();
-    let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), max_producer_id: 5, max_coordinator_epoch: -1 };
+    let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), max_producer_id: 5, ..no_transactions() };
     change(&mut metadata, None, LinkStep::Promote(copied)).unwrap();
     assert!(!metadata.image().is_ambiguous_producer(ProducerId(5)));
     change(&mut metadata, None, LinkStep::Delete { with_topics: false }).unwrap();
@@ -176,4 +185,110 @@ fn notes_on_a_copy_are_stored() {
     change(&mut metadata, None, LinkStep::NoteCopies(notes)).unwrap();
     let copy = &metadata.image().linked_topics("east")[0];
     assert_eq!((copy.divergence(PartitionIndex(0)), copy.checkpoint()), (Some("lost"), checkpoint));
+}
+
+#[test]
+fn the_timestamp_difference_of_an_old_source_becomes_both_limits() {
+    const UNLIMITED: &str = "9223372036854775807";
+    let [after, before, difference] = ["after", "before", "difference"].map(|it| format!("message.timestamp.{it}.max.ms"));
+    let cases = [
+        (vec![(difference.as_str(), UNLIMITED, false)], [UNLIMITED, UNLIMITED]),
+        (vec![(difference.as_str(), "5", true)], ["5", "5"]),
+        (vec![(difference.as_str(), "5", false), (after.as_str(), "7", true), (before.as_str(), UNLIMITED, false)], ["7", "5"]),
+    ];
+    for (options, expected) in cases {
+        let mut metadata = linked();
+        assert_eq!(change(&mut metadata, None, orders(&[6], &options)), Ok(vec![]));
+        assert_eq!(Vec::from_iter(metadata.image().topic_configs("orders").unwrap().values()), expected);
+    }
+}
+
+/// Link `east` copies `clicks`, and its wave `first` has promoted `orders` with `acls`.
+fn after_first_wave(acls: &[SourceAcl]) -> Metadata {
+    let mut metadata = with_brokers(&[1, 2]);
+    let spec = LinkSpec { source_cluster_id: "old".to_owned(), ..LinkSpec::default() };
+    change(&mut metadata, None, LinkStep::Create { spec: Box::new(spec), connection: LinkConnection("secret".to_owned()) }).unwrap();
+    change(&mut metadata, None, orders(&[6], &[])).unwrap();
+    let clicks =
+        SourceTopic { name: "clicks".to_owned(), id: [8; 16], replication_factor: 1, leader_epochs: vec![0], options: Some(vec![]) };
+    change(&mut metadata, None, LinkStep::CopyTopics(vec![clicks])).unwrap();
+    change(&mut metadata, None, LinkStep::HoldGroups(["billing".to_owned()].into())).unwrap();
+    let wave = Wave { name: "first".to_owned(), topics: "ord.*".to_owned(), moved: vec!["orders".to_owned()] };
+    change(&mut metadata, None, LinkStep::Split(wave)).unwrap();
+    let image = metadata.image();
+    assert_eq!((image.unfinished_link_of("orders"), image.unfinished_link_of("clicks")), (Some("first"), Some("east")));
+    assert_eq!((image.link_connection("first").0.as_str(), image.held_groups("first").len()), ("secret", 1));
+    assert_eq!(image.link("east").unwrap().spec.exclude, "ord.*");
+
+    let access = SourceAccess { acls: Some(acls.to_vec()), ..SourceAccess::default() };
+    assert_eq!(change_of(&mut metadata, "first", None, LinkStep::CopyAccess(access)), Ok(vec![]));
+    let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), max_producer_id: 5, ..no_transactions() };
+    for link_step in [LinkStep::Freeze, LinkStep::Promote(copied), LinkStep::Delete { with_topics: false }] {
+        change_of(&mut metadata, "first", None, link_step).unwrap();
+    }
+    metadata
+}
+
+#[test]
+fn the_waves_of_one_source_share_their_producers() {
+    let metadata = after_first_wave(&[]);
+    assert!(!metadata.image().link("east").unwrap().had_producers);
+    assert_eq!(metadata.image().unfinished_link_of("clicks"), Some("east"));
+}
+
+#[test]
+fn a_later_wave_reconciles_the_acls_of_its_copies_and_leaves_promoted_topics_alone() {
+    let deny = SourceAcl::fence;
+    let allow = |name: &str| SourceAcl { permission_type: 3, ..deny(name) };
+    let of_group = SourceAcl { resource_type: 3, operation: 3, ..allow("billing") };
+    // What the first wave has copied, what the source has now, and the expected numbers of ACLs here and of notices.
+    let cases = [
+        ("revoked on a copy", vec![allow("clicks")], vec![], (0, 0)),
+        ("revoked on a promoted topic", vec![allow("orders")], vec![], (1, 0)),
+        ("revoked on both", vec![allow("*")], vec![], (1, 1)),
+        ("revoked on a group", vec![of_group], vec![], (1, 1)),
+        ("added on a copy", vec![], vec![deny("clicks")], (1, 0)),
+        ("added on a promoted topic", vec![], vec![deny("orders"), allow("orders")], (0, 0)),
+        ("added on both", vec![], vec![deny("*")], (0, 1)),
+    ];
+    for (name, copied, now, expected) in cases {
+        let mut metadata = after_first_wave(&copied);
+        let access = SourceAccess { acls: Some(now), ..SourceAccess::default() };
+        let notices = change(&mut metadata, None, LinkStep::CopyAccess(access)).unwrap();
+        assert_eq!((metadata.image().acls().len(), notices.len()), expected, "{name}: {notices:?}");
+    }
+    let mut metadata = after_first_wave(&[]);
+    metadata.replay(&Record::Acl { id: AclId([1; 16]), acl: Some(allow("clicks").parse().unwrap()) });
+    let notices =
+        change(&mut metadata, None, LinkStep::CopyAccess(SourceAccess { acls: Some(vec![]), ..SourceAccess::default() })).unwrap();
+    assert_eq!((metadata.image().acls().len(), notices.len()), (1, 1), "an operator's own ACL on a copy");
+}
+
+#[test]
+fn only_the_ends_of_a_failover_outlive_the_link() {
+    let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), ..no_transactions() };
+    let endings =
+        [(vec![LinkStep::Promote(copied.clone())], None), (vec![LinkStep::BeginFailover(copied), LinkStep::CompleteFailover], Some(9))];
+    for (steps, expected) in endings {
+        let mut metadata = linked();
+        let end = |metadata: &Metadata| metadata.image().failover_end(ORDERS, PartitionIndex(0)).map(|end| end.get());
+        for link_step in [LinkStep::Freeze].into_iter().chain(steps) {
+            change(&mut metadata, None, link_step).unwrap();
+        }
+        assert_eq!(end(&metadata), expected);
+        change(&mut metadata, None, LinkStep::Delete { with_topics: false }).unwrap();
+        assert_eq!(end(&metadata), expected);
+    }
+}
+
+#[test]
+fn an_acl_that_both_clusters_had_is_reported_once_the_source_revokes_it() {
+    let mut metadata = linked();
+    let alter = SourceAcl { resource_type: 4, operation: 7, permission_type: 3, ..SourceAcl::fence("kafka-cluster") };
+    metadata.replay(&Record::Acl { id: AclId([1; 16]), acl: Some(alter.parse().unwrap()) });
+    let mut notices = |acls| {
+        let access = SourceAccess { acls: Some(acls), ..SourceAccess::default() };
+        change(&mut metadata, None, LinkStep::CopyAccess(access)).unwrap().len()
+    };
+    assert_eq!([notices(vec![]), notices(vec![alter]), notices(vec![]), notices(vec![])], [0, 0, 1, 1]);
 }

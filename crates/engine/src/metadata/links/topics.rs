@@ -1,7 +1,7 @@
 //! Creates the copies of a source's topics, and keeps their partitions, leader epochs and options in line with the source.
 
 use milena_config::settings::Settings;
-use milena_config::{topic, topic_config};
+use milena_config::topic_config;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
@@ -25,22 +25,27 @@ const LOCAL_OPTIONS: [&str; 5] = [
 ];
 /// Kafka 4.0 removed these with the old message formats.
 const OBSOLETE_OPTIONS: [&str; 2] = ["message.downconversion.enable", "message.format.version"];
-/// The source's defaults for these options are copied too, because they decide which records a topic accepts and keeps.
-const DATA_OPTIONS: [&str; 11] = [
+/// These decide which records a topic accepts and keeps. They are always set on the copy, because the brokers here may have other defaults
+/// than the source, and than the controller.
+const DATA_OPTIONS: [&str; 14] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
     "max.compaction.lag.ms",
     "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
+    TIMESTAMP_LIMITS[0],
+    TIMESTAMP_LIMITS[1],
     "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
     "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
+    "segment.bytes",
+    "segment.ms",
 ];
-/// These are set even where they equal the controller's defaults, because a broker with other defaults would delete records.
-const PINNED_OPTIONS: [&str; 5] = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// Up to Kafka 3.9, it stands for each of the [`TIMESTAMP_LIMITS`] that is absent or unlimited.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 /// A topic as the source describes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +71,24 @@ pub struct SourceOption {
 impl SourceOption {
     /// Whether the controller needs to see it.
     pub fn is_relevant(&self) -> bool {
-        self.is_override || DATA_OPTIONS.contains(&self.name.as_str())
+        self.is_override || DATA_OPTIONS.contains(&self.name.as_str()) || self.name == TIMESTAMP_DIFFERENCE
     }
+}
+
+/// The options that a copy gets, under the names of Kafka 4.
+fn effective(options: &[SourceOption]) -> Values {
+    let is_copied = |option: &&SourceOption| {
+        option.is_relevant() && is_copied_option(&option.name) && !OBSOLETE_OPTIONS.contains(&option.name.as_str())
+    };
+    let mut values: Values = options.iter().filter(is_copied).map(|option| (option.name.clone(), option.value.clone())).collect();
+    if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
+        for name in TIMESTAMP_LIMITS {
+            if values.get(name).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {
+                values.insert(name.to_owned(), difference.clone());
+            }
+        }
+    }
+    values
 }
 
 /// Whether a link sets the option on its topics.
@@ -160,14 +181,9 @@ impl Copying<'_> {
         let Some(options) = &source.options else { return };
         let mut new = self.image.topic_configs(&source.name).map(|own| Values::clone(own)).unwrap_or_default();
         new.retain(|name, _| !is_copied_option(name));
-        let copied = |option: &&SourceOption| is_copied_option(&option.name) && !OBSOLETE_OPTIONS.contains(&option.name.as_str());
-        for SourceOption { name, value, is_override } in options.iter().filter(|option| option.is_relevant()).filter(copied) {
-            let is_default = topic::row(name).is_some_and(|row| row.parse(value).ok() == self.settings.default_for(row));
-            if is_default && !is_override && !PINNED_OPTIONS.contains(&name.as_str()) {
-                continue;
-            }
+        for (name, value) in effective(options) {
             match topic_config::check([(name.as_str(), Some(value.as_str()))], &self.settings).into_iter().next() {
-                None if value.len() <= MAX_TEXT => drop(new.insert(name.clone(), value.clone())),
+                None if value.len() <= MAX_TEXT => drop(new.insert(name, value)),
                 None => self.notice(LinkNoticeKind::Option, source, format!("{name} is not copied: its value is too long")),
                 Some(fault) => self.notice(LinkNoticeKind::Option, source, format!("{name} is not copied: {fault}")),
             }

@@ -1,0 +1,163 @@
+//! Reconciles this cluster's ACLs with those of a link's source, by the topics that they cover.
+//!
+//! An ACL that covers a link's copies must be in both clusters, or the link reports it. An ACL that covers a promoted topic is never
+//! added or removed, because operators close those topics in the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_protocol::enums::{AclPatternType, AclPermissionType, AclResourceType};
+
+use super::access::{Copied, hash, notice};
+use super::stored::{self, SHARED_ACLS, Values};
+use super::{Link, LinkNoticeKind, SourceAcl};
+use crate::metadata::{Acl, AclId, Image, Metadata, Record, is_internal};
+
+/// What a topic of this cluster is to a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Copy,
+    /// A copy that another link makes from the same source.
+    OtherCopy,
+    /// A former copy, which clients may write to.
+    Promoted,
+    Own,
+}
+
+struct Topics<'a>(BTreeMap<&'a str, Role>);
+
+impl<'a> Topics<'a> {
+    fn of(image: &'a Image, link: &Link, same_source: &BTreeSet<String>) -> Self {
+        let topics = image.topics().filter(|topic| !is_internal(&topic.name)).map(|topic| {
+            let role = match image.unfinished_link_of(&topic.name) {
+                Some(name) if name == link.name => Role::Copy,
+                Some(name) if same_source.contains(name) => Role::OtherCopy,
+                None if image.was_linked(topic.id) => Role::Promoted,
+                Some(_) | None => Role::Own,
+            };
+            (&*topic.name, role)
+        });
+        Self(topics.collect())
+    }
+
+    /// A topic with `role` that `acl` applies to.
+    fn covered(&self, acl: &Acl, role: Role) -> Option<&'a str> {
+        let name = acl.resource_name.as_str();
+        let prefix = match (acl.resource_type, acl.pattern_type) {
+            (AclResourceType::Topic, AclPatternType::Prefixed) => name,
+            (AclResourceType::Topic, _) if name == "*" => "",
+            (AclResourceType::Topic, _) => return self.0.get_key_value(name).filter(|(_, it)| **it == role).map(|(name, _)| *name),
+            _ => return None,
+        };
+        let from_prefix = self.0.range::<str, _>((std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded));
+        from_prefix.take_while(|(name, _)| name.starts_with(prefix)).find(|(_, it)| **it == role).map(|(name, _)| *name)
+    }
+}
+
+/// Where an ACL of this cluster has come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A link from the same source has copied it.
+    RunningLink,
+    EndedLink,
+    /// It was added here, and the source has had it too, as after the reversal of a link.
+    Shared,
+    Own,
+}
+
+/// What to do about an ACL that only one of the clusters has.
+enum Action {
+    Apply,
+    Leave,
+    Report(String),
+}
+
+impl Metadata {
+    pub(super) fn copy_acls(&self, link: &Link, acls: &[SourceAcl], (records, notices): &mut Copied) {
+        let image = &self.image;
+        let mut report = |message: String| notices.push(notice(LinkNoticeKind::Acl, message));
+        let mut wanted = BTreeSet::new();
+        for source in acls.iter().filter(|acl| !image.is_link_fence(acl)) {
+            match source.parse() {
+                Ok(acl) => drop(wanted.insert(acl)),
+                Err(error) => report(format!("the ACL of {:?} on {:?} is not copied: {error}", source.principal, source.resource_name)),
+            }
+        }
+        let same_source = image.links_from(&link.spec.source_cluster_id);
+        let topics = Topics::of(image, link, &same_source);
+        let (resource, mut shared) = (stored::resource(SHARED_ACLS, &link.name), Values::new());
+        for (id, acl) in image.acls().iter() {
+            let copier = same_source.iter().find(|name| id == acl_id(name, acl));
+            let key = format!("{:032x}", u128::from_be_bytes(acl_id(&link.name, acl).0));
+            let was_shared = image.configs(&resource).is_some_and(|before| before.contains_key(&key));
+            let origin = match copier {
+                Some(name) if image.link(name).is_some_and(|copier| !copier.state.is_finished()) => Origin::RunningLink,
+                Some(_) => Origin::EndedLink,
+                None if was_shared || wanted.contains(&**acl) => Origin::Shared,
+                None => Origin::Own,
+            };
+            if origin == Origin::Shared && acl.resource_type != AclResourceType::Topic {
+                shared.insert(key, String::new());
+            }
+            if wanted.contains(&**acl) {
+                continue;
+            }
+            match when_revoked(&topics, acl, origin) {
+                Action::Apply => records.push(Record::Acl { id, acl: None }),
+                Action::Leave => {}
+                Action::Report(cause) => {
+                    report(format!("{} is not in the source, {cause}; delete it here if it was revoked", describe(acl)))
+                }
+            }
+        }
+        records.extend(stored::replace(image, &resource, &shared));
+        for acl in wanted.into_iter().filter(|acl| !image.acls().contains(acl)) {
+            match when_added(&topics, &acl) {
+                Action::Apply => records.push(Record::Acl { id: acl_id(&link.name, &acl), acl: Some(acl) }),
+                Action::Leave => {}
+                Action::Report(cause) => report(format!("{} is not copied: {cause}; add it here if you want that", describe(&acl))),
+            }
+        }
+    }
+}
+
+fn when_revoked(topics: &Topics<'_>, acl: &Acl, origin: Origin) -> Action {
+    if acl.resource_type != AclResourceType::Topic {
+        return match origin {
+            Origin::RunningLink => Action::Apply,
+            Origin::EndedLink => Action::Report("but an application that has moved here may need it".to_owned()),
+            Origin::Shared => Action::Report("which had it earlier".to_owned()),
+            Origin::Own => Action::Leave,
+        };
+    }
+    if matches!(origin, Origin::RunningLink | Origin::EndedLink) && topics.covered(acl, Role::Promoted).is_none() {
+        return Action::Apply;
+    }
+    topics.covered(acl, Role::Copy).map_or(Action::Leave, |topic| Action::Report(format!("but applies to the linked topic {topic}")))
+}
+
+fn when_added(topics: &Topics<'_>, acl: &Acl) -> Action {
+    if let Some(promoted) = topics.covered(acl, Role::Promoted) {
+        let cause = format!("it would also apply to {promoted}, which has been promoted");
+        return if topics.covered(acl, Role::Copy).is_some() { Action::Report(cause) } else { Action::Leave };
+    }
+    match topics.covered(acl, Role::Own) {
+        Some(own) if acl.permission == AclPermissionType::Allow => {
+            Action::Report(format!("it would also grant access to {own}, which is not linked"))
+        }
+        Some(own) if own == acl.resource_name && acl.pattern_type == AclPatternType::Literal => Action::Leave,
+        Some(_) | None => Action::Apply,
+    }
+}
+
+fn describe(acl: &Acl) -> String {
+    let Acl { principal, permission, operation, resource_type, resource_name, .. } = acl;
+    let prefixed = if acl.pattern_type == AclPatternType::Prefixed { " prefix" } else { "" };
+    format!("the ACL of {principal:?} ({permission:?} {operation:?} on {resource_type:?}{prefixed} {resource_name:?})")
+}
+
+/// Derived from the contents, so that a link recognizes copied ACLs. It is stored, so it must not change.
+fn acl_id(link: &str, acl: &Acl) -> AclId {
+    let numbers = [acl.resource_type.to_wire(), acl.pattern_type.to_wire(), acl.operation.to_wire(), acl.permission.to_wire()];
+    let numbers = numbers.map(i8::cast_unsigned);
+    AclId(hash([link.as_bytes(), &numbers, acl.resource_name.as_bytes(), acl.principal.as_bytes(), acl.host.as_bytes()]).to_be_bytes())
+}

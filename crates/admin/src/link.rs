@@ -2,11 +2,16 @@
 //!
 //! Kafka has no API for this. The messages travel as JSON in a tagged field of DescribeLogDirs, and the broker uses the same types.
 
+mod filter;
+pub mod verify;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use milena_client::admin::Admin;
 use serde::{Deserialize, Serialize};
+
+pub use self::filter::{TopicFilter, whole_names};
 
 /// The limit on an encoded request.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -28,7 +33,27 @@ pub enum LinkRequest {
         selection: Selection,
         bytes_per_second: u64,
     },
-    /// A rate of 0 removes the limit.
+    /// As `Create`. A broker of release afcace05 refuses it, whereas it would ignore [`Selection::exclude`] in that request.
+    CreateExcluding {
+        name: String,
+        source: SourceSettings,
+        selection: Selection,
+        bytes_per_second: u64,
+    },
+    /// Replaces the regular expressions that are given. Existing copies stay linked until they are deleted.
+    Select {
+        name: String,
+        topics: Option<String>,
+        exclude: Option<String>,
+        groups: Option<String>,
+    },
+    /// Moves the topics that match to the new link `wave`, and returns that link.
+    Split {
+        name: String,
+        wave: String,
+        topics: String,
+    },
+    /// A rate of 0 removes the limit. Any update also cancels the promotions and failovers that have not taken effect yet.
     Update {
         name: String,
         source: Option<SourceSettings>,
@@ -82,6 +107,8 @@ impl fmt::Debug for SourceSettings {
 pub struct Selection {
     /// A regular expression for whole names.
     pub topics: String,
+    /// A regular expression for the whole names of topics to leave out. Empty for none.
+    pub exclude: String,
     /// A regular expression for whole names.
     pub groups: String,
     pub acls: bool,
@@ -90,7 +117,7 @@ pub struct Selection {
 
 impl Default for Selection {
     fn default() -> Self {
-        Self { topics: ".*".to_owned(), groups: ".*".to_owned(), acls: true, quotas: true }
+        Self { topics: ".*".to_owned(), exclude: String::new(), groups: ".*".to_owned(), acls: true, quotas: true }
     }
 }
 
@@ -118,6 +145,10 @@ pub struct LinkStatus {
     pub state: String,
     pub source_bootstrap_servers: String,
     pub source_cluster_id: String,
+    /// The link has security options for the source, which it never shows.
+    pub has_source_options: bool,
+    /// A promotion has tried to add fence ACLs to the source.
+    pub may_have_fenced_source: bool,
     pub selection: Selection,
     /// The limit for each broker; 0 for none.
     pub bytes_per_second: u64,
@@ -251,7 +282,7 @@ impl PartitionStatus {
 pub enum LinkError {
     #[error(transparent)]
     Client(#[from] milena_client::Error),
-    #[error("the cluster is Kafka, or a Milena release without cluster links")]
+    #[error("the cluster is Kafka, or a Milena release without cluster links or without this link command")]
     Unsupported,
     #[error("the source's options and files exceed the limit of {REQUEST_BYTES_MAX} bytes")]
     TooLarge,

@@ -58,6 +58,9 @@ pub struct NodeReport {
     /// The broker's defaults for the topic options that decide which records are kept. Older releases report none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retention_defaults: BTreeMap<String, String>,
+    /// The first finding of each cluster link that needs attention, by link name. Only the broker that drives the links has any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_links: BTreeMap<String, String>,
 }
 
 /// Partitions whose retention waits for the same reason.

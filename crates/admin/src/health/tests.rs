@@ -293,3 +293,11 @@ fn retention_that_waits_and_defaults_that_differ_are_warnings() {
     ];
     assert_eq!((health.status, messages.as_slice()), (Status::Healthy, expected.as_slice()));
 }
+
+#[test]
+fn a_cluster_link_that_needs_attention_is_a_warning() {
+    let mut view = cluster(3);
+    report(&mut view, 1).cluster_links.insert("old".to_owned(), "orders-0: stopped".to_owned());
+    let health = assess(&view);
+    assert_eq!((health.status, codes(&health.findings)), (Status::Healthy, vec!["cluster_link_failing"]));
+}

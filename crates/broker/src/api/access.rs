@@ -48,6 +48,11 @@ impl Access {
         Self { config: config.authorizer(), is_loaded: AtomicBool::new(false), denials: Denials::default() }
     }
 
+    /// `allow.everyone.if.no.acl.found`.
+    pub(crate) fn allows_without_acl(&self) -> bool {
+        self.config.as_ref().is_some_and(|config| config.allow_if_no_acl)
+    }
+
     pub(crate) fn is_enabled(&self) -> bool {
         self.config.is_some()
     }

@@ -64,6 +64,7 @@ fn node_report(broker: &Broker) -> NodeReport {
         report.storage = Some(super::storage_extension::report(broker));
         report.retention_waits = broker.maintenance.housekeeping.waits.report();
         report.retention_defaults = retention_defaults(&broker.node.options.config().topic_defaults());
+        report.cluster_links = broker.links.troubled(&broker.node);
         report.disks = disks(&broker.replicas);
         report.offsets_replication_factor = usize::try_from(cluster.topic_on_first_use(OFFSETS_TOPIC).replication_factor).ok();
         for (partition, has_failed) in broker.coordinator.unloaded() {

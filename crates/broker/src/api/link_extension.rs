@@ -9,11 +9,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_admin::link::{LinkRequest, REQUEST_BYTES_MAX};
 use milena_engine::group::share::{ShareOperation, Topics};
-use milena_engine::group::{CommitOffsets, CommitPartition, GroupId, GroupShard, Reply, Request, Stability, TopicName};
+use milena_engine::group::{CommitError, CommitOffsets, CommitPartition, GroupId, GroupShard, Reply, Request, Stability, TopicName};
+use milena_engine::link::offsets::{Import, import_into_joined};
 use milena_engine::metadata::Image;
 use milena_engine::metadata::links::LinkState;
 use milena_engine::transaction::{self, Identity, Outcome, Protocol};
-use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::ErrorCode;
 
 use super::access::{Operation, Resource};
@@ -106,14 +107,29 @@ async fn copy_group(context: &Context<'_>, request: &NodeRequest, copy: &GroupCo
 async fn copy_offsets(context: &Context<'_>, request: &NodeRequest, copy: &GroupCopy) -> Result<Imported, Refusal> {
     let (group, image) = (GroupId::from(copy.group.as_str()), context.node.image());
     let shard = context.broker.coordinator.shard(context.node, &copy.group)?;
-    let wanted: Vec<CommitPartition> = copy.offsets.iter().filter_map(|offset| to_commit(&image, offset)).collect();
+    let (wanted, copies): (Vec<CommitPartition>, Vec<&OffsetCopy>) =
+        copy.offsets.iter().filter_map(|offset| Some((to_commit(&image, offset)?, offset))).unzip();
     let own = |machine: &GroupShard, it: &CommitPartition| {
         machine.fetch_offset(&group, (&it.topic, it.topic_id), it.partition, Stability::Any).ok().flatten().cloned()
     };
     let (was_joined, own): (bool, Vec<_>) =
         shard.read(|machine| (machine.was_joined(&group), wanted.iter().map(|it| own(machine, it)).collect())).await?;
     if was_joined {
-        let is_behind = wanted.iter().zip(own).any(|(wanted, own)| own.is_none_or(|own| own.offset < wanted.offset));
+        let (mut unused, mut is_behind) = (Vec::new(), false);
+        for ((wanted, own), copy) in wanted.into_iter().zip(own).zip(copies) {
+            let own = own.map(|own| own.offset);
+            match import_into_joined(own.map(Offset::get), copy.previous, copy.offset, copy.goes_on_in_source) {
+                Import::Write => unused.push((wanted, own)),
+                Import::Keep => {}
+                Import::Conflict => is_behind = true,
+            }
+        }
+        for chunk in unused.chunks(OFFSETS_PER_COMMIT) {
+            check_generation(context, request)?;
+            let (partitions, expected) = chunk.iter().cloned().unzip();
+            let import = |waiter| Request::ImportOffsets(commit(waiter, &group, partitions), expected);
+            committed(shard.ask(context.replicas, import).await?)?;
+        }
         return Ok(Imported::Moved { is_behind });
     }
     // Committing again before half of the retention has passed keeps the offsets of a long link from expiring.
@@ -128,15 +144,26 @@ async fn copy_offsets(context: &Context<'_>, request: &NodeRequest, copy: &Group
     let changed: Vec<CommitPartition> = changed.map(|(wanted, _)| wanted).collect();
     for partitions in changed.chunks(OFFSETS_PER_COMMIT).map(<[_]>::to_vec) {
         check_generation(context, request)?;
-        let (group, member, instance, retention) = (group.clone(), None, None, None);
-        let commit = |waiter| CommitOffsets { waiter, group, generation: -1, knows_epochs: true, member, instance, retention, partitions };
-        match shard.ask(context.replicas, |waiter| Request::CommitOffsets(commit(waiter))).await? {
-            Reply::CommitOffsets(Ok(results)) => results.into_iter().try_for_each(|result| result.map_err(Refusal::from))?,
-            Reply::CommitOffsets(Err(error)) => return Err(Refusal::because(ErrorCode::InvalidRequest, &error)),
-            other => unreachable!("unexpected reply to a commit: {other:?}"),
-        }
+        committed(shard.ask(context.replicas, |waiter| Request::CommitOffsets(commit(waiter, &group, partitions))).await?)?;
     }
     Ok(Imported::Copied)
+}
+
+fn commit(waiter: Waiter, group: &GroupId, partitions: Vec<CommitPartition>) -> CommitOffsets {
+    let group = group.clone();
+    CommitOffsets { waiter, group, generation: -1, knows_epochs: true, member: None, instance: None, retention: None, partitions }
+}
+
+fn committed(reply: Reply) -> Result<(), Refusal> {
+    match reply {
+        Reply::CommitOffsets(Ok(results)) => results.into_iter().try_for_each(|result| result.map_err(Refusal::from)),
+        // A client has joined or deleted the group since it was read.
+        Reply::CommitOffsets(Err(error @ (CommitError::Dead | CommitError::Membership(_)))) => {
+            Err(Refusal::because(ErrorCode::CoordinatorLoadInProgress, &error))
+        }
+        Reply::CommitOffsets(Err(error)) => Err(Refusal::because(ErrorCode::InvalidRequest, &error)),
+        other => unreachable!("unexpected reply to a commit: {other:?}"),
+    }
 }
 
 /// `None` if the topic has been deleted.

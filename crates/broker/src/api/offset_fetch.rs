@@ -6,6 +6,7 @@
 //! - What is named again is told again; too often (`repeats`): INVALID_REQUEST for the group.
 //! - `require_stable`: UNSTABLE_OFFSET_COMMIT for partitions that an open transaction commits (KIP-447).
 //! - A topic that the client may not describe: TOPIC_AUTHORIZATION_FAILED if it is named; otherwise it is left out.
+//! - A named topic that a cluster link has just created, until the link has copied the offsets: COORDINATOR_LOAD_IN_PROGRESS.
 //!
 //! Versions
 //! - 1: an error stands at each partition. 2: null topics; an error of the whole at the top. 5: leader epoch. 6: flexible encoding.
@@ -140,6 +141,10 @@ async fn fetch(
     let is_named = wanted.is_some();
     let shard = context.broker.coordinator.shard(context.node, group)?;
     let image = context.node.image();
+    if wanted.iter().flatten().any(|topic| topic.error.is_none() && image.awaits_group_offsets(&topic.name)) {
+        // The consumer would otherwise find no offset, and start where `auto.offset.reset` says.
+        return Err(Refusal::of(ErrorCode::CoordinatorLoadInProgress));
+    }
     let group = GroupId::from(group);
     // Sorted before the shard's lock is taken: under it each partition is looked at once, and only what is there is copied.
     let asked = wanted.map(|wanted| distinct(&wanted, repeats).map(|distinct| (wanted, distinct))).transpose()?;

@@ -314,6 +314,7 @@ pub(crate) fn begin(
                 by,
                 check_compressed_records,
                 metrics: &broker.node.metrics,
+                node: &broker.node,
                 peer,
                 refused: &broker.refused_batches,
                 schemas: &broker.schema_validator,
@@ -397,6 +398,7 @@ struct Ask<'a> {
     /// Whether `milena.compressed.records.check` wants it.
     check_compressed_records: bool,
     metrics: &'a Metrics,
+    node: &'a crate::cluster::NodeContext,
     peer: &'a SocketAddr,
     refused: &'a RefusedBatches,
     schemas: &'a InstalledValidator,
@@ -446,15 +448,20 @@ fn append(
         _ => Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) },
     };
     let length = checked.size;
-    let appended = match repack(&config, &checks, &checked, &batch[..length], scratch)? {
-        None => {
-            let at = Some(at.start..at.start + length);
-            partition.append(ask.now, Incoming { bytes: &mut batch[..length], at, checked: &checked, acks, by: ask.by }, origin, turns)?
+    let (bytes, at, stored) = match repack(&config, &checks, &checked, &batch[..length], scratch)? {
+        None => (&mut batch[..length], Some(at.start..at.start + length), None),
+        Some(repacked) => (&mut scratch.repacked[..], None, Some(repacked)),
+    };
+    let stored = stored.as_ref().unwrap_or(&checked);
+    let mut append_as = |origin| {
+        let incoming = Incoming { bytes: &mut *bytes, at: at.clone(), checked: stored, acks, by: ask.by };
+        partition.append(ask.now, incoming, origin, turns).map_err(Refusal::from)
+    };
+    let appended = match append_as(origin) {
+        Err(refusal) if refusal.error == ErrorCode::OutOfOrderSequenceNumber => {
+            append_as(Origin::AfterFailover(failover_end(ask.node, partition, &checked.header).ok_or(refusal)?))?
         }
-        Some(repacked) => {
-            let bytes = &mut scratch.repacked[..];
-            partition.append(ask.now, Incoming { bytes, at: None, checked: &repacked, acks, by: ask.by }, origin, turns)?
-        }
+        appended => appended?,
     };
     ask.metrics.produce_bytes.add(u64::try_from(length).unwrap_or(0));
     ask.metrics.produce_records.add(u64::try_from(checked.header.records_count).unwrap_or(0));
@@ -603,6 +610,14 @@ fn fill(metrics: &Metrics, pending: &mut PendingProduce, scratch: &mut Scratch) 
 
 /// What was refused at once is counted already; what fails after it was appended is counted here.
 /// `told`: the answer to another, in which no record was at fault.
+/// Where a failover has ended the copied records, if the batch is from an idempotent producer of the link's source.
+#[cold]
+fn failover_end(node: &crate::cluster::NodeContext, partition: &Partition, header: &BatchHeader) -> Option<Offset> {
+    let image = node.image();
+    let is_from_source = !image.own_producer_ids().contains(&milena_engine::types::ProducerId(header.producer_id));
+    image.failover_end(partition.topic_id, partition.index).filter(|_| is_from_source && !header.is_transactional())
+}
+
 fn tell(metrics: &Metrics, item: &mut Item, acks: i16, told: &mut PartitionProduceResponse) {
     let refused = |error: ErrorCode| (error.code(), -1, -1, -1);
     let failed = |error| {

@@ -1,23 +1,26 @@
 //! Performs an operator's link commands on the broker that coordinates links.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::link::{Finding, FindingKind, LinkRequest, LinkResponse, LinkStatus, Selection, SourceSettings};
-use milena_engine::metadata::links::{LINK_FEATURE, Link, LinkConnection, LinkError, LinkSpec, LinkStep};
+use milena_admin::link::{Finding, FindingKind, LinkRequest, LinkResponse, LinkStatus, Selection, SourceSettings, TopicFilter};
+use milena_engine::metadata::links::{LINK_FEATURE, Link, LinkConnection, LinkError, LinkSpec, LinkStep, Wave};
 use tokio::sync::oneshot;
 
-use super::cutover::Cutover;
+use super::cutover::{Command, Cutover};
 use super::driver::{Handle, Overview, change};
 use super::observations::Problem;
-use super::settings::{pattern, selected};
+use super::settings::{filter_of, pattern, topics_of};
 use super::source::{Source, settings_of};
 use super::{Links, coordinator};
 use crate::cluster::NodeContext;
 
 /// How long a status waits for a new round before it shows the last one.
 const ROUND_WAIT: Duration = Duration::from_secs(8);
+/// Several times the interval between the rounds of an ended link.
+const STALLED_AFTER: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How many clashing names an error lists.
 const CLASHES_LISTED_MAX: usize = 10;
@@ -38,6 +41,17 @@ impl Links {
         node.image().links().iter().filter_map(latest).collect()
     }
 
+    /// The first finding of each link that this broker drives and that needs attention.
+    pub(crate) fn troubled(&self, node: &NodeContext) -> BTreeMap<String, String> {
+        let trouble = |(name, handle): (&String, &Arc<Handle>)| {
+            let overview = handle.overview.borrow().clone()?;
+            let age = node.monotonic() - overview.began_at;
+            let stalled = (age > STALLED_AFTER).then(|| format!("it has not completed a round for {} s", age.as_secs()));
+            Some((name.clone(), stalled.or_else(|| overview.trouble.clone())?))
+        };
+        self.drivers().iter().filter_map(trouble).collect()
+    }
+
     async fn decide(&self, node: &NodeContext, request: LinkRequest) -> Result<Vec<LinkStatus>, Problem> {
         let (name, step) = match request {
             LinkRequest::Status { name: None } => {
@@ -54,7 +68,24 @@ impl Links {
                 tracing::info!(link = name, with_topics, "link_deleted");
                 return Ok(Vec::new());
             }
-            LinkRequest::Create { name, source, selection, bytes_per_second } => {
+            LinkRequest::Select { name, topics, exclude, groups } => {
+                let link = find(node, &name)?;
+                let LinkSpec { topics: old_topics, exclude: old_exclude, groups: old_groups, .. } = link.spec;
+                let topics = topics.unwrap_or(old_topics);
+                let exclude = exclude.unwrap_or(old_exclude);
+                let groups = groups.unwrap_or(old_groups);
+                TopicFilter::new(&topics, &exclude).map_err(Problem::lasting)?;
+                pattern(&groups)?;
+                (name, LinkStep::Select { topics, exclude, groups })
+            }
+            LinkRequest::Split { name, wave, topics } => {
+                let link = find(node, &name)?;
+                change(node, &name, Some(link.generation), splitting(node, &link, wave.clone(), topics)?).await?;
+                tracing::info!(link = name, wave, "link_split");
+                return Ok(vec![self.fresh_status(node, &wave).await?]);
+            }
+            LinkRequest::Create { name, source, selection, bytes_per_second }
+            | LinkRequest::CreateExcluding { name, source, selection, bytes_per_second } => {
                 if node.image().link(&name).is_some() {
                     return Err(Problem::lasting(LinkError::Exists(name)));
                 }
@@ -76,8 +107,9 @@ impl Links {
     }
 
     async fn cut_over(&self, node: &NodeContext, name: &str, cutover: Cutover) -> Result<Vec<LinkStatus>, Problem> {
+        let command = Command { cutover, received_at: node.monotonic(), generation: find(node, name)?.generation };
         let (handle, (reply, replied)) = (self.driver(node, name).await?, oneshot::channel());
-        handle.commands.try_send((cutover, reply)).map_err(|_| Problem::temporary("the link is busy with other commands"))?;
+        handle.commands.try_send((command, reply)).map_err(|_| Problem::temporary("the link is busy with other commands"))?;
         let overview = replied.await.map_err(|_| Problem::temporary("another broker coordinates the link now"))??;
         Ok(vec![status(node, &find(node, name)?, &overview)])
     }
@@ -118,23 +150,40 @@ impl Links {
 
 /// Checks the source and the selection.
 async fn creation(node: &NodeContext, settings: SourceSettings, selection: Selection, bytes_per_second: u64) -> Result<LinkStep, Problem> {
-    let (topics, _) = (pattern(&selection.topics)?, pattern(&selection.groups)?);
+    let filter = TopicFilter::new(&selection.topics, &selection.exclude).map_err(Problem::lasting)?;
+    pattern(&selection.groups)?;
     let (connection, mut source) = (encode(&settings), Source::new(node, settings, None).await?);
     let (view, image) = (source.view(None).await?, node.image());
     if view.cluster_id == node.cluster.id {
         return Err(Problem::lasting(format!("the source has this cluster's own ID, {}", view.cluster_id)));
     }
-    let clashes: Vec<&str> = selected(&view, &topics).filter_map(|(name, _)| image.topic_like(name)).collect();
+    let clashes: Vec<&str> =
+        topics_of(&view, |name| filter.selects(name)).into_iter().filter_map(|(name, _)| image.topic_like(name)).collect();
     if !clashes.is_empty() {
         let (count, listed) = (clashes.len(), clashes[..clashes.len().min(CLASHES_LISTED_MAX)].join(", "));
-        return Err(Problem::lasting(format!("{count} of the source's topics exist here ({listed}); delete them, or narrow --topics")));
+        return Err(Problem::lasting(format!(
+            "{count} of the source's topics exist here ({listed}); delete them, or leave them out with --exclude"
+        )));
     }
     // The topics of a former target may have IDs that this cluster has used and deleted.
     let keeps_topic_ids = source.feature_level(LINK_FEATURE).await? == 0;
-    let Selection { topics, groups, acls: copies_acls, quotas: copies_quotas, .. } = selection;
-    let spec =
-        LinkSpec { source_cluster_id: view.cluster_id, topics, groups, bytes_per_second, copies_acls, copies_quotas, keeps_topic_ids };
-    Ok(LinkStep::Create { spec, connection })
+    let Selection { topics, exclude, groups, acls: copies_acls, quotas: copies_quotas, .. } = selection;
+    let source_cluster_id = view.cluster_id;
+    let spec = LinkSpec { source_cluster_id, topics, exclude, groups, bytes_per_second, copies_acls, copies_quotas, keeps_topic_ids };
+    let spec = Box::new(spec);
+    Ok(if spec.exclude.is_empty() { LinkStep::Create { spec, connection } } else { LinkStep::CreateExcluding { spec, connection } })
+}
+
+fn splitting(node: &NodeContext, link: &Link, name: String, topics: String) -> Result<LinkStep, Problem> {
+    let filter = filter_of(&LinkSpec { topics: topics.clone(), ..link.spec.clone() })?;
+    // The controller stores the two expressions as one.
+    pattern(&format!("(?:{})|(?:{topics})", link.spec.exclude))?;
+    let copies = node.image().linked_topics(&link.name);
+    let moved: Vec<String> = copies.iter().map(|linked| linked.topic.name.to_string()).filter(|name| filter.admits(name)).collect();
+    if moved.is_empty() {
+        return Err(Problem::lasting(format!("no topic of link {} matches {topics:?}", link.name)));
+    }
+    Ok(LinkStep::Split(Wave { name, topics, moved }))
 }
 
 fn encode(settings: &SourceSettings) -> LinkConnection {
@@ -148,7 +197,11 @@ fn find(node: &NodeContext, name: &str) -> Result<Link, Problem> {
 fn status(node: &NodeContext, link: &Link, overview: &Overview) -> LinkStatus {
     let (image, spec, mut status) = (node.image(), &link.spec, LinkStatus::default());
     (status.name, status.state) = (link.name.clone(), link.state.name().to_owned());
-    status.source_bootstrap_servers = settings_of(&image.link_connection(&link.name)).bootstrap_servers;
+    let source = settings_of(&image.link_connection(&link.name));
+    status.has_source_options = !source.options.is_empty();
+    status.source_bootstrap_servers = source.bootstrap_servers;
+    status.may_have_fenced_source = link.is_source_fenced;
+    status.selection.exclude.clone_from(&spec.exclude);
     (status.source_cluster_id, status.bytes_per_second) = (spec.source_cluster_id.clone(), spec.bytes_per_second);
     (status.selection.topics, status.selection.groups) = (spec.topics.clone(), spec.groups.clone());
     (status.selection.acls, status.selection.quotas) = (spec.copies_acls, spec.copies_quotas);

@@ -2,22 +2,28 @@
 //!
 //! Both freeze the link first, so that the reports of the copies are final. A driver that finds a link frozen undoes that, and one
 //! that finds a failover begun completes it.
+//!
+//! A command takes effect only while its caller may still be waiting, and only if the link has not changed since it arrived.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_admin::link::{Finding, FindingKind};
-use milena_engine::metadata::links::{Link, LinkError, LinkState, LinkStep, SourceAcl};
-use milena_engine::types::ProducerId;
-use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use milena_engine::metadata::links::{CopiedState, Link, LinkError, LinkState, LinkStep};
+use milena_engine::types::{Monotonic, ProducerId};
+use milena_protocol::ErrorCode;
 
 use super::driver::{Depth, Driver, Overview};
 use super::nodes::Action;
 use super::observations::Problem;
-use super::source::{SourceError, View, check};
+use super::source::{SourceError, View};
 use super::survey::Survey;
-use crate::coordinator::TRANSACTIONS_TOPIC;
+use crate::cluster::NodeContext;
+use crate::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
+/// An attempt that has not passed its checks by then is abandoned. Clients give up a request after 30 s by default.
+const ATTEMPT_MAX: Duration = Duration::from_secs(25);
 /// How long the source's ends must stand still.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
@@ -27,15 +33,40 @@ pub(super) enum Cutover {
     Failover { dry_run: bool },
 }
 
+#[derive(Debug)]
+pub(super) struct Command {
+    pub(super) cutover: Cutover,
+    pub(super) received_at: Monotonic,
+    /// The link's generation at that time.
+    pub(super) generation: u64,
+}
+
+/// The result of the checks.
+struct Checked {
+    overview: Overview,
+    /// The frozen link and its copies, if nothing stands in the way.
+    ready: Option<(Link, CopiedState)>,
+}
+
 impl Driver {
-    pub(super) async fn cut_over(&mut self, cutover: Cutover) -> Result<Overview, Problem> {
+    pub(super) async fn cut_over(&mut self, Command { cutover, received_at, generation }: Command) -> Result<Overview, Problem> {
+        let is_current = self.link()?.generation == generation;
         let link = self.resume_interrupted(self.link()?).await?;
+        let deadline = received_at + ATTEMPT_MAX;
         match (cutover, link.state) {
+            (_, LinkState::Active | LinkState::Paused) if !is_current => Err(Problem::temporary(LinkError::Stale)),
             (Cutover::Promote { dry_run, fence_source, accepted }, LinkState::Active) => {
-                Box::pin(self.promote(link, (dry_run, fence_source), &accepted)).await
+                let node = Arc::clone(&self.node);
+                let checked = before(&node, deadline, Box::pin(self.check_promotion(link, dry_run, fence_source, &accepted))).await?;
+                let Some((link, copied)) = checked.ready else { return Ok(checked.overview) };
+                self.step(&link, LinkStep::Promote(copied)).await?;
+                tracing::info!(link = link.name, partitions = checked.overview.partitions.len(), "link_promoted");
+                self.confirm_promotion(checked.overview.findings).await
             }
             (Cutover::Promote { .. }, LinkState::Promoted) => self.confirm_promotion(Vec::new()).await,
-            (Cutover::Failover { dry_run }, LinkState::Active | LinkState::Paused) => Box::pin(self.fail_over(link, dry_run)).await,
+            (Cutover::Failover { dry_run }, LinkState::Active | LinkState::Paused) => {
+                Box::pin(self.fail_over(link, dry_run, deadline)).await
+            }
             (Cutover::Failover { .. }, LinkState::FailedOver) => {
                 let survey = self.survey(&link, Err(&SourceError::NotAsked), Depth::Usual).await;
                 Ok(Overview { partitions: survey.statuses(&link), ..Overview::default() })
@@ -54,19 +85,24 @@ impl Driver {
         self.link()
     }
 
-    async fn promote(
+    /// Leaves the link frozen if it is ready, and also after an error or a cancellation. The next round then resumes it.
+    async fn check_promotion(
         &mut self,
         link: Link,
-        (dry_run, fence_source): (bool, bool),
+        dry_run: bool,
+        fence_source: bool,
         accepted: &BTreeSet<FindingKind>,
-    ) -> Result<Overview, Problem> {
+    ) -> Result<Checked, Problem> {
         let is_clear = |overview: &Overview| overview.findings.iter().all(|finding| !finding.kind.is_obstacle(accepted));
         let view = self.view(&link).await;
         let earlier = self.survey(&link, view.as_ref(), Depth::Usual).await;
         let quiet_at = self.node.monotonic() + QUIET_TIME;
         let (survey, mut findings) = self.round(&link, Depth::Full).await;
-        let Ok(view) = view else { return Ok(self.overview(&link, &survey, findings)) };
+        let Ok(view) = view else { return Ok(Checked { overview: self.overview(&link, &survey, findings), ready: None }) };
         let mut trial = self.read_transactional_ids(&link, (&view, &survey)).await.1;
+        if fence_source {
+            trial.extend(self.probe_fence().await);
+        }
         // The fence stops production, so it waits until only time can be missing.
         let may_pass = |finding: &Finding| finding.kind.is_temporary() || !finding.kind.is_obstacle(accepted);
         let is_fenced = fence_source && !dry_run && survey.findings(&link).iter().chain(&findings).chain(&trial).all(may_pass);
@@ -75,13 +111,16 @@ impl Driver {
         } else if fence_source && !dry_run {
             trial.push(Finding::new(FindingKind::Pending, "the source will be fenced when the other obstacles are removed"));
         }
-        findings.extend(self.notes(&self.link()?));
+        if is_fenced || link.is_source_fenced {
+            findings.push(self.check_fence(&link, is_fenced).await);
+        }
+        findings.extend(self.notes(&link).await);
         self.node.os.clock.sleep_until(quiet_at.0).await;
         let (survey, obstacles) = self.compare(&link, &earlier).await?;
         trial.extend(findings.iter().cloned().chain(obstacles));
         let overview = self.overview(&link, &survey, trial);
         if dry_run || !is_clear(&overview) {
-            return Ok(overview);
+            return Ok(Checked { overview, ready: None });
         }
 
         self.step(&link, LinkStep::Freeze).await?;
@@ -95,12 +134,10 @@ impl Driver {
         findings.extend(obstacles);
         let overview = self.overview(&link, &survey, findings);
         let Some(copied) = survey.copied_state().filter(|_| is_clear(&overview)) else {
-            return self.step(&link, LinkStep::Resume).await.map(|_| overview);
+            return self.step(&link, LinkStep::Resume).await.map(|_| Checked { overview, ready: None });
         };
         self.ensure_transactions_topic(&link, &survey).await?;
-        self.step(&link, LinkStep::Promote(copied)).await?;
-        tracing::info!(link = link.name, partitions = survey.partitions.len(), "link_promoted");
-        self.confirm_promotion(overview.findings).await
+        Ok(Checked { overview, ready: Some((link, copied)) })
     }
 
     /// The link after this driver's own freeze of `before`.
@@ -126,11 +163,20 @@ impl Driver {
         Ok((survey, obstacles))
     }
 
-    fn notes(&self, link: &Link) -> Vec<Finding> {
-        let active =
-            self.groups.active.iter().map(|group| format!("group {group:?} has members in the source; move them here or stop them"));
-        let fenced = link.is_source_fenced.then(|| "the source denies writes to the linked topics, by one ACL for each".to_owned());
-        active.chain(fenced).map(|message| Finding::new(FindingKind::Note, message)).chain(restart_note(link)).collect()
+    async fn notes(&mut self, link: &Link) -> Vec<Finding> {
+        let active = |group| format!("group {group:?} has members in the source; move them here or stop them");
+        let mut notes: Vec<String> = self.groups.active.iter().map(active).collect();
+        // A list of all topics leaves out those that the link may not describe.
+        let internal = self.source().view(Some(vec![OFFSETS_TOPIC.to_owned(), TRANSACTIONS_TOPIC.to_owned()])).await;
+        for (name, topic) in internal.iter().flat_map(|view| &view.topics) {
+            if topic.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+                notes.push(format!(
+                    "the link may not describe {name} in the source, so it cannot notice an offline coordinator, whose groups or \
+                    transactional IDs would be missed"
+                ));
+            }
+        }
+        notes.into_iter().map(|message| Finding::new(FindingKind::Note, message)).chain(restart_note(link)).collect()
     }
 
     /// Waits until every broker accepts writes, and checks that the source has received nothing meanwhile.
@@ -156,36 +202,7 @@ impl Driver {
         self.nodes.ensure_topic(link, TRANSACTIONS_TOPIC).await.map_err(Problem::temporary)
     }
 
-    /// Denies everyone Write on the linked topics of the source.
-    async fn fence_source(&mut self, link: &Link) -> Result<(), Problem> {
-        // First, so that the link never copies the fence.
-        self.step(link, LinkStep::NoteSourceFenced).await?;
-        self.view(link).await?;
-        let creation = |topic: &str| {
-            let SourceAcl { resource_type, resource_name, pattern_type, principal, host, operation, permission_type } =
-                SourceAcl::fence(topic);
-            let resource_pattern_type = pattern_type;
-            AclCreation {
-                resource_type,
-                resource_name,
-                resource_pattern_type,
-                principal,
-                host,
-                operation,
-                permission_type,
-                ..Default::default()
-            }
-        };
-        let creations: Vec<_> = self.node.image().linked_topics(&link.name).iter().map(|linked| creation(&linked.topic.name)).collect();
-        for creations in creations.chunks(1000).map(<[_]>::to_vec) {
-            let response = self.source().any().await?.call(&CreateAclsRequest { creations, ..Default::default() }, 1..=3).await?;
-            let fenced = response.results.iter().try_for_each(|result| check(result.error_code)).map_err(Problem::from);
-            fenced.map_err(|problem| Problem { message: format!("cannot fence the source: {}", problem.message), ..problem })?;
-        }
-        Ok(())
-    }
-
-    async fn fail_over(&mut self, mut link: Link, dry_run: bool) -> Result<Overview, Problem> {
+    async fn fail_over(&mut self, mut link: Link, dry_run: bool, deadline: Monotonic) -> Result<Overview, Problem> {
         let was_paused = link.state == LinkState::Paused;
         if !dry_run {
             self.step(&link, LinkStep::Freeze).await?;
@@ -194,12 +211,20 @@ impl Driver {
         let survey = self.survey(&link, Err(&SourceError::NotAsked), Depth::Full).await;
         let (partitions, mut findings) = (survey.statuses(&link), self.losses(&survey));
         findings.extend(self.logged.iter().map(|finding| Finding::new(FindingKind::Note, &finding.message)).chain(restart_note(&link)));
+        if was_paused {
+            findings.push(Finding::new(FindingKind::Note, "the group offsets, options, ACLs and quotas are as old as the link's pause"));
+        }
         if !dry_run {
+            if findings.iter().all(|finding| finding.kind == FindingKind::Note) {
+                self.ensure_transactions_topic(&link, &survey).await?;
+            }
+            if self.node.monotonic() > deadline {
+                findings.push(Finding::new(FindingKind::Pending, too_slow()));
+            }
             let Some(copied) = survey.copied_state().filter(|_| findings.iter().all(|finding| finding.kind == FindingKind::Note)) else {
                 self.step(&link, if was_paused { LinkStep::Pause } else { LinkStep::Resume }).await?;
                 return Ok(Overview { partitions, findings, ..Overview::default() });
             };
-            self.ensure_transactions_topic(&link, &survey).await?;
             self.step(&link, LinkStep::BeginFailover(copied)).await?;
             findings.iter().for_each(|finding| tracing::warn!(link = link.name, finding = ?finding.message, "link_failover_loss"));
             self.complete_failover(&self.link()?).await?;
@@ -244,6 +269,23 @@ impl Driver {
         tracing::info!(link = link.name, partitions = survey.partitions.len(), "link_failed_over");
         Ok(())
     }
+}
+
+/// Cancels `checks` at `deadline`.
+async fn before(
+    node: &NodeContext,
+    deadline: Monotonic,
+    checks: impl Future<Output = Result<Checked, Problem>>,
+) -> Result<Checked, Problem> {
+    tokio::select! {
+        biased;
+        () = node.os.clock.sleep_until(deadline.0) => Err(Problem::temporary(too_slow())),
+        checked = checks => checked,
+    }
+}
+
+fn too_slow() -> String {
+    format!("the checks did not finish within {} s, because the source or a broker here responds slowly", ATTEMPT_MAX.as_secs())
 }
 
 fn restart_note(link: &Link) -> Option<Finding> {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_admin::link::{Finding, FindingKind, PartitionStatus};
+use milena_engine::link::checkpoint::Progress;
 use milena_engine::metadata::links::{Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkState, LinkStep};
 use milena_engine::types::{Monotonic, TopicId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::Environment;
-use super::cutover::Cutover;
+use super::cutover::Command;
 use super::groups::Groups;
-use super::integrity::Goal;
 use super::nodes::Nodes;
 use super::observations::Problem;
 use super::source::{Source, SourceError, View, settings_of};
@@ -23,15 +23,17 @@ use crate::runtime::watch;
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often options, ACLs and quotas are read, and how often the source of an ended link is checked for new records.
 const FULL_ROUND_INTERVAL: Duration = Duration::from_secs(30);
+/// The health of the cluster includes a link that has been waiting for this long.
+const PENDING_MAX: Duration = Duration::from_secs(10);
 /// How many findings of one kind a report lists.
 const FINDINGS_PER_KIND_MAX: usize = 50;
 
-pub(super) type Command = (Cutover, oneshot::Sender<Result<Overview, Problem>>);
+type Queued = (Command, oneshot::Sender<Result<Overview, Problem>>);
 
 /// The request handlers' end of a driver.
 #[derive(Debug)]
 pub(super) struct Handle {
-    pub(super) commands: mpsc::Sender<Command>,
+    pub(super) commands: mpsc::Sender<Queued>,
     pub(super) overview: watch::Sender<Option<Arc<Overview>>>,
     /// Ends the pause between two rounds.
     pub(super) wake: Notify,
@@ -44,6 +46,8 @@ pub(super) struct Overview {
     pub(super) partitions: Vec<PartitionStatus>,
     pub(super) groups: usize,
     pub(super) findings: Vec<Finding>,
+    /// The first finding that needs an operator, or that has been pending for long.
+    pub(super) trouble: Option<String>,
 }
 
 /// How much a round reads from the source.
@@ -58,6 +62,7 @@ pub(super) enum Depth {
 pub(super) struct Driver {
     pub(super) node: Arc<NodeContext>,
     pub(super) has_authorizer: bool,
+    pub(super) allows_without_acl: bool,
     pub(super) nodes: Nodes,
     pub(super) source: Option<Source>,
     /// What `source` was made from.
@@ -69,15 +74,21 @@ pub(super) struct Driver {
     pub(super) access_findings: Vec<Finding>,
     /// The last end that the source reported for each partition, and when.
     pub(super) known_ends: BTreeMap<(String, i32), (i64, Monotonic)>,
-    pub(super) goals: BTreeMap<TopicId, Goal>,
+    /// Each topic's `min.insync.replicas` in the source.
+    pub(super) min_insync_replicas: BTreeMap<String, usize>,
+    pub(super) progress: BTreeMap<TopicId, Progress>,
+    /// Since when every round has found something pending.
+    pending_since: Option<Monotonic>,
     full_at: Monotonic,
+    /// The link's generation in the last round.
+    generation: u64,
     /// When the options that all copies now have were read, until the brokers are told.
     pub(super) options_read_at: Option<Monotonic>,
     /// The lasting findings of the last round.
     pub(super) logged: Vec<Finding>,
     name: String,
     handle: Arc<Handle>,
-    commands: Option<mpsc::Receiver<Command>>,
+    commands: Option<mpsc::Receiver<Queued>>,
 }
 
 impl Driver {
@@ -87,6 +98,7 @@ impl Driver {
         let driver = Self {
             node: Arc::clone(&environment.replicas.node),
             has_authorizer: environment.has_authorizer,
+            allows_without_acl: environment.allows_without_acl,
             nodes: Nodes::new(&environment),
             source: None,
             connection: Default::default(),
@@ -94,8 +106,11 @@ impl Driver {
             topic_findings: BTreeMap::new(),
             access_findings: Vec::new(),
             known_ends: BTreeMap::new(),
-            goals: BTreeMap::new(),
+            min_insync_replicas: BTreeMap::new(),
+            progress: BTreeMap::new(),
+            pending_since: None,
             full_at: Monotonic::default(),
+            generation: 0,
             options_read_at: None,
             logged: Vec::new(),
             name: name.to_owned(),
@@ -114,8 +129,8 @@ impl Driver {
                 command = commands.recv() => command,
                 () = Box::pin(self.round_and_pause()) => None,
             };
-            if let Some((cutover, reply)) = command.filter(|(_, reply)| !reply.is_closed()) {
-                let _ = reply.send(Box::pin(self.cut_over(cutover)).await);
+            if let Some((command, reply)) = command.filter(|(_, reply)| !reply.is_closed()) {
+                let _ = reply.send(Box::pin(self.cut_over(command)).await);
             }
         }
     }
@@ -123,6 +138,10 @@ impl Driver {
     async fn round_and_pause(&mut self) {
         let (began_at, mut pause) = (self.node.monotonic(), ROUND_INTERVAL);
         if let Ok(link) = self.link() {
+            // After a pause or an update, the options and ACLs of the last full round are outdated.
+            if std::mem::replace(&mut self.generation, link.generation) != link.generation {
+                self.full_at = began_at;
+            }
             let depth = if began_at >= self.full_at { Depth::Full } else { Depth::Usual };
             let overview = match self.resume_interrupted(link).await {
                 Ok(link) => {
@@ -133,7 +152,8 @@ impl Driver {
                 Err(problem) => Overview { findings: vec![problem.finding(FindingKind::Stopped, "the link")], ..Overview::default() },
             };
             self.log(&overview.findings);
-            self.handle.overview.send_replace(Some(Arc::new(Overview { began_at, ..overview })));
+            let trouble = self.trouble(began_at, &overview.findings);
+            self.handle.overview.send_replace(Some(Arc::new(Overview { began_at, trouble, ..overview })));
         }
         tokio::select! {
             biased;
@@ -153,6 +173,7 @@ impl Driver {
         } else if let Ok(view) = &view {
             findings.extend(self.uncopied(link, view));
         }
+        let has_current_options = self.options_read_at.is_some() && depth == Depth::Full && copied.is_some();
         let survey = self.survey(link, view.as_ref(), depth).await;
         if let Some(view) = copied {
             findings.extend(self.copy_groups(link, (view, &survey), depth).await);
@@ -163,7 +184,8 @@ impl Driver {
             }
         }
         if !link.state.is_finished() {
-            findings.extend(self.check_integrity(link, &survey).await);
+            findings.extend(self.check_integrity(link, &survey, has_current_options).await);
+            findings.extend(self.unselected_copies(link));
             findings.extend(self.topic_findings.values().flatten().chain(&self.access_findings).cloned());
         }
         (survey, findings)
@@ -180,7 +202,21 @@ impl Driver {
             }
         }
         let findings = by_kind.into_values().flatten().collect();
-        Overview { began_at: self.node.monotonic(), partitions: survey.statuses(link), groups: self.groups.count(), findings }
+        Overview {
+            began_at: self.node.monotonic(),
+            partitions: survey.statuses(link),
+            groups: self.groups.count(),
+            findings,
+            trouble: None,
+        }
+    }
+
+    fn trouble(&mut self, now: Monotonic, findings: &[Finding]) -> Option<String> {
+        let has_pending = findings.iter().any(|finding| finding.kind == FindingKind::Pending);
+        self.pending_since = has_pending.then(|| self.pending_since.unwrap_or(now));
+        let is_overdue = self.pending_since.is_some_and(|since| now >= since + PENDING_MAX);
+        let is_trouble = |kind: FindingKind| kind != FindingKind::Note && (kind != FindingKind::Pending || is_overdue);
+        findings.iter().find(|finding| is_trouble(finding.kind)).map(|finding| finding.message.clone())
     }
 
     fn log(&mut self, findings: &[Finding]) {

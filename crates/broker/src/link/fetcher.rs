@@ -1,7 +1,8 @@
 //! Copies partitions from one broker of a link's source, as a `read_uncommitted` consumer.
 //!
 //! Before the first fetch in each of the source's leader epochs, and on each new connection, OffsetForLeaderEpoch confirms that the source
-//! still has the copy's last record. Fetches name that epoch, so no election goes unnoticed.
+//! still has the copy's last record. Fetches name that epoch, so no election goes unnoticed. A search by timestamp also confirms
+//! that the source has not written other records in the same epoch.
 //!
 //! Budget per round: as for a follower, and one lock for the observations.
 
@@ -22,9 +23,9 @@ use milena_protocol::messages::offset_for_leader_epoch_request::{
 use milena_protocol::{ApiKey, ErrorCode, Records, Uuid};
 
 use super::copier::Shared;
+use super::lookup::{EARLIEST, Probe, find_replaced, list_offsets};
 use super::observations::Problem;
 use super::source::{Connection, Route, SourceError, check};
-use super::survey::{EARLIEST, list_offsets};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::following::Response;
@@ -146,13 +147,16 @@ impl Fetcher {
         }
         let has_ids = self.slots.values().all(|slot| slot.route.topic_id != TopicId::NONE);
         let version = self.connection.version(ApiKey::Fetch, LOWEST_VERSION..=if has_ids { ID_VERSION } else { ID_VERSION - 1 }).await?;
+        let is_unchecked = |slot: &Slot| slot.sent.is_some_and(|sent| slot.checked != Some(sent.leader_epoch));
+        let unchecked: Vec<Key> = self.slots.iter().filter(|(_, slot)| is_unchecked(slot)).map(|(key, _)| *key).collect();
         self.check_histories().await?;
+        self.check_identities(unchecked).await;
         let (request, topics) = self.request(recheck, version);
         let (response, frame) = self.connection.call_with_frame(&request, version..=version).await?;
         check(response.error_code)?;
         self.session.on_response(response.session_id);
         let out_of_range = self.apply(&response, &frame, &topics);
-        self.note_progress();
+        self.note_progress(response.throttle_time_ms > 0);
         self.check_ranges(out_of_range).await?;
         let node = &self.replicas.node;
         let throttled = node.monotonic() + Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
@@ -161,6 +165,34 @@ impl Fetcher {
             node.os.clock.sleep_until(allowed_at.0).await;
         }
         Ok(())
+    }
+
+    async fn check_identities(&mut self, keys: Vec<Key>) {
+        let (mut probed, mut probes) = (Vec::new(), Vec::new());
+        for key in keys {
+            let slot = &self.slots[&key];
+            let known = slot.partition.look(|log, _| {
+                let newest = log.largest_timestamp().filter(|it| it.timestamp.get() >= 0 && log.find_largest_behind_start().is_none());
+                newest.map(|newest| (newest, log.options().compact))
+            });
+            if let (Some(position), Ok(Some((newest, is_compacted)))) = (slot.sent, known) {
+                probed.push(key);
+                // Without topic IDs, this search is the only check for a new topic, which outweighs a rare needless stop.
+                let has_id = slot.route.topic_id != TopicId::NONE;
+                let compacted_below = if has_id { slot.partition.compacted_below() } else { Offset::ZERO };
+                let place = (&*slot.partition.topic, key.partition, slot.route.epoch);
+                probes.push(Probe { place, position, newest, is_compacted, compacted_below });
+            }
+        }
+        let results = find_replaced(&mut self.connection, &probes).await;
+        for (key, result) in probed.into_iter().zip(results) {
+            let slot = self.slots.get_mut(&key).expect("slots change between rounds");
+            match result {
+                Ok(false) => {}
+                Ok(true) => slot.stop(&self.shared, CopyError::Replaced),
+                Err(error) => slot.fail(&self.shared, error.into()),
+            }
+        }
     }
 
     async fn check_histories(&mut self) -> Result<(), SourceError> {
@@ -256,13 +288,14 @@ impl Fetcher {
         out_of_range
     }
 
-    fn note_progress(&self) {
+    /// A throttled response may be empty although the source has more records.
+    fn note_progress(&self, is_throttled: bool) {
         let (now, mut observations) = (self.replicas.node.now().wall, self.shared.environment.links.observations.lock());
         for (key, slot) in &self.slots {
             let (Some(sent), Some(source_end)) = (slot.sent, slot.source_end) else { continue };
             let seen = observations.entry(*key).or_default();
             (seen.verified, seen.problem) = (Some((sent.leader_epoch, slot.route.epoch)), None);
-            if slot.partition.log_end() >= source_end {
+            if !is_throttled && (Offset::ZERO..=slot.partition.log_end()).contains(&source_end) {
                 seen.caught_up_at = Some(now);
             }
         }
@@ -272,12 +305,15 @@ impl Fetcher {
     async fn check_ranges(&mut self, refused: Vec<(Key, CopyPosition)>) -> Result<(), SourceError> {
         let asked =
             refused.iter().map(|(key, _)| &self.slots[key]).map(|slot| (&*slot.partition.topic, slot.partition.index, slot.route.epoch));
-        let starts = list_offsets(&mut self.connection, asked.collect(), EARLIEST).await;
+        let starts = list_offsets(&mut self.connection, &Vec::from_iter(asked), EARLIEST).await;
         for ((key, sent), start) in refused.into_iter().zip(starts) {
             let slot = self.slots.get_mut(&key).expect("slots change between rounds");
             let fetched = sent.fetch_offset(slot.source_start);
             match start.map(|start| sent.check_out_of_range(fetched, start).map(|()| start)) {
                 Ok(Ok(start)) => slot.source_start = start,
+                Ok(Err(CopyError::Outrun { source_start, .. })) if self.replicas.node.image().is_first_copy(key.topic) => {
+                    slot.restart(&self.shared, sent, source_start);
+                }
                 Ok(Err(error)) => slot.stop(&self.shared, error),
                 Err(error) => slot.fail(&self.shared, error.into()),
             }
@@ -347,6 +383,18 @@ impl Slot {
         self.retry_at = shared.environment.replicas.node.monotonic() + pause;
         shared.wants_routes.fetch_or(problem.is_temporary, Ordering::Relaxed);
         shared.environment.links.observations.note_problem(&shared.link.name, &self.partition, problem);
+    }
+
+    /// Begins a first copy again at the source's start. The source has deleted everything that the copy holds.
+    fn restart(&mut self, shared: &Shared, sent: CopyPosition, start: Offset) {
+        let replicas = &shared.environment.replicas;
+        self.retry_at = replicas.node.monotonic() + RETRY_PAUSE;
+        if self.partition.restart_copy(replicas, sent, start) {
+            let key = Key { topic: self.partition.topic_id, partition: self.partition.index };
+            shared.environment.links.observations.lock().entry(key).or_default().restarted_at = Some(start.get());
+            let (topic, partition) = (&*self.partition.topic, key.partition.get());
+            tracing::warn!(link = shared.link.name, topic, partition, end = sent.end.get(), start = start.get(), "link_copy_restarted");
+        }
     }
 
     /// Gives up. Records that the source writes at the lost offsets could look like the copy's.

@@ -2,27 +2,22 @@
 //!
 //! An offset beyond the copy is lowered to the copy's end, so a failover skips nothing. A group is held while it has members in the
 //! source or a lowered offset: a member that joined here would repeat records, which an exactly-once application must not.
+//!
+//! A group that clients have joined here, in an earlier wave for example, gets only the partitions that it has not used here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::link::{Finding, FindingKind};
+use milena_engine::link::offsets::{SourcePosition, copied_position};
 use milena_engine::metadata::links::{Link, LinkState, LinkStep, LinkedTopic};
 use milena_engine::types::{BrokerId, PartitionIndex};
-use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
-use milena_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
-};
-use milena_protocol::messages::list_groups_request::ListGroupsRequest;
-use milena_protocol::messages::list_groups_response::ListedGroup;
-use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
-use milena_protocol::{ApiKey, ErrorCode};
-use regex::Regex;
 
 use super::driver::{Depth, Driver};
 use super::nodes::{Action, GroupCopy, Imported, OffsetCopy};
 use super::observations::Problem;
 use super::settings::pattern;
-use super::source::{Connection, SourceError, View, check};
+use super::source::View;
+use super::source_groups::{SourceGroup, SourceOffset, is_share, read_groups};
 use super::survey::Survey;
 use crate::coordinator::OFFSETS_TOPIC;
 
@@ -31,6 +26,10 @@ use crate::coordinator::OFFSETS_TOPIC;
 pub(super) struct Groups {
     /// What each group's coordinator here has confirmed.
     copied: BTreeMap<String, GroupCopy>,
+    /// The offsets that each group's coordinator here has received last.
+    sent: BTreeMap<String, Vec<OffsetCopy>>,
+    /// The last round has copied the offsets of every group, or found a lasting reason why it cannot.
+    pub(super) is_settled: bool,
     /// The groups whose type has options.
     pub(super) configurable: Vec<String>,
     /// The groups that have members in the source.
@@ -47,25 +46,19 @@ impl Groups {
         }
     }
 
+    fn add_history(&self, copy: &mut GroupCopy) {
+        let sent = self.sent.get(&copy.group).map_or(&[][..], Vec::as_slice);
+        for offset in &mut copy.offsets {
+            let place = sent.binary_search_by_key(&(offset.topic_id, offset.partition), |it| (it.topic_id, it.partition));
+            let Ok(place) = place else { continue };
+            offset.previous = Some(sent[place].offset);
+            offset.goes_on_in_source = sent[place].goes_on_in_source || sent[place].in_source != offset.in_source;
+        }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.copied.len()
     }
-}
-
-/// A group in the source.
-struct SourceGroup {
-    listed: ListedGroup,
-    offsets: Result<Vec<SourceOffset>, SourceError>,
-}
-
-struct SourceOffset {
-    topic: String,
-    partition: i32,
-    offset: i64,
-    leader_epoch: i32,
-    metadata: String,
-    /// A share group has finished every record. Kafka's stored start offset then still trails by the last acknowledgements.
-    is_drained: bool,
 }
 
 /// The groups of one round.
@@ -82,6 +75,7 @@ struct Plan {
 impl Driver {
     /// While the link is frozen, the offsets must be stable and complete.
     pub(super) async fn copy_groups(&mut self, link: &Link, (view, survey): (&View, &Survey), depth: Depth) -> Vec<Finding> {
+        self.groups.is_settled = false;
         let selection = match pattern(&link.spec.groups) {
             Ok(selection) => selection,
             Err(problem) => return vec![problem.finding(FindingKind::Groups, "groups")],
@@ -104,6 +98,7 @@ impl Driver {
         let listed: BTreeSet<String> = groups.iter().map(|group| group.listed.group_id.clone()).collect();
         if plan.findings.is_empty() {
             self.groups.copied.retain(|group, _| listed.contains(group));
+            self.groups.sent.retain(|group, _| listed.contains(group));
         } else {
             plan.held.extend(held_before.difference(&listed).cloned());
         }
@@ -118,6 +113,7 @@ impl Driver {
             plan.findings.extend(behind.map(|message| Finding::new(FindingKind::Pending, message)));
         }
         self.import_groups(link, &mut plan, depth).await;
+        self.groups.is_settled = plan.incomplete.is_empty() && plan.findings.iter().all(|finding| !finding.kind.is_temporary());
         if !is_final && plan.held != held_before {
             let held = self.step(link, LinkStep::HoldGroups(plan.held)).await;
             plan.findings.extend(held.err().map(|problem| problem.finding(FindingKind::Groups, "holding groups")));
@@ -150,14 +146,21 @@ impl Driver {
                 is_incomplete = true;
                 continue;
             };
-            // A client may commit an offset beyond the end of the source too.
-            let source_end = compared.and_then(|compared| compared.source.as_ref().ok()).map(|(end, _)| *end);
             // The survey read the end before the group was described, so a drained group has passed it.
-            let offset = source_end.filter(|_| is_drained).map_or(offset, |end| end.max(offset));
-            is_behind |= offset > copy.high_watermark && (is_active || source_end != Some(copy.high_watermark));
-            let is_exact = offset <= copy.high_watermark && leader_epoch < own.leader_epoch.get();
-            let (offset, leader_epoch) = (offset.min(copy.high_watermark), if is_exact { leader_epoch } else { -1 });
-            copies.push(OffsetCopy { topic_id: linked.topic.id.0, partition, offset, leader_epoch, metadata });
+            let end = compared.and_then(|compared| compared.source.as_ref().ok()).map(|(end, _)| *end);
+            let source = SourcePosition { offset, leader_epoch, end, is_active, is_drained };
+            let copied = copied_position(source, copy.high_watermark, own.leader_epoch.get());
+            is_behind |= copied.is_behind;
+            copies.push(OffsetCopy {
+                topic_id: linked.topic.id.0,
+                partition,
+                offset: copied.offset,
+                leader_epoch: copied.leader_epoch,
+                metadata,
+                previous: None,
+                in_source: offset,
+                goes_on_in_source: false,
+            });
         }
         if copies.is_empty() && !is_incomplete {
             return;
@@ -177,14 +180,24 @@ impl Driver {
         let is_newly_held = |group: &String| plan.held.contains(group) && image.link_holding(group).is_none();
         plan.copies.retain(|group, copy| depth == Depth::Full || is_newly_held(group) || self.groups.copied.get(group) != Some(copy));
         plan.copies.keys().for_each(|group| drop(self.groups.copied.remove(group)));
-        for (group, result) in self.nodes.import(link, (OFFSETS_TOPIC, plan.copies.clone()), Action::CopyGroups).await {
+        let mut copies: BTreeMap<String, GroupCopy> = plan.copies.clone();
+        copies.values_mut().for_each(|copy| self.groups.add_history(copy));
+        for (group, result) in self.nodes.import(link, (OFFSETS_TOPIC, copies.clone()), Action::CopyGroups).await {
+            if let Some(mut sent) = copies.remove(&group).filter(|_| !matches!(result, Imported::Failed(_))) {
+                // A conflict is remembered until the group's own offset is deleted.
+                let has_conflict = result == Imported::Moved { is_behind: true };
+                sent.offsets.iter_mut().for_each(|offset| offset.goes_on_in_source &= has_conflict);
+                self.groups.sent.insert(group.clone(), sent.offsets);
+            }
             match result {
                 Imported::Copied => self.groups.copied.extend(plan.copies.remove_entry(&group)),
                 Imported::Moved { is_behind } => {
                     plan.held.remove(&group);
                     let is_active = self.groups.active.remove(&group);
-                    let message = "has been used here, so its offsets are not copied, but it is further in the source";
-                    let message = format!("group {group:?} {message}; stop it and delete it here to copy them again");
+                    let message = format!(
+                        "group {group:?} has used a linked partition here, so its offset is not copied, but it has gone on in the source; \
+                        to copy it again, stop the group here and run `milena consumer-groups --delete-offsets` for that topic"
+                    );
                     plan.findings.extend(is_behind.then(|| Finding::new(FindingKind::Groups, message)));
                     let message = format!("group {group:?} has been used here and has members in the source, so it repeats records");
                     plan.findings.extend((is_active && !is_behind).then(|| Finding::new(FindingKind::Note, message)));
@@ -201,71 +214,4 @@ impl Driver {
             }
         }
     }
-}
-
-fn is_share(listed: &ListedGroup) -> bool {
-    listed.group_type.eq_ignore_ascii_case("share")
-}
-
-/// The selected groups that one broker coordinates. States are read first, so the offsets of an empty group are final.
-async fn read_groups(connection: &mut Connection, selection: &Regex, is_final: bool) -> Result<Vec<SourceGroup>, SourceError> {
-    let response = connection.call(&ListGroupsRequest::default(), 0..=5).await?;
-    check(response.error_code)?;
-    let mut listed: Vec<ListedGroup> = response.groups.into_iter().filter(|group| selection.is_match(&group.group_id)).collect();
-    // Before Kafka 2.6, the list has no states.
-    let groups: Vec<String> = listed.iter().filter(|group| group.group_state.is_empty()).map(|group| group.group_id.clone()).collect();
-    if !groups.is_empty() {
-        let described = connection.call(&DescribeGroupsRequest { groups, ..Default::default() }, 0..=4).await?.groups;
-        let mut states: BTreeMap<String, String> = described.into_iter().map(|group| (group.group_id, group.group_state)).collect();
-        for group in &mut listed {
-            group.group_state = states.remove(&group.group_id).unwrap_or_else(|| group.group_state.clone());
-        }
-    }
-    let mut groups = Vec::new();
-    for listed in listed {
-        let offsets = match is_share(&listed) {
-            true => read_share_offsets(connection, &listed.group_id).await,
-            false => read_offsets(connection, &listed.group_id, is_final).await,
-        };
-        if let Err(error @ SourceError::Unreachable { .. }) = offsets {
-            return Err(error);
-        }
-        groups.push(SourceGroup { listed, offsets });
-    }
-    Ok(groups)
-}
-
-async fn read_offsets(connection: &mut Connection, group: &str, is_final: bool) -> Result<Vec<SourceOffset>, SourceError> {
-    let version = connection.version(ApiKey::OffsetFetch, 2..=7).await?;
-    let request =
-        OffsetFetchRequest { group_id: group.to_owned(), topics: None, require_stable: is_final && version >= 7, ..Default::default() };
-    let response = connection.call(&request, version..=version).await?;
-    check(response.error_code)?;
-    let mut offsets = Vec::new();
-    for topic in response.topics {
-        for found in topic.partitions {
-            check(found.error_code)?;
-            let (partition, offset, leader_epoch) = (found.partition_index, found.committed_offset, found.committed_leader_epoch);
-            let (topic, metadata) = (topic.name.clone(), found.metadata.unwrap_or_default());
-            offsets.extend((offset >= 0).then_some(SourceOffset { topic, partition, offset, leader_epoch, metadata, is_drained: false }));
-        }
-    }
-    Ok(offsets)
-}
-
-async fn read_share_offsets(connection: &mut Connection, group: &str) -> Result<Vec<SourceOffset>, SourceError> {
-    let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() }];
-    let response = connection.call(&DescribeShareGroupOffsetsRequest { groups, ..Default::default() }, 0..=1).await?;
-    let described = response.groups.into_iter().next().ok_or(SourceError::Refused(ErrorCode::NotCoordinator.code()))?;
-    check(described.error_code)?;
-    let mut offsets = Vec::new();
-    for topic in described.topics {
-        for found in topic.partitions {
-            check(found.error_code)?;
-            let (topic, partition, offset) = (topic.topic_name.clone(), found.partition_index, found.start_offset);
-            let (metadata, is_drained) = (String::new(), found.lag == 0);
-            offsets.extend((offset >= 0).then_some(SourceOffset { topic, partition, offset, leader_epoch: -1, metadata, is_drained }));
-        }
-    }
-    Ok(offsets)
 }

@@ -3,22 +3,25 @@
 //! Each broker runs a `copier` per active link for the partitions that it leads. The live broker with the lowest ID also runs each link's
 //! `driver`, which copies everything but records, and performs promotion and failover. A driver keeps no state that its successor needs.
 //!
-//! Not here: the controller's decisions (`engine/metadata/links`), and a copy's own (`engine/replica/link`).
+//! Not here: the decisions of the controller (`engine/metadata/links`), of the driver (`engine/link`) and of a copy (`engine/replica/link`).
 //!
-//! Reading order: this file, `source`, `copier`, `fetcher`, `observations`; then `nodes`, `driver`, `survey`, `settings`, `groups`,
-//! `transactions`, `cutover`, `commands`.
+//! Reading order: this file, `source`, `lookup`, `copier`, `fetcher`, `observations`; then `nodes`, `driver`, `survey`, `integrity`,
+//! `settings`, `source_groups`, `groups`, `transactions`, `fence`, `cutover`, `commands`.
 
 pub(crate) mod commands;
 mod copier;
 mod cutover;
 mod driver;
+mod fence;
 mod fetcher;
 mod groups;
 mod integrity;
+mod lookup;
 pub(crate) mod nodes;
 pub(crate) mod observations;
 mod settings;
 mod source;
+mod source_groups;
 mod survey;
 mod transactions;
 
@@ -54,6 +57,7 @@ pub(crate) struct Environment {
     pub(crate) links: Arc<Links>,
     pub(crate) local: LocalNode,
     pub(crate) has_authorizer: bool,
+    pub(crate) allows_without_acl: bool,
 }
 
 impl Links {

@@ -66,6 +66,15 @@ pub(crate) struct OffsetCopy {
     pub(crate) offset: i64,
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: String,
+    /// The offset that this driver has copied last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) previous: Option<i64>,
+    /// The offset before it was lowered. Only the driver needs it.
+    #[serde(skip)]
+    pub(crate) in_source: i64,
+    /// The group has committed the partition in the source since it was last copied without a conflict.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) goes_on_in_source: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +93,8 @@ pub(crate) struct TransactionalIdCopy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Imported {
     Copied,
-    /// Clients have joined the group here, so its offsets are theirs. It is behind if one is lower than in the source.
+    /// Clients have joined the group here, so the offsets that they have committed are theirs. It is behind if one of those is lower
+    /// than in the source, or differs from one that the source has received since.
     Moved {
         is_behind: bool,
     },

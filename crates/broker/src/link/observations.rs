@@ -25,6 +25,8 @@ pub(super) struct Observation {
     pub(super) problem: Option<Problem>,
     /// The source has shown another history. The driver stores that, because the two may look alike again later.
     pub(super) divergence: Option<String>,
+    /// The source's start at which the first copy last began again.
+    pub(super) restarted_at: Option<i64>,
 }
 
 /// Why a partition is not being copied.
@@ -68,6 +70,7 @@ pub(crate) struct CopyReport {
     pub(super) tombstone_ms: Option<u64>,
     pub(super) problem: Option<Problem>,
     pub(super) divergence: Option<String>,
+    pub(super) restarted_at: Option<i64>,
     /// The producer ID and first offset of each open transaction. Like the rest, it is set only on request.
     pub(super) open: Vec<(i64, i64)>,
     pub(super) max_producer_id: Option<i64>,
@@ -122,6 +125,7 @@ impl Observations {
                 tombstone_ms: log.options().compact.then(|| log.options().delete_retention_ms.unsigned_abs()),
                 problem: seen.problem,
                 divergence: seen.divergence,
+                restarted_at: seen.restarted_at,
                 open: producers().filter_map(|(id, producer)| Some((id.get(), producer.transaction?.get()))).collect(),
                 max_producer_id: producers().map(|(id, _)| id.get()).max(),
                 min_producer_id: producers().map(|(id, _)| id.get()).min(),

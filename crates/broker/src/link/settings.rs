@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::link::{Finding, FindingKind};
+use milena_admin::link::{Finding, FindingKind, TopicFilter, whole_names};
 use milena_engine::metadata::links::{
-    Link, LinkNotice, LinkNoticeKind, LinkState, LinkStep, LinkedTopic, SourceAccess, SourceAcl, SourceOption, SourceQuota, SourceTopic,
+    Link, LinkNotice, LinkNoticeKind, LinkSpec, LinkState, LinkStep, LinkedTopic, SourceAccess, SourceAcl, SourceOption, SourceQuota,
+    SourceTopic,
 };
 use milena_engine::metadata::{ConfigKind, is_internal};
 use milena_protocol::ErrorCode;
@@ -12,8 +13,9 @@ use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use milena_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 
 use super::driver::{Depth, Driver};
 use super::observations::Problem;
@@ -25,55 +27,96 @@ const RESOURCES_PER_REQUEST: usize = 500;
 /// The sources of an option that is set on a topic or on a group.
 const OVERRIDES: [i8; 2] = [1, 8];
 const ANY: i8 = 1;
-const REGEX_BYTES_MAX: usize = 1 << 20;
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// A regular expression that must match a whole name.
 pub(super) fn pattern(text: &str) -> Result<Regex, Problem> {
-    let build = |text: &str| RegexBuilder::new(text).dot_matches_new_line(true).size_limit(REGEX_BYTES_MAX).build();
-    // Alone first, because `a)(b` would be valid inside the group.
-    build(text).and_then(|_| build(&format!("^(?:{text})$"))).map_err(|error| {
-        Problem::lasting(format!("{text:?} is not a valid regular expression: {}", error.to_string().lines().last().unwrap_or_default()))
-    })
+    whole_names(text).map_err(Problem::lasting)
 }
 
-/// The source's topics that `topics` selects.
-pub(super) fn selected<'a>(view: &'a View, topics: &'a Regex) -> impl Iterator<Item = (&'a String, &'a MetadataResponseTopic)> {
-    view.topics.iter().filter(|(name, topic)| !topic.is_internal && !is_internal(name) && topics.is_match(name))
+pub(super) fn filter_of(spec: &LinkSpec) -> Result<TopicFilter, Problem> {
+    TopicFilter::new(&spec.topics, &spec.exclude).map_err(Problem::lasting)
+}
+
+/// The source's topics that `is_wanted` accepts, without the internal ones.
+pub(super) fn topics_of(view: &View, is_wanted: impl Fn(&str) -> bool) -> Vec<(&String, &MetadataResponseTopic)> {
+    view.topics.iter().filter(|(name, topic)| !topic.is_internal && !is_internal(name) && is_wanted(name)).collect()
 }
 
 impl Driver {
+    /// The source's topics that the link selects, or has a copy of.
+    fn selected<'a>(&self, link: &Link, view: &'a View) -> Result<Vec<(&'a String, &'a MetadataResponseTopic)>, Problem> {
+        let (filter, image) = (filter_of(&link.spec)?, self.node.image());
+        Ok(topics_of(view, |name| filter.selects(name) || image.link_of_topic(name) == Some(&link.name)))
+    }
+
+    /// The copies that an update of the link has left out.
+    pub(super) fn unselected_copies(&self, link: &Link) -> Vec<Finding> {
+        let Ok(filter) = filter_of(&link.spec) else { return Vec::new() };
+        let topics = self.node.image().linked_topics(&link.name);
+        let names = topics.iter().map(|linked| &linked.topic.name).filter(|name| !filter.admits(name));
+        let finding = |name| format!("topic {name} is no longer selected, but it is copied until you delete it here");
+        names.map(|name| Finding::new(FindingKind::Topics, finding(name))).collect()
+    }
+
     /// A usual round copies only the topics that are new, have grown or need a higher leader epoch.
     pub(super) async fn copy_topics(&mut self, link: &Link, view: &View, depth: Depth) -> Vec<Finding> {
         let copied = async {
-            let (topics, linked) = (pattern(&link.spec.topics)?, self.node.image().linked_topics(&link.name));
+            let (selected, linked) = (self.selected(link, view)?, self.node.image().linked_topics(&link.name));
             let linked: BTreeMap<&str, &LinkedTopic> = linked.iter().map(|linked| (&*linked.topic.name, linked)).collect();
             let is_due = |name: &str, source: &MetadataResponseTopic| match linked.get(name) {
                 Some(linked) => view.original(linked).is_ok() && (depth == Depth::Full || is_outdated(linked, source)),
                 // A topic that cannot be linked is tried again in full rounds, or when its name is free.
                 None => depth == Depth::Full || !self.topic_findings.contains_key(name) || self.node.image().topic(name).is_none(),
             };
-            let due: Vec<_> = selected(view, &topics).filter(|(name, topic)| topic.error_code == 0 && is_due(name, topic)).collect();
-            self.topic_findings.retain(|name, _| view.topics.contains_key(name));
+            let due: Vec<_> = selected.iter().copied().filter(|(name, topic)| topic.error_code == 0 && is_due(name, topic)).collect();
+            let is_selected = |name: &String| selected.binary_search_by(|(selected, _)| (*selected).cmp(name)).is_ok();
+            self.topic_findings.retain(|name, _| is_selected(name));
+            self.min_insync_replicas.retain(|name, _| is_selected(name));
+            if link.spec.copies_acls && due.iter().any(|(name, _)| self.node.image().topic(name).is_none()) {
+                self.copy_acls_ahead(link).await?;
+            }
             self.send_topics(link, due).await
         };
         copied.await.err().map(|problem: Problem| problem.finding(FindingKind::Stopped, "topics")).into_iter().collect()
     }
 
+    /// A new copy must not be readable under a broader ACL before its own DENY has arrived. Full rounds report what is left out.
+    async fn copy_acls_ahead(&mut self, link: &Link) -> Result<(), Problem> {
+        match self.read_acls().await {
+            Ok(acls @ Some(_)) => self.step(link, LinkStep::CopyAccess(SourceAccess { acls, ..SourceAccess::default() })).await.map(drop),
+            Err(error) if error.is_temporary() => Err(error.into()),
+            Ok(None) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Whether the source closes such a topic is unknown, because brokers do not reveal their authorizer's options.
+    fn open_copy(&self, link: &Link, acls: &[SourceAcl]) -> Option<Finding> {
+        let image = self.node.image();
+        let acls: Vec<&SourceAcl> = acls.iter().filter(|acl| !image.is_link_fence(acl)).collect();
+        let topics = image.linked_topics(&link.name);
+        let open = &topics.iter().find(|linked| !acls.iter().any(|acl| acl.covers(&linked.topic.name)))?.topic.name;
+        let message = format!(
+            "topic {open} has no ACL, so allow.everyone.if.no.acl.found opens it to everyone here; check that the source has that option too"
+        );
+        Some(Finding::new(FindingKind::Acls, message))
+    }
+
     /// Selected topics and partitions that have no copy, and no finding that says why.
     pub(super) fn missing_copies(&self, link: &Link, view: &View) -> Result<Vec<Finding>, Problem> {
-        let (topics, image) = (pattern(&link.spec.topics)?, self.node.image());
+        let (selected, image) = (self.selected(link, view)?, self.node.image());
         let is_told = |name: &str| self.topic_findings.get(name).into_iter().flatten().any(|finding| finding.kind == FindingKind::Topics);
         let is_copied = |name: &str, source: &MetadataResponseTopic| {
             let count = image.topic(name).map_or(0, |own| own.partitions.size());
             image.unfinished_link_of(name) == Some(&link.name) && count >= source.partitions.len()
         };
-        let missing = selected(view, &topics).filter(|(name, source)| !is_copied(name, source) && !is_told(name));
+        let missing = selected.into_iter().filter(|(name, source)| !is_copied(name, source) && !is_told(name));
         Ok(missing.map(|(name, _)| Finding::new(FindingKind::Pending, format!("topic {name}: it has partitions without a copy"))).collect())
     }
 
     /// What the source has gained, or created again, since a link that is paused or has ended stopped copying.
     pub(super) fn uncopied(&self, link: &Link, view: &View) -> Vec<Finding> {
-        let (Ok(topics), linked) = (pattern(&link.spec.topics), self.node.image().linked_topics(&link.name)) else { return Vec::new() };
+        let (Ok(selected), linked) = (self.selected(link, view), self.node.image().linked_topics(&link.name)) else { return Vec::new() };
         let linked: BTreeMap<&str, &LinkedTopic> = linked.iter().map(|linked| (&*linked.topic.name, linked)).collect();
         let kind = match link.state {
             LinkState::Promoted => FindingKind::Writes,
@@ -97,7 +140,7 @@ impl Driver {
             let last = source.partitions.len().checked_sub(1).filter(|last| *last >= copied)?;
             Some(Finding::new(kind, format!("topic {name}: partitions {copied} to {last} of the source have no copy")))
         };
-        selected(view, &topics).filter_map(finding).collect()
+        selected.into_iter().filter_map(finding).collect()
     }
 
     /// Whether the last round could read the options of every copy.
@@ -116,6 +159,8 @@ impl Driver {
                 let unread =
                     |error: &SourceError| Problem::from(error.clone()).finding(FindingKind::Topics, format_args!("the options of {name}"));
                 findings.insert(name.clone(), options.as_ref().err().map(unread).into_iter().collect());
+                let minimum = options.iter().flatten().find(|option| option.name == MIN_INSYNC_REPLICAS);
+                self.min_insync_replicas.extend(minimum.and_then(|option| Some((name.clone(), option.value.parse().ok()?))));
                 topics.push(SourceTopic {
                     name: name.clone(),
                     id: source.topic_id.0,
@@ -150,7 +195,8 @@ impl Driver {
             let options = result.configs.into_iter().filter_map(|option| {
                 Some(SourceOption { name: option.name, value: option.value?, is_override: OVERRIDES.contains(&option.config_source) })
             });
-            (result.resource_name, check(result.error_code).map(|()| options.filter(SourceOption::is_relevant).collect()))
+            let needed = options.filter(|option| option.is_relevant() || option.name == MIN_INSYNC_REPLICAS);
+            (result.resource_name, check(result.error_code).map(|()| needed.collect()))
         });
         Ok(results.collect())
     }
@@ -165,7 +211,7 @@ impl Driver {
         if link.spec.copies_quotas {
             access.quotas = self.read_quotas().await.map_err(|error| note(FindingKind::Quotas, "the quotas", error)).ok();
         }
-        let options = self.read_group_options().await;
+        let options = self.read_group_options(link).await;
         access.group_options = options.map_err(|error| note(FindingKind::Options, "the options of groups", error)).unwrap_or_default();
         let users = self.missing_users().await.map_err(|error| note(FindingKind::Users, "the SCRAM users", error)).unwrap_or_default();
         findings.extend(users);
@@ -173,6 +219,7 @@ impl Driver {
             let message = "the source has ACLs, but this cluster enforces none; set authorizer.class.name";
             findings.push(Finding::new(FindingKind::Acls, message));
         }
+        findings.extend(access.acls.as_ref().filter(|_| self.allows_without_acl).and_then(|acls| self.open_copy(link, acls)));
         match self.step(link, LinkStep::CopyAccess(access)).await {
             Ok(notices) => findings.extend(notices.into_iter().map(finding_of)),
             Err(problem) => findings.push(problem.finding(FindingKind::Acls, "the ACLs and quotas")),
@@ -187,7 +234,7 @@ impl Driver {
     }
 
     /// `None` if the source has no authorizer.
-    async fn read_acls(&mut self) -> Result<Option<Vec<SourceAcl>>, SourceError> {
+    pub(super) async fn read_acls(&mut self) -> Result<Option<Vec<SourceAcl>>, SourceError> {
         let request = DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,
@@ -227,9 +274,25 @@ impl Driver {
         Ok(quotas.collect())
     }
 
-    async fn read_group_options(&mut self) -> Result<BTreeMap<String, BTreeMap<String, String>>, SourceError> {
+    /// The selected groups that may have options. From Kafka 4.1, that includes those that have not run yet.
+    async fn configurable_groups(&mut self, link: &Link) -> Result<Vec<String>, SourceError> {
+        let mut groups: BTreeSet<String> = self.groups.configurable.iter().cloned().collect();
+        let request = ListConfigResourcesRequest { resource_types: vec![ConfigKind::Group as i8], ..Default::default() };
+        match self.source().any().await?.call(&request, 1..=1).await {
+            Err(SourceError::Unsupported(_)) => {}
+            response => {
+                let response = response?;
+                check(response.error_code)?;
+                let selection = pattern(&link.spec.groups).map_err(|problem| SourceError::Settings(problem.message))?;
+                groups.extend(response.config_resources.into_iter().map(|it| it.resource_name).filter(|name| selection.is_match(name)));
+            }
+        }
+        Ok(groups.into_iter().collect())
+    }
+
+    async fn read_group_options(&mut self, link: &Link) -> Result<BTreeMap<String, BTreeMap<String, String>>, SourceError> {
         let mut all = BTreeMap::new();
-        for chunk in self.groups.configurable.clone().chunks(RESOURCES_PER_REQUEST) {
+        for chunk in self.configurable_groups(link).await?.chunks(RESOURCES_PER_REQUEST) {
             for (group, options) in self.read_options(ConfigKind::Group, chunk.to_vec()).await? {
                 let set: BTreeMap<_, _> = options?.into_iter().filter(|it| it.is_override).map(|it| (it.name, it.value)).collect();
                 all.extend((!set.is_empty()).then_some((group, set)));

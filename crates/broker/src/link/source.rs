@@ -111,10 +111,16 @@ impl View {
     }
 
     pub(super) fn route(&self, linked: &LinkedTopic, index: PartitionIndex) -> Result<Route, SourceError> {
-        let partitions = &self.original(linked)?.partitions;
-        if let Some(cause) = linked.divergence(index) {
-            return Err(SourceError::Diverged(cause.to_owned()));
+        self.original(linked)?;
+        match linked.divergence(index) {
+            Some(cause) => Err(SourceError::Diverged(cause.to_owned())),
+            None => self.leader(linked, index),
         }
+    }
+
+    /// As [`View::route`], also for a partition that is not copied any more.
+    pub(super) fn leader(&self, linked: &LinkedTopic, index: PartitionIndex) -> Result<Route, SourceError> {
+        let partitions = &self.original(linked)?.partitions;
         // A broker whose metadata is behind may not know the partition yet.
         let partition = usize::try_from(index.get()).ok().and_then(|index| partitions.get(index)).ok_or(SourceError::NoLeader)?;
         let route = Route { leader: partition.leader_id, epoch: partition.leader_epoch, topic_id: linked.source_id };
@@ -153,7 +159,7 @@ impl Source {
     }
 
     pub(super) fn connection_to(&self, address: Address) -> Connection {
-        Connection { dialer: self.dialer.clone(), address, cluster_id: self.cluster_id.clone(), open: None }
+        Connection { dialer: self.dialer.clone(), address, cluster_id: self.cluster_id.clone(), open: None, spares: Vec::new() }
     }
 
     /// The metadata of the named topics, or of all.
@@ -232,6 +238,7 @@ pub(super) struct Connection {
     pub(super) address: Address,
     cluster_id: Option<String>,
     open: Option<(Peer, Versions)>,
+    spares: Vec<Self>,
 }
 
 /// The versions that a broker accepts, by API key.
@@ -248,6 +255,15 @@ impl Versions {
 impl Connection {
     pub(super) fn is_open(&self) -> bool {
         self.open.as_ref().is_some_and(|(peer, _)| peer.is_connected())
+    }
+
+    /// `count` more connections to the same broker, for requests that cannot be batched.
+    pub(super) fn spares(&mut self, count: usize) -> &mut [Self] {
+        let Self { dialer, address, cluster_id, spares, .. } = self;
+        let spare =
+            || Self { dialer: dialer.clone(), address: address.clone(), cluster_id: cluster_id.clone(), open: None, spares: Vec::new() };
+        spares.resize_with(count, spare);
+        spares
     }
 
     /// The highest of `wanted` that the broker accepts.

@@ -3,18 +3,15 @@
 use std::collections::BTreeMap;
 
 use milena_admin::link::{Finding, FindingKind, PartitionStatus};
-use milena_engine::metadata::links::{CopiedState, Link, LinkState};
-use milena_engine::planted::Planted;
+use milena_engine::link::readiness::{self, BelowMinIsr, Obstacle, Pair};
+use milena_engine::metadata::links::{CopiedState, Link, LinkState, LinkedTopic};
 use milena_engine::types::{Offset, PartitionIndex};
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
 use super::driver::{Depth, Driver};
+use super::lookup::{LATEST, Place, list_offsets};
 use super::nodes::Action;
 use super::observations::{CopyReport, Problem};
-use super::source::{Connection, Route, SourceError, View, check};
-
-const LATEST: i64 = -1;
-pub(super) const EARLIEST: i64 = -2;
+use super::source::{Connection, Route, SourceError, View};
 
 /// By topic name and partition.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +30,11 @@ pub(super) struct Compared {
     pub(super) source: Result<(i64, i32), SourceError>,
     /// Where the copied records end, once the link has ended.
     copied_end: Option<i64>,
+    /// Where the oldest transaction begins that a failover has aborted.
+    first_aborted: Option<i64>,
+    /// Why the partition was not copied any more.
+    divergence: Option<String>,
+    below_min_isr: Option<BelowMinIsr>,
 }
 
 impl Driver {
@@ -50,13 +52,23 @@ impl Driver {
                 }
             }
         }
-        let mut asked: BTreeMap<i32, Vec<(&str, PartitionIndex, i32)>> = BTreeMap::new();
+        let mut asked: BTreeMap<i32, Vec<Place<'_>>> = BTreeMap::new();
         for (linked, (index, own)) in topics.iter().flat_map(|linked| linked.topic.partitions.iter().map(move |it| (linked, it))) {
-            let (name, route) = (&*linked.topic.name, view.map_err(Clone::clone).and_then(|view| view.route(linked, *index)));
+            let name = &*linked.topic.name;
+            // Once the link has ended, the source's end of a stopped partition shows what was left behind.
+            let locate = if link.state.is_finished() { View::leader } else { View::route };
+            let route = view.map_err(Clone::clone).and_then(|view| locate(view, linked, *index));
             route.iter().for_each(|Route { leader, epoch, .. }| asked.entry(*leader).or_default().push((name, *index, *epoch)));
             let copy = own.leader.and_then(|leader| copies.remove(&(name.to_owned(), index.get(), leader)));
-            let (source, copied_end) = (route.and(Err(SourceError::NoLeader)), linked.copied_end(*index).map(Offset::get));
-            survey.partitions.insert((name.to_owned(), index.get()), Compared { copy, source, copied_end });
+            let compared = Compared {
+                copy,
+                source: route.and(Err(SourceError::NoLeader)),
+                copied_end: linked.copied_end(*index).map(Offset::get),
+                first_aborted: linked.first_aborted(*index).map(Offset::get),
+                divergence: linked.divergence(*index).map(str::to_owned),
+                below_min_isr: view.ok().and_then(|view| self.below_min_isr(view, linked, *index)),
+            };
+            survey.partitions.insert((name.to_owned(), index.get()), compared);
         }
         if view.is_ok() {
             let listed = self.source().on_each(|id, connection| with_ends(connection, asked.remove(&id).unwrap_or_default())).await;
@@ -71,45 +83,21 @@ impl Driver {
         self.known_ends.retain(|key, _| survey.partitions.contains_key(key));
         survey
     }
+
+    fn below_min_isr(&self, view: &View, linked: &LinkedTopic, index: PartitionIndex) -> Option<BelowMinIsr> {
+        let partition = view.original(linked).ok()?.partitions.get(usize::try_from(index.get()).ok()?)?;
+        let minimum = *self.min_insync_replicas.get(&*linked.topic.name)?;
+        readiness::below_min_isr(partition.isr_nodes.len(), partition.replica_nodes.len(), minimum)
+    }
 }
 
 type End = ((String, i32), Result<(i64, i32), SourceError>);
 
-async fn with_ends(connection: &mut Connection, asked: Vec<(&str, PartitionIndex, i32)>) -> Vec<End> {
-    let ends = list_offsets(connection, asked.clone(), LATEST).await;
-    let named = |((topic, index, epoch), end): ((&str, PartitionIndex, i32), Result<Offset, _>)| {
-        ((topic.to_owned(), index.get()), end.map(|end| (end.get(), epoch)))
-    };
+async fn with_ends(connection: &mut Connection, asked: Vec<Place<'_>>) -> Vec<End> {
+    let ends = list_offsets(connection, &asked, LATEST).await;
+    let named =
+        |((topic, index, epoch), end): (Place<'_>, Result<Offset, _>)| ((topic.to_owned(), index.get()), end.map(|end| (end.get(), epoch)));
     asked.into_iter().zip(ends).map(named).collect()
-}
-
-/// `asked`: topics, partitions and their leader epochs. Returns one result for each, in that order.
-pub(super) async fn list_offsets(
-    connection: &mut Connection,
-    asked: Vec<(&str, PartitionIndex, i32)>,
-    timestamp: i64,
-) -> Vec<Result<Offset, SourceError>> {
-    if asked.is_empty() {
-        return Vec::new();
-    }
-    let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for &(topic, index, current_leader_epoch) in &asked {
-        let partition = ListOffsetsPartition { partition_index: index.get(), current_leader_epoch, timestamp, ..Default::default() };
-        topics.entry(topic).or_default().push(partition);
-    }
-    let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.to_owned(), partitions, ..Default::default() });
-    let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-    let response = match connection.call(&request, 4..=7).await {
-        Ok(response) => response,
-        Err(error) => return vec![Err(error); asked.len()],
-    };
-    let found = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| ((topic.name.as_str(), it.partition_index), it)));
-    let found: BTreeMap<_, _> = found.collect();
-    let result = |(topic, index, _): (&str, PartitionIndex, i32)| {
-        let found = found.get(&(topic, index.get())).ok_or(SourceError::NoLeader)?;
-        check(found.error_code).map(|()| Offset(found.offset))
-    };
-    asked.into_iter().map(result).collect()
 }
 
 impl Compared {
@@ -120,7 +108,34 @@ impl Compared {
             Some(copy) => copy.problem.clone().filter(|problem| !problem.is_temporary || link.state != LinkState::Paused),
             None => (!link.state.is_finished()).then(|| Problem::temporary("the copy has no leader that responds")),
         };
-        [self.source.clone().err().map(Problem::from), own].into_iter().flatten().min_by_key(|problem| problem.is_temporary)
+        let hidden = self.below_min_isr.map(Problem::temporary);
+        [self.source.clone().err().map(Problem::from), own, hidden].into_iter().flatten().min_by_key(|problem| problem.is_temporary)
+    }
+
+    /// What only the source has once the link has ended, or why that is unknown. The flag is set if it has later records.
+    fn left_behind(&self) -> Option<(bool, String)> {
+        let copied_end = self.copied_end?;
+        let source_end = match &self.source {
+            Ok((end, _)) => *end,
+            Err(error) => return Some((false, format!("unchecked, so the source may have records that were not copied: {error}"))),
+        };
+        let missing = readiness::left_behind(copied_end, self.first_aborted, source_end);
+        let mut parts = Vec::new();
+        if let Some(missing) = &missing {
+            let fate = match self.first_aborted {
+                Some(_) => "were not copied or belong to transactions that the failover aborted",
+                None => "were not copied",
+            };
+            parts.push(format!("the source has offsets {} to {}, which {fate}", missing.start, missing.end - 1));
+        }
+        if source_end < copied_end {
+            parts.push(format!("the source ends at offset {source_end}, before the copy, so its records may differ"));
+        }
+        parts.extend(self.divergence.iter().map(|cause| {
+            let cause = cause.split_once("; ").map_or(cause.as_str(), |(cause, _remedy)| cause);
+            format!("the copy had stopped because {cause}, and `milena link verify` finds the earlier offsets that differ")
+        }));
+        (!parts.is_empty()).then(|| (missing.is_some(), parts.join("; ")))
     }
 }
 
@@ -150,6 +165,10 @@ impl Survey {
             let is_told = |problem: &Problem| self.source_error.clone().map(Problem::from).as_ref() == Some(problem);
             let problem = compared.problem(link).filter(|problem| !is_told(problem));
             findings.extend(problem.map(|problem| problem.finding(FindingKind::Stopped, format_args!("{topic}-{partition}"))));
+            if let Some(start) = compared.copy.as_ref().and_then(|copy| copy.restarted_at) {
+                let message = format!("the source's retention overtook the first copy, which began again at offset {start}");
+                findings.push(Finding::new(FindingKind::Note, format!("{topic}-{partition}: {message}")));
+            }
         }
         findings
     }
@@ -157,45 +176,45 @@ impl Survey {
     /// The records that the source has beyond the copies of an ended link.
     fn left_behind(&self, link: &Link) -> Vec<Finding> {
         let kind = if link.state == LinkState::Promoted { FindingKind::Writes } else { FindingKind::Note };
-        let unknown = self.source_error.iter().map(|error| format!("the source cannot be checked for later records: {error}"));
-        let later = self.partitions.iter().filter_map(|((topic, partition), compared)| {
-            let (copied, source) = (compared.copied_end?, compared.source.as_ref().ok()?.0);
-            let message = format!("{topic}-{partition}: the source has offsets {copied} to {}, which were not copied", source - 1);
-            (source > copied).then(|| Finding::new(kind, message))
-        });
-        unknown.map(|message| Finding::new(FindingKind::Note, message)).chain(later).collect()
+        if let Some(error) = &self.source_error {
+            return vec![Finding::new(FindingKind::Note, format!("the source cannot be checked for later records: {error}"))];
+        }
+        let finding = |((topic, partition), compared): (&(String, i32), &Compared)| {
+            let (has_records, message) = compared.left_behind()?;
+            Some(Finding::new(if has_records { kind } else { FindingKind::Note }, format!("{topic}-{partition}: {message}")))
+        };
+        self.partitions.iter().filter_map(finding).collect()
     }
 
     /// Why the copies cannot replace the source yet, beyond [`Survey::findings`]. `earlier` shows whether the source is quiet.
     pub(super) fn obstacles(&self, earlier: &Self) -> Vec<Finding> {
         let obstacle = |(key, compared): (&(String, i32), &Compared)| {
-            let (copy, (end, epoch)) = (compared.copy.as_ref()?, *compared.source.as_ref().ok()?);
-            let before = earlier.partitions.get(key).and_then(|compared| compared.source.as_ref().ok()).map(|(end, _)| *end);
-            let (kind, message) = match copy.open.first() {
-                _ if before.is_none() => (FindingKind::Pending, "its end in the source has been read only once".to_owned()),
-                _ if before != Some(end) => (FindingKind::Writes, "clients are writing to the source".to_owned()),
-                _ if Planted::LinkPromotesEarly.is_on() => return None,
-                _ if copy.end < end => (FindingKind::Pending, format!("the copy is {} offsets behind", end - copy.end)),
-                _ if copy.end > end || copy.verified_epoch != Some(epoch) => {
-                    (FindingKind::Pending, "the source's leader has not confirmed the copy yet".to_owned())
-                }
-                _ if !copy.is_replicated => (FindingKind::Pending, "the copy is not on all in-sync replicas yet".to_owned()),
-                Some((producer, offset)) => {
-                    (FindingKind::Pending, format!("producer {producer} has a transaction open in the source since offset {offset}"))
-                }
-                None => return None,
-            };
-            Some(Finding::new(kind, format!("{}-{}: {message}", key.0, key.1)))
+            let copy = compared.copy.as_ref()?;
+            let (source_end, source_epoch) = *compared.source.as_ref().ok()?;
+            let obstacle = readiness::obstacle(Pair {
+                source_end,
+                source_epoch,
+                earlier_source_end: earlier.partitions.get(key).and_then(|compared| compared.source.as_ref().ok()).map(|(end, _)| *end),
+                copy_end: copy.end,
+                verified_epoch: copy.verified_epoch,
+                is_replicated: copy.is_replicated,
+                open_transaction: copy.open.first().copied(),
+            })?;
+            let kind = if obstacle == Obstacle::Writes { FindingKind::Writes } else { FindingKind::Pending };
+            Some(Finding::new(kind, format!("{}-{}: {obstacle}", key.0, key.1)))
         };
         self.partitions.iter().filter_map(obstacle).collect()
     }
 
     /// `None` unless every copy has reported.
     pub(super) fn copied_state(&self) -> Option<CopiedState> {
-        let mut state = CopiedState { ends: BTreeMap::new(), max_producer_id: -1, max_coordinator_epoch: self.max_coordinator_epoch() };
-        for ((topic, _), compared) in &self.partitions {
+        let mut state = CopiedState { max_producer_id: -1, max_coordinator_epoch: self.max_coordinator_epoch(), ..CopiedState::default() };
+        for ((topic, partition), compared) in &self.partitions {
             let copy = compared.copy.as_ref()?;
             state.ends.entry(topic.clone()).or_default().push(copy.end);
+            if let Some(first) = copy.open.iter().map(|(_, first)| *first).min() {
+                state.first_open.entry(topic.clone()).or_default().push((*partition, first));
+            }
             state.max_producer_id = state.max_producer_id.max(copy.max_producer_id.unwrap_or(-1));
         }
         Some(state)

@@ -255,7 +255,13 @@ fn link_environment(broker: &Arc<Broker>) -> link::Environment {
         Box::pin(async move { link_extension::serve(&broker, request).await })
     });
     let (replicas, links) = (Arc::clone(&broker.replicas), Arc::clone(&broker.links));
-    link::Environment { replicas, links, local, has_authorizer: broker.access.is_enabled() }
+    link::Environment {
+        replicas,
+        links,
+        local,
+        has_authorizer: broker.access.is_enabled(),
+        allows_without_acl: broker.access.allows_without_acl(),
+    }
 }
 
 fn until_stopped<T: Future<Output = ()>>(node: &Arc<NodeContext>, task: T) -> impl Future<Output = ()> + use<T> {

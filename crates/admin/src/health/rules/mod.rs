@@ -1,6 +1,7 @@
 //! Turns a view into findings. Each submodule has the rules for one subject.
 
 pub(super) mod brokers;
+mod cluster_links;
 pub(super) mod links;
 mod partitions;
 pub(super) mod quorum;
@@ -32,6 +33,7 @@ pub fn assess(view: &ClusterView) -> Health {
         findings.extend(resources::findings(node));
         findings.extend(brokers::maintenance(node));
         findings.extend(retention::waits(node));
+        findings.extend(cluster_links::findings(node));
     }
     findings.extend(retention::differing_defaults(view));
     findings.extend(partitions::findings(view, !links.is_empty()));

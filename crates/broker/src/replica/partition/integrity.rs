@@ -227,7 +227,8 @@ impl Partition {
         if state.replica.link().follows_source() || (origin.is_some() && state.replica.link() != LinkMode::Unlinked) {
             return Err(LeaderAppendError::Linked);
         }
-        let limit = origin.map(|origin| if matches!(origin, Origin::Client(_)) { Pressure::Producers } else { Pressure::Coordinators });
+        let limit =
+            origin.map(|origin| if matches!(origin, Origin::Coordinator(_)) { Pressure::Coordinators } else { Pressure::Producers });
         if limit.is_some_and(|limit| self.pressure() >= limit) {
             return Err(LeaderAppendError::DiskFull);
         }

@@ -60,19 +60,26 @@ impl Partition {
             return Ok(false);
         };
         if let Some(start) = sent.restart_offset(response.records.map(|records| records.first), response.log_start)? {
-            // The partition that replaces this one would not know of a proposal.
-            if !state.replica.is_changing_isr() {
-                state.integrity.tier.advance(start);
-                state.rewrite = Some(Rewrite::Truncate { truncation: Truncation::Restart(start), sets_aside: false });
-                drop(state);
-                replicas.replication.to_truncate.push(Arc::clone(self));
-            }
+            drop(state);
+            self.restart_copy(replicas, sent, start);
             return Ok(false);
         }
         if let Some(records) = response.records {
             self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
         }
         Ok(true)
+    }
+
+    /// Replaces the copy by an empty log at `start`. Returns `false` if it has moved since `sent`, or cannot be replaced at the moment.
+    pub(crate) fn restart_copy(self: &Arc<Self>, replicas: &Replicas, sent: CopyPosition, start: Offset) -> bool {
+        // The partition that replaces this one would not know of a proposal.
+        let is_ready = |state: &State| state.is_copying() && state.copy_position() == sent && !state.replica.is_changing_isr();
+        let Some(mut state) = self.lock().ok().filter(|state| is_ready(state)) else { return false };
+        state.integrity.tier.advance(start);
+        state.rewrite = Some(Rewrite::Truncate { truncation: Truncation::Restart(start), sets_aside: false });
+        drop(state);
+        replicas.replication.to_truncate.push(Arc::clone(self));
+        true
     }
 
     /// The copy's options were those of its source at `time`.

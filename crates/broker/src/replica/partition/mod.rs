@@ -415,10 +415,14 @@ impl Partition {
         if let Acks::All { min_insync_replicas } = incoming.acks {
             leader.accepts_acks_all(min_insync_replicas).map_err(AppendError::from)?;
         }
-        let (Origin::Client(verification) | Origin::Coordinator(verification)) = origin;
+        let verification = match origin {
+            Origin::Client(verification) | Origin::Coordinator(verification) => verification,
+            Origin::AfterFailover(_) => log::transactions::Verification::None,
+        };
         log.check_transaction(leader.epoch(), &incoming.checked.header, verification)?;
         let appended = match origin {
             Origin::Client(_) => log.append(now, leader.epoch(), incoming.bytes, &incoming.checked.header),
+            Origin::AfterFailover(end) => log.append_after_failover(now, leader.epoch(), incoming.bytes, &incoming.checked.header, end),
             Origin::Coordinator(_) => log.append_unsequenced(now, leader.epoch(), incoming.bytes, &incoming.checked.header),
         };
         let appended = match appended {

@@ -21,6 +21,8 @@ use crate::runtime::waiters::Signal;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Client(Verification),
+    /// A producer from a link's source, whose records from this offset on a failover has lost.
+    AfterFailover(Offset),
     /// Its batches have no sequences.
     Coordinator(Verification),
 }

@@ -1,5 +1,8 @@
 //! Cluster links between two simulated clusters: what is copied, what stops a copy, and how clients are treated before promotion.
 
+mod reports;
+mod waves;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,8 +16,9 @@ use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::offset_commit_request::OffsetCommitRequest;
+use milena_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
-use milena_testkit::{Client, Request, TestCluster, batches, links, requests, simulate};
+use milena_testkit::{Client, Request, TestCluster, batches, links, requests, simulate, transactions};
 
 use crate::adopted::{files, write_all};
 use crate::adopted_directory::committed;
@@ -63,6 +67,10 @@ impl Pair {
 
 fn is_caught_up(link: &LinkStatus) -> bool {
     link.findings.is_empty() && link.partitions.iter().all(|partition| partition.lag() == Some(0))
+}
+
+fn has_finding(link: &LinkStatus, kind: FindingKind, words: &str) -> bool {
+    link.findings.iter().any(|finding| finding.kind == kind && finding.message.contains(words))
 }
 
 async fn client(cluster: &TestCluster) -> Client {
@@ -122,9 +130,13 @@ async fn heartbeat(cluster: &TestCluster, member_epoch: i32) -> (i16, i32) {
 }
 
 async fn commit(cluster: &TestCluster, member_epoch: i32, offset: i64) {
+    commit_to(cluster, "a", member_epoch, offset).await;
+}
+
+async fn commit_to(cluster: &TestCluster, topic: &str, member_epoch: i32, offset: i64) {
     let mut request = OffsetCommitRequest { group_id: "g".to_owned(), topics: vec![Default::default()], ..Default::default() };
     (request.generation_id_or_member_epoch, request.member_id) = (member_epoch, if member_epoch < 0 { "" } else { "m" }.to_owned());
-    (request.topics[0].name, request.topics[0].partitions) = ("a".to_owned(), vec![Default::default()]);
+    (request.topics[0].name, request.topics[0].partitions) = (topic.to_owned(), vec![Default::default()]);
     (request.topics[0].partitions[0].committed_offset, request.topics[0].partitions[0].committed_metadata) = (offset, Some("x".to_owned()));
     assert_eq!(call(cluster, &request, 9).await.topics[0].partitions[0].error_code, 0);
 }

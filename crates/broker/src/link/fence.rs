@@ -1,0 +1,77 @@
+//! Adds the ACLs that deny writes to the linked topics of the source, and reports them as far as the source shows them.
+
+use std::collections::BTreeSet;
+
+use milena_admin::link::{Finding, FindingKind};
+use milena_engine::metadata::links::{Link, LinkStep, SourceAcl};
+use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use milena_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
+
+use super::driver::Driver;
+use super::observations::Problem;
+use super::source::{SourceError, check};
+
+const ACLS_PER_REQUEST: usize = 1000;
+/// No topic has spaces in its name, so no ACL that means anything matches it.
+const PROBE: &str = "milena link probe";
+
+impl Driver {
+    /// Why the fence would fail. Deleting an ACL that does not exist needs the same authorizer and permission, and changes nothing.
+    pub(super) async fn probe_fence(&mut self) -> Option<Finding> {
+        let SourceAcl { resource_type, resource_name, pattern_type, principal, host, operation, permission_type } = SourceAcl::fence(PROBE);
+        let filter = DeleteAclsFilter {
+            resource_type_filter: resource_type,
+            resource_name_filter: Some(resource_name),
+            pattern_type_filter: pattern_type,
+            principal_filter: Some(principal),
+            host_filter: Some(host),
+            operation,
+            permission_type,
+            ..Default::default()
+        };
+        let probed = async {
+            let response =
+                self.source().any().await?.call(&DeleteAclsRequest { filters: vec![filter], ..Default::default() }, 1..=3).await?;
+            response.filter_results.iter().try_for_each(|result| check(result.error_code))
+        };
+        let subject = "cannot fence the source, which needs an authorizer there and Alter on its cluster";
+        probed.await.err().map(|error: SourceError| Problem::from(error).finding(FindingKind::Stopped, subject))
+    }
+
+    /// Denies everyone Write on the linked topics of the source.
+    pub(super) async fn fence_source(&mut self, link: &Link) -> Result<(), Problem> {
+        // First, so that the link never copies the fence.
+        self.step(link, LinkStep::NoteSourceFenced).await?;
+        self.view(link).await?;
+        let creations: Vec<_> = self.node.image().linked_topics(&link.name).iter().map(|linked| creation(&linked.topic.name)).collect();
+        for creations in creations.chunks(ACLS_PER_REQUEST).map(<[_]>::to_vec) {
+            let response = self.source().any().await?.call(&CreateAclsRequest { creations, ..Default::default() }, 1..=3).await?;
+            let fenced = response.results.iter().try_for_each(|result| check(result.error_code)).map_err(Problem::from);
+            fenced.map_err(|problem| Problem { message: format!("cannot fence the source: {}", problem.message), ..problem })?;
+        }
+        Ok(())
+    }
+
+    /// Reads the fence back. If it `is_required`, a topic without it is an obstacle.
+    pub(super) async fn check_fence(&mut self, link: &Link, is_required: bool) -> Finding {
+        let acls = match self.read_acls().await {
+            Ok(acls) => acls.unwrap_or_default(),
+            Err(error) => return Finding::new(FindingKind::Note, format!("the fence ACLs of the source cannot be checked: {error}")),
+        };
+        let fences = acls.iter().filter(|acl| **acl == SourceAcl::fence(&acl.resource_name));
+        let fenced: BTreeSet<&str> = fences.map(|acl| acl.resource_name.as_str()).collect();
+        let topics = self.node.image().linked_topics(&link.name);
+        let count = topics.iter().filter(|linked| fenced.contains(&*linked.topic.name)).count();
+        let found = format!("the source has a fence ACL for {count} of the {} linked topics", topics.len());
+        if count < topics.len() {
+            return Finding::new(if is_required { FindingKind::Pending } else { FindingKind::Note }, found);
+        }
+        Finding::new(FindingKind::Note, format!("{found}; ACLs do not stop its super users, or clients that it authorizes by other means"))
+    }
+}
+
+fn creation(topic: &str) -> AclCreation {
+    let SourceAcl { resource_type, resource_name, pattern_type, principal, host, operation, permission_type } = SourceAcl::fence(topic);
+    let resource_pattern_type = pattern_type;
+    AclCreation { resource_type, resource_name, resource_pattern_type, principal, host, operation, permission_type, ..Default::default() }
+}

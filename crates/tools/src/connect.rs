@@ -198,6 +198,15 @@ configurable!(milena_client::ConsumerConfig);
 configurable!(milena_client::ShareConsumerConfig);
 
 impl Settings {
+    /// Exactly these options, without those of the environment and the profiles.
+    pub(crate) fn of(options: BTreeMap<String, String>) -> Self {
+        Self(options, Secrets::default(), Origin::default())
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|value| value.trim())
     }

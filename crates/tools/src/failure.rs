@@ -28,6 +28,9 @@ pub(crate) enum Failure {
     /// Some items failed and have been reported. Kafka's tool exits with 0 nevertheless.
     #[error("{0}")]
     Partial(String),
+    /// Nothing is known to be wrong, but something could not be checked.
+    #[error("{0}")]
+    Unchecked(String),
     #[error("cannot write to standard output: {1}")]
     Output(io::ErrorKind, String),
     #[error("interrupted by signal {0}")]
@@ -83,6 +86,7 @@ impl Failure {
             (Self::Partial(_), _) if as_kafka => 0,
             (Self::Output(kind, _), _) => output_exit_code(*kind, context.mode),
             (Self::Usage(_), _) if !as_kafka => 2,
+            (Self::Unchecked(_), _) => 3,
             _ => 1,
         };
         context.error(text);

@@ -21,7 +21,10 @@ export function links(): void {
     await cluster.tool("topics --delete --topic linked-b");
     await expectRows("Topics of old", [/^linked-b\s+Stopped/, /^linked-a\s+1\s+3\s/]);
     await see("the topic is deleted in the source");
+    await see("Obstacle (stopped):");
     await inspect("links");
+    await page.getByRole("link", { name: "linked-a" }).click();
+    await see("Read-only copy of link old");
     await page.goto(cluster.url);
   });
 }

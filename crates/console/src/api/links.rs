@@ -1,20 +1,32 @@
 //! The lag and findings of cluster links.
 
 use axum::Json;
+use axum::extract::Query;
 use axum::http::StatusCode;
 use milena_admin::link::{self, FindingKind, LinkError, LinkRequest, LinkStatus, PartitionStatus};
 use serde_json::{Value, json};
 
+use super::Named;
 use crate::failure::{Failure, Reply};
-use crate::session::User;
+use crate::session::{Session, User};
 
 /// The topics that are furthest behind come first.
 const MAX_LISTED_TOPICS: usize = 50;
 
 pub(super) async fn list(User(session): User) -> Reply {
+    Ok(Json(statuses(&session).await?.iter().map(describe).collect()))
+}
+
+/// The name of the link that keeps a topic read-only, or null.
+pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+    let copies = |link: &LinkStatus| !link.is_finished() && link.partitions.iter().any(|partition| partition.topic == name);
+    Ok(Json(json!({ "link": statuses(&session).await?.into_iter().find(copies).map(|link| link.name) })))
+}
+
+async fn statuses(session: &Session) -> Result<Vec<LinkStatus>, Failure> {
     match link::call(&session.admin, &LinkRequest::Status { name: None }).await {
-        Ok(links) => Ok(Json(links.iter().map(describe).collect())),
-        Err(LinkError::Unsupported) => Ok(Json(json!([]))),
+        Ok(links) => Ok(links),
+        Err(LinkError::Unsupported) => Ok(Vec::new()),
         Err(LinkError::Client(error)) => Err(error.into()),
         Err(error) => Err(Failure::new(StatusCode::BAD_GATEWAY, error)),
     }
@@ -32,7 +44,10 @@ fn describe(link: &LinkStatus) -> Value {
             "isStopped": rows.iter().any(|row| row.is_stopped),
         })
     });
-    let findings = link.findings.iter().map(|finding| json!({ "isNote": finding.kind == FindingKind::Note, "message": finding.message }));
+    let findings = link
+        .findings
+        .iter()
+        .map(|finding| json!({ "kind": finding.kind.name(), "isNote": finding.kind == FindingKind::Note, "message": finding.message }));
     json!({
         "name": link.name,
         "state": link.state,

@@ -91,6 +91,7 @@ fn reads() -> Router<Arc<App>> {
         .route("/api/users", get(users::list))
         .route("/api/quotas", get(quotas::list))
         .route("/api/links", get(links::list))
+        .route("/api/topic/link", get(links::of_topic))
         .route("/api/transactions", get(transactions::list))
 }
 

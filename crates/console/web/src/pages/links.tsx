@@ -23,7 +23,7 @@ interface Link {
   source: string;
   topicCount: number;
   topics: LinkedTopic[];
-  findings: { isNote: boolean; message: string }[];
+  findings: { kind: string; isNote: boolean; message: string }[];
 }
 
 const COLUMNS: Column<LinkedTopic>[] = [
@@ -74,8 +74,9 @@ function LinkSection({ name, state, source, topicCount, topics, findings }: Link
         Source: {source}
         {topicCount > topics.length && `. Showing the ${topics.length} of ${count(topicCount)} topics that are furthest behind.`}
       </p>
-      {findings.map(({ isNote, message }) => (
+      {findings.map(({ kind, isNote, message }) => (
         <Notice key={message} tone={isNote ? "info" : "warn"}>
+          {!isNote && <strong>Obstacle ({kind}): </strong>}
           {message}
         </Notice>
       ))}

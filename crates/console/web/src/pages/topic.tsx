@@ -3,7 +3,7 @@
 import { Eraser, Plus, Send, Trash2 } from "lucide-preact";
 import { change, type Paged, request, url, useApi } from "../api";
 import { Action } from "../components/action";
-import { HealthBadge } from "../components/badge";
+import { Badge, HealthBadge } from "../components/badge";
 import { Configs } from "../components/configs";
 import { ConfirmByName } from "../components/dialog";
 import { GroupList } from "../components/group-list";
@@ -55,10 +55,17 @@ export function Topic({ name, tab }: { name: string; tab?: string }) {
   const current = chooseTab(TABS, tab);
   const { page } = usePaging();
   const topic = useApi<TopicDetails>(url("topic", { name, page: current === "partitions" ? page : 0 }));
+  // Not polled, because each request makes the links read their sources.
+  const link = useApi<{ link: string | null }>(url("topic/link", { name }), { poll: false }).data?.link;
+  const badges = topic.data && (
+    <>
+      <HealthBadge {...topic.data} /> {link && <Badge tone="info">Read-only copy of link {link}</Badge>}
+    </>
+  );
   return (
     <>
-      <Header title={name} parent={["Topics", "/topics"]} badges={topic.data && <HealthBadge {...topic.data} />}>
-        {topic.data && <Actions topic={topic.data} />}
+      <Header title={name} parent={["Topics", "/topics"]} badges={badges}>
+        {topic.data && <Actions topic={topic.data} isReadOnly={Boolean(link)} />}
       </Header>
       <Loaded from={topic}>
         {(data) => (
@@ -95,7 +102,7 @@ export function Topic({ name, tab }: { name: string; tab?: string }) {
   );
 }
 
-function Actions({ topic }: { topic: TopicSummary }) {
+function Actions({ topic, isReadOnly }: { topic: TopicSummary; isReadOnly: boolean }) {
   const { name } = topic;
   const empty = async () => {
     await change("DELETE", url("topic/records", { name }));
@@ -111,19 +118,23 @@ function Actions({ topic }: { topic: TopicSummary }) {
   if (topic.internal) return null;
   return (
     <>
-      <Action label="Delete records" icon={Eraser} class="danger">
-        <ConfirmByName title="Delete all records?" name={name} submit="Delete records" onSubmit={empty}>
-          <p>The topic and its options stay, but its records cannot be recovered.</p>
-        </ConfirmByName>
-      </Action>
+      {!isReadOnly && (
+        <Action label="Delete records" icon={Eraser} class="danger">
+          <ConfirmByName title="Delete all records?" name={name} submit="Delete records" onSubmit={empty}>
+            <p>The topic and its options stay, but its records cannot be recovered.</p>
+          </ConfirmByName>
+        </Action>
+      )}
       <Action label="Delete topic" icon={Trash2} class="danger">
         <ConfirmByName title="Delete this topic?" name={name} submit="Delete topic" onSubmit={remove}>
           <p>Its records, its options and the offsets that groups have committed for it cannot be recovered.</p>
         </ConfirmByName>
       </Action>
-      <Action label="Produce" icon={Send} class="primary">
-        <Produce topic={topic} />
-      </Action>
+      {!isReadOnly && (
+        <Action label="Produce" icon={Send} class="primary">
+          <Produce topic={topic} />
+        </Action>
+      )}
     </>
   );
 }

@@ -1,30 +1,33 @@
 //! `milena link`: copies another cluster with the same offsets, and makes the copy writable.
 //!
-//! Reading order: this file, `source`, `report`.
+//! Reading order: this file, `source`, `report`, `verify`, `cutover`, `reverse`.
 
+mod cutover;
 mod report;
+mod reverse;
 mod source;
+mod verify;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
+use milena_admin::link::verify::Depth;
 use milena_admin::link::{self, FindingKind, LinkError, LinkRequest, LinkStatus, Selection};
 use milena_client::admin::Admin;
 
+use self::cutover::{Cutover, Ending};
+use self::reverse::Reverse;
 use self::source::SourceArguments;
 use crate::arguments::{Output, join};
 use crate::connect::Connection;
 use crate::context::Context;
-use crate::failure::{Failure, Result, rejected, usage};
+use crate::failure::{Failure, Result, usage};
 use crate::units;
-
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Copy a running Kafka or Milena cluster with the same offsets, and take over from it.
 #[derive(Debug, clap::Parser)]
 #[command(after_help = "Example:
   milena link create old --bootstrap-server milena:9092 --source-bootstrap-server kafka:9092
+  milena link verify old --bootstrap-server milena:9092
   milena link promote old --bootstrap-server milena:9092 --dry-run
   milena link promote old --bootstrap-server milena:9092")]
 pub(crate) struct Arguments {
@@ -44,6 +47,9 @@ enum Command {
         /// Link only the topics whose whole name matches.
         #[arg(long, value_name = "REGEX")]
         topics: Option<String>,
+        /// Leave out the topics whose whole name matches.
+        #[arg(long, value_name = "REGEX")]
+        exclude: Option<String>,
         /// Copy only the groups whose whole name matches.
         #[arg(long, value_name = "REGEX")]
         groups: Option<String>,
@@ -67,11 +73,40 @@ enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Replace the source's address and credentials, or change the throttle.
+    /// Read both clusters as a client and compare them. Exits with 1 if they differ, and with 3 if something could not be checked.
+    Verify {
+        name: String,
+        #[command(flatten)]
+        source: SourceArguments,
+        /// Compare only the last records of each partition, instead of all.
+        #[arg(long)]
+        quick: bool,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Move some of a link's topics to a new link, which can be promoted on its own.
+    Split {
+        name: String,
+        /// The name of the new link.
+        wave: String,
+        /// The new link copies the topics whose whole name matches, and the old one leaves them out.
+        #[arg(long, value_name = "REGEX")]
+        topics: String,
+    },
+    /// Replace the source's address and credentials, or change the selection or the throttle.
     Update {
         name: String,
         #[command(flatten)]
         source: SourceArguments,
+        /// Link the topics whose whole name matches. Delete the copies that no longer do.
+        #[arg(long, value_name = "REGEX")]
+        topics: Option<String>,
+        /// Leave out the topics whose whole name matches; empty for none. It replaces the earlier exclusion, also that of a split.
+        #[arg(long, value_name = "REGEX")]
+        exclude: Option<String>,
+        /// Copy the groups whose whole name matches.
+        #[arg(long, value_name = "REGEX")]
+        groups: Option<String>,
         /// The bytes per second that each broker may fetch; 0 removes the limit.
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         throttle: Option<u64>,
@@ -97,6 +132,8 @@ enum Command {
         #[command(flatten)]
         cutover: Cutover,
     },
+    /// After a promotion or failover from Milena, compare all records, delete the source's topics, and link them back to it.
+    Reverse(Reverse),
     /// Remove a link and its credentials.
     Delete {
         name: String,
@@ -106,25 +143,8 @@ enum Command {
     },
 }
 
-#[derive(Debug, clap::Args)]
-struct Cutover {
-    name: String,
-    /// Only report what stands in the way, and what would be lost.
-    #[arg(long)]
-    dry_run: bool,
-    /// How long to wait for obstacles that may pass.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
-    timeout: Duration,
-    #[command(flatten)]
-    output: Output,
-}
-
 fn rate(text: &str) -> std::result::Result<u64, &'static str> {
     text.parse().ok().or_else(|| u64::try_from(units::bytes(text)?).ok()).ok_or("expected bytes, such as 50MB")
-}
-
-fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
-    units::millis(text).map(|ms| Duration::from_millis(ms.unsigned_abs())).ok_or("expected a duration with a unit, such as 90s")
 }
 
 fn acceptable(text: &str) -> std::result::Result<FindingKind, String> {
@@ -143,17 +163,40 @@ impl From<LinkError> for Failure {
 
 pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &mut Context) -> Result<()> {
     let request = match command {
-        Command::Create { name, source, topics, groups, no_acls, no_quotas, throttle } => {
+        Command::Create { name, source, topics, exclude, groups, no_acls, no_quotas, throttle } => {
             let Some(source) = source.settings(context)? else { return usage("--source-bootstrap-server is required") };
             let mut selection = Selection::default();
             (selection.topics, selection.groups) = (topics.unwrap_or(selection.topics), groups.unwrap_or(selection.groups));
             (selection.acls, selection.quotas) = (!no_acls, !no_quotas);
-            LinkRequest::Create { name, source, selection, bytes_per_second: throttle.unwrap_or(0) }
+            selection.exclude = exclude.unwrap_or_default();
+            let bytes_per_second = throttle.unwrap_or(0);
+            match selection.exclude.is_empty() {
+                true => LinkRequest::Create { name, source, selection, bytes_per_second },
+                false => LinkRequest::CreateExcluding { name, source, selection, bytes_per_second },
+            }
         }
-        Command::Update { name, source, throttle } => match source.settings(context)? {
-            None if throttle.is_none() => return usage("give --source-bootstrap-server, --source-config or --throttle"),
-            source => LinkRequest::Update { name, source, bytes_per_second: throttle },
-        },
+        Command::Update { name, source, topics, exclude, groups, throttle } => {
+            let source = source.settings(context)?;
+            let selects = topics.is_some() || exclude.is_some() || groups.is_some();
+            match (selects, source.is_some() || throttle.is_some()) {
+                (true, false) => LinkRequest::Select { name, topics, exclude, groups },
+                (false, true) => LinkRequest::Update { name, source, bytes_per_second: throttle },
+                (true, true) => return usage("change the selection in one command, and the source or the throttle in another"),
+                (false, false) => {
+                    return usage("give --source-bootstrap-server, --source-config, --throttle, --topics, --exclude or --groups");
+                }
+            }
+        }
+        Command::Split { name, wave, topics } => LinkRequest::Split { name, wave, topics },
+        Command::Verify { name, source, quick, output } => {
+            let (given, settings) = (source.for_client(context)?, connection.settings(context, &[])?);
+            let link = status_of(&settings.clone().admin(context).await?, &name).await?;
+            let source = verify::connect_source(&verify::source_settings(&link, given.as_ref())?).await?;
+            let depth = if quick { Depth::Quick } else { Depth::Full };
+            let report = verify::compare(&source, &verify::side(&settings)?, &link, depth, context).await?;
+            return verify::print(context, &report, depth, &output);
+        }
+        Command::Reverse(reverse) => return reverse.run(connection.settings(context, &[])?, context).await,
         Command::Pause { name } => LinkRequest::Pause { name },
         Command::Resume { name } => LinkRequest::Resume { name },
         Command::Delete { name, delete_topics } => {
@@ -166,14 +209,10 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
             return report::statuses(context, &links, partitions, &output);
         }
         Command::Promote { cutover, fence_source, accept } => {
-            let (name, dry_run, accepted) = (cutover.name.clone(), cutover.dry_run, BTreeSet::from_iter(accept));
-            let request = LinkRequest::Promote { name, dry_run, fence_source, accepted: accepted.clone() };
-            return cutover.run(&connection.admin(context).await?, context, (&request, &accepted)).await;
+            let ending = Ending::Promote { fence_source, accepted: BTreeSet::from_iter(accept) };
+            return cutover.run(connection.settings(context, &[])?, ending, context).await;
         }
-        Command::Failover { cutover } => {
-            let request = LinkRequest::Failover { name: cutover.name.clone(), dry_run: cutover.dry_run };
-            return cutover.run(&connection.admin(context).await?, context, (&request, &BTreeSet::new())).await;
-        }
+        Command::Failover { cutover } => return cutover.run(connection.settings(context, &[])?, Ending::Failover, context).await,
     };
     for link in link::call(&connection.admin(context).await?, &request).await? {
         report::summary(context, &link);
@@ -182,61 +221,7 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
     Ok(())
 }
 
-impl Cutover {
-    async fn run(&self, admin: &Admin, context: &mut Context, (request, accepted): (&LinkRequest, &BTreeSet<FindingKind>)) -> Result<()> {
-        let link = self.attempts(admin, context, (request, accepted)).await?;
-        let count = link.findings.iter().filter(|finding| finding.kind.is_obstacle(accepted)).count();
-        if self.output.is_json() {
-            context.json(&report::to_json(&link));
-        } else {
-            report::findings(context, &link.findings);
-            match (link.is_finished(), count) {
-                (true, _) => outln!(context, "Link {} is {}. Clients can now write to its {}.", link.name, link.state, report::size(&link)),
-                (false, 0) => outln!(context, "Nothing stands in the way for the {} of link {}.", report::size(&link), link.name),
-                (false, _) => {}
-            }
-        }
-        let obstacles = link.findings.iter().map(|finding| finding.kind).filter(|kind| kind.is_obstacle(accepted));
-        let acceptable: BTreeSet<_> =
-            obstacles.clone().filter(|kind| FindingKind::ACCEPTABLE.contains(kind)).map(FindingKind::name).collect();
-        if link.is_finished() && obstacles.clone().any(|kind| kind == FindingKind::Writes) {
-            return rejected("the source has received records since the promotion; stop its producers and produce those records again");
-        }
-        match (link.is_finished() || count == 0, acceptable.is_empty()) {
-            (true, _) => Ok(()),
-            (false, true) => rejected("the topics are still read-only, because of the obstacles above"),
-            (false, false) => {
-                rejected(format!("the topics are still read-only; remove the obstacles above, or add --accept {}", join(acceptable, ",")))
-            }
-        }
-    }
-
-    /// Repeats the request while all its obstacles may pass.
-    async fn attempts(
-        &self,
-        admin: &Admin,
-        context: &mut Context,
-        (request, accepted): (&LinkRequest, &BTreeSet<FindingKind>),
-    ) -> Result<LinkStatus> {
-        let (began, mut told_at) = (Instant::now(), None::<Instant>);
-        loop {
-            let result = link::call(admin, request).await.map(|mut links| links.pop().unwrap_or_default());
-            let reason = match &result {
-                Ok(link) if !link.is_finished() => {
-                    let mut obstacles = link.findings.iter().filter(|finding| finding.kind.is_obstacle(accepted));
-                    let may_pass = obstacles.clone().all(|finding| finding.kind.is_temporary());
-                    obstacles.next().filter(|_| may_pass).map(|finding| finding.message.clone())
-                }
-                Err(LinkError::Refused { message, is_temporary: true }) => Some(message.clone()),
-                Err(LinkError::Client(error)) if error.is_retriable() => Some(error.to_string()),
-                Ok(_) | Err(_) => None,
-            };
-            let Some(reason) = reason.filter(|_| !self.dry_run && began.elapsed() < self.timeout) else { return Ok(result?) };
-            if told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-                context.note(format_args!("Waiting: {}", report::printable(&reason)));
-                told_at = Some(Instant::now());
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    }
+async fn status_of(admin: &Admin, name: &str) -> Result<LinkStatus> {
+    let mut links = link::call(admin, &LinkRequest::Status { name: Some(name.to_owned()) }).await?;
+    links.pop().ok_or_else(|| Failure::Rejected(format!("the cluster does not report link {name}")))
 }

@@ -44,6 +44,9 @@ pub(super) fn summary(context: &mut Context, link: &LinkStatus) {
     let throttle =
         if link.bytes_per_second > 0 { format!(", at up to {} bytes/s per broker", link.bytes_per_second) } else { String::new() };
     outln!(context, "It copies {} and the offsets of {}{throttle}.", size(link), count(link.groups, "group"));
+    if !link.selection.exclude.is_empty() {
+        outln!(context, "It leaves out the topics that match {}.", printable(&link.selection.exclude));
+    }
     if link.partitions.is_empty() {
         context.warn(format_args!("no topic that the link may describe matches {:?} yet", link.selection.topics));
     }
@@ -60,7 +63,7 @@ pub(super) fn size(link: &LinkStatus) -> String {
     format!("{} with {}", count(topics, "topic"), count(link.partitions.len(), "partition"))
 }
 
-fn count(number: usize, noun: &str) -> String {
+pub(super) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", plural(number))
 }
 

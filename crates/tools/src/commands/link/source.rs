@@ -20,7 +20,7 @@ use crate::profile::{self, PROTOCOL, SERVERS};
 const SCOPE_OPTIONS: [(&str, &str); 10] = [
     ("acl.filters", "a link copies all ACLs, or none with --no-acls"),
     ("acl.sync.enable", "a link copies ACLs unless --no-acls is given"),
-    ("auto.create.mirror.topics.", "select topics with --topics"),
+    ("auto.create.mirror.topics.", "select topics with --topics and --exclude"),
     ("cluster.link.prefix", "a link keeps topic names; use the mirror to rename them"),
     ("connection.mode", "the target always connects to the source"),
     ("consumer.group.prefix.enable", "a link keeps group names"),
@@ -33,17 +33,31 @@ const SCOPE_OPTIONS: [(&str, &str); 10] = [
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct SourceArguments {
-    /// The source's brokers as this cluster's brokers reach them, separated by commas.
+    /// The source's brokers, separated by commas. A link stores the address, which this cluster's brokers must reach.
     #[arg(long, value_name = "HOST:PORT")]
     source_bootstrap_server: Option<String>,
-    /// A client's properties file for the source. Its security options and the files that they name are stored in this cluster.
+    /// A client's properties file for the source. A link stores its security options and the files that they name in this cluster.
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
 }
 
 impl SourceArguments {
+    pub(super) fn new(source_bootstrap_server: Option<String>, source_config: Option<PathBuf>) -> Self {
+        Self { source_bootstrap_server, source_config }
+    }
+
     /// `None` if neither flag is given.
     pub(super) fn settings(self, context: &mut Context) -> Result<Option<SourceSettings>> {
+        match self.for_client(context)? {
+            Some(settings) if settings.bootstrap_servers.is_empty() => {
+                usage("--source-bootstrap-server is required, because --source-config has no bootstrap.servers")
+            }
+            settings => Ok(settings),
+        }
+    }
+
+    /// As [`SourceArguments::settings`], but the address is empty if none is given.
+    pub(super) fn for_client(self, context: &mut Context) -> Result<Option<SourceSettings>> {
         let given = self.source_config.as_ref().map(|path| files::properties(context, path)).transpose()?;
         let mut options = profile::with_java_address(given.unwrap_or_default());
         refuse_scope_options(&options)?;
@@ -52,7 +66,7 @@ impl SourceArguments {
         settings.bootstrap_servers = match (self.source_bootstrap_server, options.remove(SERVERS)) {
             (Some(servers), _) | (None, Some(servers)) => servers,
             (None, None) if self.source_config.is_none() => return Ok(None),
-            (None, None) => return usage("--source-bootstrap-server is required, because --source-config has no bootstrap.servers"),
+            (None, None) => String::new(),
         };
         options.retain(|name, _| !providers::is_declaration(name));
         let unused = options.extract_if(.., |name, _| name != PROTOCOL && !ClientSecurity::PROPERTIES.contains(&name.as_str()));

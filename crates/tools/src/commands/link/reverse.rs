@@ -1,0 +1,238 @@
+//! `milena link reverse`: makes the former source of an ended link a copy of this cluster.
+//!
+//! The new link first selects nothing, which proves that it can reach this cluster before anything is deleted. The ended link is deleted
+//! last, so an interrupted command can be repeated.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use milena_admin::link::verify::{Depth, Item, Side, Subject, Verdict, fence};
+use milena_admin::link::{self, LinkError, LinkRequest, LinkStatus, TopicFilter};
+use milena_admin::partitions::{Offsets, look_up};
+use milena_client::admin::{Acl, AclFilter, AclPermissionType, AclResourceType, Admin, OffsetSpec};
+use milena_client::{ErrorCode, TopicPartition};
+
+use super::source::SourceArguments;
+use super::{report, status_of, verify};
+use crate::arguments::join;
+use crate::connect::Settings;
+use crate::context::Context;
+use crate::failure::{Failure, Result, rejected};
+
+/// No topic has the empty name.
+const NO_TOPICS: &str = "";
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Reverse {
+    name: String,
+    #[command(flatten)]
+    source: SourceArguments,
+    /// This cluster's brokers as those of the former source reach them [default: the address that this command uses].
+    #[arg(long, value_name = "HOST:PORT")]
+    reverse_bootstrap_server: Option<String>,
+    /// A client's properties file for this cluster, which the new link stores in the former source.
+    #[arg(long, value_name = "FILE")]
+    reverse_config: Option<PathBuf>,
+    /// Delete the source's topics although they have records that this cluster lacks.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Go on although the source has ACLs for groups, transactional IDs or the cluster that this cluster lacks.
+    #[arg(long)]
+    keep_acls: bool,
+    /// Reverse the link. Without this flag, the records are compared and nothing is changed.
+    #[arg(long)]
+    execute: bool,
+}
+
+impl Reverse {
+    pub(super) async fn run(self, settings: Settings, context: &mut Context) -> Result<()> {
+        let admin = settings.clone().admin(context).await?;
+        let ended = status_of(&admin, &self.name).await?;
+        if !ended.is_finished() {
+            return rejected(format!("link {} is {}; promote it or fail over first", ended.name, ended.state));
+        }
+        let given = self.source.for_client(context)?;
+        let source = verify::connect_source(&verify::source_settings(&ended, given.as_ref())?).await?;
+        let back = SourceArguments::new(self.reverse_bootstrap_server, self.reverse_config).for_client(context)?;
+        let mut back = back.unwrap_or_default();
+        if back.bootstrap_servers.is_empty() {
+            settings.bootstrap(context.mode)?.clone_into(&mut back.bootstrap_servers);
+        }
+        let earlier = earlier_attempt(source.admin(), &admin, &ended).await?;
+
+        if earlier.as_ref().is_none_or(|earlier| earlier.selection.topics == NO_TOPICS) {
+            let topics = topics_to_delete(source.admin(), &admin, &ended).await?;
+            if ended.selection.acls && !self.keep_acls {
+                check_revoked_acls(source.admin(), &admin).await?;
+            }
+            let ends = ends_of(source.admin(), &topics).await?;
+            check_records(&source, &verify::side(&settings)?, &ended, &topics, self.accept_loss, context).await?;
+            if !self.execute {
+                outln!(
+                    context,
+                    "\nNothing was changed. --execute deletes {} in the source, and copies them from here.",
+                    report::count(topics.len(), "topic")
+                );
+                return Ok(());
+            }
+            if earlier.is_none() {
+                let mut selection = ended.selection.clone();
+                (selection.topics, selection.exclude) = (NO_TOPICS.to_owned(), String::new());
+                let create = LinkRequest::Create { name: ended.name.clone(), source: back, selection, bytes_per_second: 0 };
+                let created = link::call(source.admin(), &create).await;
+                created
+                    .map_err(|error| Failure::Rejected(format!("the source cannot link this cluster, so nothing was deleted: {error}")))?;
+            }
+            replace_topics(source.admin(), &admin, &ended, &topics, &ends).await?;
+        } else if !self.execute {
+            outln!(context, "The source already copies this cluster. --execute completes the reversal.");
+            return Ok(());
+        }
+        link::call(&admin, &LinkRequest::Delete { name: ended.name.clone(), with_topics: false }).await?;
+        outln!(context, "\nLink {} now belongs to the former source, and copies this cluster. Promote it there to move back.", ended.name);
+        Ok(())
+    }
+}
+
+/// The link that an interrupted command has created in the source.
+async fn earlier_attempt(source: &Admin, own: &Admin, ended: &LinkStatus) -> Result<Option<LinkStatus>> {
+    let found = source.describe_cluster().await?.id;
+    if found != ended.source_cluster_id {
+        return rejected(format!("the address leads to cluster {found:?}, not to the link's source {:?}", ended.source_cluster_id));
+    }
+    let links = match link::call(source, &LinkRequest::Status { name: None }).await {
+        Err(LinkError::Unsupported) => return rejected("the source is Kafka, which has no links; use `milena mirror` for the way back"),
+        links => links?,
+    };
+    let own_id = own.describe_cluster().await?.id;
+    match links.into_iter().find(|link| link.name == ended.name) {
+        Some(other) if other.source_cluster_id != own_id || other.is_finished() => {
+            rejected(format!("the source has another link named {}; delete it there first", ended.name))
+        }
+        earlier => Ok(earlier),
+    }
+}
+
+/// The link's topics that the source still has. Fails if the new link would find another name taken.
+async fn topics_to_delete(source: &Admin, own: &Admin, ended: &LinkStatus) -> Result<Vec<String>> {
+    let names = async |admin: &Admin| -> Result<BTreeSet<String>> {
+        Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect())
+    };
+    let linked = linked_topics(ended)?;
+    let filter = filter_of(ended)?;
+    let (theirs, ours) = (names(source).await?, names(own).await?);
+    let clashes: Vec<&String> = theirs.intersection(&ours).filter(|name| filter.selects(name) && !linked.contains(*name)).collect();
+    if !clashes.is_empty() {
+        return rejected(format!(
+            "both clusters have topics that the link did not copy ({}); delete them in one of the two",
+            join(clashes, ", ")
+        ));
+    }
+    // By name, because the list omits the topics that the user may not describe.
+    let unlisted: Vec<String> = linked.difference(&theirs).cloned().collect();
+    for (name, described) in if unlisted.is_empty() { Default::default() } else { source.describe_topics(&unlisted).await? } {
+        match described {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+            Err(error) => return rejected(format!("nothing was deleted, because topic {name} of the source cannot be compared: {error}")),
+            Ok(_) => return rejected(format!("nothing was deleted, because the source's brokers disagree on topic {name}; try again")),
+        }
+    }
+    Ok(linked.intersection(&theirs).cloned().collect())
+}
+
+fn filter_of(link: &LinkStatus) -> Result<TopicFilter> {
+    TopicFilter::new(&link.selection.topics, &link.selection.exclude).map_err(Failure::Rejected)
+}
+
+/// The topics of `ended` that the new link will select.
+fn linked_topics(ended: &LinkStatus) -> Result<BTreeSet<String>> {
+    let filter = filter_of(ended)?;
+    Ok(ended.partitions.iter().map(|partition| partition.topic.clone()).filter(|name| filter.selects(name)).collect())
+}
+
+/// The new link reports such ACLs for its topics, but cannot tell the others from those that belong to the source alone.
+async fn check_revoked_acls(source: &Admin, own: &Admin) -> Result<()> {
+    let grants = async |admin: &Admin| match admin.describe_acls(&AclFilter::any().permission(AclPermissionType::Allow)).await {
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(BTreeSet::new()),
+        acls => acls.map(|acls| acls.into_iter().filter(|acl| acl.resource.kind != AclResourceType::Topic).collect::<BTreeSet<Acl>>()),
+    };
+    let (theirs, ours) = (grants(source).await?, grants(own).await?);
+    let describe = |acl: &Acl| format!("{:?} on {:?} {:?} to {:?}", acl.operation, acl.resource.kind, acl.resource.name, acl.principal);
+    match join(theirs.difference(&ours).map(describe), ", ") {
+        revoked if revoked.is_empty() => Ok(()),
+        revoked => rejected(format!(
+            "nothing was deleted, because the source grants what this cluster does not ({revoked}); remove those ACLs there, or add --keep-acls"
+        )),
+    }
+}
+
+async fn remove_fences(source: &Admin, ended: &LinkStatus) -> Result<()> {
+    for topic in linked_topics(ended)?.iter().filter(|_| ended.may_have_fenced_source) {
+        let acl = fence(topic);
+        let filter = AclFilter::any().resource(&acl.resource).principal(acl.principal).host(acl.host);
+        source.delete_acls(&filter.operation(acl.operation).permission(acl.permission)).await?;
+    }
+    Ok(())
+}
+
+async fn ends_of(source: &Admin, topics: &[String]) -> Result<Offsets> {
+    let mut partitions = Vec::new();
+    if !topics.is_empty() {
+        for (name, topic) in source.describe_topics(topics).await? {
+            partitions.extend(topic?.partitions.iter().map(|partition| TopicPartition::new(&name, partition.index)));
+        }
+    }
+    Ok(look_up(source, &partitions, OffsetSpec::Latest).await?)
+}
+
+/// Fails unless this cluster has every record of `topics`.
+async fn check_records(
+    source: &Side,
+    own: &Side,
+    ended: &LinkStatus,
+    topics: &[String],
+    accepts_loss: bool,
+    context: &mut Context,
+) -> Result<()> {
+    let mut scope = ended.clone();
+    NO_TOPICS.clone_into(&mut scope.selection.topics);
+    scope.partitions.retain(|partition| topics.binary_search(&partition.topic).is_ok());
+    let mut report = verify::compare(source, own, &scope, Depth::Full, context).await?;
+    report.items.retain(|item: &Item| item.subject.is_contents() || [Subject::Topics, Subject::Ranges].contains(&item.subject));
+    verify::print_text(context, &report);
+    if report.count(Verdict::Unchecked) > 0 {
+        rejected("nothing was deleted, because some of the source's records could not be compared")
+    } else if report.count(Verdict::Different) > 0 && !accepts_loss {
+        rejected("nothing was deleted, because the source has records that this cluster lacks; save them, and add --accept-loss")
+    } else {
+        Ok(())
+    }
+}
+
+/// Deletes `topics` in the source unless they have grown beyond `ends`, and lets its link copy them.
+async fn replace_topics(source: &Admin, own: &Admin, ended: &LinkStatus, topics: &[String], ends: &Offsets) -> Result<()> {
+    let select = |topics: &str| LinkRequest::Select {
+        name: ended.name.clone(),
+        topics: Some(topics.to_owned()),
+        exclude: Some(ended.selection.exclude.clone()),
+        groups: None,
+    };
+    // A source of an earlier release refuses this request, and must do so before the deletion.
+    link::call(source, &select(NO_TOPICS)).await?;
+    let probed = link::call(source, &LinkRequest::Status { name: Some(ended.name.clone()) }).await?;
+    if let Some(stopped) = probed.iter().flat_map(|link| &link.findings).find(|finding| finding.kind == link::FindingKind::Stopped) {
+        return rejected(format!("nothing was deleted, because the source's new link has stopped: {}", stopped.message));
+    }
+    if topics_to_delete(source, own, ended).await? != topics || ends_of(source, topics).await? != *ends {
+        return rejected("nothing was deleted, because the topics changed during the comparison; stop the source's producers first");
+    }
+    if !topics.is_empty() {
+        for (_, deleted) in source.try_delete_topics(topics).await? {
+            deleted.or_else(|error| if error.code() == Some(ErrorCode::UnknownTopicOrPartition) { Ok(()) } else { Err(error) })?;
+        }
+    }
+    remove_fences(source, ended).await?;
+    link::call(source, &select(&ended.selection.topics)).await?;
+    Ok(())
+}

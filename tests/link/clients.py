@@ -1,4 +1,5 @@
 """librdkafka clients. `run ADDRESS` prints their events until it reads a line; `read ADDRESS TOPIC ISOLATION` prints a topic as JSON.
+`commit ADDRESS COUNT` creates that many groups with an offset in `wide0`.
 
 The events are `acknowledged TOPIC PARTITION OFFSET VALUE`, `committed VALUE`, `aborted VALUE`, `consumed GROUP PARTITION OFFSET`,
 `restarted CLIENT CAUSE`, `failed CAUSE` and `finished CLIENTS`.
@@ -10,7 +11,17 @@ import threading
 import time
 from collections.abc import Callable
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    KafkaError,
+    KafkaException,
+    Message,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient
 
 finishing = threading.Event()
 
@@ -109,5 +120,14 @@ def read(address: str, topic: str, isolation: str) -> None:
     consumer.close()
 
 
+def commit(address: str, count: str) -> None:
+    admin = AdminClient({"bootstrap.servers": address})
+    for first in range(0, int(count), 100):
+        groups = [ConsumerGroupTopicPartitions(f"idle{number}", [TopicPartition("wide0", 0, 1)]) for number in range(first, first + 100)]
+        for future in [admin.alter_consumer_group_offsets([group])[group.group_id] for group in groups]:
+            future.result()
+
+
 if __name__ == "__main__":
-    run(sys.argv[2]) if sys.argv[1] == "run" else read(*sys.argv[2:])
+    commands: dict[str, Callable[..., None]] = {"run": run, "read": read, "commit": commit}
+    commands[sys.argv[1]](*sys.argv[2:])

@@ -68,27 +68,44 @@ class Site:
 
 
 class Cluster:
-    """Nodes from ID 1. The listener CLIENT advertises `public`, and DIRECT its own ports."""
+    """Nodes from ID 1. The listener CLIENT advertises `public`, and DIRECT its own ports.
+
+    With `second_public`, the listener SECOND advertises those ports, and LINK its own.
+    """
 
     def __init__(
-        self, site: Site, kind: str, public: list[int], options: Mapping[str, object], name: str = "", is_switched: bool = True
+        self,
+        site: Site,
+        kind: str,
+        public: list[int],
+        options: Mapping[str, object],
+        name: str = "",
+        is_switched: bool = True,
+        second_public: list[int] | None = None,
+        kafka_version: str = packages.JAVA,
     ) -> None:
         self.site, self.name, self.processes = site, name or kind, dict[int, subprocess.Popen[str]]()
         self.direct, self.behind, controllers = ([broker.free_port() for _ in public] for _ in range(3))
         self.behind = self.behind if is_switched else public
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.direct)
-        java = [*JVM, "-cp", packages.class_path("kafka_2.13", packages.JAVA)] if kind == "kafka" else []
+        self.second_behind, link = ([broker.free_port() for _ in second_public or ()] for _ in range(2))
+        self.link_bootstrap = ",".join(f"127.0.0.1:{port}" for port in link)
+        java = [*JVM, "-cp", packages.class_path("kafka_2.13", kafka_version)] if kind == "kafka" else []
         self.server = [*java, "kafka.Kafka"] if java else [str(site.milena), "server"]
         storage = [*java, "kafka.tools.StorageTool"] if java else [str(site.milena), "storage"]
         cluster_id = f"{self.name}-cluster".ljust(21, "0") + "A"
         for index, port in enumerate(public):
             own = f"DIRECT://127.0.0.1:{self.direct[index]}"
+            bound, advertised = own, own
+            if second_public:
+                bound += f",LINK://127.0.0.1:{link[index]},SECOND://127.0.0.1:{self.second_behind[index]}"
+                advertised += f",LINK://127.0.0.1:{link[index]},SECOND://127.0.0.1:{second_public[index]}"
             file = properties(site.directory / f"{self.name}-{index + 1}.properties", {
                 "process.roles": "broker,controller",
                 "node.id": index + 1,
                 "log.dirs": site.directory / f"{self.name}-{index + 1}",
-                "listeners": f"{own},CLIENT://127.0.0.1:{self.behind[index]},CONTROLLER://127.0.0.1:{controllers[index]}",
-                "advertised.listeners": f"{own},CLIENT://127.0.0.1:{port}",
+                "listeners": f"{bound},CLIENT://127.0.0.1:{self.behind[index]},CONTROLLER://127.0.0.1:{controllers[index]}",
+                "advertised.listeners": f"{advertised},CLIENT://127.0.0.1:{port}",
                 "listener.security.protocol.map": "DIRECT:PLAINTEXT,CLIENT:PLAINTEXT,CONTROLLER:PLAINTEXT",
                 "inter.broker.listener.name": "DIRECT",
                 "controller.listener.names": "CONTROLLER",
@@ -118,9 +135,10 @@ class Cluster:
 
 
 class Switch:
-    """Forwards each public port to one cluster's broker, like a load balancer."""
+    """Forwards each public port to one cluster's broker, like a load balancer. It holds each request back for `delay` seconds."""
 
-    def __init__(self, stack: contextlib.ExitStack, count: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, count: int, delay: float = 0) -> None:
+        self.delay = delay
         servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         self.ports = [int(server.getsockname()[1]) for server in servers]
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in self.ports)
@@ -129,8 +147,11 @@ class Switch:
             threading.Thread(target=self.accept, args=(index, server), daemon=True).start()
 
     def point_at(self, cluster: Cluster) -> None:
+        self.point_at_ports(cluster.behind)
+
+    def point_at_ports(self, ports: list[int]) -> None:
         with self.lock:
-            self.behind, cut, self.open = cluster.behind, self.open, set()
+            self.behind, cut, self.open = ports, self.open, set()
         for connection in cut:
             with contextlib.suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
@@ -145,13 +166,14 @@ class Switch:
         with self.lock:
             backend = socket.create_connection(("127.0.0.1", self.behind[index]))
             self.open |= {client, backend}
-        for pair in ((client, backend), (backend, client)):
+        for pair in ((client, backend, self.delay), (backend, client, 0)):
             threading.Thread(target=self.forward, args=pair, daemon=True).start()
 
-    def forward(self, source: socket.socket, sink: socket.socket) -> None:
+    def forward(self, source: socket.socket, sink: socket.socket, delay: float) -> None:
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(1 << 16):
+            while data := source.recv(1 << 20):
+                time.sleep(delay)
                 sink.sendall(data)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

@@ -1,10 +1,11 @@
 """Links from a secured Kafka and from Kafka 2.1, and the cost of a copy and a promotion."""
+import json
 import os
 import subprocess
 import time
 from pathlib import Path
 
-from clusters import JVM, TIMEOUT_SECONDS, Cluster, Site, broker, packages, properties, until
+from clusters import HERE, JVM, TIMEOUT_SECONDS, Cluster, Site, Switch, broker, packages, properties, until
 from migration import read
 
 SECRET = "link-secret-1"
@@ -18,12 +19,18 @@ GRANTS = [
 ]
 
 
-def secured(site: Site) -> None:
+def certificate_and_store(site: Site) -> tuple[Path, Path]:
+    """A self-signed certificate for 127.0.0.1, and a PEM store with its key."""
     key, certificate, store = (site.directory / name for name in ("key.pem", "certificate.pem", "store.pem"))
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kafka -addext subjectAltName=IP:127.0.0.1"
     request += f" -addext basicConstraints=CA:FALSE -keyout {key} -out {certificate}"
     subprocess.run(request.split(), check=True, capture_output=True)
     store.write_text(key.read_text() + certificate.read_text())
+    return certificate, store
+
+
+def secured(site: Site) -> None:
+    certificate, store = certificate_and_store(site)
     port = broker.free_port()
     kafka = Cluster(site, "kafka", [port], AUTHORIZER | {
         "listener.security.protocol.map": "DIRECT:PLAINTEXT,CLIENT:SASL_SSL,CONTROLLER:PLAINTEXT",
@@ -68,9 +75,11 @@ def secured(site: Site) -> None:
     assert SECRET not in str(site.caught_up(milena.bootstrap, "old"))
     obstacles = site.tool("link", "promote", "old", *target, succeeds=False)
     assert '[users] user "link"' in obstacles and "--accept users" in obstacles, obstacles
-    assert "cannot fence" in site.tool("link", "promote", "old", "--fence-source", "--accept", "users", *target, succeeds=False)
+    for flags in (["--dry-run"], []):
+        assert "cannot fence" in site.tool("link", "promote", "old", "--fence-source", "--accept", "users", *flags, *target, succeeds=False)
+    assert "--source-config" in site.tool("link", "verify", "old", *target, succeeds=False)
     site.tool("acls", "--add", "--allow-principal", "User:link", "--operation", "Alter", "--cluster", *source)
-    site.tool("link", "promote", "old", "--fence-source", "--accept", "users", *target)
+    assert "a fence ACL for 1 of the 1" in site.tool("link", "promote", "old", "--fence-source", "--accept", "users", *target)
     assert "DENY" in site.tool("acls", "--list", *source)
     acls = site.tool("acls", "--list", *target)
     assert "User:link" in acls and "DENY" not in acls, acls
@@ -111,8 +120,9 @@ def oldest(site: Site) -> None:
     assert broker.listens(kafka, address, TIMEOUT_SECONDS)
     milena = Cluster(site, "milena", [broker.free_port()], {})
     source, target, lines = ["-b", address], ["-b", milena.bootstrap], "".join(f"{number}\n" for number in range(100))
-    for topic, version in (("current", "2.1"), ("ancient", "0.10.2")):
-        create = ["topics", "--create", "--topic", topic, "--partitions", "1", "--replication-factor", "1"]
+    single = ["--partitions", "1", "--replication-factor", "1"]
+    for topic, version in (("current", "2.1"), ("ancient", "0.10.2"), ("recreated", "2.1")):
+        create = ["topics", "--create", "--topic", topic, *single]
         site.tool(*create, "--config", f"message.format.version={version}", *source)
         site.tool("produce", topic, "-X", "enable.idempotence=false", "-X", "compression.type=gzip", *source, text=lines)
     site.tool("consume", "current", "--group", "readers", "--from-beginning", "--max-messages", "40", *source)
@@ -122,10 +132,19 @@ def oldest(site: Site) -> None:
     site.caught_up(milena.bootstrap, "old")
     site.tool("link", "pause", "old", *target)
     site.tool("produce", "current", *source, text=lines)
+    site.tool("topics", "--delete", "--topic", "recreated", *source)
+    until("the deletion", lambda: site.tool("topics", "--create", "--topic", "recreated", *single, *source, succeeds=None))
+    site.tool("produce", "recreated", "-X", "enable.idempotence=false", *source, text=lines * 2)
     site.tool("link", "resume", "old", *target)
+    until("the recreated topic to stop", lambda: "was deleted and created again" in str(site.status(milena.bootstrap, "old")))
+    site.tool("topics", "--delete", "--topic", "recreated", *target)
+    until("its new copy", lambda: len(site.caught_up(milena.bootstrap, "old")["partitions"]) == 3)
     assert "--accept quotas,users" in site.tool("link", "promote", "old", *target, succeeds=False)
     site.tool("link", "promote", "old", "--accept", "quotas,users", *target)
-    for topic, count in (("current", 200), ("ancient", 100)):
+    assert "message.timestamp.after.max.ms=9223372036854775807" in site.tool("topics", "--describe", "--topic", "current", *target)
+    items = json.loads(site.tool("link", "verify", "old", "--source-config", file, "--output", "json", *target, succeeds=None))["items"]
+    assert [item["subject"] for item in items if item["verdict"] != "equal"] == ["quotas"], items
+    for topic, count in (("current", 200), ("ancient", 100), ("recreated", 200)):
         copy = read(milena.bootstrap, topic)
         assert copy == read(address, topic) and len(copy) == count, f"{topic}: {len(copy)} records"
     assert site.tool("consume", "current", "--group", "readers", "--max-messages", "1", *target).split() == ["40"]
@@ -156,15 +175,24 @@ def configurations(site: Site) -> None:
 
 
 def promotion_time(site: Site) -> None:
-    source, target = (Cluster(site, "milena", [broker.free_port()], {}, name) for name in ("source", "target"))
-    site.tool("topics", "--create", "--topic", "wide", "--partitions", "1000", "-b", source.bootstrap)
-    site.tool("produce", "wide", "-K", ":", "-b", source.bootstrap, text="".join(f"{number}:value\n" for number in range(20000)))
-    site.tool("link", "create", "old", "-b", target.bootstrap, "--source-bootstrap-server", source.bootstrap)
-    until("all partitions", lambda: len(site.caught_up(target.bootstrap, "old")["partitions"]) == 1000)
-    began = time.monotonic()
-    site.tool("link", "promote", "old", "-b", target.bootstrap)
-    print(f"  promoted 1000 partitions in {time.monotonic() - began:.2f} s")
-    assert len(read(target.bootstrap, "wide")) == 20000
+    """The link and the tool reach the source through a relay with a round trip of 30 ms."""
+    topics, partitions, groups = 50, 100, 5000
+    relay = Switch(site.stack, 1, delay=0.03)
+    source, target = Cluster(site, "milena", relay.ports, {}, "source"), Cluster(site, "milena", [broker.free_port()], {}, "target")
+    relay.point_at(source)
+    for topic in (f"wide{number}" for number in range(topics)):
+        site.tool("topics", "--create", "--topic", topic, "--partitions", str(partitions), "-b", source.bootstrap)
+        site.tool("produce", topic, "-K", ":", "-b", source.bootstrap, text="".join(f"{number}:value\n" for number in range(1000)))
+    subprocess.run([str(packages.python_with_clients()), str(HERE / "clients.py"), "commit", source.bootstrap, str(groups)], check=True)
+    site.tool("link", "create", "old", "-b", target.bootstrap, "--source-bootstrap-server", relay.bootstrap)
+    until("all partitions", lambda: len(site.caught_up(target.bootstrap, "old")["partitions"]) == topics * partitions)
+    until("all groups", lambda: site.status(target.bootstrap, "old")["groups"] == groups)
+    for command in ("status", "verify", "promote"):
+        began = time.monotonic()
+        output = site.tool("link", command, "old", "-b", target.bootstrap)
+        print(f"  {command}: {time.monotonic() - began:.2f} s with {topics * partitions} partitions and {groups} groups", flush=True)
+        assert "[note]" not in output, output
+    assert len(read(target.bootstrap, "wide0")) == 1000
 
 
 def cpu_seconds(process: subprocess.Popen[str]) -> float:

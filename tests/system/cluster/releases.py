@@ -171,14 +171,14 @@ def seed_claim(site: Site) -> None:
         claim.write_bytes(b"milenao1" + wire.crc32c(body).to_bytes(4, "big") + body)
 
 
-def create_link(site: Site) -> Result:
+def create_link(site: Site, *flags: str) -> Result:
     if not site.source:
         source = site.source = site.cluster.create_node(1)
         source.options = {"listeners": f"PLAINTEXT://{source.endpoint}", "log.dirs": str(source.data), "milena.journal.bytes": "8388608"}
         source.start()
         wait_for("the source", lambda: wire.metadata(source.address))
         write(source.endpoint, "linked")
-    return site.tool("link", "create", "east", "--source-bootstrap-server", site.source.endpoint)
+    return site.tool("link", "create", "east", "--source-bootstrap-server", site.source.endpoint, *flags)
 
 
 def wait_for_copy(site: Site) -> None:
@@ -190,6 +190,7 @@ def wait_for_copy(site: Site) -> None:
 
 FEATURES = [
     Feature("cluster links", lambda _: {}, create_link, wait_for_copy, ("linked",)),
+    Feature("link exclusions", lambda _: {}, lambda site: create_link(site, "--exclude", "canary"), wait_for_copy, ("linked",)),
     Feature(
         "tiered storage",
         tier_options,

@@ -16,6 +16,35 @@ version with compact lengths and tagged fields. *Forward*: a broker hands the re
 
 ";
 
+/// Every tagged field that Milena sends in one of Kafka's messages. Add a row with each new one.
+const OWN_REQUESTS: &str = "
+## Milena's own requests
+
+They travel in tagged fields of Kafka's messages, which Kafka ignores. The permissions are on the cluster. *Since*: the first release.
+
+| Carrier | Tag | Content | Permission | Since |
+|--|--|--|--|--|
+| DescribeLogDirs | 10000 | Health, and the state of storage and of the object store | Describe | 19791f09 |
+| DescribeLogDirs | 10000 | Scrubbing, accepting a loss, restoring, claiming the store and reading its records | Describe and Alter | 19791f09 |
+| DescribeLogDirs | 10000 | The status of cluster links | Describe | afcace05 |
+| DescribeLogDirs | 10000 | The other link commands | Describe, Alter and AlterConfigs | afcace05 |
+| OffsetForLeaderEpoch | 10000 | A replica's questions to its peers, for repair and retention | ClusterAction | 19791f09 |
+| OffsetForLeaderEpoch | 10001 | A link driver's requests to the brokers | ClusterAction | afcace05 |
+| AllocateProducerIds | 10000 | A change of a link | ClusterAction | afcace05 |
+| AllocateProducerIds | 10001 | Restoring a topic from its directories | ClusterAction | afcace05 |
+| AllocateProducerIds | 10002 | Restoring the metadata from a backup | ClusterAction | afcace05 |
+| AllocateProducerIds | 10003 | A change of the store's owner | ClusterAction | Unreleased |
+| BrokerHeartbeat | 10000 | The positions of logs | ClusterAction | 4419ac80 |
+| BrokerHeartbeat | 10001 to 10003 | Impaired replicas, suspected brokers and load | ClusterAction | 19791f09 |
+| BrokerHeartbeat | 10004 | Broken connections | ClusterAction | afcace05 |
+| Envelope, response | 10000 | The metadata offset that includes a forwarded change | ClusterAction | 4419ac80 |
+| Fetch, response to a follower | 10000 and 10001 | How long it was held, and where a partition's data, purge or local log starts or ends | ClusterAction | afcace05 |
+| Fetch, response to a follower | 10002 | The end of the leader's compaction | ClusterAction | Unreleased |
+| ReadShareGroupState | 10000 | The earlier use of a group's name | ClusterAction | 19791f09 |
+
+A later release may add requests or fields to a row.
+";
+
 pub fn page(root: &Path) -> Result<String> {
     let facts = parse::facts(&root.join("crates/protocol/facts"))?;
     let mut out = OPENING.to_owned();
@@ -23,6 +52,7 @@ pub fn page(root: &Path) -> Result<String> {
     for (api, request, _) in apis(&facts.messages) {
         out += &row(api, request);
     }
+    out += OWN_REQUESTS;
     for (api, request, response) in apis(&facts.messages) {
         out += &format!("\n## {} ({})\n", api.name, api.key);
         out += &fields_of(request);

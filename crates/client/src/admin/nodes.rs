@@ -8,6 +8,7 @@ use milena_protocol::enums::{EndpointType, FeatureUpgradeType};
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::ApiVersionsResponse;
 use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
@@ -60,7 +61,12 @@ impl FeatureUpdate {
 impl Admin {
     /// The cluster's id and its unfenced nodes.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
-        self.describe_nodes(DescribeClusterRequest::default()).await
+        match self.describe_nodes(DescribeClusterRequest::default()).await {
+            Err(error) if error.kind() == ErrorKind::UnsupportedVersion && !self.talks_to_controllers() => {
+                self.describe_old_cluster().await
+            }
+            described => described,
+        }
     }
 
     /// Like [`Admin::describe_cluster`], including registered brokers that are fenced. Needs Kafka 4.0 or Milena.
@@ -124,6 +130,20 @@ impl Admin {
         self.call(target, request, |response| check(response.error_code, None).map(|()| response)).await
     }
 
+    /// Kafka has DescribeCluster from 2.8.
+    async fn describe_old_cluster(&self) -> Result<ClusterDescription> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let response = self.call(&Target::Any, request, Ok).await?;
+        let mut nodes = Vec::new();
+        for node in response.brokers {
+            let port = port_of(node.node_id, node.port)?;
+            nodes.push(NodeDescription { id: node.node_id, host: node.host, port, rack: node.rack, fenced: false });
+        }
+        nodes.sort_by_key(|node| node.id);
+        let controller = (response.controller_id >= 0).then_some(response.controller_id);
+        Ok(ClusterDescription { id: response.cluster_id.unwrap_or_default(), controller, nodes })
+    }
+
     async fn describe_nodes(&self, mut request: DescribeClusterRequest) -> Result<ClusterDescription> {
         if self.talks_to_controllers() {
             request.endpoint_type = EndpointType::Controller.to_wire();
@@ -132,8 +152,7 @@ impl Admin {
         check(response.error_code, response.error_message.as_deref())?;
         let mut nodes = Vec::new();
         for node in response.brokers {
-            let invalid = |_| Error::new(ErrorKind::Protocol, format!("node {} advertises the invalid port {}", node.broker_id, node.port));
-            let port = u16::try_from(node.port).map_err(invalid)?;
+            let port = port_of(node.broker_id, node.port)?;
             nodes.push(NodeDescription { id: node.broker_id, host: node.host, port, rack: node.rack, fenced: node.is_fenced });
         }
         nodes.sort_by_key(|node| node.id);
@@ -143,4 +162,8 @@ impl Admin {
             nodes,
         })
     }
+}
+
+fn port_of(node: i32, port: i32) -> Result<u16> {
+    u16::try_from(port).map_err(|_| Error::new(ErrorKind::Protocol, format!("node {node} advertises the invalid port {port}")))
 }

@@ -1,5 +1,4 @@
 """Links from a secured Kafka and from Kafka 2.1, and the cost of a copy and a promotion."""
-import json
 import os
 import subprocess
 import time
@@ -142,8 +141,8 @@ def oldest(site: Site) -> None:
     assert "--accept quotas,users" in site.tool("link", "promote", "old", *target, succeeds=False)
     site.tool("link", "promote", "old", "--accept", "quotas,users", *target)
     assert "message.timestamp.after.max.ms=9223372036854775807" in site.tool("topics", "--describe", "--topic", "current", *target)
-    items = json.loads(site.tool("link", "verify", "old", "--source-config", file, "--output", "json", *target, succeeds=None))["items"]
-    assert [item["subject"] for item in items if item["verdict"] != "equal"] == ["quotas"], items
+    output = site.tool("link", "verify", "old", "--source-config", file, *target, succeeds=False)
+    assert "[unchecked] quotas" in output and "1 item could not be checked" in output, output
     for topic, count in (("current", 200), ("ancient", 100), ("recreated", 200)):
         copy = read(milena.bootstrap, topic)
         assert copy == read(address, topic) and len(copy) == count, f"{topic}: {len(copy)} records"
@@ -219,3 +218,32 @@ def copy_cost(site: Site) -> None:
         until("the copy", is_copied)
         follower, link = ((cpu_seconds(process) - began) * 1e9 / (records * size) for process, began in zip(copiers, before, strict=True))
         print(f"  link {link:.2f} CPU s/GB, follower {follower:.2f}: {link / follower:.2f} times", flush=True)
+
+
+def way_back(site: Site) -> None:
+    """`reverse` keeps what only the source has."""
+    source, target = (Cluster(site, "milena", [broker.free_port()], AUTHORIZER, name) for name in ("source", "target"))
+    old, new = ["-b", source.bootstrap], ["-b", target.bootstrap]
+    for topic in ("keyed", "plain", "later"):
+        site.tool("topics", "--create", "--topic", topic, "--config", f"cleanup.policy={'compact' if topic == 'keyed' else 'delete'}", *old)
+        site.tool("produce", topic, "-K", ":", *old, text="key:first\n")
+    site.tool("consume", "plain", "--group", "unselected", "--from-beginning", "--max-messages", "1", *old)
+    site.tool("link", "create", "old", "--source-bootstrap-server", source.bootstrap, "--groups", "none", *new)
+    site.caught_up(target.bootstrap, "old")
+    for wave in ("keyed", "plain"):
+        site.tool("link", "split", "old", wave, "--topics", wave, *new)
+        site.tool("link", "promote", wave, "--fence-source", *new)
+    site.tool("produce", "keyed", "-K", ":", *new, text="other:here\nkey:here\n")
+    site.tool("produce", "keyed", "-K", ":", *old, text="key:forgotten\n")
+    for wave, loss in (("keyed", "only the source has offsets 1 to 1"), ("plain", "would lose its offsets")):
+        refusal = site.tool("link", "reverse", wave, "--execute", *new, succeeds=False)
+        assert loss in refusal and "nothing was deleted" in refusal, refusal
+    assert len(read(source.bootstrap, "keyed")) == 2
+    site.tool("link", "reverse", "keyed", "--execute", "--accept-loss", *new)
+    assert not site.caught_up(source.bootstrap, "keyed")["selection"]["acls"], "the link `old` copies them in the other direction"
+    assert read(source.bootstrap, "keyed") == read(target.bootstrap, "keyed")
+    assert "keyed" not in site.tool("acls", "--list", *old)
+
+    site.tool("link", "delete", "old", "--delete-topics", *new)
+    site.tool("acls", "--add", "--allow-principal", "User:former", "--operation", "Alter", "--cluster", *old)
+    assert "User:former" in site.tool("link", "reverse", "plain", "--execute", "--accept-loss", *new, succeeds=False)

@@ -8,7 +8,7 @@ use milena_client::{ErrorCode, TopicPartition};
 use tokio::time::Instant;
 
 use super::ranges::{Offsets, SETTLE_POLL, SETTLE_TIME, offsets};
-use super::{Comparison, Subject, Verdict};
+use super::{Comparison, Item, Subject, Verdict};
 use crate::link::whole_names;
 
 const GROUPS_AT_ONCE: usize = 64;
@@ -62,13 +62,15 @@ impl Comparison<'_> {
         let theirs = read_all(&self.source.admin, all.iter().map(|tracked| &tracked.group), topics).await;
         let mut pending = Vec::new();
         for ((tracked, ours), theirs) in all.into_iter().zip(ours).zip(theirs) {
+            let is_quiet = ours.is_ok() && theirs.as_ref().is_ok_and(|theirs| *theirs == tracked.first);
             let (verdict, detail) = match (theirs, ours) {
                 (Ok(theirs), Ok(ours)) => compare(&tracked.first, &theirs, &ours, ends, self.link.is_finished()),
                 (Err(error), _) => (Verdict::Unchecked, format!("in the source: {error}")),
                 (_, Err(error)) => (Verdict::Unchecked, format!("here: {error}")),
             };
             if verdict == Verdict::Equal || is_last {
-                self.report.add(Subject::Groups, &tracked.group.id, verdict, detail);
+                let has_gone_on = is_quiet && verdict == Verdict::Unchecked;
+                self.report.items.push(Item { subject: Subject::Groups, name: tracked.group.id, verdict, detail, has_gone_on });
             } else {
                 pending.push(tracked);
             }

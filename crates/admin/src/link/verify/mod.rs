@@ -1,7 +1,9 @@
 //! Compares the two clusters of a link as a client sees them.
 //!
-//! It takes only the selection, the state and the names of the topics from the link. Everything else is read from both clusters through
-//! Kafka's public requests. The source is the standard: once a link has ended, later records in this cluster are no difference.
+//! It takes the selection, the state and the names of the topics from the link. The ends of an ended link can only add differences.
+//! Everything else is read from both clusters through Kafka's public requests.
+//!
+//! The source is the standard: once a link has ended, later records in this cluster are no difference.
 //!
 //! Reading order: this file, `ranges`, `records`, `scan`, `groups`, `settings`.
 
@@ -79,6 +81,9 @@ pub struct Item {
     pub verdict: Verdict,
     /// What differs, or why it is unknown.
     pub detail: String,
+    /// It is a group, and unchecked only because it has committed later offsets here since the link ended.
+    #[serde(skip)]
+    pub has_gone_on: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -150,7 +155,7 @@ impl Report {
     }
 
     fn add(&mut self, subject: Subject, name: impl Display, verdict: Verdict, detail: impl Display) {
-        self.items.push(Item { subject, name: name.to_string(), verdict, detail: detail.to_string() });
+        self.items.push(Item { subject, name: name.to_string(), verdict, detail: detail.to_string(), has_gone_on: false });
     }
 
     /// Equal if there are no `differences`.

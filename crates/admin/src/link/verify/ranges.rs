@@ -53,11 +53,16 @@ impl Comparison<'_> {
             tokio::time::sleep(SETTLE_POLL).await;
         };
         let after = bounds(self.source, partitions).await;
+        let ended = self.link.partitions.iter().filter(|_| self.link.is_finished());
+        let copied_ends: BTreeMap<_, _> =
+            ended.filter_map(|it| Some((TopicPartition::new(&it.topic, it.partition), it.copy_end?))).collect();
         let mut common = Ranges::new();
         for partition in partitions {
             match (&before[partition], &copies[partition], &after[partition]) {
                 (Ok(before), Ok(copy), Ok(after)) => {
-                    self.report.add_differences(Subject::Ranges, partition, &differences(before, copy, after, self.link.is_finished()));
+                    // Compaction can hide that the two clusters have written different records at the same offsets.
+                    let copied = copy.start..copied_ends.get(partition).map_or(copy.end, |end| copy.end.min(*end));
+                    self.report.add_differences(Subject::Ranges, partition, &differences(before, &copied, after, self.link.is_finished()));
                     let start = after.start.max(copy.start);
                     common.insert(partition.clone(), start..before.end.min(copy.end).max(start));
                 }

@@ -1,5 +1,6 @@
 //! Compares the records at the offsets that both clusters have, and the outcomes of their transactions.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -160,13 +161,19 @@ fn compare_slices(pair: &Pair, range: &Range<i64>, is_compacted: bool) -> Outcom
     }
 }
 
-/// A key that has a `later` record in either cluster may have been compacted away there.
-fn compare_keys(pair: &Pair, later: &[Digests; 2]) -> Outcome {
-    let live = |digests: &Digests, key: &u64| digests.keys.get(key).filter(|last| last.offset >= pair.start).and_then(|last| last.digest);
+/// A cluster may lack a record, or have only an earlier one of its key, if the key has a `later` record in that cluster.
+fn compare_keys(pair: &Pair, [later_in_source, later_in_copy]: &[Digests; 2]) -> Outcome {
+    let last = |digests: &Digests, key: &u64| digests.keys.get(key).copied().filter(|last| last.offset >= pair.start);
     let mut differing = BTreeMap::new();
-    for (key, last) in pair.source.keys.iter().chain(&pair.copy.keys) {
-        if live(&pair.source, key) != live(&pair.copy, key) && later.iter().all(|later| !later.keys.contains_key(key)) {
-            differing.entry(*key).or_insert(last.offset);
+    for (key, found) in pair.source.keys.iter().chain(&pair.copy.keys) {
+        let (theirs, ours) = (last(&pair.source, key), last(&pair.copy, key));
+        let may_be_compacted = match theirs.map(|last| last.offset).cmp(&ours.map(|last| last.offset)) {
+            Ordering::Less => later_in_source.keys.contains_key(key),
+            Ordering::Equal => false,
+            Ordering::Greater => later_in_copy.keys.contains_key(key),
+        };
+        if theirs.and_then(|last| last.digest) != ours.and_then(|last| last.digest) && !may_be_compacted {
+            differing.entry(*key).or_insert(found.offset);
         }
     }
     match differing.values().min() {
@@ -209,6 +216,8 @@ mod tests {
             (absent, value, absent, Verdict::Different),
             (value, tombstone, absent, Verdict::Different),
             (value, other, absent, Verdict::Different),
+            (value, other, value, Verdict::Different),
+            (value, absent, value, Verdict::Different),
         ];
         for (source, copy, later, expected) in cases {
             let pair = Pair { source: keys(source), copy: keys(copy), start: 0 };

@@ -84,6 +84,14 @@ impl Metadata {
         }
         let same_source = image.links_from(&link.spec.source_cluster_id);
         let topics = Topics::of(image, link, &same_source);
+        let earlier_fences =
+            acls.iter().filter(|acl| image.is_link_fence(acl) && !link.is_source_fenced).filter_map(|acl| acl.parse().ok());
+        for acl in earlier_fences.filter(|acl| topics.covered(acl, Role::Copy).is_some() && !image.acls().contains(acl)) {
+            report(format!(
+                "{} is not copied, because it looks like the fence of an earlier link; add it here if it is yours",
+                describe(&acl)
+            ));
+        }
         let (resource, mut shared) = (stored::resource(SHARED_ACLS, &link.name), Values::new());
         for (id, acl) in image.acls().iter() {
             let copier = same_source.iter().find(|name| id == acl_id(name, acl));

@@ -292,3 +292,13 @@ fn an_acl_that_both_clusters_had_is_reported_once_the_source_revokes_it() {
     };
     assert_eq!([notices(vec![]), notices(vec![alter]), notices(vec![]), notices(vec![])], [0, 0, 1, 1]);
 }
+
+#[test]
+fn a_denial_that_looks_like_an_earlier_fence_is_reported() {
+    let mut metadata = linked();
+    for link_step in [LinkStep::NoteSourceFenced, LinkStep::Delete { with_topics: true }, create(), orders(&[6], &[])] {
+        change(&mut metadata, None, link_step).unwrap();
+    }
+    let access = SourceAccess { acls: Some(vec![SourceAcl::fence("orders")]), ..SourceAccess::default() };
+    assert_eq!(change(&mut metadata, None, LinkStep::CopyAccess(access)).unwrap().len(), 1);
+}

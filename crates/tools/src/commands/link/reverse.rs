@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use milena_admin::link::verify::{Depth, Item, Side, Subject, Verdict, fence};
-use milena_admin::link::{self, LinkError, LinkRequest, LinkStatus, TopicFilter};
+use milena_admin::link::{self, LinkError, LinkRequest, LinkStatus, TopicFilter, whole_names};
 use milena_admin::partitions::{Offsets, look_up};
 use milena_client::admin::{Acl, AclFilter, AclPermissionType, AclResourceType, Admin, OffsetSpec};
 use milena_client::{ErrorCode, TopicPartition};
@@ -34,7 +34,7 @@ pub(super) struct Reverse {
     /// A client's properties file for this cluster, which the new link stores in the former source.
     #[arg(long, value_name = "FILE")]
     reverse_config: Option<PathBuf>,
-    /// Delete the source's topics although they have records that this cluster lacks.
+    /// Delete the source's topics although they have records or group offsets that this cluster lacks.
     #[arg(long)]
     accept_loss: bool,
     /// Go on although the source has ACLs for groups, transactional IDs or the cluster that this cluster lacks.
@@ -63,7 +63,10 @@ impl Reverse {
 
         if earlier.as_ref().is_none_or(|earlier| earlier.selection.topics == NO_TOPICS) {
             let topics = topics_to_delete(source.admin(), &admin, &ended).await?;
-            if ended.selection.acls && !self.keep_acls {
+            let is_mutual = copies_settings_from(&admin, &ended.source_cluster_id).await?;
+            if is_mutual {
+                context.warn("another link still copies the source, so the new one copies no ACLs and quotas; compare those by hand");
+            } else if ended.selection.acls && !self.keep_acls {
                 check_revoked_acls(source.admin(), &admin).await?;
             }
             let ends = ends_of(source.admin(), &topics).await?;
@@ -79,6 +82,8 @@ impl Reverse {
             if earlier.is_none() {
                 let mut selection = ended.selection.clone();
                 (selection.topics, selection.exclude) = (NO_TOPICS.to_owned(), String::new());
+                selection.acls &= !is_mutual;
+                selection.quotas &= !is_mutual;
                 let create = LinkRequest::Create { name: ended.name.clone(), source: back, selection, bytes_per_second: 0 };
                 let created = link::call(source.admin(), &create).await;
                 created
@@ -141,6 +146,13 @@ async fn topics_to_delete(source: &Admin, own: &Admin, ended: &LinkStatus) -> Re
     Ok(linked.intersection(&theirs).cloned().collect())
 }
 
+/// Two links that copied ACLs in opposite directions would restore each other's revocations.
+async fn copies_settings_from(own: &Admin, source_id: &str) -> Result<bool> {
+    let links = link::call(own, &LinkRequest::Status { name: None }).await?;
+    let mut running = links.iter().filter(|link| !link.is_finished() && link.source_cluster_id == source_id);
+    Ok(running.any(|link| link.selection.acls || link.selection.quotas))
+}
+
 fn filter_of(link: &LinkStatus) -> Result<TopicFilter> {
     TopicFilter::new(&link.selection.topics, &link.selection.exclude).map_err(Failure::Rejected)
 }
@@ -186,7 +198,7 @@ async fn ends_of(source: &Admin, topics: &[String]) -> Result<Offsets> {
     Ok(look_up(source, &partitions, OffsetSpec::Latest).await?)
 }
 
-/// Fails unless this cluster has every record of `topics`.
+/// Fails unless this cluster has every record of `topics`, and every group offset, because a deleted topic loses those too.
 async fn check_records(
     source: &Side,
     own: &Side,
@@ -197,14 +209,26 @@ async fn check_records(
 ) -> Result<()> {
     let mut scope = ended.clone();
     NO_TOPICS.clone_into(&mut scope.selection.topics);
+    ".*".clone_into(&mut scope.selection.groups);
     scope.partitions.retain(|partition| topics.binary_search(&partition.topic).is_ok());
     let mut report = verify::compare(source, own, &scope, Depth::Full, context).await?;
-    report.items.retain(|item: &Item| item.subject.is_contents() || [Subject::Topics, Subject::Ranges].contains(&item.subject));
+    let copied_groups = whole_names(&ended.selection.groups).map_err(Failure::Rejected)?;
+    for group in report.items.iter_mut().filter(|item| item.subject == Subject::Groups) {
+        if !copied_groups.is_match(&group.name) && (group.verdict != Verdict::Unchecked || group.has_gone_on) {
+            (group.verdict, group.detail) = (Verdict::Different, "the link does not select it, so it would lose its offsets".to_owned());
+        } else if group.has_gone_on {
+            // The new link gives it the later offsets.
+            group.verdict = Verdict::Equal;
+        }
+    }
+    let is_deleted =
+        |item: &Item| item.subject.is_contents() || [Subject::Topics, Subject::Ranges, Subject::Groups].contains(&item.subject);
+    report.items.retain(is_deleted);
     verify::print_text(context, &report);
     if report.count(Verdict::Unchecked) > 0 {
-        rejected("nothing was deleted, because some of the source's records could not be compared")
+        rejected("nothing was deleted, because some of the source's records or groups could not be compared")
     } else if report.count(Verdict::Different) > 0 && !accepts_loss {
-        rejected("nothing was deleted, because the source has records that this cluster lacks; save them, and add --accept-loss")
+        rejected("nothing was deleted, because the source has records or offsets that this cluster lacks; save them, and add --accept-loss")
     } else {
         Ok(())
     }

@@ -138,15 +138,19 @@ def change_rows_without_row_events(pipeline: Pipeline) -> None:
         CREATE TABLE s_plain (id int PRIMARY KEY, n int); INSERT INTO s_plain VALUES (1, 1); CREATE VIEW front AS SELECT * FROM s_plain;
         CREATE TABLE s_swapped (id int PRIMARY KEY); CREATE TABLE shadow LIKE s_swapped; CREATE TABLE spare LIKE s_swapped;
         CREATE TABLE s_parts (id int PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (9));
+        CREATE TABLE s_child (id int PRIMARY KEY, parent int, FOREIGN KEY (parent) REFERENCES s_plain (id) ON DELETE CASCADE);
+        CREATE TABLE s_calm (id int PRIMARY KEY, parent int, FOREIGN KEY (parent) REFERENCES s_plain (id));
     """)
     capture(pipeline, "moves", "s_.*", {})
     wait_for_rows(pipeline, "moves", "s_plain", 1)
     database.sql("""
         RENAME TABLE s_swapped TO old, shadow TO s_swapped; ALTER TABLE s_parts EXCHANGE PARTITION p WITH TABLE spare;
-        SET binlog_format = STATEMENT; UPDATE front SET n = 2;
+        TRUNCATE s_child; SET binlog_format = STATEMENT; UPDATE front SET n = 2;
     """)
     events = ["table_changed_outside_log.*s_swapped", "table_changed_outside_log.*s_parts", "statement_not_captured.*front"]
+    events += ["table_cascades_not_logged.*s_child", "table_changed_outside_log.*s_child.*truncated"]
     wait_for_warnings(pipeline, [f"moves.*{event}" for event in events])
+    assert not re.search("WARN.*s_calm", pipeline.log())
     prefix = "WITH c AS (SELECT 1)" if isinstance(database, MySql) else "SET STATEMENT max_statement_time = 9 FOR"
     database.sql(f"SET binlog_format = STATEMENT; {prefix} UPDATE s_plain SET n = 3")
     pipeline.wait_for_failure("moves", "a binlog_format other than ROW")

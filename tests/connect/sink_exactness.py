@@ -147,10 +147,23 @@ def widen_columns(pipeline: Pipeline) -> None:
     pipeline.sink("grown", {"topics": "grown", "widen.columns": "true"})
     condition = "(price, weight, lat, due) IN ((1.5, 1, 1.5, '2024-01-01'), (0.0049, 0.25, 52.520008123456, '2024-05-06 17:30:00'))"
     wait_for_rows(pipeline, f"SELECT id FROM grown WHERE {condition} ORDER BY 1", ["1", str(2**40)])
-    assert re.findall('value_altered schema="grown" field="(\\w+)"', pipeline.log()) == ["lat"]
+    assert re.findall('value_altered schema="grown" field="(\\w+)"', pipeline.log()) == ["lat"] * (not is_postgres)
     assert database.sql("INSERT INTO grown (id) VALUES (3); SELECT id FROM grown WHERE price = 7", "target") == ["3"]
     for price in ("NULL", "-1"):
         assert database.attempt(f"INSERT INTO grown (id, price) VALUES (4, {price})", "target").returncode, f"the column took {price}"
+
+
+def widen_floats(pipeline: Pipeline) -> None:
+    """A float is the same double whether it was written before or after the widening. A key is not widened."""
+    kind = "real" if isinstance(pipeline.database, Postgres) else "float"
+    single, double = ({"type": "float"}, 19.99), ({"type": "double"}, 52.520008123456)
+    pipeline.database.sql(f"CREATE TABLE floats (id int PRIMARY KEY, v {kind}); CREATE TABLE float_keys (id {kind} PRIMARY KEY)", "target")
+    produce(pipeline, "floats", [{"id": 1, "v": single}, {"id": 2, "v": double}, {"id": 3, "v": single}])
+    produce(pipeline, "float_keys", [{"id": single}, {"id": double}])
+    for table in ("floats", "float_keys"):
+        pipeline.sink(table, {"topics": table, "widen.columns": "true"})
+    wait_for_rows(pipeline, "SELECT count(*), count(DISTINCT v) FROM floats", ["3|2"])
+    pipeline.wait_for_failure("float_keys", 'the column "id" of "float_keys" has the type')
 
 
 def round_only_listed_fields(pipeline: Pipeline) -> None:
@@ -191,7 +204,16 @@ def report_a_shared_table(pipeline: Pipeline) -> None:
     produce(pipeline, "Items", [{"id": 1, "n": 1}])
     produce(pipeline, "items", [{"id": 1, "n": 2}])
     pipeline.sink("items", {"topics": "Items,items", "tasks.max": "1"})
-    until("the warning", lambda: re.search("sink_table_shared table=.*items.* topics=.*Items", pipeline.log()))
+    pipeline.wait_for_failure("items", "both lead to the table")
+    pipeline.sink("merged", {"topics": "Items,items", "tasks.max": "1", "collection.name.format": "merged"})
+    until("the warning", lambda: re.search("sink_table_shared table=.*merged.* topics=.*Items", pipeline.log()))
+
+
+def refuse_duplicate_keys(pipeline: Pipeline) -> None:
+    pairs = {"type": "map", "keys": {"type": "int32"}, "values": {"type": "string"}}, [[1, "a"], [1, "b"]]
+    produce(pipeline, "pairs", [{"id": 1, "v": pairs}])
+    pipeline.sink("pairs", {"topics": "pairs"})
+    pipeline.wait_for_failure("pairs", "field v: the map has one key twice")
 
 
 def report_unapplied_events(pipeline: Pipeline) -> None:
@@ -228,7 +250,7 @@ def check_inner_values(pipeline: Pipeline) -> None:
     database = pipeline.database
     database.sql("CREATE DOMAIN tenth AS numeric(4,1); CREATE TYPE pair AS (label text, amounts tenth[])", "target")
     cases = {"pair": ('("a,""b",{1.2})', '(,"{1.2,1.26}")'), "daterange": ("[2020-01-01,)", "[2020-01-01 10:00,)")}
-    cases["bytea"] = ("a", r"a\101")
+    cases |= {"bytea": ("a", r"a\101"), "interval": ("12 s", "12"), "cidr": ("12.0.0.0/8", "12")}
     for kind, values in cases.items():
         refuse(pipeline, f"of_{kind}", f"id int PRIMARY KEY, v {kind}", [{"id": number, "v": it} for number, it in enumerate(values)])
 
@@ -305,8 +327,8 @@ def never_merge_rows(pipeline: Pipeline) -> None:
 
 def check_exactness(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
-    cases = [write_every_value_to_every_type, widen_columns, round_only_listed_fields, report_missing_values_and_rows]
-    cases += [report_what_the_database_guesses, report_unapplied_events]
+    cases = [write_every_value_to_every_type, widen_columns, widen_floats, round_only_listed_fields, report_missing_values_and_rows]
+    cases += [report_what_the_database_guesses, report_unapplied_events, refuse_duplicate_keys]
     if isinstance(database, Postgres):
         cases += [apply_a_compacted_delete, check_inner_values, report_other_notations, refuse_a_delete_that_a_policy_filters]
         cases += [report_a_shared_table]

@@ -3,6 +3,7 @@
 The database's own text of a value is the judge for SQL. The files must hold what the JSON converter wrote, which that judge has accepted.
 """
 
+import base64
 import json
 import re
 import subprocess
@@ -30,11 +31,8 @@ EMPTIED = 'change="a null array or map was written as empty"'
 STOPS_THE_SINK = r"reg.*|jsonpath|tsquery|aclitem"
 LOGGED = {"errors.tolerance": "all", "errors.log.enable": "true"}
 SESSION = "SET DateStyle = ISO; SET TimeZone = 'UTC'; SET IntervalStyle = postgres; SET bytea_output = hex;"
-# A column of the first type takes text of these other types for a value of its own, and the sink does not notice.
-MISREAD = dict.fromkeys(("xid", "xid8", "cid", "oidvector", "interval", "inet", "cidr", "macaddr8"), ".*")
-MISREAD |= {"path": "point", "polygon": "point"}
-# It gets the bytes of a time's text, and a shape as well-known binary.
-MISREAD |= {"bytea": "time.*|point|lseg|box|path|polygon"}
+# A value may be stored with a warning only in a text column, as the hexadecimal form of bytes, or as a shape's well-known binary.
+TAKES_RESPELLED_VALUES = r'text|character.*|name|bytea'
 
 
 @dataclass
@@ -227,6 +225,8 @@ def is_other_notation(stored: str, original: str, field: object, column_type: st
         text = {"true": "1", "false": "0"}.get(text, re.sub("[$,]", "", text))
         return Decimal(text) if re.fullmatch(r"-?\d+(\.\d+)?(e[-+]?\d+)?", text) else None
 
+    if column_type == "bytea" and isinstance(field, dict) and "wkb" in field:
+        return not field.get("extensions") and bytes.fromhex(stored[2:]) == base64.b64decode(field["wkb"])
     if column_type == "bytea" and stored != original:
         text = bytes.fromhex(stored[2:]).decode(errors="replace")
         return text == str(field) or is_other_notation(text, original, field, "text")
@@ -277,10 +277,10 @@ def changed_columns(site: Site, database: Postgres) -> None:
             original, field = json.loads(originals[cell.row, cell.column]), rows[cell.row][cell.column]
             if is_same == "t" or (id in stored and is_other_notation(json.loads(text), original, field, old)):
                 counts["exact"] += 1
-            elif re.search(rf"{'value_altered' if id in stored else '_failed'}.*\b{cell.column}\b", reported):
-                counts["reported" if id in stored else "refused"] += 1
-            elif id in stored and re.fullmatch(MISREAD.get(old, ""), cell.type):
-                counts["misread, as the manual lists"] += 1
+            elif id not in stored and re.search(rf"_failed.*\b{cell.column}\b", reported):
+                counts["refused"] += 1
+            elif re.fullmatch(TAKES_RESPELLED_VALUES, old) and re.search(rf"value_altered.*\b{cell.column}\b", reported):
+                counts["reported"] += 1
             else:
                 problems.append(f"{cell.type} {cell.literal} in {old}: {stored.get(id, 'refused without its column')}")
     assert not problems, "\n".join(problems)

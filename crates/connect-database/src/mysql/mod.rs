@@ -7,6 +7,7 @@
 //! `defaults`, `view`, `snapshot` and `chunks` (reading tables); `dump`, `stream`, `lookahead`, `statement` and `rows` (reading the log);
 //! `values`, `compressed`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
 
+mod cascades;
 mod catalog;
 mod charset;
 mod chunks;
@@ -128,6 +129,7 @@ impl Database for MySql {
             }
         }
         server.check_log_filters(&mut connection).await?;
+        cascades::report(&server, &mut connection).await?;
         connection.disconnect().await.map_err(error)?;
         Ok(Ok(server))
     }

@@ -240,6 +240,9 @@ impl Reader<'_> {
                 if is_captured && matches!(statement, Statement::Truncate(_)) {
                     let table = self.truncated(name).await?;
                     self.output.change(&table, Change::Truncate, self.origin(name, at, 0))?;
+                    if self.server.settings.skipped.contains('t') {
+                        report_unlogged_change(name, "it was truncated, and skipped.operations leaves that out");
+                    }
                 }
                 if is_captured && self.server.settings.config.flag("include.schema.changes") {
                     self.output.schema_change(&sql, self.origin(name, at, 0))?;

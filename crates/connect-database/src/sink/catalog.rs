@@ -107,7 +107,12 @@ impl Connection {
         let name = self.dialect().quote(&column.name)?;
         match self {
             #[cfg(feature = "postgres")]
-            Self::Postgres(..) => Ok(format!("ALTER TABLE {table} ALTER COLUMN {name} TYPE {new_type}")),
+            Self::Postgres(..) => {
+                // The sink writes a float to a double as its shortest text. A plain cast would turn 0.1 into 0.10000000149011612.
+                let is_float = matches!(column.capacity, Capacity::Float { .. });
+                let conversion = if is_float { format!(" USING {name}::text::{new_type}") } else { String::new() };
+                Ok(format!("ALTER TABLE {table} ALTER COLUMN {name} TYPE {new_type}{conversion}"))
+            }
             #[cfg(feature = "mysql")]
             Self::MySql(connection, _) => {
                 // MODIFY drops every attribute that it does not repeat, such as a default or a check.

@@ -96,11 +96,28 @@ pub(super) enum Capacity {
     Set(Vec<String>),
     /// PostgreSQL reads a backslash in its text as an escape.
     Bytea,
+    Notation(Notation),
     /// A range or multirange, with the type of its bounds.
     Range(Box<Capacity>),
     Composite(Vec<Column>),
     /// The server stores a value as it is, or refuses it.
     Unchecked,
+}
+
+/// The text of one of PostgreSQL's types that would find a value in other text too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Notation {
+    /// Transaction and command IDs.
+    Unsigned {
+        max: u64,
+    },
+    OidVector,
+    Address,
+    LongMacAddress,
+    /// A path or a polygon.
+    Points,
+    /// Any text, but not the hexadecimal form of bytes.
+    Words,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,6 +166,13 @@ impl Capacity {
             ["character", "varying"] => Self::Text { chars: length.unwrap_or(usize::MAX), is_padded: false },
             ["text"] => Self::Text { chars: usize::MAX, is_padded: false },
             ["bytea"] => Self::Bytea,
+            ["xid" | "cid"] => Self::Notation(Notation::Unsigned { max: u32::MAX.into() }),
+            ["xid8"] => Self::Notation(Notation::Unsigned { max: u64::MAX }),
+            ["oidvector"] => Self::Notation(Notation::OidVector),
+            ["inet" | "cidr"] => Self::Notation(Notation::Address),
+            ["macaddr8"] => Self::Notation(Notation::LongMacAddress),
+            ["path" | "polygon"] => Self::Notation(Notation::Points),
+            ["xml" | "tsvector" | "tsquery" | "refcursor"] => Self::Notation(Notation::Words),
             ["name"] => Self::ShortText { bytes: 63 },
             ["\"char\""] => Self::ShortText { bytes: 1 },
             ["bit" | "\"bit\""] => Self::BitString { min: length.unwrap_or(0), max: length.unwrap_or(usize::MAX) },

@@ -5,12 +5,14 @@
 
 mod clock;
 mod literal;
+mod notation;
 mod number;
 
 use milena_connect_api::{Schema, Type};
 
 use self::clock::{Moment, interval_fits};
 use self::literal::{range_bounds, record_fields};
+use self::notation::{has_brackets, is_interval, is_respelled};
 pub(super) use self::number::Number;
 use super::column::{Capacity, Column, ColumnKind};
 use super::parameter::Parameter;
@@ -78,6 +80,7 @@ impl Capacity {
                 // The server would read a bit string as a decimal number.
                 schema.name() != Some(names::BITS) && self.holds_number(schema, text)
             }
+            Self::Date | Self::Time { .. } | Self::Timestamp { .. } if has_brackets(text) => false,
             Self::Date => Moment::parse(text).is_some_and(|moment| moment.has_date && moment.is_midnight && moment.is_utc),
             Self::Time { digits, has_zone } => {
                 Moment::parse(text).is_some_and(|moment| !moment.has_date && moment.digits <= *digits && (*has_zone || moment.is_utc))
@@ -85,7 +88,7 @@ impl Capacity {
             Self::Timestamp { digits, has_zone } => {
                 Moment::parse(text).is_some_and(|moment| moment.has_date && moment.digits <= *digits && (*has_zone || moment.is_utc))
             }
-            Self::Interval { finest, digits } => interval_fits(text, *finest, *digits),
+            Self::Interval { finest, digits } => is_interval(text) && interval_fits(text, *finest, *digits),
             Self::Text { chars, is_padded } => {
                 let text = if *is_padded { text.trim_end_matches(' ') } else { text };
                 text.len() <= *chars || text.chars().count() <= *chars
@@ -98,7 +101,8 @@ impl Capacity {
             Self::Enum(labels) => has_label(labels, text),
             Self::Set(labels) => text.is_empty() || text.split(',').all(|member| has_label(labels, member)),
             // The hexadecimal form is how the server itself prints bytes.
-            Self::Bytea => !text.contains('\\') || text.starts_with("\\x"),
+            Self::Bytea => !is_respelled(schema) && (!text.contains('\\') || text.starts_with("\\x")),
+            Self::Notation(notation) => notation.accepts(schema, text),
             Self::Range(bound) => range_bounds(text).all(|text| bound.holds_text(schema, text)),
             Self::Composite(members) => {
                 let mut fields = members.iter().zip(record_fields(text).unwrap_or_default());

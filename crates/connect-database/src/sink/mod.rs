@@ -171,12 +171,13 @@ impl Task {
                 Some(target) => self.rules.deletion(record, target.clone()),
                 None => self.rules.operation(record),
             };
+            let requested = operation.as_ref().ok().and_then(|operation| Some(operation.as_ref()?.target.clone()));
             let bound = match operation {
                 Ok(Some(operation)) => self.tables.bind(connection, &self.rules.settings, operation).await,
                 other => other,
             };
-            if let Ok(Some(operation)) = &bound {
-                self.sharing.observe(&record.record.topic, operation);
+            if let (Ok(Some(operation)), Some(requested)) = (&bound, requested) {
+                self.sharing.observe(&record.record.topic, requested, operation)?;
             }
             match batch::split(bound).map_err(|error| blame(record, error))? {
                 // The tombstone that follows a delete repeats it.

@@ -6,7 +6,7 @@ use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct
 use super::first;
 use super::naming::{Case, Target};
 use super::options::{KeyMode, Settings, Vendor};
-use super::parameter::{Parameter, is_spatial};
+use super::parameter::{Parameter, has_shape_attributes, is_spatial};
 use super::sql::Dialect;
 use super::url::Url;
 
@@ -23,6 +23,10 @@ const TRUNCATE_IGNORED: Alteration =
     Alteration { change: "a truncate event was ignored, so the rows stay", remedy: "set truncate.enabled=true" };
 const UPDATE_INSERTED: Alteration =
     Alteration { change: "an update event was inserted as another row", remedy: "set insert.mode=upsert, which needs a key" };
+const BARE_SHAPE: Alteration = Alteration {
+    change: "a shape was written without its SRID or extensions",
+    remedy: "copy those fields to columns with the transform Flatten",
+};
 
 pub(super) struct Rules {
     dialect: Dialect,
@@ -238,6 +242,9 @@ impl Rules {
             Vendor::Confluent => physical(schema).map_err(about)?,
         };
         let cell = |schema: Schema, value: &Value| {
+            if self.dialect == Dialect::Postgres && has_shape_attributes(&schema, value) {
+                BARE_SHAPE.report(schema.name(), name);
+            }
             let value = Parameter::new(self.dialect, &schema, value).map_err(about)?;
             Ok(Cell { column: name.to_owned(), schema, value, in_key, may_change: false })
         };

@@ -118,6 +118,14 @@ pub(super) fn is_spatial(schema: &Schema) -> bool {
     matches!(schema.name(), Some(names::GEOMETRY | names::GEOGRAPHY | names::POINT))
 }
 
+/// Whether a shape has more than its well-known binary form holds: an SRID, or an extension such as that a path is closed.
+pub(super) fn has_shape_attributes(schema: &Schema, value: &Value) -> bool {
+    let Value::Struct(shape) = value else { return false };
+    let has_srid = matches!(shape.get("srid"), Some(Value::Int32(srid)) if *srid != 0);
+    let has_extensions = matches!(shape.get("extensions"), Some(Value::Map(entries)) if !entries.is_empty());
+    is_spatial(schema) && (has_srid || has_extensions)
+}
+
 fn integer(dialect: Dialect, logical_type: &str, number: i64) -> Result<Parameter> {
     // Debezium's releases differ in how far beyond these bounds they put infinity.
     let point = |[lowest, highest]: [i64; 2], micros_per_unit, format| match number {
@@ -218,7 +226,13 @@ fn array_literal(schema: &Schema, items: &[Value]) -> Result<String> {
 /// Decimals, dates and bytes become strings.
 fn json(schema: &Schema, value: &Value) -> Result<Json> {
     let object = |members: Vec<(String, &Schema, &Value)>| -> Result<Json> {
-        members.into_iter().map(|(name, schema, value)| Ok((name, json(schema, value)?))).collect::<Result<_>>().map(Json::Object)
+        let mut object = serde_json::Map::new();
+        for (name, schema, value) in members {
+            if object.insert(name, json(schema, value)?).is_some() {
+                return Err(Error::data("the map has one key twice, and the column would keep only one of the values"));
+            }
+        }
+        Ok(Json::Object(object))
     };
     match (value, schema.kind()) {
         (Value::Boolean(value), _) => Ok((*value).into()),

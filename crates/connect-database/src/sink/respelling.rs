@@ -22,8 +22,6 @@ const NUMBERED: Alteration = Alteration {
     change: "a null became the next AUTO_INCREMENT number",
     remedy: "exclude the field if the database is to number the rows",
 };
-/// PostgreSQL's other types that accept the hexadecimal form of bytes as a value of their own.
-const TAKE_ANY_TEXT: [&str; 8] = ["xml", "tsvector", "tsquery", "refcursor", "citext", "xid", "xid8", "cid"];
 
 impl Column {
     pub(super) fn respelling(&self, schema: &Schema, value: &Parameter) -> Option<Alteration> {
@@ -32,7 +30,7 @@ impl Column {
                 Some(HEXADECIMAL)
             }
             (Parameter::Text(_), Capacity::Text { .. }) if schema.name() == Some(names::ZONED_TIMESTAMP) => Some(WITHOUT_ZONE),
-            (Parameter::Bytes(_), Capacity::Unchecked) if TAKE_ANY_TEXT.contains(&self.declared.as_str()) => Some(HEXADECIMAL),
+            (Parameter::Bytes(_), Capacity::Unchecked) if self.declared == "citext" => Some(HEXADECIMAL),
             (Parameter::Null, _) if self.numbers_null => Some(NUMBERED),
             (Parameter::Text(_), _) if self.is_array || *schema.kind() != Type::String => None,
             (

@@ -23,7 +23,7 @@ const MAX_DESCRIPTION_AGE: Duration = Duration::from_secs(5);
 const INEXACT: Alteration =
     Alteration { change: "the database converted a value that its column cannot hold", remedy: "change the type of the column" };
 const WIDENED_FLOATS: Alteration = Alteration {
-    change: "widening showed the stored floats with more digits, so that 0.1 no longer matches its row",
+    change: "widening kept the binary values of the stored floats, so that 0.1 is now shown as 0.10000000149011612",
     remedy: "copy the rows again into an empty table whose column is a double",
 };
 
@@ -189,7 +189,7 @@ impl Table {
                 let statement = connection.type_change(&self.name, column, &wider).await?;
                 connection.run(&statement).await?;
                 tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
-                if matches!(column.capacity, Capacity::Float { .. }) {
+                if dialect == Dialect::MySql && matches!(column.capacity, Capacity::Float { .. }) {
                     WIDENED_FLOATS.report(Some(&self.name.table), &column.name);
                 }
             }

@@ -21,6 +21,10 @@ pub(super) fn wider_type(dialect: Dialect, column: &Column, cell: &Cell) -> Opti
     if column.is_array || column.is_domain || !is_imprecise && column.holds(&cell.schema, &cell.value) {
         return None;
     }
+    // Later records could have a stored key as 0.1 or as 0.10000000149011612, and would miss its row with one of them.
+    if cell.in_key && matches!(column.capacity, Capacity::Float { .. }) {
+        return None;
+    }
     let holds = |capacity: Capacity| capacity != column.capacity && capacity.holds(&cell.schema, &cell.value);
     match dialect {
         Dialect::Postgres => postgres(column, cell).iter().find(|name| holds(Capacity::of_postgres(name))).map(|name| (*name).to_owned()),

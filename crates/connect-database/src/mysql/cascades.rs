@@ -1,0 +1,34 @@
+//! Reports the foreign keys that change rows of captured tables. The server does not log those rows.
+
+use milena_connect_api::Result;
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error as SqlError, Row};
+
+use super::client::error;
+use super::{MySql, catalog};
+
+const LOG_TARGET: &str = "milena_connect::database::mysql::cascades";
+const RISK: &str = "the server does not log the rows that a foreign key deletes or updates, so a copy keeps them as they were";
+const REMEDY: &str = "give the copy the same foreign key, or change these rows with statements of their own";
+
+/// MariaDB's `REFERENTIAL_CONSTRAINTS` hides the tables on which a user only has `SELECT`, so this reads their definitions.
+pub(super) async fn report(server: &MySql, connection: &mut Conn) -> Result<()> {
+    for table in catalog::captured_tables(server, connection).await?.keys() {
+        let row: Option<Row> = match connection.query_first(format!("SHOW CREATE TABLE {}", catalog::quote_table(table)?)).await {
+            Ok(row) => row,
+            // The table has been dropped, or the user lacks a privilege on it, which reading the table reports.
+            Err(SqlError::Server(_)) => continue,
+            Err(other) => return Err(error(other)),
+        };
+        let definition = row.and_then(|row| row.get_opt::<String, _>(1)?.ok()).unwrap_or_default();
+        if definition.lines().any(is_cascade) {
+            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), risk = RISK, remedy = REMEDY, "table_cascades_not_logged");
+        }
+    }
+    Ok(())
+}
+
+fn is_cascade(line: &str) -> bool {
+    let actions = line.rsplit_once(')').map_or("", |(_, actions)| actions);
+    line.trim_start().starts_with("CONSTRAINT ") && (actions.contains(" CASCADE") || actions.contains(" SET NULL"))
+}

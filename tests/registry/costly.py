@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import socket
 import threading
 import time
 from collections import Counter
@@ -10,7 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from nodes import Node, Site, call
+from nodes import Node, Site, call, until
 
 CAP_MIB = 256
 CLIENTS = 100
@@ -52,6 +53,23 @@ SHAPES: dict[str, tuple[str, int, Callable[[int, int], object]]] = {
 }
 
 
+def read_slowly(node: Node) -> None:
+    """Clients ask for the largest responses and read none of them. Others get theirs whole once those have been given up."""
+    address = ("127.0.0.1", int(node.rest.url.rsplit(":", 1)[1]))
+    stalled = [socket.socket() for _ in range(200)]
+    for connection, path in zip(stalled, ["/schemas", "/subjects/text1-value/versions/1"] * 100, strict=True):
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        connection.connect(address)
+        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    assert call(node.rest, "GET", "/subjects/orders-value/versions") == (200, [1])
+    until("a large response", lambda: node.rest.call("GET", "/subjects/text1-value/versions/2")[0] == 200)
+    time.sleep(15)
+    for connection in stalled:
+        connection.close()
+    listed = call(node.rest, "GET", "/schemas")[1]
+    assert {it["subject"] for it in listed} == set(call(node.rest, "GET", "/subjects")[1])
+
+
 def costly(site: Site) -> None:
     together = int(os.environ.get("SCHEMAS", 1000))
     node, stopping, produce_seconds = Node(site), threading.Event(), list[float]()
@@ -88,6 +106,8 @@ def costly(site: Site) -> None:
             node.tool("topics create patterns15 -p 1 --config milena.value.payload.validation=true")
             prefix = call(node.rest, "GET", "/subjects/patterns15-value/versions/1")[1]["id"].to_bytes(5, "big").decode()
             node.tool("produce patterns15 --input json", json.dumps({"value": f'{prefix}"a"'}), "compiling the schema's patterns")
+            read_slowly(node)
+            print(f"  with stalled readers: {peak()} MiB", flush=True)
             shapes = list(SHAPES)
             outcomes = Counter(pool.map(lambda at: register(f"s{at}", shapes[at % len(shapes)], 1 + at % 3, 2 + at), range(together)))
         finally:

@@ -1,6 +1,9 @@
 """A registry with TLS and logins: stale passwords, other mechanisms, bearer tokens, a new certificate, and its metrics."""
 
 import base64
+import contextlib
+import http.client
+import itertools
 import json
 import ssl
 import subprocess
@@ -8,6 +11,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 from nodes import Site, broker, until
@@ -25,7 +29,7 @@ def basic(login: str) -> str:
 
 
 class Secured:
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, more: dict[str, str] | None = None) -> None:
         self.site, self.bootstrap, self.port = site, f"127.0.0.1:{broker.free_port()}", broker.free_port()
         self.openssl("genrsa -out issuer.key 2048")
         modulus = bytes.fromhex(self.openssl("rsa -in issuer.key -noout -modulus").decode().strip().removeprefix("Modulus="))
@@ -47,7 +51,7 @@ class Secured:
         options |= {"registry.listener": f"127.0.0.1:{self.port}", "registry.client.sasl.username": "registry"}
         options |= {"registry.client.sasl.password": "r", "log.dirs": "data"}
         options |= {"registry.ssl.keystore.type": "PEM", "registry.ssl.keystore.location": "store.pem"}
-        site.start([str(site.milena), "server", str(site.properties("server", options))])
+        site.start([str(site.milena), "server", str(site.properties("server", options | (more or {})))])
         until("the registry", lambda: self.get("/")[0] == 200)
 
     def openssl(self, line: str, data: bytes = b"") -> bytes:
@@ -99,6 +103,61 @@ def serve_others_beside_stale_passwords(node: Secured) -> None:
         finally:
             stopping.set()
     assert set(statuses) == {401}
+
+
+def issue(site: Site, name: str, authority: str | None) -> None:
+    """Writes a key and its certificate to `name.key` and `name.crt`."""
+    line = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt"
+    signed = f" -CA {authority}.crt -CAkey {authority}.key -addext basicConstraints=CA:FALSE" if authority else ""
+    subprocess.run(["openssl", *(line + signed).split()], cwd=site.directory, check=True, capture_output=True)
+
+
+def certificates(site: Site) -> None:
+    """A certificate's user gets what the cluster gives the user of the same name with a password."""
+    for name, authority in {"ca": None, "other": None, "a": "ca", "b": "ca", "boss": "ca", "no_rule": "ca", "c": "other"}.items():
+        issue(site, name, authority)
+    options = {"authentication": "basic,certificate", "super.users": "User:boss", "ssl.client.auth": "requested"}
+    options |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": "ca.crt", "ssl.principal.mapping.rules": "RULE:^CN=([a-z]+)$/$1/"}
+    node = Secured(site, {f"registry.{name}": value for name, value in options.items()})
+
+    def call(name: str, method: str, path: str, authorization: str = "") -> int:
+        context = ssl.create_default_context()
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        if name:
+            context.load_cert_chain(site.directory / f"{name}.crt", site.directory / f"{name}.key")
+        headers = {"Content-Type": "application/json"} | ({"Authorization": authorization} if authorization else {})
+        with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", node.port, context=context, timeout=60)) as connection:
+            try:
+                connection.request(method, path, "{}" if method in ("POST", "PUT") else None, headers)
+                return connection.getresponse().status
+            except OSError:
+                return 0
+
+    for acl in (
+        "allow-principal User:a --operation Write --topic shop. --resource-pattern-type prefixed",
+        "deny-principal User:a --operation Write --topic shop.closed",
+        "deny-principal User:* --operation All --topic shop.secret",
+        "allow-principal User:* --operation Delete --topic shared",
+        "allow-principal User:b --operation Read --topic *",
+        "allow-principal User:a --allow-host 127.0.0.2 --operation All --topic remote",
+        "allow-principal User:a --allow-host 127.0.0.1 --operation AlterConfigs --topic local",
+    ):
+        node.tool(f"acls --add --{acl}")
+    requests = [("GET", "/subjects/{}/versions"), ("POST", "/subjects/{}/versions"), ("DELETE", "/subjects/{}"), ("PUT", "/config/{}")]
+    topics = ["shop.open", "shop.closed", "shop.secret", "shared", "remote", "local", "unlisted"]
+    outcomes = Counter[bool]()
+    for user, topic, (method, path) in itertools.product("ab", topics, requests):
+        arguments = method, path.format(f"{topic}-value")
+        expected = call("", *arguments, basic(f"{user}:{user}"))
+        assert call(user, *arguments) == expected, (user, arguments, expected)
+        assert call("boss", *arguments) not in (0, 401, 403)
+        outcomes[expected == 403] += 1
+    assert min(outcomes[True], outcomes[False]) > 10, outcomes
+    path = "/subjects/unlisted-value/versions"
+    assert [call(name, "GET", path) for name in ("", "no_rule", "c")] == [401, 401, 0]
+    assert call("boss", "GET", path, basic("a:a")) == 403
+    node.tool("acls --add --deny-principal User:b --operation Describe --topic unlisted")
+    until("the denial", lambda: call("b", "GET", path) == 403)
 
 
 def logins(site: Site) -> None:

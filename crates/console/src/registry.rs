@@ -8,7 +8,7 @@ use milena_client::ConsumerRecord;
 use milena_config::properties::Properties;
 use milena_schema::client::{Method, RegistryClient, SchemaCodec};
 use milena_schema::wire::{Framed, Part, SchemaId};
-use milena_schema::{ErrorKind, Schema, cost};
+use milena_schema::{ErrorKind, Format, Schema, cost};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Result};
@@ -82,7 +82,9 @@ pub(crate) async fn encode(client: Option<&RegistryClient>, topic: &str, part: P
         let id = client.version(&subject, None)?.id;
         // The console may share its process with a broker.
         let schema = client.schema(SchemaId::Id(id))?;
-        cost::of_validator(&schema).and_then(|_| cost::check_validation(&schema, json.as_bytes()))?;
+        if schema.format() == Format::Json {
+            cost::of_validator(&schema).and_then(|_| cost::validate(&schema, json.as_bytes(), &[]))?;
+        }
         SchemaCodec::new(client.clone()).schema_id(id).encode_json(&topic, part, &json)
     });
     encoded.await?.ok_or(missing)

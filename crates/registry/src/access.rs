@@ -1,10 +1,11 @@
-//! Permissions. The registry asks on the user's own connection what the user may do with the topic that a subject belongs to.
+//! Permissions: what a user may do with the topic that a subject belongs to.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use milena_client::admin::{AclOperation, Admin};
 
+use crate::certificate_login::Grants;
 use crate::failure::{Code, Result};
 use crate::{lock, subject};
 
@@ -17,9 +18,16 @@ const PROBE_SUFFIX: &str = "0milena0";
 
 pub(crate) struct Session {
     pub(crate) user: String,
-    admin: Admin,
+    authority: Authority,
     registry_topic: Arc<str>,
     operations: Mutex<HashMap<String, Vec<AclOperation>>>,
+}
+
+/// What decides a user's permissions.
+pub(crate) enum Authority {
+    /// The cluster, on the user's own connection.
+    Cluster(Admin),
+    Acls(Grants),
 }
 
 /// The topics whose ACLs apply to a subject or a context. They need not exist.
@@ -31,8 +39,8 @@ struct Topics {
 }
 
 impl Session {
-    pub(crate) fn new(user: String, admin: Admin, registry_topic: Arc<str>) -> Self {
-        Self { user, admin, registry_topic, operations: Mutex::default() }
+    pub(crate) fn new(user: String, authority: Authority, registry_topic: Arc<str>) -> Self {
+        Self { user, authority, registry_topic, operations: Mutex::default() }
     }
 
     /// Fails unless the user has `operation` on the topic of `scope`, which is a subject or a context.
@@ -54,6 +62,10 @@ impl Session {
     }
 
     async fn granted(&self, operation: AclOperation, topics: BTreeSet<String>) -> Result<HashSet<String>> {
+        let admin = match &self.authority {
+            Authority::Cluster(admin) => admin,
+            Authority::Acls(grants) => return Ok(topics.into_iter().filter(|topic| grants.allows(operation, topic)).collect()),
+        };
         let (mut granted, mut unknown) = (HashSet::new(), Vec::new());
         for topic in topics {
             match lock(&self.operations).get(&topic) {
@@ -62,7 +74,7 @@ impl Session {
             }
         }
         for names in unknown.chunks(TOPICS_PER_REQUEST) {
-            let found = self.admin.topic_operations(names).await?;
+            let found = admin.topic_operations(names).await?;
             granted.extend(found.iter().filter(|(_, operations)| operations.contains(&operation)).map(|(topic, _)| topic.clone()));
             let mut cached = lock(&self.operations);
             if cached.len() < MAX_CACHED_TOPICS {

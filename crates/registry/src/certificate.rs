@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_http::server::Tls;
-use milena_security::tls::ServerTls;
+use milena_security::tls::{ServerTls, UnmappedSubject};
 use milena_security::{ConfigError, Options, read_file};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,6 +30,11 @@ impl Certificate {
 
     pub(crate) fn config(&self) -> Tls {
         self.current.load().config()
+    }
+
+    /// Applies `ssl.principal.mapping.rules` to a client's verified certificate.
+    pub(crate) fn user_of(&self, certificate: &[u8]) -> Result<String, UnmappedSubject> {
+        self.current.load().user_of_certificate(certificate)
     }
 
     /// In seconds since 1970.

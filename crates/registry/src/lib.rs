@@ -10,11 +10,12 @@
 //! - R4: a response includes every change that was acknowledged before its request. The exception is a schema that is served from
 //!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
 //!
-//! Reading order: `record`, `state`, `rules`, `store`, `api`, `login`, `access`, `validation`.
+//! Reading order: `record`, `state`, `rules`, `store`, `api`, `login`, `certificate_login`, `access`, `validation`.
 
 mod access;
 mod api;
 mod certificate;
+mod certificate_login;
 mod failure;
 mod login;
 mod metrics;
@@ -30,10 +31,12 @@ mod validation;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use tokio::sync::Semaphore;
 
 use self::certificate::Certificate;
+use self::certificate_login::CertificateLogins;
 use self::login::Logins;
 use self::metrics::Metrics;
 use self::parsed::{ParsedCache, Purpose};
@@ -68,14 +71,17 @@ struct App {
     store: Store,
     parsed: ParsedCache,
     default_level: rules::Level,
-    /// `None` if everyone may do everything.
+    /// Without either kind of login, everyone may do everything.
     logins: Option<Logins>,
+    certificate_logins: Option<CertificateLogins>,
     certificate: Option<Certificate>,
     metrics: Metrics,
     parsers: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     /// A permit for each byte of the large request bodies in memory.
     bodies: Semaphore,
+    /// The same for large responses.
+    responses: Arc<Semaphore>,
 }
 
 impl Registry {
@@ -106,7 +112,7 @@ impl Registry {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.settings.client.warnings().to_vec();
         let (address, is_exposed) = (self.address, !self.address.ip().is_loopback());
-        if is_exposed && self.settings.login.is_none() {
+        if is_exposed && self.settings.login.is_none() && self.settings.certificate_login.is_none() {
             warnings.push(format!("the schema registry has no login: anyone who can reach {address} can change and delete schemas"));
         } else if is_exposed && self.settings.tls.is_none() {
             warnings.push(format!("passwords reach {address} unencrypted; set registry.ssl.keystore.location or use a TLS proxy"));
@@ -122,16 +128,24 @@ impl Registry {
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
         let logins = settings.login.map(|login| Logins::new(login, bootstrap_servers, &settings.topic));
+        let certificate_logins = match settings.certificate_login.zip(settings.tls.clone()) {
+            Some((login, listener)) => {
+                Some(CertificateLogins::new(listener, Admin::new(settings.client)?, login.super_users, &settings.topic))
+            }
+            None => None,
+        };
         let app = Arc::new(App {
             store,
             parsed: ParsedCache::new(Purpose::Requests),
             default_level: settings.default_level,
             logins,
+            certificate_logins,
             certificate: settings.tls,
             metrics: Metrics::default(),
             parsers: Arc::new(Semaphore::new(MAX_WORKERS)),
             readers: Arc::new(Semaphore::new(MAX_WORKERS)),
             bodies: Semaphore::new(api::MAX_BUFFERED_BYTES),
+            responses: Arc::new(Semaphore::new(api::MAX_RESPONSE_BYTES)),
         });
         Ok((Validator::new(Arc::clone(&app)), async move {
             let watching = async {

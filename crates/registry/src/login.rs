@@ -15,7 +15,7 @@ use milena_security::sasl::Mechanism;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{sleep_until, timeout};
 
-use crate::access::Session;
+use crate::access::{Authority, Session};
 use crate::failure::{Code, Failure, Result};
 use crate::lock;
 use crate::settings::Login;
@@ -114,7 +114,7 @@ impl Logins {
             match admin.describe_cluster().await {
                 Ok(_) => {
                     self.remember(credentials, mechanism);
-                    return Ok(Arc::new(Session::new(user, admin, Arc::clone(&self.registry_topic))));
+                    return Ok(Arc::new(Session::new(user, Authority::Cluster(admin), Arc::clone(&self.registry_topic))));
                 }
                 Err(error) if error.kind() == ErrorKind::Authentication => first_error = first_error.or(Some(error.to_string())),
                 Err(error) => return Err(Code::Store.because(format_args!("The cluster cannot check the login: {error}"))),

@@ -18,7 +18,8 @@ const AUTHENTICATION: &str = "registry.authentication";
 const LEVEL: &str = "registry.compatibility.level";
 const TOPIC: &str = "registry.topic";
 const REPLICATION_FACTOR: &str = "registry.topic.replication.factor";
-const OPTIONS: [&str; 5] = ["registry.listener", AUTHENTICATION, LEVEL, TOPIC, REPLICATION_FACTOR];
+const SUPER_USERS: &str = "registry.super.users";
+const OPTIONS: [&str; 6] = ["registry.listener", AUTHENTICATION, SUPER_USERS, LEVEL, TOPIC, REPLICATION_FACTOR];
 /// These belong to the registry's own identity, and must not reach a user's client.
 const CREDENTIALS: [&str; 6] =
     ["sasl.jaas.config", "sasl.username", "sasl.password", "sasl.mechanism", "sasl.mechanisms", jaas::FILE_OPTION];
@@ -28,6 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Settings {
     pub(crate) client: ClientConfig,
     pub(crate) login: Option<Login>,
+    pub(crate) certificate_login: Option<CertificateLogin>,
     pub(crate) tls: Option<Certificate>,
     pub(crate) topic: String,
     pub(crate) replication_factor: Option<i16>,
@@ -40,6 +42,11 @@ pub(crate) struct Login {
     pub(crate) client: ClientConfig,
     /// Those with which a password is tried, in order.
     pub(crate) mechanisms: Vec<Mechanism>,
+}
+
+pub(crate) struct CertificateLogin {
+    /// Principals such as `User:admin`.
+    pub(crate) super_users: Vec<String>,
 }
 
 impl Settings {
@@ -64,12 +71,20 @@ impl Settings {
         if let Some((name, _)) = connection.iter().find(|(name, _)| is_declaration(name)) {
             return Err(invalid(name, "placeholders must be resolved before the registry starts"));
         }
+        let methods = options.get(AUTHENTICATION).map(|text| text.to_ascii_lowercase().replace(' ', ""));
+        let (passwords, has_certificates) = match methods.as_deref() {
+            Some("certificate") => (Some("none"), true),
+            Some("basic,certificate" | "certificate,basic") => (Some("basic"), true),
+            other => (other, false),
+        };
+        let certificate_login = certificate_login(has_certificates, options.get(SUPER_USERS), &tls)?;
         let tls = (tls != Options::default()).then(|| Certificate::load(tls)).transpose();
         let factor =
             |text: &str| text.parse().ok().filter(|factor| *factor > 0).ok_or_else(|| invalid(REPLICATION_FACTOR, "expected 1 or more"));
         let settings = Self {
             client: client(connection.iter())?,
-            login: login(options.get(AUTHENTICATION), &connection)?,
+            login: login(passwords, &connection)?,
+            certificate_login,
             tls: tls.map_err(|error| invalid("registry.ssl.*", error))?,
             topic: options.get(TOPIC).unwrap_or("_schemas").to_owned(),
             replication_factor: options.get(REPLICATION_FACTOR).map(factor).transpose()?,
@@ -90,10 +105,29 @@ fn client<'a>(mut properties: impl Iterator<Item = (&'a str, &'a str)>) -> milen
     properties.try_fold(defaults, |client, (name, value)| client.set(name, value))
 }
 
+fn certificate_login(is_enabled: bool, super_users: Option<&str>, tls: &Options) -> Result<Option<CertificateLogin>, StartError> {
+    if !is_enabled {
+        return super_users.map_or(Ok(None), |_| Err(invalid(SUPER_USERS, "it applies only with registry.authentication=certificate")));
+    }
+    if tls.get("ssl.client.auth").is_none_or(|mode| mode.eq_ignore_ascii_case("none")) {
+        return Err(invalid(AUTHENTICATION, "certificate needs HTTPS with registry.ssl.client.auth=required or requested"));
+    }
+    // The system's authorities would let the owner of any web site choose a name.
+    if tls.get("ssl.truststore.location").or(tls.get("ssl.truststore.certificates")).is_none() {
+        return Err(invalid(AUTHENTICATION, "certificate needs the authorities of its users in registry.ssl.truststore.location"));
+    }
+    let super_users =
+        Vec::from_iter(super_users.unwrap_or_default().split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned));
+    match super_users.iter().find(|principal| !principal.starts_with("User:")) {
+        Some(other) => Err(invalid(SUPER_USERS, format_args!("`{other}` does not start with User:"))),
+        None => Ok(Some(CertificateLogin { super_users })),
+    }
+}
+
 fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option<Login>, StartError> {
     let protocol = connection.get("security.protocol").unwrap_or_default().trim().to_ascii_uppercase();
     let (has_sasl, has_certificate) = (protocol.starts_with("SASL_"), connection.iter().any(|(name, _)| name.starts_with("ssl.key")));
-    match authentication.map(str::to_ascii_lowercase).as_deref() {
+    match authentication {
         Some("none") => return Ok(None),
         Some("basic") | None if has_sasl => {}
         Some("basic") => {
@@ -102,11 +136,13 @@ fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option
         None if has_certificate => {
             return Err(invalid(
                 AUTHENTICATION,
-                "without SASL, everyone would act with the registry's certificate; set it to none to allow that",
+                "without SASL, everyone would act with the registry's certificate; set it to certificate, or to none to allow that",
             ));
         }
         None => return Ok(None),
-        Some(other) => return Err(invalid(AUTHENTICATION, format_args!("`{other}` is neither basic nor none"))),
+        Some(other) => {
+            return Err(invalid(AUTHENTICATION, format_args!("`{other}` is not basic, certificate, both with a comma, or none")));
+        }
     }
     let name = connection.get("sasl.mechanism").or(connection.get("sasl.mechanisms")).unwrap_or("GSSAPI").trim().to_ascii_uppercase();
     let scram = [Mechanism::Scram(Hash::Sha512), Mechanism::Scram(Hash::Sha256)];
@@ -132,6 +168,9 @@ mod tests {
         for (text, start) in [
             ("registry.authentcation=basic", "registry.authentcation: unknown option"),
             ("registry.authentication=basic", "registry.authentication: basic needs a connection"),
+            ("registry.authentication=certificate", "registry.authentication: certificate needs HTTPS"),
+            ("registry.authentication=certificate\nregistry.ssl.client.auth=required", "registry.authentication: certificate needs the"),
+            ("registry.super.users=User:a", "registry.super.users: it applies only"),
             ("security.protocol=SSL\nssl.keystore.location=k", "registry.authentication: without SASL"),
             ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN", "registry.client.*"),
             ("registry.ssl.keystore.location=/nonexistent", "registry.ssl.*"),

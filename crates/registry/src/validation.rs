@@ -20,6 +20,8 @@ use crate::{App, lock};
 
 /// Validation of a batch stops after this many invalid records.
 const MAX_FAULTS: usize = 100;
+/// Validation of payloads starts no further record of a batch after this time.
+const MAX_BATCH_TIME: Duration = Duration::from_secs(5);
 /// A full table of misses is emptied.
 const MAX_MISSES: usize = 10_000;
 /// How long a miss waits for the producer's retry. It exceeds the default delivery timeout, and so any back-off.
@@ -88,7 +90,17 @@ impl Validator {
         let checker = |part, check| Checker { parsed: &self.parsed, state: &state, topic, part, check, last: None };
         let mut checkers = [validation.key.map(|it| checker(Part::Key, it)), validation.value.map(|it| checker(Part::Value, it))];
         let (mut faults, mut undecided, mut count) = (Vec::new(), None, 0);
+        let checks_payloads = [validation.key, validation.value].iter().flatten().any(|check| check.payload);
+        let deadline = checks_payloads.then(|| Instant::now() + MAX_BATCH_TIME);
         for (index, record) in (0..).zip(records) {
+            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                if !faults.is_empty() {
+                    break;
+                }
+                // The machine may have paused, so the producer can try again.
+                let remedy = "send smaller batches, or simplify the schema";
+                return Err(Refusal::Undecided(format!("validating the batch took more than {MAX_BATCH_TIME:?}; {remedy}")));
+            }
             let record = record.map_err(|error| Refusal::Invalid(vec![(index, error.to_string())]))?;
             let Err(fault) = checkers.iter_mut().flatten().try_for_each(|checker| checker.record(&record)) else { continue };
             match fault {
@@ -152,8 +164,7 @@ impl Checker<'_> {
         let Some(Accepted { format, schema: Some(schema), indexes: checked, .. }) = &self.last else { return Ok(()) };
         let (indexes, payload) = framed.split(*format).map_err(invalid)?;
         if self.check.payload {
-            cost::check_validation(schema, payload)
-                .and_then(|()| schema.validate(payload, &indexes))
+            cost::validate(schema, payload, &indexes)
                 .map_err(|error| Fault::Invalid(format!("{} does not match {}: {error}", part.name(), framed.id)))?;
         }
         if checked.as_ref().is_some_and(|checked| *checked != indexes) {

@@ -55,6 +55,9 @@ pub(super) struct NewRecord {
     #[serde(default)]
     headers: Vec<(String, String)>,
     partition: Option<i32>,
+    /// Confirms plain text for a topic that has a schema.
+    #[serde(default, rename = "skipSchema")]
+    skips_schema: bool,
 }
 
 #[derive(Deserialize)]
@@ -158,6 +161,11 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
     if let Some(index) = new.partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
         return Err(Failure::invalid(format_args!("topic {name} has no partition {index}")));
     }
+    for (data, part) in [(&new.key, wire::Part::Key), (&new.value, wire::Part::Value)] {
+        if matches!(data, Some(Data::Text(_))) && !new.skips_schema {
+            refuse_text_for_schema(&session, &name, part).await?;
+        }
+    }
     let key = Data::bytes(new.key, wire::Part::Key, &name, &session).await?;
     let value = Data::bytes(new.value, wire::Part::Value, &name, &session).await?;
     let record = key.iter().fold(ProducerRecord::new(&name), ProducerRecord::key);
@@ -165,6 +173,18 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
     let record = new.partition.into_iter().fold(record, ProducerRecord::partition);
     let record = new.headers.iter().fold(record, |record, (name, value)| record.header(name, Some(value.as_bytes())));
     records::produce(&session.client, record).await
+}
+
+/// A registry that cannot be read must not block topics without a schema. The dialog warns of that case.
+async fn refuse_text_for_schema(session: &Session, topic: &str, part: wire::Part) -> Result<()> {
+    let subject = format!("{topic}-{}", part.name());
+    match registry::get(session.registry.as_ref(), &["subjects", &subject, "versions", "latest"], &[]).await {
+        Ok(Some(_)) => Err(Failure::invalid(format_args!(
+            "the subject {subject} has a schema, and consumers that expect it cannot read plain text; encode the {} with it, or set skipSchema",
+            part.name()
+        ))),
+        Ok(None) | Err(_) => Ok(()),
+    }
 }
 
 pub(super) async fn delete_all(User(session): User, Query(Named { name }): Query<Named>) -> Reply {

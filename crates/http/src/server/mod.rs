@@ -31,6 +31,11 @@ pub type IncomingRequest = Request<Incoming>;
 /// The TLS configuration of a listener.
 pub type Tls = Arc<rustls::ServerConfig>;
 
+/// The verified certificate of a request's client, in DER. A request has it as an extension if the client presented one.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PeerCertificate(pub Arc<[u8]>);
+
 /// A connection. It is boxed, so that hyper is compiled once for each service.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -211,14 +216,26 @@ impl Server {
     {
         let mut timeout = std::pin::pin!(timeout);
         let is_single = self.mode == Mode::SingleRequest;
+        let mut certificate = None;
         let stream: Box<dyn Stream> = match &self.tls {
             None => stream,
             Some(tls) => tokio::select! {
                 biased;
-                accepted = TlsAcceptor::from(tls()).accept(stream) => Box::new(accepted.map_err(CloseReason::HandshakeFailed)?),
+                accepted = TlsAcceptor::from(tls()).accept(stream) => {
+                    let stream = accepted.map_err(CloseReason::HandshakeFailed)?;
+                    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                    certificate = leaf.map(|leaf| PeerCertificate(Arc::from(&leaf[..])));
+                    Box::new(stream)
+                }
                 () = &mut timeout => return Err(if is_single { CloseReason::ExchangeTimedOut } else { CloseReason::HandshakeTimedOut }),
             },
         };
+        let service = service_fn(move |mut request: IncomingRequest| {
+            if let Some(certificate) = &certificate {
+                request.extensions_mut().insert(certificate.clone());
+            }
+            service.call(request)
+        });
         let exchanges = self.mode.protocol().serve_connection(TokioIo::new(stream), service);
         tokio::select! {
             biased;

@@ -1,13 +1,14 @@
 //! Translates between HTTP and the routes.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, StatusCode, header};
-use milena_http::server::{Event, IncomingRequest, Mode, Server, service_fn};
+use milena_http::server::{Event, IncomingRequest, Mode, PeerCertificate, Server, service_fn};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -15,7 +16,9 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 use super::Call;
+use super::reply::{self, Reply};
 use super::route::Route;
+use crate::access::Session;
 use crate::failure::{Code, Result};
 use crate::rules::Query;
 use crate::{App, metrics, subject};
@@ -38,7 +41,7 @@ pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
         let app = Arc::clone(&app);
         async move {
             if request.method() == "GET" && request.uri().path() == "/metrics" {
-                return Ok(response(Ok(metrics::render(&app).await), "text/plain; version=0.0.4"));
+                return Ok(response(Ok(metrics::render(&app).await.into()), "text/plain; version=0.0.4"));
             }
             let response = response(Box::pin(handle(&app, request)).await, CONTENT_TYPE);
             app.metrics.count_response(response.status().as_u16());
@@ -55,16 +58,13 @@ fn log(event: Event) {
     }
 }
 
-async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<String> {
+async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
     let (parts, body) = request.into_parts();
     let segments = segments(parts.uri.path())?;
     // The body is read first, because closing a connection with unread data can discard the response.
     let (body, _permit) = read_body(app, Body::new(body)).await?;
-    let session = match &app.logins {
-        // Health probes need no login.
-        Some(logins) if !segments.is_empty() => Some(logins.authenticate(text(&parts, header::AUTHORIZATION)).await?),
-        Some(_) | None => None,
-    };
+    // Health probes need no login.
+    let session = if segments.is_empty() { None } else { authenticate(app, &parts).await? };
     check_headers(&parts, &body)?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (context, path) = match &segments[..] {
@@ -78,10 +78,29 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<String> {
     let client = text(&parts, header::HeaderName::from_static("confluent-client-version")).unwrap_or_default();
     let query = Query { parameters, context, skips_map_entries: client.starts_with("javascript/") };
     let is_text = route.is_text();
-    Ok(match app.respond(Call { route, query }, session.as_deref()).await? {
-        Value::String(text) if is_text => text,
-        value => value.to_string(),
-    })
+    let changes = matches!(route, Route::Mutate(_));
+    match app.respond(Call { route, query }, session.as_deref()).await? {
+        // A change has taken effect, so it must not be reported as refused.
+        Reply::Json(value) if changes => Ok(value.to_string().into()),
+        Reply::Json(Value::String(text)) if is_text => reply::of_text(&app.responses, text),
+        Reply::Json(value) => reply::of_text(&app.responses, value.to_string()),
+        Reply::Entries(versions) => Ok(reply::of_entries(&app.responses, versions)),
+    }
+}
+
+/// `None` if everyone may do everything. A password or token takes precedence over a certificate.
+async fn authenticate(app: &App, parts: &Parts) -> Result<Option<Arc<Session>>> {
+    let authorization = text(parts, header::AUTHORIZATION);
+    let certificate = parts.extensions.get::<PeerCertificate>();
+    match (&app.logins, &app.certificate_logins) {
+        (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => logins.authenticate(authorization).await.map(Some),
+        (Some(logins), None) => logins.authenticate(authorization).await.map(Some),
+        (_, Some(logins)) => {
+            let peer = parts.extensions.get::<SocketAddr>().expect("the server adds the peer's address");
+            logins.authenticate(certificate, peer.ip()).await.map(Some)
+        }
+        (None, None) => Ok(None),
+    }
 }
 
 /// The permit stands for the body's memory until the response is ready.
@@ -125,12 +144,14 @@ fn check_headers(parts: &Parts, body: &[u8]) -> Result<()> {
     }
 }
 
-fn response(result: Result<String>, content_type: &'static str) -> Response<Body> {
-    let (status, text) = match result {
-        Ok(text) => (200, text),
-        Err(failure) => (failure.code.status(), json!({ "error_code": failure.code as u16, "message": failure.message }).to_string()),
+fn response(result: Result<Body>, content_type: &'static str) -> Response<Body> {
+    let (status, body) = match result {
+        Ok(body) => (200, body),
+        Err(failure) => {
+            (failure.code.status(), json!({ "error_code": failure.code as u16, "message": failure.message }).to_string().into())
+        }
     };
-    let mut response = Response::new(Body::from(text));
+    let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(status).expect("every code starts with a status");
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -1,6 +1,7 @@
 //! The REST API: reads a request, checks the user's permission, and runs its route against the current state.
 
 mod http;
+mod reply;
 mod route;
 
 use std::collections::HashSet;
@@ -12,6 +13,8 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::http::{MAX_BUFFERED_BYTES, serve};
+pub(crate) use self::reply::MAX_RESPONSE_BYTES;
+use self::reply::Reply;
 use self::route::{Mutation, Read, Route};
 use crate::App;
 use crate::access::Session;
@@ -32,10 +35,10 @@ struct Call {
 }
 
 impl App {
-    async fn respond(self: &Arc<Self>, mut call: Call, session: Option<&Session>) -> Result<Value> {
+    async fn respond(self: &Arc<Self>, mut call: Call, session: Option<&Session>) -> Result<Reply> {
         match call.route {
-            Route::Constant(value) => return Ok(value),
-            Route::ClusterId => return Ok(cluster_scope(&self.store.cluster_id().await?)),
+            Route::Constant(value) => return Ok(Reply::Json(value)),
+            Route::ClusterId => return Ok(Reply::Json(cluster_scope(&self.store.cluster_id().await?))),
             Route::Read(_) | Route::Mutate(_) => {}
         }
         let may_fall_back = call.route.is_immutable() && self.store.confirmed_at().is_some();
@@ -52,7 +55,7 @@ impl App {
         let Call { route, query } = call;
         let workers = if route.schema().is_some() || query.get("format").is_some() { &self.parsers } else { &self.readers };
         match route {
-            Route::Mutate(mutation) => self.mutate(mutation, query, state, session).await,
+            Route::Mutate(mutation) => self.mutate(mutation, query, state, session).await.map(Reply::Json),
             Route::Read(read) => {
                 let response = self.work(workers, state, move |rules| {
                     read.run(rules, &query, &|subject| visible.as_ref().is_none_or(|it| it.contains(subject)))

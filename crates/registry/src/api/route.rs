@@ -4,6 +4,7 @@ use milena_client::admin::AclOperation;
 use milena_schema::Guid;
 use serde_json::{Value, json};
 
+use super::reply::Reply;
 use crate::failure::{Code, Result};
 use crate::rules::{Change, Query, Rules, SchemaRequest, Selector, alias_target};
 use crate::state::{Members, State};
@@ -221,11 +222,11 @@ impl Route {
 }
 
 impl Read {
-    pub(super) fn run(&self, rules: &Rules<'_>, query: &Query, is_visible: &dyn Fn(&str) -> bool) -> Result<Value> {
-        match self {
+    pub(super) fn run(&self, rules: &Rules<'_>, query: &Query, is_visible: &dyn Fn(&str) -> bool) -> Result<Reply> {
+        let value = match self {
             Self::Root => Ok(json!({})),
             Self::Subjects => rules.subjects(query, is_visible),
-            Self::Schemas => rules.schemas(query, is_visible),
+            Self::Schemas => return rules.schemas(query, is_visible).map(Reply::Entries),
             Self::Contexts => rules.contexts(query, is_visible),
             Self::ById(id, IdView::Entry) => rules.by_id(*id, query, is_visible),
             Self::ById(id, IdView::Text) => Ok(rules.by_id(*id, query, is_visible)?["schema"].take()),
@@ -241,7 +242,8 @@ impl Read {
             Self::Test(subject, selector, request) => rules.test(subject, *selector, request, query),
             Self::Config(scope) => rules.config(scope, query.flag("defaultToGlobal")),
             Self::Mode(scope) => rules.mode(scope, query.flag("defaultToGlobal")),
-        }
+        };
+        value.map(Reply::Json)
     }
 }
 

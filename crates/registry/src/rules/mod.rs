@@ -17,7 +17,7 @@ use milena_schema::Schema;
 use serde_json::Value;
 
 pub(crate) use self::configure::{Level, alias_target};
-pub(crate) use self::read::{Deleted, Query};
+pub(crate) use self::read::{Deleted, Query, entry};
 pub(crate) use self::register::SchemaRequest;
 use crate::failure::{Code, Failure, Result};
 use crate::lock;

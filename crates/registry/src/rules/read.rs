@@ -68,16 +68,20 @@ impl Query {
 
     /// Applies `offset` and `limit`. A negative limit is no limit.
     fn page<T: Into<Value>>(&self, items: impl IntoIterator<Item = T>) -> Result<Value> {
+        Ok(self.window(items)?.collect())
+    }
+
+    fn window<T>(&self, items: impl IntoIterator<Item = T>) -> Result<impl Iterator<Item = T>> {
         let number = |name: &str, default: usize| match self.get(name).map(str::parse::<i64>) {
             None => Ok(default),
             Some(Ok(number)) => Ok(usize::try_from(number).unwrap_or(default)),
             Some(Err(_)) => Err(Code::BadRequest.because(format_args!("The parameter {name} is not a number"))),
         };
-        Ok(items.into_iter().skip(number("offset", 0)?).take(number("limit", usize::MAX)?).collect())
+        Ok(items.into_iter().skip(number("offset", 0)?).take(number("limit", usize::MAX)?))
     }
 }
 
-pub(super) fn entry(version: &Version) -> Members {
+pub(crate) fn entry(version: &Version) -> Members {
     let Ok(Value::Object(mut members)) = serde_json::to_value(version.value()) else { unreachable!("a struct is serialized as an object") };
     members.insert("guid".to_owned(), version.stored.guid.to_string().into());
     members.extend((version.timestamp >= 0).then(|| ("ts".to_owned(), version.timestamp.into())));
@@ -114,20 +118,15 @@ impl<'a> Rules<'a> {
         )
     }
 
-    pub(crate) fn schemas(&self, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
-        struct Lazy<'v>(&'v Version);
-        impl From<Lazy<'_>> for Value {
-            fn from(lazy: Lazy<'_>) -> Self {
-                entry(lazy.0).into()
-            }
-        }
+    pub(crate) fn schemas(&self, query: &Query, is_visible: Visible<'_>) -> Result<Vec<Arc<Version>>> {
         let (prefix, deleted, is_latest_only) = (query.prefix(""), query.deleted(), query.flag("latestOnly"));
         let subjects = self.state.subjects().filter(|subject| subject::has_prefix(subject, &prefix) && is_visible(subject));
-        query.page(subjects.flat_map(|subject| {
+        let listed = query.window(subjects.flat_map(|subject| {
             let versions = || self.state.versions(subject).filter(move |version| deleted.includes(version));
             let first = versions().next_back().filter(|_| is_latest_only).map_or(i32::MIN, |latest| latest.number);
-            versions().filter(move |version| version.number >= first).map(|version| Lazy(version))
-        }))
+            versions().filter(move |version| version.number >= first)
+        }))?;
+        Ok(listed.cloned().collect())
     }
 
     /// A context is visible if its prefix or one of its subjects is.

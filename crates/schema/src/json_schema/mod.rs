@@ -36,12 +36,25 @@ const MAX_CHECKED_PATTERN_BYTES: usize = 4 << 20;
 /// With more patterns than this, each gets a small cache instead of the default of 2 MiB.
 const FEW_PATTERNS: usize = 8;
 const SMALL_CACHE_BYTES: usize = 32 << 10;
+/// How often one match may backtrack in a process with other duties. Elsewhere, the library's default of a million applies.
+pub(crate) const BOUNDED_BACKTRACKS: usize = 10_000;
 
 pub(crate) struct JsonSchema {
     documents: Arc<Documents>,
     patterns: OnceLock<Arc<Patterns>>,
     expansion: OnceLock<Result<usize>>,
     validator: OnceLock<Result<Validator>>,
+    bounded_validator: OnceLock<Result<Validator>>,
+}
+
+/// What a validator is built for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    Payloads,
+    /// Payloads, with at most [`BOUNDED_BACKTRACKS`].
+    BoundedPayloads,
+    /// Checking a schema whose patterns are too costly to compile.
+    WithoutPatterns,
 }
 
 /// The schema itself, and then its references.
@@ -60,6 +73,8 @@ struct Patterns {
     /// What the validator gets for each. An invalid pattern stays as it is, so that the validator reports it.
     rewritten: HashMap<String, String>,
     compiled_bytes: usize,
+    /// How many of them backtrack.
+    backtracking: usize,
 }
 
 /// The documents as the validator gets them.
@@ -78,9 +93,15 @@ impl JsonSchema {
                 .push(Document::parse(source.name, source.text).map_err(|error| error.context(format_args!("reference {}", source.name)))?);
         }
         let documents = Arc::new(Documents(documents));
-        let schema = Self { documents, patterns: OnceLock::new(), expansion: OnceLock::new(), validator: OnceLock::new() };
+        let schema = Self {
+            documents,
+            patterns: OnceLock::new(),
+            expansion: OnceLock::new(),
+            validator: OnceLock::new(),
+            bounded_validator: OnceLock::new(),
+        };
         if origin == Origin::New {
-            schema.build(schema.pattern_bytes() > MAX_CHECKED_PATTERN_BYTES)?;
+            schema.build(if schema.pattern_bytes() > MAX_CHECKED_PATTERN_BYTES { Usage::WithoutPatterns } else { Usage::Payloads })?;
         }
         Ok(schema)
     }
@@ -98,12 +119,17 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, payload: &[u8]) -> Result<()> {
-        let UniqueMembers(value) = serde_json::from_slice(payload).map_err(|error| Error::data(format_args!("invalid JSON: {error}")))?;
-        self.validator()?.validate(&value).map_err(|error| {
-            // The message may reach a broker's log, which must not hold the record's data.
-            let (path, problem) = (error.instance_path().to_string(), Error::data(error.masked()));
-            path.rsplit('/').filter(|part| !part.is_empty()).fold(problem, Error::within)
-        })
+        validate(self.validator()?, payload)
+    }
+
+    /// Also fails if a match backtracks more than [`BOUNDED_BACKTRACKS`] times.
+    pub(crate) fn validate_bounded(&self, payload: &[u8]) -> Result<()> {
+        validate(self.bounded_validator.get_or_init(|| self.build(Usage::BoundedPayloads)).as_ref().map_err(Error::clone)?, payload)
+    }
+
+    /// How many distinct patterns need the backtracking engine.
+    pub(crate) fn backtracking_patterns(&self) -> usize {
+        self.patterns().backtracking
     }
 
     /// The memory that compiling all patterns needs.
@@ -121,23 +147,38 @@ impl JsonSchema {
     }
 
     fn validator(&self) -> Result<&Validator> {
-        self.validator.get_or_init(|| self.build(false)).as_ref().map_err(Error::clone)
+        self.validator.get_or_init(|| self.build(Usage::Payloads)).as_ref().map_err(Error::clone)
     }
 
-    fn build(&self, blanks_patterns: bool) -> Result<Validator> {
+    fn build(&self, usage: Usage) -> Result<Validator> {
         self.expansion()?;
+        let blanks_patterns = usage == Usage::WithoutPatterns;
         let references = References { documents: Arc::clone(&self.documents), patterns: Arc::clone(self.patterns()), blanks_patterns };
         let mut options =
             jsonschema::options().with_draft(self.documents.0[0].draft).with_base_uri(BASE_URI).should_validate_formats(false);
+        let mut matching = PatternOptions::fancy_regex();
         if references.patterns.rewritten.len() > FEW_PATTERNS {
-            options = options.with_pattern_options(PatternOptions::fancy_regex().dfa_size_limit(SMALL_CACHE_BYTES));
+            matching = matching.dfa_size_limit(SMALL_CACHE_BYTES);
         }
+        if usage == Usage::BoundedPayloads {
+            matching = matching.backtrack_limit(BOUNDED_BACKTRACKS);
+        }
+        options = options.with_pattern_options(matching);
         let root = references.value(0);
         options.with_retriever(references).build(&root).map_err(|error| match error.instance_path().to_string() {
             path if path.is_empty() => Error::schema(error.to_string().replace(BASE_URI, "")),
             path => Error::schema(format_args!("at #{path}: {error}")),
         })
     }
+}
+
+fn validate(validator: &Validator, payload: &[u8]) -> Result<()> {
+    let UniqueMembers(value) = serde_json::from_slice(payload).map_err(|error| Error::data(format_args!("invalid JSON: {error}")))?;
+    validator.validate(&value).map_err(|error| {
+        // The message may reach a broker's log, which must not hold the record's data.
+        let (path, problem) = (error.instance_path().to_string(), Error::data(error.masked()));
+        path.rsplit('/').filter(|part| !part.is_empty()).fold(problem, Error::within)
+    })
 }
 
 impl Document {
@@ -204,6 +245,7 @@ impl Patterns {
         match if self.compiled_bytes > patterns::MAX_BYTES { Err(Unusable::TooCostly) } else { Pattern::parse(text) } {
             Ok(pattern) => {
                 self.compiled_bytes += pattern.compiled_bytes();
+                self.backtracking += usize::from(pattern.backtracks);
                 self.rewritten.insert(text.to_owned(), pattern.ecma.into_owned());
             }
             Err(Unusable::Invalid) => {}

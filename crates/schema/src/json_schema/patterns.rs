@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use fancy_regex::Expr;
+use fancy_regex::{Assertion, Expr};
 use jsonschema_regex::{Search, is_valid_ecma_regex, search_form, to_rust_regex};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
@@ -34,6 +34,8 @@ pub(super) struct Pattern<'a> {
     pub(super) rust: String,
     /// The memory of its automata.
     pub(super) state_bytes: usize,
+    /// Whether matching needs the backtracking engine, and so can take more than linear time.
+    pub(super) backtracks: bool,
 }
 
 pub(super) enum Unusable {
@@ -56,8 +58,8 @@ impl<'a> Pattern<'a> {
 
     fn of_ecma(ecma: Cow<'a, str>) -> Option<Self> {
         let rust = to_rust_regex(&ecma).ok()?.into_owned();
-        let state_bytes = of_expression(&Expr::parse_tree(&rust).ok()?.expr)?;
-        Some(Self { ecma, rust, state_bytes })
+        let expression = Expr::parse_tree(&rust).ok()?.expr;
+        Some(Self { ecma, state_bytes: of_expression(&expression)?, backtracks: backtracks(&expression), rust })
     }
 
     /// The memory that the validator needs for it.
@@ -99,6 +101,15 @@ fn from_java(text: &str) -> String {
         (after_class, rest) = (is_class(token), next);
     }
     out
+}
+
+fn backtracks(expression: &Expr) -> bool {
+    match expression {
+        Expr::Empty | Expr::Any { .. } | Expr::Literal { .. } | Expr::Delegate { .. } => false,
+        Expr::Assertion(assertion) => !matches!(assertion, Assertion::StartText | Assertion::EndText),
+        Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => expression.children_iter().any(backtracks),
+        _ => true,
+    }
 }
 
 /// `None` if a class is invalid.

@@ -114,8 +114,8 @@ fn costly_schemas_are_recognized_before_the_work() {
     let branches: Vec<String> = (0..5000).map(|at| format!(r#"{{"minimum":{}}}"#, 5000 - at)).collect();
     let wide = parse(Format::Json, &format!(r#"{{"items":{{"anyOf":[{}]}}}}"#, branches.join(",")));
     let ones = |count: usize| format!("[{}1]", "1,".repeat(count)).into_bytes();
-    assert!(cost::check_validation(&wide, &ones(100_000)).is_err_and(is_too_large));
-    assert_eq!(cost::check_validation(&wide, &ones(5000)), Ok(()));
+    assert!(cost::validate(&wide, &ones(100_000), &[]).is_err_and(is_too_large));
+    assert_eq!(cost::validate(&wide, &ones(5000), &[]), Ok(()));
 }
 
 #[test]
@@ -190,4 +190,22 @@ fn a_mutated_payload_decodes_if_it_is_valid() {
         }
         assert!(valid > 100);
     }
+}
+
+#[test]
+fn backtracking_is_bounded_for_each_string_and_payload() {
+    let schema = |text: &str| Schema::parse(Format::Json, text).unwrap();
+    let strings = |text: &str, count: usize| serde_json::to_vec(&vec![text; count]).unwrap();
+    // The first branch tries every way to split the letters, and then the second one matches.
+    let slow = schema(r#"{"items": {"pattern": "^(?:(a|a)*\\1b|a+)$"}}"#);
+    let long = strings(&"a".repeat(15), 1);
+    assert_eq!(slow.validate(&long, &[]), Ok(()));
+    assert!(cost::validate(&slow, &long, &[]).is_err_and(|error| error.to_string().contains("backtrack")));
+    assert_eq!(cost::validate(&slow, &strings("aa", 1000), &[]), Ok(()));
+    assert!(cost::validate(&slow, &strings("aa", 100_000), &[]).is_err_and(|error| error.kind() == ErrorKind::TooLarge));
+    let linear = schema(r#"{"items": {"pattern": "^(a|b)*\\d{0,3}.?$"}}"#);
+    assert_eq!(cost::validate(&linear, &strings("aa", 100_000), &[]), Ok(()));
+    // A match that was given up must not count as a mismatch.
+    let negated = schema(r#"{"items": {"not": {"pattern": "^(?:(a|a)*\\1b|a+)$"}}}"#);
+    assert!(cost::validate(&negated, &long, &[]).is_err());
 }

@@ -109,8 +109,13 @@ impl ServerTls {
     /// is empty if the subject is.
     pub fn user_of(&self, connection: &Connection) -> Result<Option<String>, UnmappedSubject> {
         let Some(certificate) = connection.peer_certificates().and_then(<[_]>::first) else { return Ok(None) };
+        self.user_of_certificate(certificate).map(Some)
+    }
+
+    /// The user name for a certificate in DER that a handshake has verified.
+    pub fn user_of_certificate(&self, certificate: &[u8]) -> Result<String, UnmappedSubject> {
         let subject = Identity::of(certificate).ok_or_else(|| UnmappedSubject(String::new()))?.subject;
-        self.rules.apply(&subject).filter(|name| !name.is_empty() || subject.is_empty()).map(Some).ok_or(UnmappedSubject(subject))
+        self.rules.apply(&subject).filter(|name| !name.is_empty() || subject.is_empty()).ok_or(UnmappedSubject(subject))
     }
 
     /// When the listener's certificate expires, in seconds since 1970.

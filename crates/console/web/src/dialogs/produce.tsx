@@ -41,6 +41,7 @@ export function Produce({ topic }: { topic: TopicSummary }) {
       value: valueFormat === "null" ? null : { [valueFormat]: value },
       headers: parsePairs(headers),
       partition: optionalNumber(partition),
+      skipSchema: Boolean(skipsSchema),
     });
     recordsChanged();
     return `Produced offset ${stored.offset} of partition ${stored.partition}.`;

@@ -7,11 +7,12 @@
 //! - A2: an offset is never guessed. If a leader does not report one, the plan fails.
 //! - A3: the headers of a dead letter are untrusted. A replay reads and writes only topics that its caller has allowed.
 //!
-//! Reading order: `partitions` and `reader`; then `offset_reset`, `dead_letters`, `link`, `storage` and `throttle`, which are independent;
+//! Reading order: `partitions` and `reader`; then `offset_reset`, `dead_letters`, `lag`, `link`, `storage` and `throttle`, which are independent;
 //! then `health`. `records` decodes record contents, and `units` the durations and sizes in options.
 
 pub mod dead_letters;
 pub mod health;
+pub mod lag;
 pub mod link;
 pub mod offset_reset;
 pub mod partitions;

@@ -19,6 +19,7 @@ pub mod process;
 pub mod store;
 mod sys;
 pub mod thread;
+pub mod usage;
 
 use std::sync::Arc;
 

@@ -1,10 +1,11 @@
 //! What every request can reach: the broker's shared rooms, and who asks.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use milena_engine::replica::fetch_session::FetchSessions;
@@ -20,7 +21,9 @@ use crate::cluster::forward::Patience;
 use crate::coordinator::Coordinator;
 use crate::link::Links;
 use crate::maintenance::Maintenance;
+use crate::observability::clients::Clients;
 use crate::observability::loggers::Loggers;
+use crate::observability::traffic::Traffic;
 use crate::replica::Replicas;
 
 /// One running broker: the state of the request handlers, and a handle to that of each lower layer.
@@ -39,6 +42,11 @@ pub struct Broker {
     pub(crate) access: Access,
     pub(crate) quotas: Quotas,
     pub(crate) links: Arc<Links>,
+    pub(crate) clients: Clients,
+    /// Of all topics. `None` without `milena.metrics.kafka.names`.
+    pub(crate) traffic: Option<Box<Traffic>>,
+    /// By listener. It holds one reference to its slots, and each of its connections another.
+    pub(crate) listener_slots: Mutex<BTreeMap<Arc<str>, Weak<()>>>,
     /// The groups that this broker coordinates.
     pub coordinator: Coordinator,
 }

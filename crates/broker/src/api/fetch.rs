@@ -59,6 +59,7 @@ use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
+use crate::observability::traffic::Traffic;
 use crate::replica::Replicas;
 use crate::replica::cold_reads::Searching;
 use crate::replica::partition::read::{Ask, Read, WakeOn};
@@ -733,7 +734,7 @@ pub(crate) fn apply_quotas(broker: &Broker, caller: &mut Caller, pending: &mut P
     if pending.follower.is_some() {
         return caller.meters().exempt();
     }
-    let bytes = || pending.items.iter().map(|item| item.found.bytes()).sum();
+    let bytes = pending.items.iter().map(|item| item.found.bytes()).sum();
     let delay = caller.meters().admit_fetch(&broker.node, bytes).err();
     pending.is_over_quota = delay.is_some();
     pending.throttle_time_ms = caller.meters().throttle(broker, delay.unwrap_or_default());
@@ -757,6 +758,9 @@ pub(crate) fn finish(
     scratch.response.throttle_time_ms = pending.throttle_time_ms;
     if !pending.is_over_quota {
         count(&broker.replicas, &pending);
+        if let Some(all) = &broker.traffic {
+            count_traffic(all, &pending);
+        }
         fill(&broker.replicas, &mut pending, scratch, output);
     } else if let Some(session) = pending.session.take_if(|session| !session.is_incremental()) {
         // A session begins with a response that has every partition. The client opens a new one.
@@ -810,6 +814,18 @@ fn count(replicas: &Replicas, pending: &PendingFetch) {
             Found::Refused(error) => replicas.node.metrics.errors.count(*error),
             Found::NotYet => replicas.node.metrics.errors.count(ErrorCode::UnknownServerError),
         }
+    }
+}
+
+fn count_traffic(all: &Traffic, pending: &PendingFetch) {
+    for item in &pending.items {
+        let outcome = match &item.found {
+            Found::Read(_) | Found::Tiered(_) => Ok(if pending.follower.is_some() { 0 } else { item.found.bytes() }),
+            Found::Refused(error) => Err(*error),
+            Found::NotYet => Err(ErrorCode::UnknownServerError),
+        };
+        all.note_fetch(outcome);
+        item.hosted.iter().for_each(|topic| topic.traffic().note_fetch(outcome));
     }
 }
 

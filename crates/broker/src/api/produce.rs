@@ -61,6 +61,7 @@ use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
 use crate::cluster::NodeContext;
 use crate::observability::metrics::Metrics;
+use crate::observability::traffic::Traffic;
 use crate::replica::partition::role::{Tenure, Unacknowledged};
 use crate::replica::partition::table::HostedTopic;
 use crate::replica::partition::transactions::Origin;
@@ -315,6 +316,7 @@ pub(crate) fn begin(
                 check_compressed_records,
                 metrics: &broker.node.metrics,
                 node: &broker.node,
+                traffic: broker.traffic.as_deref(),
                 peer,
                 refused: &broker.refused_batches,
                 schemas: &broker.schema_validator,
@@ -326,6 +328,9 @@ pub(crate) fn begin(
                     refusal.records.truncate(scratch.validation.faults_left);
                     scratch.validation.faults_left -= refusal.records.len();
                     broker.node.metrics.produce_refused.increment();
+                    if denied.is_none() {
+                        count_traffic(ask.traffic, there, Err(refusal.error));
+                    }
                     broker.node.metrics.errors.count(refusal.error);
                     Outcome::Refused(refusal)
                 }
@@ -399,6 +404,8 @@ struct Ask<'a> {
     check_compressed_records: bool,
     metrics: &'a Metrics,
     node: &'a crate::cluster::NodeContext,
+    /// Of all topics, if Kafka's metrics are on.
+    traffic: Option<&'a Traffic>,
     peer: &'a SocketAddr,
     refused: &'a RefusedBatches,
     schemas: &'a InstalledValidator,
@@ -463,8 +470,10 @@ fn append(
         }
         appended => appended?,
     };
-    ask.metrics.produce_bytes.add(u64::try_from(length).unwrap_or(0));
-    ask.metrics.produce_records.add(u64::try_from(checked.header.records_count).unwrap_or(0));
+    let (bytes, records) = (u64::try_from(length).unwrap_or(0), u64::try_from(checked.header.records_count).unwrap_or(0));
+    ask.metrics.produce_bytes.add(bytes);
+    ask.metrics.produce_records.add(records);
+    count_traffic(ask.traffic, Some(hosted), Ok((bytes, records)));
     Ok(Outcome::Appended {
         partition: Arc::clone(partition),
         tenure,
@@ -473,6 +482,12 @@ fn append(
         stamped: appended.log_append_time,
         log_start: appended.log_start,
     })
+}
+
+fn count_traffic(all: Option<&Traffic>, topic: Option<&Arc<HostedTopic>>, outcome: Result<(u64, u64), ErrorCode>) {
+    let Some(all) = all else { return };
+    all.note_produce(outcome);
+    topic.inspect(|topic| topic.traffic().note_produce(outcome));
 }
 
 /// `left`: bytes that the request may still inflate.

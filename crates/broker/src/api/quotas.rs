@@ -26,6 +26,7 @@ use self::buckets::{Buckets, Owner};
 use super::access::{Operation, Resource};
 use super::context::{Broker, Context};
 use crate::cluster::NodeContext;
+use crate::observability::clients::Account;
 use crate::runtime::refusal::Refusal;
 
 /// Request time is counted in microseconds.
@@ -114,10 +115,15 @@ pub(crate) struct Meters {
     /// The previous fetch got an empty response and a throttle time.
     has_waited: bool,
     muted_until: Option<Monotonic>,
+    /// `None` before the first request.
+    account: Option<Account>,
 }
 
 impl Meters {
     pub(super) fn select(&mut self, broker: &Broker, user: &str, client_id: &[u8]) {
+        if !self.account.as_ref().is_some_and(|account| account.is_for(user, client_id)) {
+            self.account = Some(broker.clients.account(user, client_id));
+        }
         let generation = broker.node.cluster.published.generation();
         if generation == self.generation && self.client_id.as_deref().is_none_or(|known| known == client_id) {
             return;
@@ -161,6 +167,11 @@ impl Meters {
 
     /// Charges for work that is done, and returns the delay that this quota demands.
     pub(super) fn charge(&self, node: &NodeContext, kind: QuotaKind, amount: usize) -> Duration {
+        match (&self.account, kind) {
+            (Some(account), QuotaKind::Produce) => account.add_produced(amount as u64),
+            (Some(account), QuotaKind::Fetch) => account.add_fetched(amount as u64),
+            _ => {}
+        }
         let Some(meter) = self.of(kind) else { return Duration::ZERO };
         observed(node, kind, meter.charge(node, amount as f64))
     }
@@ -175,12 +186,13 @@ impl Meters {
     /// case, so that other consumers of the same quota cannot starve it.
     ///
     /// Errors: the delay after which they may be sent; nothing is charged.
-    pub(super) fn admit_fetch(&mut self, node: &NodeContext, bytes: impl FnOnce() -> u64) -> Result<(), Duration> {
+    pub(super) fn admit_fetch(&mut self, node: &NodeContext, bytes: u64) -> Result<(), Duration> {
         let has_waited = std::mem::take(&mut self.has_waited);
-        let Some(meter) = self.of(QuotaKind::Fetch) else { return Ok(()) };
-        let delay = if has_waited { Duration::ZERO } else { meter.with(node, |bucket, now| bucket.charge(now, 0.0)) };
+        let meter = self.of(QuotaKind::Fetch);
+        let delay = meter.filter(|_| !has_waited).map_or(Duration::ZERO, |meter| meter.with(node, |bucket, now| bucket.charge(now, 0.0)));
         if delay.is_zero() {
-            meter.charge(node, bytes() as f64);
+            meter.inspect(|meter| _ = meter.charge(node, bytes as f64));
+            self.account.iter().filter(|_| bytes > 0).for_each(|account| account.add_fetched(bytes));
             return Ok(());
         }
         self.has_waited = true;

@@ -172,6 +172,15 @@ fn respond(context: &Context<'_>, fetched: Fetched, acknowledged: &Acknowledged)
             data.records = Records::Bytes(bytes::Bytes::new());
         }
         bytes += data.records.size();
+        if let Some(all) = &context.broker.traffic {
+            all.note_fetch(Ok(data.records.size() as u64));
+            context
+                .replicas
+                .partitions
+                .hosted()
+                .by_id(partition.0)
+                .inspect(|topic| topic.traffic().note_fetch(Ok(data.records.size() as u64)));
+        }
         if let Some(hint) = leader_hint(context, partition, &[data.error_code, data.acknowledge_error_code]) {
             data.current_leader = LeaderIdAndEpoch { leader_id: hint.leader, leader_epoch: hint.epoch, ..Default::default() };
             response.node_endpoints.retain(|known| known.node_id != hint.leader);

@@ -21,7 +21,7 @@ const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Serves until it is dropped, which closes its connections.
 pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener) {
     let (scope, mut connections) = (Scope::controller(&broker.node), JoinSet::new());
-    let mut limits = ListenerLimits::new(&name);
+    let mut limits = ListenerLimits::new(&broker, &name);
     loop {
         let accepted = tokio::select! {
             biased;

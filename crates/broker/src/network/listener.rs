@@ -224,7 +224,7 @@ impl Drop for Entered {
 
 /// Takes connections until the broker stops, then waits until every one has ended.
 pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, census: Arc<Census>) {
-    let (mut connections, mut own_limits) = (JoinSet::new(), ListenerLimits::new(&name));
+    let (mut connections, mut own_limits) = (JoinSet::new(), ListenerLimits::new(&broker, &name));
     loop {
         let accepted = tokio::select! {
             biased;

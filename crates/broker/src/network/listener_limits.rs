@@ -1,11 +1,12 @@
 //! The connection limits of one listener, which apply in addition to the node's, and the eviction of stalled logins at a limit.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use milena_config::broker::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
 
 use super::listener::Pace;
+use crate::api::context::Broker;
 use crate::cluster::NodeContext;
 
 /// An evicted connection needs only to be polled, so the first pause is almost always enough.
@@ -32,8 +33,10 @@ pub(super) struct ListenerFull {
 }
 
 impl ListenerLimits {
-    pub(super) fn new(name: &Arc<str>) -> Self {
-        Self { name: Arc::clone(name), slots: Slot::default(), pace: Pace::default() }
+    pub(super) fn new(broker: &Broker, name: &Arc<str>) -> Self {
+        let slots = Slot::default();
+        broker.listener_slots.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::clone(name), Arc::downgrade(&slots));
+        Self { name: Arc::clone(name), slots, pace: Pace::default() }
     }
 
     /// Waits until the listener's `max.connection.creation.rate` admits another connection.

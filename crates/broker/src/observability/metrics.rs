@@ -26,8 +26,8 @@ use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
 use self::series::{
-    ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByLink, ByPartition, ByStore, ByTopic,
-    ByTransaction, Counts, Numbers, Series,
+    ByClient, ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByLink, ByPartition, ByStore,
+    ByTopic, ByTransaction, ByUser, Counts, Numbers, Series,
 };
 use self::versions::ByVersion;
 use crate::observability::pushed::Pushed;
@@ -116,6 +116,14 @@ metrics! {
     /// Bytes of a topic's record batches that were sent to consumers since startup. There is no record count, because batches are sent as
     /// stored.
     topic_fetch_bytes: Series<Counts, ByTopic> = "milena_topic_fetch_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec,topic=…";
+    /// Bytes of a user's Produce requests. Like the next three, it has series for the 20 with the most bytes in the last 5 to 10 minutes.
+    user_produce_bytes: Series<Counts, ByUser> = "milena_user_produce_bytes_total";
+    /// Bytes of record batches that were sent to a user's consumers.
+    user_fetch_bytes: Series<Counts, ByUser> = "milena_user_fetch_bytes_total";
+    /// Bytes of a client's Produce requests. Beyond 2,000 connected clients, further ones count as `(others)`.
+    client_produce_bytes: Series<Counts, ByClient> = "milena_client_produce_bytes_total";
+    /// Bytes of record batches that were sent to a client.
+    client_fetch_bytes: Series<Counts, ByClient> = "milena_client_fetch_bytes_total";
     /// Fetch sessions that are cached.
     fetch_sessions: Gauge = "milena_fetch_sessions", kafka "kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions";
 
@@ -281,15 +289,21 @@ metrics! {
     group_awaited: Series<Numbers, ByGroup> = "milena_group_awaited_members";
     /// Generation or epoch of a group; each rebalance raises it.
     group_epoch: Series<Numbers, ByGroup> = "milena_group_epoch";
-    /// Records between a group's committed offsets and the end of the partitions, summed over a topic, as `kafka-consumer-groups` counts
-    /// them.
+    /// Offsets between a group's committed offsets and the leaders' high watermarks, summed over a topic, as `kafka-consumer-groups` counts
+    /// them. A partition counts 0 if only markers and aborted records remain. Absent while the end of a partition is unknown.
     group_lag_records: Series<Numbers, ByGroupAndTopic> = "milena_group_lag_records";
     /// Age of the oldest record of a topic that a group has not committed, by the timestamp of its batch; 0 if the group has caught up.
+    /// Markers and aborted records do not count. While the lag of a partition is unknown, it is a lower bound or absent.
     group_lag_seconds: Series<Numbers, ByGroupAndTopic> = "milena_group_lag_seconds";
     /// Records between a group's committed offset and the end of a partition.
     group_partition_lag_records: Series<Numbers, ByGroupPartition> = "milena_group_partition_lag_records";
-    /// Partitions whose lag in seconds this scrape had no time to look up, so the reported lag is a lower bound. The next scrape starts
-    /// with them.
+    /// Partitions in which a group's lag in seconds is unknown: the leader or the object store did not respond in time, or the record has no
+    /// timestamp. Absent if there are none.
+    group_lag_unknown: Series<Numbers, ByGroupAndTopic> = "milena_group_lag_unknown_partitions";
+    /// Partitions of a topic in which a group has no committed offset, although it has one in others. Its lag does not include them. Absent
+    /// if there are none.
+    group_uncommitted: Series<Numbers, ByGroupAndTopic> = "milena_group_uncommitted_partitions";
+    /// The sum of `milena_group_lag_unknown_partitions`.
     group_lag_left_out: Gauge = "milena_group_lag_left_out_partitions";
     /// Offsets that groups committed.
     offset_commits: Counter = "milena_offset_commits_total", kafka "kafka.server:type=group-coordinator-metrics,name=offset-commit-count";
@@ -728,7 +742,8 @@ const OPENING: &str = "\
 Generated from the definitions in `crates/broker/src/observability/metrics.rs` by the test `the_reference_page_is_current`; edit those, not this page.
 
 Served in Prometheus' text format at `/metrics` on `metrics.listener`; `/health` returns 200 while the broker is serving and 503
-otherwise. A metric with a label has one series for each value that has occurred. *Kafka* names the equivalent Kafka metric.
+otherwise. A metric with a label has one series for each value that has occurred. *Kafka* names the nearest Kafka metric.
+The page also has the standard `process_*` metrics and, with an option, [Kafka's names](../manual/kafka-metrics.md).
 
 | Name | Kind | Label | Description | Kafka |
 | --- | --- | --- | --- | --- |
@@ -824,7 +839,13 @@ mod tests {
             let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let named: std::collections::BTreeSet<&str> = words.filter(|word| word.starts_with("milena_")).collect();
             assert!(named.len() >= least, "{file} names {} metrics", named.len());
-            let unknown: Vec<&&str> = named.iter().filter(|name| !known.contains(**name)).collect();
+            // The pages of Connect and the registry list their metrics without these prefixes.
+            let is_listed =
+                |name: &str, prefix: &str, page: &str| name.strip_prefix(prefix).is_some_and(|it| read(page).contains(&format!("`{it}")));
+            let is_other = |name: &str| {
+                is_listed(name, "milena_connect_", "manual/connect.md") || is_listed(name, "milena_registry_", "manual/schemas.md")
+            };
+            let unknown: Vec<&&str> = named.iter().filter(|name| !known.contains(**name) && !is_other(name)).collect();
             assert!(unknown.is_empty(), "{file} names what is no metric: {unknown:?}");
         }
         let headings: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("### Milena")).collect();

@@ -1,5 +1,6 @@
 //! Metrics, their HTTP endpoint, and log levels.
 
+pub(crate) mod clients;
 mod http_stream;
 mod log_targets;
 pub mod loggers;
@@ -7,3 +8,4 @@ pub mod metrics;
 pub mod metrics_listener;
 pub(crate) mod otlp;
 pub(crate) mod pushed;
+pub(crate) mod traffic;

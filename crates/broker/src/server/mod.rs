@@ -475,6 +475,9 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         scrub: Scrub::default(),
     });
     Ok(Broker {
+        clients: Default::default(),
+        traffic: node.config.settings.get(milena_config::broker::METRICS_KAFKA_NAMES).then(Box::default),
+        listener_slots: Default::default(),
         node,
         replicas,
         maintenance,

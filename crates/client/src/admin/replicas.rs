@@ -12,6 +12,8 @@ use milena_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogD
 use milena_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use milena_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use milena_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+use milena_protocol::messages::fetch_request::FetchRequest;
+use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 
 use super::routing::{by_topic, check, indexes_by_topic, routed};
@@ -152,6 +154,13 @@ impl Admin {
         let response = self.call(&self.node(broker).await?, request, Ok).await?;
         check(response.error_code, None)?;
         Ok(response.unknown_tagged_fields.into_iter().find(|field| field.tag == EXTENSION_TAG).map(|field| field.data))
+    }
+
+    /// Makes one attempt to send `request` to `broker`, in `max_version` at most.
+    #[doc(hidden)]
+    pub async fn fetch_once(&self, broker: i32, request: FetchRequest, max_version: i16) -> Result<FetchResponse> {
+        let route = Route { lane: Lane::Data, max_version, ..self.cluster.route(self.node(broker).await?) };
+        self.cluster.attempt(&route, |_| Ok(request)).await
     }
 
     /// Like [`Admin::call_storage_extension`], but makes one attempt of at most `limit` at `address`, whether or not metadata lists it.

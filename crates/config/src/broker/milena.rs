@@ -56,6 +56,9 @@ options! { MILENA_ROWS:
     /// Whether size, offsets and group lag are reported per partition. Otherwise they are reported per topic, so that 10,000 partitions do
     /// not produce a scrape of several megabytes.
     METRICS_PER_PARTITION: boolean "milena.metrics.per.partition" = "false", Any, Low, ReadOnly, Works, own;
+    /// Whether `/metrics` also has the names that the JMX exporter rules of Strimzi and Confluent give Kafka's metrics, so that existing
+    /// dashboards and alerts work. As in Kafka, that includes several series for each partition.
+    METRICS_KAFKA_NAMES: boolean "milena.metrics.kafka.names" = "false", Any, Medium, ReadOnly, Works, own;
     /// An HTTP proxy for requests to OAuth key sets and token endpoints: `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`. It takes
     /// a listener prefix.
     OAUTH_PROXY_URL: password "milena.oauth.proxy.url" = null, Any, Low, ReadOnly, Works, own;

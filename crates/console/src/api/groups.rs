@@ -9,12 +9,14 @@ use serde_json::{Value, json};
 
 use super::{Named, PAGE_SIZE, Paging, done, merged};
 use crate::failure::{Failure, Reply, Result};
-use crate::groups::{Cause, Group, add_lag, causes, open_transactions};
+use crate::groups::{Cause, Group, add_backlogs, add_lag, causes, open_transactions};
 use crate::session::User;
 use crate::{lock, monitor, now_ms};
 
 /// The protocol has no request for the groups of a topic, so each group has to be described.
 const MAX_GROUPS_SEARCHED: usize = 2000;
+/// A list checks whether a lag up to this size has only transaction markers and aborted records.
+const MAX_CHECKED_LAG: i64 = 1000;
 
 #[derive(Deserialize)]
 pub(super) struct Selection {
@@ -36,6 +38,7 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
         groups.push(loaded.unwrap_or_else(|_| Group::listed(listing)));
     }
     add_lag(admin, &mut groups).await?;
+    add_backlogs(admin, &mut groups, MAX_CHECKED_LAG).await;
     let rows = groups.iter().zip(errors).map(|(group, error)| {
         let identity = json!({ "id": group.id, "kind": group.kind, "state": group.state, "error": error });
         merged(identity, totals(group, Vec::new()))

@@ -1,7 +1,6 @@
 //! The lag over time of the groups that a user has opened.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 
 use milena_client::TopicPartition;
 use serde::Serialize;
@@ -22,8 +21,6 @@ struct History {
     points: VecDeque<LagPoint>,
     /// For each partition with waiting records: the committed offset, and when it was first seen.
     waiting: BTreeMap<TopicPartition, (Option<i64>, i64)>,
-    /// A committed offset and the timestamp of its record, so that a stalled group's records are fetched only once.
-    timestamps: BTreeMap<TopicPartition, (i64, i64)>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -70,28 +67,6 @@ impl LagHistories {
             position.stuck_ms = now_ms - since;
             history.waiting.insert(partition.clone(), (position.committed, since));
         }
-    }
-
-    /// Removes the ranges whose first timestamp is known, and returns those timestamps.
-    pub(super) fn take_known_timestamps(
-        &self,
-        group: &str,
-        ranges: &mut BTreeMap<TopicPartition, Range<i64>>,
-    ) -> BTreeMap<TopicPartition, Option<i64>> {
-        let mut known = BTreeMap::new();
-        for (partition, (offset, time)) in self.0.get(group).into_iter().flat_map(|history| &history.timestamps) {
-            if ranges.get(partition).is_some_and(|range| range.start == *offset) {
-                ranges.remove(partition);
-                known.insert(partition.clone(), Some(*time));
-            }
-        }
-        known
-    }
-
-    pub(super) fn remember_timestamps(&mut self, group: &Group, times: &BTreeMap<TopicPartition, Option<i64>>) {
-        let Some(history) = self.0.get_mut(&group.id) else { return };
-        let entries = times.iter().filter_map(|(name, time)| Some((name.clone(), (group.partitions.get(name)?.committed?, (*time)?))));
-        history.timestamps = entries.collect();
     }
 
     fn expire(&mut self, now_ms: i64) {

@@ -10,19 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use milena_admin::lag::{self, Backlog};
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing, OffsetSpec, TopicDescription};
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 pub(crate) use self::history::LagHistories;
 pub(crate) use self::stall::{Cause, causes, open_transactions};
 use crate::failure::Result;
 use crate::session::Session;
 use crate::survey::offsets;
-use crate::{lock, now_ms, records};
+use crate::{lock, now_ms};
 
-/// Lag in seconds costs a fetch for each partition, so only those with the most lag are measured.
-const MAX_TIMED_PARTITIONS: usize = 64;
+/// Limits the measurements of lag in time, of all sessions together.
+static TIMERS: Semaphore = Semaphore::const_new(2);
 const TIMING_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default, Serialize)]
@@ -62,9 +64,6 @@ pub(crate) struct Position {
     offline: bool,
     /// The client IDs of the members that have the partition; only a share group has several.
     owners: Vec<String>,
-    /// Whether the lag is known to consist of transaction markers only.
-    #[serde(skip)]
-    only_markers: bool,
     /// How long the committed offset has been seen unchanged while records were waiting.
     #[serde(skip)]
     stuck_ms: i64,
@@ -79,7 +78,7 @@ impl Group {
     pub(crate) async fn measure(session: &Session, id: &str) -> Result<Self> {
         let mut group = Self::load(&session.admin, id, None).await?;
         add_lag(&session.admin, std::slice::from_mut(&mut group)).await?;
-        group.add_lag_seconds(session).await;
+        add_backlogs(&session.admin, std::slice::from_mut(&mut group), i64::MAX).await;
         lock(&session.lag).record(now_ms(), &mut group);
         Ok(group)
     }
@@ -88,8 +87,10 @@ impl Group {
         self.partitions.keys().map(TopicPartition::topic).collect()
     }
 
+    /// `None` if a partition's lag is unknown, because a sum without it would hide lag.
     pub(crate) fn lag(&self) -> Option<i64> {
-        self.partitions.values().filter_map(|position| position.lag).reduce(i64::saturating_add)
+        let positions = self.partitions.values().filter(|position| position.committed.is_some() || position.lag.is_some());
+        positions.map(|position| position.lag).reduce(|sum, lag| Some(sum?.saturating_add(lag?))).flatten()
     }
 
     /// `None` if records are waiting and the age of none is known.
@@ -105,25 +106,6 @@ impl Group {
     pub(crate) fn is_share(&self) -> bool {
         self.kind == "Share"
     }
-
-    async fn add_lag_seconds(&mut self, session: &Session) {
-        let mut behind: Vec<_> = self.partitions.iter().filter(|(_, position)| position.is_behind()).collect();
-        behind.sort_by_key(|(_, position)| std::cmp::Reverse(position.lag));
-        behind.truncate(MAX_TIMED_PARTITIONS);
-        let mut ranges: BTreeMap<_, _> = behind.into_iter().filter_map(|(name, it)| Some((name.clone(), it.committed?..it.end?))).collect();
-        let mut times = lock(&session.lag).take_known_timestamps(&self.id, &mut ranges);
-        if !ranges.is_empty() {
-            times.extend(records::first_timestamps(&session.client, ranges, TIMING_TIMEOUT).await);
-        }
-        lock(&session.lag).remember_timestamps(self, &times);
-        for (partition, position) in &mut self.partitions {
-            position.only_markers = times.get(partition) == Some(&None);
-            position.lag_seconds = match times.get(partition) {
-                Some(Some(time @ 0..)) => Some((now_ms() - time).max(0) as f64 / 1000.0),
-                _ => (position.lag.is_some() && !position.is_behind()).then_some(0.0),
-            };
-        }
-    }
 }
 
 impl Position {
@@ -133,7 +115,7 @@ impl Position {
     }
 
     fn is_behind(&self) -> bool {
-        self.lag.is_some_and(|lag| lag > 0) && !self.only_markers
+        self.lag.is_some_and(|lag| lag > 0)
     }
 }
 
@@ -153,6 +135,28 @@ pub(crate) async fn add_lag(admin: &Admin, groups: &mut [Group]) -> Result<()> {
         position.lag = position.lag.or(position.end.zip(position.committed).map(|(end, committed)| (end - committed).max(0)));
     }
     Ok(())
+}
+
+/// Sets the lag in seconds of the partitions that are at most `max_lag` offsets behind. Where no record waits, the lag becomes 0.
+pub(crate) async fn add_backlogs(admin: &Admin, groups: &mut [Group], max_lag: i64) {
+    let place = |partition: &TopicPartition, position: &Position| {
+        position
+            .committed
+            .filter(|_| position.lag.is_some_and(|lag| (1..=max_lag).contains(&lag)))
+            .map(|offset| (partition.clone(), offset))
+    };
+    let places: Vec<_> = groups.iter().flat_map(|group| &group.partitions).filter_map(|(partition, it)| place(partition, it)).collect();
+    let backlogs = match tokio::time::timeout(TIMING_TIMEOUT, TIMERS.acquire()).await {
+        Ok(_permit) if !places.is_empty() => lag::backlogs(admin, &places, TIMING_TIMEOUT).await,
+        _ => BTreeMap::new(),
+    };
+    for (partition, position) in groups.iter_mut().flat_map(|group| &mut group.partitions) {
+        let backlog = place(partition, position).and_then(|place| backlogs.get(&place).copied());
+        if backlog == Some(Backlog::Empty) {
+            position.lag = Some(0);
+        }
+        position.lag_seconds = if position.lag == Some(0) { Some(0.0) } else { backlog.and_then(|backlog| backlog.seconds(now_ms())) };
+    }
 }
 
 /// Adds a point to the history of each group that the user has opened recently.

@@ -99,7 +99,6 @@ mod tests {
         for (state, position, expected) in [
             ("Stable", behind.clone(), &[][..]),
             ("Empty", Position { lag: Some(0), ..Position::default() }, &[]),
-            ("Empty", Position { only_markers: true, ..behind.clone() }, &[]),
             ("Empty", stuck.clone(), &["No members"]),
             ("Reconciling", behind, &["Rebalancing"]),
             ("Stable", Position { offline: true, ..Position::default() }, &["Offline partition"]),

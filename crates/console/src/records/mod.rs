@@ -12,7 +12,7 @@ mod page;
 pub(crate) mod scan;
 pub(crate) mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use milena_admin::dead_letters::{PRODUCER_DEFAULTS, Replayer};
 use milena_admin::reader::RecordReader;
 use milena_client::{
     ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord,
-    RecordMetadata, SeekTo, TopicPartition,
+    RecordMetadata, TopicPartition,
 };
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -45,9 +45,6 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above the topic's `max.message.bytes`, the broker refuses the record itself.
 const MAX_PRODUCED_BYTES: usize = 30 << 20;
 
-/// Limits the consumers that measure lag in time, of all sessions together.
-static TIMERS: Semaphore = Semaphore::const_new(2);
-
 pub(crate) async fn reader_permit(app: &App) -> Result<OwnedSemaphorePermit> {
     permit(&app.readers, format!("{MAX_READERS} searches, live tails and downloads")).await
 }
@@ -59,23 +56,6 @@ pub(crate) async fn tail_permit(app: &App) -> Result<OwnedSemaphorePermit> {
 pub(crate) async fn read_one(client: &ClientConfig, partition: TopicPartition, offset: i64) -> Result<ConsumerRecord> {
     let absent = Failure::not_found(format_args!("{partition} has no record at offset {offset}; it may have been deleted or compacted"));
     reader(client)?.read(&partition, offset).await?.ok_or(absent)
-}
-
-/// The timestamp of the first record in each range, or `None` for a range of only transaction markers. Omits the partitions that could
-/// not be read within `timeout`.
-pub(crate) async fn first_timestamps(
-    client: &ClientConfig,
-    ranges: BTreeMap<TopicPartition, std::ops::Range<i64>>,
-    timeout: Duration,
-) -> BTreeMap<TopicPartition, Option<i64>> {
-    let mut times = BTreeMap::new();
-    let Ok(_permit) = tokio::time::timeout(timeout, TIMERS.acquire()).await else { return times };
-    if let Ok(mut consumer) = consumer(client, IsolationLevel::ReadUncommitted, FETCH_WAIT) {
-        let note = |partition, record: Option<ConsumerRecord>| _ = times.insert(partition, record.map(|record| record.timestamp()));
-        // Reading needs a permission that the user may lack.
-        let _ = tokio::time::timeout(timeout, read_first(&mut consumer, ranges, note)).await;
-    }
-    times
 }
 
 /// Sends one record, and returns its partition and offset.
@@ -126,29 +106,4 @@ fn consumer_config(client: &ClientConfig, isolation: IsolationLevel, fetch_wait:
         .set("fetch.max.bytes", FETCH_BYTES.to_string())?
         .set("max.partition.fetch.bytes", PARTITION_FETCH_BYTES.to_string())?
         .set("fetch.max.wait.ms", fetch_wait.as_millis().to_string())
-}
-
-/// Passes the first record of each range to `found`.
-async fn read_first(
-    consumer: &mut Consumer,
-    mut ranges: BTreeMap<TopicPartition, std::ops::Range<i64>>,
-    mut found: impl FnMut(TopicPartition, Option<ConsumerRecord>),
-) -> Result<()> {
-    consumer.assign(ranges.keys().cloned())?;
-    ranges.iter().try_for_each(|(partition, range)| consumer.seek(partition, SeekTo::Offset(range.start)))?;
-    while !ranges.is_empty() {
-        for record in consumer.poll(POLL_TIMEOUT).await? {
-            if let Some((partition, _)) = ranges.remove_entry(record.topic_partition()) {
-                found(partition, Some(record));
-            }
-        }
-        for (partition, range) in ranges.clone() {
-            if consumer.position(&partition).await? >= range.end {
-                ranges.remove(&partition);
-                found(partition, None);
-            }
-        }
-        consumer.assign(ranges.keys().cloned())?;
-    }
-    Ok(())
 }

@@ -67,6 +67,10 @@ labelled! {
     ByPartition = "topic, partition";
     /// One for each partition that has an open transaction.
     ByTransaction = "topic, partition, producer_id";
+    /// One for each of the busiest users.
+    ByUser = "user";
+    /// One for each of the busiest pairs of a user and a client ID.
+    ByClient = "user, client_id";
     /// One for each cluster link.
     ByLink = "link";
     /// One for each log directory.

@@ -106,6 +106,16 @@ impl Partition {
 
     /// The bytes that `ask` may have, and the aborted transactions among them, for a caller that looks into batches itself.
     pub(crate) async fn read_bytes(self: &Arc<Self>, replicas: &Replicas, ask: Ask) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
+        self.read_prefix(replicas, ask, u32::MAX).await
+    }
+
+    /// As [`Partition::read_bytes`], but copies at most `limit` bytes of a local segment, even if that ends within the first batch.
+    pub(crate) async fn read_prefix(
+        self: &Arc<Self>,
+        replicas: &Replicas,
+        ask: Ask,
+        limit: u32,
+    ) -> Result<(Vec<u8>, Vec<AbortedTransaction>), Refusal> {
         let mut read = match self.read_warm(replicas, ask) {
             Err(refusal) if refusal.error == ErrorCode::OffsetMovedToTieredStorage => return Box::pin(self.read_tier(replicas, ask)).await,
             read => read?,
@@ -117,7 +127,8 @@ impl Partition {
             read = self.read(replicas, ask)?;
         }
         let mut bytes = Vec::new();
-        if let Some(slice) = &read.slice {
+        if let Some(slice) = &mut read.slice {
+            slice.length = slice.length.min(limit);
             let warmed = replicas.cold_reads.warm(slice, slice.length.into()).await;
             warmed.and_then(|()| self.site().files.read(slice, &mut bytes)).map_err(|error| self.refuse_unreadable(replicas, &error))?;
         }

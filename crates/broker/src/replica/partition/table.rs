@@ -3,7 +3,7 @@
 //! Readers take the whole table as it is at one moment; a change of the metadata publishes a new one that shares all that did not change.
 //! Every request looks here, so a look writes to nothing that other threads look at.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use milena_config::TopicConfig;
@@ -11,6 +11,7 @@ use milena_engine::types::{PartitionIndex, TopicId};
 use rpds::RedBlackTreeMapSync;
 
 use super::{OutOfService, Partition};
+use crate::observability::traffic::Traffic;
 
 /// A topic of which this broker hosts partitions.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ pub struct HostedTopic {
     config: ArcSwap<TopicConfig>,
     /// By partition index; `None` where another broker hosts it, or it lies in a directory that was offline at the start.
     partitions: Vec<Option<Arc<Partition>>>,
+    /// Allocated on first use, and inherited by an entry that replaces this one.
+    traffic: OnceLock<Arc<Traffic>>,
 }
 
 /// Why a partition of a hosted topic cannot be asked here.
@@ -35,7 +38,7 @@ pub enum NotHere {
 
 impl HostedTopic {
     pub fn new(name: Arc<str>, id: TopicId, internal: bool, config: Arc<TopicConfig>, partitions: Vec<Option<Arc<Partition>>>) -> Self {
-        Self { name, id, internal, config: ArcSwap::new(config), partitions }
+        Self { name, id, internal, config: ArcSwap::new(config), partitions, traffic: OnceLock::new() }
     }
 
     pub fn partition(&self, index: PartitionIndex) -> Option<&Arc<Partition>> {
@@ -67,6 +70,10 @@ impl HostedTopic {
 
     pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().flatten()
+    }
+
+    pub(crate) fn traffic(&self) -> &Traffic {
+        self.traffic.get_or_init(Arc::default)
     }
 
     /// The options in force.
@@ -113,6 +120,9 @@ impl Table {
 
     /// Adds a topic, or replaces the one of the same name (which then has another id, or more partitions).
     pub fn insert(&self, topic: Arc<HostedTopic>) {
+        if let Some(traffic) = self.hosted().by_id(topic.id).and_then(|former| former.traffic.get()) {
+            topic.traffic.get_or_init(|| Arc::clone(traffic));
+        }
         self.current.rcu(|current| {
             let mut hosted = Hosted::clone(current);
             if let Some(former) = hosted.by_name.get(&topic.name)

@@ -1,66 +1,171 @@
 //! Groups: their states and members, and how far behind they are, in records and in seconds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_engine::group::{Committed, GroupId, TopicName, Watched};
-use milena_engine::types::{Now, Timestamp, TopicId};
+use milena_admin::lag::Backlog;
+use milena_engine::group::{Committed, GroupId, Watched};
+use milena_engine::metadata::{Image, Topic};
+use milena_engine::types::{Timestamp, TopicId};
 
-use super::lags::{Age, Lags, Place};
-use super::remote::Remote;
+use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
 use crate::cluster::NodeContext;
 use crate::observability::metrics::series::label;
-use crate::replica::partition::table::{Hosted, NotHere};
 
 /// Group ids that are taken from a shard at once.
 const IDS_AT_ONCE: usize = 256;
 
-/// One list for each series, and what their making needs.
+/// The groups at one moment. Their lag is measured for these offsets, whatever they commit meanwhile.
 #[derive(Debug, Default)]
-struct Lists {
+pub(super) struct Groups {
     kinds: BTreeMap<(&'static str, &'static str), usize>,
     state: Numbers,
     members: Numbers,
     awaited: Numbers,
     epoch: Numbers,
-    lag_records: Numbers,
-    partition_lag_records: Numbers,
-    /// Where each topic of each group lags.
-    behind: Vec<(Arc<str>, Vec<Place>)>,
+    uncommitted: Numbers,
+    /// For each topic of each group: the labels, and the committed offsets.
+    progress: Vec<(Arc<str>, Vec<Place>)>,
+    places: usize,
     left_out: usize,
 }
 
-/// Sets what is told of groups. Returns how many are left out.
-pub(super) fn look(broker: &Broker, limits: &Limits, lags: &mut Lags) -> usize {
-    let hosted = broker.replicas.partitions.hosted();
-    let mut lists = Lists::default();
-    for_each_group(broker, |id, group| lists.note(id, group, (&hosted, &lags.remote), limits));
-    let places = lists.behind.iter().flat_map(|(_, places)| places).copied();
-    let places = places.filter(|(topic, index, _)| hosted.by_id(*topic).is_some_and(|topic| topic.partition(*index).is_some()));
-    lags.look_up(
-        places,
-        limits,
-        || broker.node.now().monotonic,
-        |(topic, partition, offset)| hosted.by_id(topic)?.partition(partition)?.written_at(&broker.replicas, offset),
-    );
-    let left_out = lists.left_out;
-    lists.tell(&broker.node, lags);
-    left_out
+/// A group's lag in one topic.
+#[derive(Debug)]
+struct TopicLag {
+    /// `None` if the end of a partition is unknown, because a sum without it would hide lag.
+    records: Option<i64>,
+    oldest: Option<i64>,
+    unknown_partitions: usize,
 }
 
-/// The groups' positions in partitions that this broker does not host.
-pub(super) fn committed_elsewhere(broker: &Broker, limits: &Limits) -> BTreeSet<Place> {
-    let (hosted, mut places) = (broker.replicas.partitions.hosted(), BTreeSet::new());
-    for_each_group(broker, |_, group| {
-        for (topic, committed) in group.committed.iter().filter_map(|(name, committed)| Some((hosted.by_name(name.as_str())?, committed))) {
-            let elsewhere = committed.iter().filter(|one| topic.find(one.partition).err() == Some(NotHere::Elsewhere));
-            let room = limits.group_topics.saturating_sub(places.len());
-            places.extend(elsewhere.take(room).map(|one| (topic.id, one.partition, one.offset)));
+impl Groups {
+    pub(super) fn collect(broker: &Broker, limits: &Limits) -> Self {
+        let (image, mut groups) = (broker.node.image(), Self::default());
+        for_each_group(broker, |id, group| groups.note(&image, id, group, limits));
+        groups
+    }
+
+    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
+        self.progress.iter().flat_map(|(_, places)| places).copied()
+    }
+
+    /// Sets the metrics of groups. Returns how many series are left out.
+    pub(super) fn report(mut self, node: &NodeContext, limits: &Limits, lags: &Lags) -> usize {
+        self.report_topics(node, lags);
+        self.report_partitions(node, limits, lags);
+        let metrics = &node.metrics;
+        let kind = |((kind, state), count): (&(&str, &str), &usize)| (format!("type=\"{kind}\",state=\"{state}\"").into(), *count as f64);
+        metrics.groups.set(self.kinds.iter().map(kind).collect());
+        metrics.group_state.set(self.state);
+        metrics.group_members.set(self.members);
+        metrics.group_awaited.set(self.awaited);
+        metrics.group_epoch.set(self.epoch);
+        metrics.group_uncommitted.set(self.uncommitted);
+        self.left_out
+    }
+
+    fn note(&mut self, image: &Image, id: &GroupId, group: &Watched, limits: &Limits) {
+        *self.kinds.entry((group.kind.name(), group.state)).or_default() += 1;
+        if self.members.len() >= limits.groups || id.as_str().len() > limits.label_bytes {
+            self.left_out += 1;
+            return;
         }
-    });
-    places
+        let label: Arc<str> = label("group", id.as_str()).into();
+        let state = format!("{label},type=\"{}\",state=\"{}\"", group.kind.name(), group.state);
+        self.state.push((state.into(), 1.0));
+        self.members.push((Arc::clone(&label), group.members as f64));
+        self.awaited.push((Arc::clone(&label), group.awaited as f64));
+        self.epoch.push((Arc::clone(&label), f64::from(group.epoch)));
+        for (name, committed) in &group.committed {
+            // A topic that has been deleted has no lag.
+            let Some(topic) = image.topic(name.as_str()) else { continue };
+            if self.progress.len() >= limits.group_topics || self.places + committed.len() > limits.committed_offsets {
+                self.left_out += 1;
+                continue;
+            }
+            self.note_topic(&label, topic, committed);
+        }
+    }
+
+    fn note_topic(&mut self, group: &str, topic: &Topic, committed: &[Committed]) {
+        // An offset may be of an earlier topic with this name.
+        let is_current =
+            |one: &&Committed| (one.topic_id == TopicId::NONE || one.topic_id == topic.id) && topic.partitions.contains_key(&one.partition);
+        let places: Vec<Place> = committed.iter().filter(is_current).map(|one| ((topic.id, one.partition), one.offset)).collect();
+        if places.is_empty() {
+            return;
+        }
+        let labels: Arc<str> = format!("{group},{}", label("topic", &topic.name)).into();
+        if places.len() < topic.partitions.size() {
+            self.uncommitted.push((Arc::clone(&labels), (topic.partitions.size() - places.len()) as f64));
+        }
+        self.places += places.len();
+        self.progress.push((labels, places));
+    }
+
+    fn report_topics(&mut self, node: &NodeContext, lags: &Lags) {
+        let [mut records, mut seconds, mut unknown] = [const { Numbers::new() }; 3];
+        let (now, mut unknown_partitions) = (node.now().wall, 0);
+        for (labels, places) in &self.progress {
+            let lag = TopicLag::of(lags, places);
+            records.extend(lag.records.map(|records| (Arc::clone(labels), records as f64)));
+            seconds.extend(lag.seconds(now).map(|seconds| (Arc::clone(labels), seconds)));
+            unknown.extend((lag.unknown_partitions > 0).then(|| (Arc::clone(labels), lag.unknown_partitions as f64)));
+            unknown_partitions += lag.unknown_partitions;
+            self.left_out += usize::from(lag.records.is_none());
+        }
+        let metrics = &node.metrics;
+        metrics.group_lag_records.set(records);
+        metrics.group_lag_seconds.set(seconds);
+        metrics.group_lag_unknown.set(unknown);
+        metrics.group_lag_left_out.set_count(unknown_partitions);
+    }
+
+    fn report_partitions(&mut self, node: &NodeContext, limits: &Limits, lags: &Lags) {
+        let mut series = Numbers::new();
+        for (labels, places) in self.progress.iter().filter(|_| limits.partitions > 0) {
+            for (((_, index), _), lag) in places.iter().filter_map(|place| Some((place, records(lags, *place)?))) {
+                if series.len() < limits.group_topics.min(limits.partitions) {
+                    series.push((format!("{labels},partition=\"{index}\"").into(), lag as f64));
+                } else {
+                    self.left_out += 1;
+                }
+            }
+        }
+        node.metrics.group_partition_lag_records.set(series);
+    }
+}
+
+impl TopicLag {
+    fn of(lags: &Lags, places: &[Place]) -> Self {
+        let mut lag = Self { records: Some(0), oldest: None, unknown_partitions: 0 };
+        for place in places {
+            lag.records = lag.records.zip(records(lags, *place)).map(|(sum, more)| sum.saturating_add(more));
+            match lags.backlog(*place) {
+                Some(Backlog::Empty) => {}
+                Some(Backlog::Since(timestamp)) => lag.oldest = Some(lag.oldest.map_or(timestamp, |oldest| oldest.min(timestamp))),
+                Some(Backlog::Undated) | None => lag.unknown_partitions += 1,
+            }
+        }
+        lag
+    }
+
+    /// With unknown partitions, it is a lower bound, or `None` instead of 0.
+    fn seconds(&self, now: Timestamp) -> Option<f64> {
+        let age = self.oldest.and_then(|oldest| Backlog::Since(oldest).seconds(now.get()));
+        age.or((self.unknown_partitions == 0).then_some(0.0))
+    }
+}
+
+/// The distance to the high watermark, as Kafka's tools count it, unless it is known to have no record.
+fn records(lags: &Lags, place @ (partition, committed): Place) -> Option<i64> {
+    let log = lags.log(partition)?;
+    let is_read = committed.get() >= log.start && lags.backlog(place) == Some(Backlog::Empty);
+    // A client may commit any number.
+    Some(if is_read { 0 } else { log.end.saturating_sub(committed.get()).max(0) })
 }
 
 fn for_each_group(broker: &Broker, mut visit: impl FnMut(&GroupId, &Watched)) {
@@ -79,116 +184,5 @@ fn for_each_group(broker: &Broker, mut visit: impl FnMut(&GroupId, &Watched)) {
                 break;
             }
         }
-    }
-}
-
-impl Lists {
-    fn note(&mut self, id: &GroupId, group: &Watched, logs: (&Hosted, &Remote), limits: &Limits) {
-        *self.kinds.entry((group.kind.name(), group.state)).or_default() += 1;
-        if self.members.len() >= limits.groups || id.as_str().len() > limits.label_bytes {
-            self.left_out += 1;
-            return;
-        }
-        let label: Arc<str> = label("group", id.as_str()).into();
-        let state = format!("{label},type=\"{}\",state=\"{}\"", group.kind.name(), group.state);
-        self.state.push((state.into(), 1.0));
-        self.members.push((Arc::clone(&label), group.members as f64));
-        self.awaited.push((Arc::clone(&label), group.awaited as f64));
-        self.epoch.push((Arc::clone(&label), f64::from(group.epoch)));
-        for (topic, committed) in &group.committed {
-            if self.lag_records.len() >= limits.group_topics {
-                self.left_out += 1;
-                continue;
-            }
-            self.note_topic(&label, topic, committed, logs, limits);
-        }
-    }
-
-    /// A topic that is not here any more has no lag; neither has what was committed for an earlier one of its name.
-    fn note_topic(
-        &mut self,
-        group: &str,
-        topic: &TopicName,
-        committed: &[Committed],
-        (hosted, remote): (&Hosted, &Remote),
-        limits: &Limits,
-    ) {
-        let Some(topic) = hosted.by_name(topic.as_str()) else { return };
-        let (mut records, mut behind, mut any) = (0_i64, Vec::new(), false);
-        let label = format!("{group},{}", label("topic", &topic.name));
-        for one in committed.iter().filter(|one| one.topic_id == TopicId::NONE || one.topic_id == topic.id) {
-            let (log_start, high_watermark) = match (topic.find(one.partition), remote.ends.get(&(topic.id, one.partition))) {
-                (Ok(partition), _) => (partition.log_start(), partition.high_watermark()),
-                (Err(NotHere::Elsewhere), Some(ends)) => *ends,
-                (Err(NotHere::Elsewhere), None) => {
-                    // A sum without this partition would hide lag.
-                    self.left_out += 1;
-                    return;
-                }
-                (Err(NotHere::Unknown), _) => continue,
-            };
-            // A group may have committed more than there is.
-            let lag = (high_watermark - one.offset).max(0);
-            any = true;
-            // A client may commit any number, also one far below 0.
-            records = records.saturating_add(lag);
-            // What retention took is not waited for. Where it took everything there is nothing to look at, until more comes.
-            let next = one.offset.max(log_start);
-            if next < high_watermark {
-                behind.push((topic.id, one.partition, next));
-            }
-            if self.partition_lag_records.len() < limits.group_topics.min(limits.partitions) {
-                let label = format!("{label},partition=\"{}\"", one.partition);
-                self.partition_lag_records.push((label.into(), lag as f64));
-            } else if limits.partitions > 0 {
-                self.left_out += 1;
-            }
-        }
-        if any {
-            let label: Arc<str> = label.into();
-            self.lag_records.push((Arc::clone(&label), records as f64));
-            self.behind.push((label, behind));
-        }
-    }
-
-    fn tell(self, node: &NodeContext, lags: &Lags) {
-        let metrics = &node.metrics;
-        let kind = |((kind, state), count): (&(&str, &str), &usize)| (format!("type=\"{kind}\",state=\"{state}\"").into(), *count as f64);
-        metrics.groups.set(self.kinds.iter().map(kind).collect());
-        metrics.group_state.set(self.state);
-        metrics.group_members.set(self.members);
-        metrics.group_awaited.set(self.awaited);
-        metrics.group_epoch.set(self.epoch);
-        metrics.group_lag_records.set(self.lag_records);
-        metrics.group_partition_lag_records.set(self.partition_lag_records);
-        let now = node.now();
-        let mut left_out = 0;
-        let mut seconds = Vec::with_capacity(self.behind.len());
-        for (label, places) in self.behind {
-            let (oldest, unseen) = oldest(lags, now, &places);
-            left_out += unseen;
-            seconds.extend(oldest.map(|oldest| (label, oldest)));
-        }
-        metrics.group_lag_seconds.set(seconds);
-        metrics.group_lag_left_out.set_count(left_out);
-    }
-}
-
-/// Seconds since the oldest of `places` was written, of those that are known, and how many nobody has looked at. `None`: it cannot be told.
-fn oldest(lags: &Lags, now: Now, places: &[Place]) -> (Option<f64>, usize) {
-    let (mut since, mut unknown, mut left_out) = (None, 0, 0);
-    for place in places {
-        match lags.remote.ages.get(place).copied().unwrap_or_else(|| lags.age(*place)) {
-            Age::Since(timestamp) => since = Some(since.map_or(timestamp, |so_far: Timestamp| so_far.min(timestamp))),
-            Age::Unknown => unknown += 1,
-            Age::LeftOut => left_out += 1,
-        }
-    }
-    // A producer's clock may be ahead of ours.
-    let age = |since: Timestamp| now.wall.get().saturating_sub(since.get()).max(0) as f64 / 1000.0;
-    match since {
-        Some(since) => (Some(age(since)), left_out),
-        None if unknown == 0 && left_out == 0 => (Some(0.0), 0),
-        None => (None, left_out),
     }
 }

@@ -1,6 +1,6 @@
 //! What somebody who scrapes is told beside the counters: connections, topics, logs, directories, groups and how far they lag.
 //!
-//! A scrape is made on a thread of its own, one at a time. So nothing of it is on a worker of the runtime, and what it reads of files may be cold.
+//! A scrape is made on a thread of its own, one at a time. So only the reads for lag (`lags`) are on a worker of the runtime.
 //! It takes the lock of one partition, or of one shard for one group, at a time, for memory only: appends and heartbeats meet it as they meet
 //! each other.
 //!
@@ -8,13 +8,15 @@
 //!
 //! Not here: counting (`metrics` and who does something), serving the text (`metrics_listener`).
 //!
-//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`, `transactions`, `health`.
+//! Reading order: this file, `topics`, `replication`, `groups`, `lags`, `remote`, `transactions`, `health`, `process`, `kafka_names`.
 
 mod cluster;
 mod groups;
 mod health;
+mod kafka_names;
 mod lags;
 mod links;
+mod process;
 mod remote;
 mod replication;
 mod shares;
@@ -25,14 +27,15 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::sync::{Arc, PoisonError, Weak};
 
+use arc_swap::ArcSwap;
 use milena_os::Os;
 use milena_os::thread::Worker;
+use milena_os::usage::Usage;
 
+use self::groups::Groups;
 use self::lags::Lags;
-use self::remote::Remote;
 use crate::api::context::Broker;
 use crate::network::listener::Census;
 use crate::observability::metrics::series::label;
@@ -46,7 +49,7 @@ type Numbers = Vec<(Arc<str>, f64)>;
 /// Scrapes that may wait for their turn; the listener takes no more connections.
 const WAITING_MAX: usize = 16;
 
-/// How much a scrape tells, and how long it may look for it.
+/// How much a scrape reports.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     /// Topics with series of their own.
@@ -59,22 +62,13 @@ struct Limits {
     group_topics: usize,
     /// Bytes of a label.
     label_bytes: usize,
-    /// Ages of records that are looked up in files.
-    lookups: usize,
-    /// How long they may be looked up.
-    lookup_time: Duration,
+    /// Committed offsets whose lag is measured.
+    committed_offsets: usize,
 }
 
 impl Limits {
-    const DEFAULT: Self = Self {
-        topics: 10_000,
-        partitions: 0,
-        groups: 1_000,
-        group_topics: 10_000,
-        label_bytes: 255,
-        lookups: 1_000,
-        lookup_time: Duration::from_secs(1),
-    };
+    const DEFAULT: Self =
+        Self { topics: 10_000, partitions: 0, groups: 1_000, group_topics: 10_000, label_bytes: 255, committed_offsets: 100_000 };
     /// Where partitions are named.
     const PARTITIONS: usize = 50_000;
 }
@@ -86,7 +80,8 @@ pub(crate) struct Scraper {
     census: Arc<Census>,
     worker: Worker,
     limits: Limits,
-    lags: Arc<Mutex<Lags>>,
+    /// Of the previous scrape.
+    lags: ArcSwap<Lags>,
 }
 
 impl Scraper {
@@ -97,32 +92,23 @@ impl Scraper {
             census,
             worker: os.worker("metrics", WAITING_MAX)?,
             limits: Limits { partitions, ..Limits::DEFAULT },
-            lags: Arc::default(),
+            lags: ArcSwap::default(),
         })
     }
 
     /// `None`: the broker is gone, or a scrape failed.
     pub(crate) async fn text(&self) -> Option<String> {
         let broker = self.broker.upgrade()?;
-        let (census, limits) = (Arc::clone(&self.census), self.limits);
-        let mut remote = Remote::default();
-        if broker.node.image().brokers().nth(1).is_some() {
-            let listing = Arc::clone(&broker);
-            let (committed, previous) = self
-                .run(move |lags| {
-                    (
-                        shares::add_elsewhere(&listing, &limits, groups::committed_elsewhere(&listing, &limits)),
-                        std::mem::take(&mut lags.remote),
-                    )
-                })
-                .await?;
-            remote = remote::ask(&broker.node, committed, previous).await;
-        }
-        self.run(move |lags| {
-            lags.remote = remote;
-            text(&broker, &census, lags, &limits)
-        })
-        .await
+        let (census, limits, listing) = (Arc::clone(&self.census), self.limits, Arc::clone(&broker));
+        let listed = self.worker.run(move || {
+            let groups = Groups::collect(&listing, &limits);
+            let places = groups.places().chain(shares::places(&listing, &limits)).collect();
+            (groups, places)
+        });
+        let (groups, places) = listed.await.ok()?;
+        let lags = Arc::new(Lags::measure(&broker.replicas, places, &self.lags.load_full()).await);
+        self.lags.store(Arc::clone(&lags));
+        self.worker.run(move || text(&broker, &census, (groups, &lags), &limits)).await.ok()
     }
 
     /// `None` if the broker is gone or the thread's queue is full.
@@ -131,26 +117,13 @@ impl Scraper {
         self.worker.run(move || health::readiness(&broker)).await.ok()
     }
 
-    /// Runs `scrape` on the thread, with what the last one has left of ages.
-    async fn run<T: Send + 'static>(&self, scrape: impl FnOnce(&mut Lags) -> T + Send + 'static) -> Option<T> {
-        let left = Arc::clone(&self.lags);
-        let made = self.worker.run(move || {
-            // Taken out: of a scrape that hangs in a disk nobody gets it back, and the next one begins anew.
-            let mut lags = std::mem::take(&mut *left.lock().unwrap_or_else(PoisonError::into_inner));
-            let made = scrape(&mut lags);
-            *left.lock().unwrap_or_else(PoisonError::into_inner) = lags;
-            made
-        });
-        made.await.ok()
-    }
-
     /// A disk hangs, and the thread may wait for it: another one goes on.
     pub(crate) fn replace_thread(&self) {
         crate::runtime::io_tracker::replace_thread(&self.worker);
     }
 }
 
-fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> String {
+fn text(broker: &Broker, census: &Census, (groups, lags): (Groups, &Lags), limits: &Limits) -> String {
     let began = broker.node.now().monotonic;
     let metrics = &broker.node.metrics;
     metrics.client_metrics.expire(began);
@@ -170,10 +143,17 @@ fn text(broker: &Broker, census: &Census, lags: &mut Lags, limits: &Limits) -> S
     let topics_left_out = topics::look(&broker.maintenance, limits, &mut directories);
     directories.tell(&broker.replicas);
     health::report(broker);
-    let groups_left_out = groups::look(broker, limits, lags) + shares::report(broker, limits, &lags.remote);
+    let groups_left_out = groups.report(&broker.node, limits, lags) + shares::report(broker, limits, lags);
     metrics.left_out.set_count(topics_left_out + groups_left_out + transactions::report(broker));
+    broker.clients.report(metrics, began);
+    let mut more = String::new();
+    let usage = Usage::now();
+    process::write(&mut more, metrics, &usage);
+    if broker.traffic.is_some() {
+        kafka_names::write(&mut more, broker, &usage);
+    }
     metrics.scrape_time.observe(broker.node.now().monotonic - began);
-    metrics.text()
+    metrics.text() + &more
 }
 
 /// What is found of each log directory while its partitions are looked at.
@@ -247,8 +227,8 @@ impl Directories {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::channel;
+    use std::time::Duration;
 
-    use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId};
     use tokio::sync::Notify;
 
     use super::*;
@@ -256,19 +236,14 @@ mod tests {
     #[tokio::test]
     async fn a_look_up_that_hangs_is_left_behind() {
         let worker = Worker::start("metrics", WAITING_MAX).expect("a thread");
-        let scraper = Scraper { broker: Weak::new(), census: Arc::default(), worker, limits: Limits::DEFAULT, lags: Arc::default() };
+        let scraper = Scraper { broker: Weak::new(), census: Arc::default(), worker, limits: Limits::DEFAULT, lags: ArcSwap::default() };
         let (disk, answers) = channel::<()>();
         let hangs = Arc::new(Notify::new());
         let hanging = {
             let hangs = Arc::clone(&hangs);
-            scraper.run(move |lags| {
-                let place = (TopicId([1; 16]), PartitionIndex(0), Offset(0));
-                let now = || Monotonic(Duration::ZERO);
-                lags.look_up([place].into_iter(), &Limits::DEFAULT, now, |_| {
-                    hangs.notify_one();
-                    let _ = answers.recv();
-                    None
-                });
+            scraper.worker.run(move || {
+                hangs.notify_one();
+                let _ = answers.recv();
             })
         };
         tokio::pin!(hanging);
@@ -277,8 +252,8 @@ mod tests {
             () = hangs.notified() => {}
         }
         scraper.replace_thread();
-        let next = tokio::time::timeout(Duration::from_secs(20), scraper.run(|_| "answered")).await;
-        assert_eq!(next, Ok(Some("answered")));
+        let next = tokio::time::timeout(Duration::from_secs(20), scraper.worker.run(|| "answered")).await;
+        assert_eq!(next.map(Result::ok), Ok(Some("answered")));
         drop(disk);
     }
 }

@@ -1,35 +1,29 @@
 //! Share groups: the lag of the share partitions that this broker coordinates, and the contents of those that it leads.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_engine::metadata::Image;
 use milena_engine::share::ShareKey;
 use milena_engine::types::Offset;
 
-use super::lags::Place;
-use super::remote::Remote;
+use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
 use crate::observability::metrics::series::label;
-use crate::replica::Replicas;
 
-/// Adds the partitions whose end offsets have to be asked of other brokers.
-pub(super) fn add_elsewhere(broker: &Broker, limits: &Limits, mut places: BTreeSet<Place>) -> BTreeSet<Place> {
+/// Places in the partitions whose end offsets are needed. No record is at their offset, so none is searched for.
+pub(super) fn places(broker: &Broker, limits: &Limits) -> Vec<Place> {
     let (summaries, _) = broker.coordinator.share_summaries(limits.group_topics);
-    let elsewhere = summaries.iter().filter(|(key, _)| local_end(&broker.replicas, key).is_none());
-    // No record is at this offset, so no age is looked up.
-    places.extend(elsewhere.map(|(key, _)| (key.topic, key.partition, Offset(i64::MAX))));
-    places
+    summaries.iter().map(|(key, _)| ((key.topic, key.partition), Offset(i64::MAX))).collect()
 }
 
 /// Sets the share group metrics. Returns how many series are left out.
-pub(super) fn report(broker: &Broker, limits: &Limits, remote: &Remote) -> usize {
+pub(super) fn report(broker: &Broker, limits: &Limits, measured: &Lags) -> usize {
     let (metrics, image, queues) = (&broker.node.metrics, broker.node.image(), &broker.coordinator.queues);
     metrics.share_sessions.set_count(queues.sessions.count());
     let (summaries, total) = broker.coordinator.share_summaries(limits.group_topics);
     let lags = summaries.iter().filter_map(|(key, summary)| {
-        let end = local_end(&broker.replicas, key).or_else(|| Some(remote.ends.get(&(key.topic, key.partition))?.1))?;
+        let end = Offset(measured.log((key.topic, key.partition))?.end);
         Some((labels(&image, limits, key)?, summary.lag(end).unwrap_or(0) as f64))
     });
     let lags: Numbers = lags.collect();
@@ -42,10 +36,6 @@ pub(super) fn report(broker: &Broker, limits: &Limits, remote: &Remote) -> usize
     metrics.share_partition_locked.set(locked);
     metrics.share_partition_waiting.set(waiting);
     left_out
-}
-
-fn local_end(replicas: &Replicas, key: &ShareKey) -> Option<Offset> {
-    Some(replicas.partitions.hosted().by_id(key.topic)?.partition(key.partition)?.high_watermark())
 }
 
 fn labels(image: &Image, limits: &Limits, key: &ShareKey) -> Option<Arc<str>> {

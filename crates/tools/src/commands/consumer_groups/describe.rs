@@ -1,7 +1,9 @@
 //! `consumer-groups --describe`: offsets, members or state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
+use milena_admin::lag;
 use milena_client::admin::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use milena_client::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
@@ -12,6 +14,8 @@ use crate::context::Context;
 use crate::failure::{Failure, Result};
 use crate::table::{Table, or_dash};
 
+const LAG_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A partition that the group has an offset for or is assigned, or a member without any.
 #[derive(Default)]
 struct OffsetRow<'a> {
@@ -20,6 +24,8 @@ struct OffsetRow<'a> {
     committed: Option<i64>,
     end: Option<i64>,
     member: Option<&'a GroupMember>,
+    /// `None` if it is unknown.
+    lag_seconds: Option<f64>,
 }
 
 impl OffsetRow<'_> {
@@ -39,9 +45,12 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
             }
             group => group?,
         };
-        let offsets = if arguments.members || arguments.state.is_some() { None } else { Some(offset_rows(admin, &group).await?) };
+        let mut offsets = if arguments.members || arguments.state.is_some() { None } else { Some(offset_rows(admin, &group).await?) };
+        if let Some(rows) = offsets.as_mut().filter(|_| arguments.lag_seconds) {
+            add_lag_seconds(admin, rows).await;
+        }
         if arguments.output.is_json() {
-            documents.push(document(&group, offsets.as_deref()));
+            documents.push(document(&group, offsets.as_deref(), arguments.lag_seconds));
             continue;
         }
         match group.state.as_str() {
@@ -51,7 +60,7 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
         }
         let table = match offsets {
             Some(rows) if rows.is_empty() => continue,
-            Some(rows) => offset_table(id, &rows, arguments.verbose),
+            Some(rows) => offset_table(id, &rows, arguments),
             None if arguments.members => member_table(&group, arguments.verbose),
             None => state_table(&group, arguments.verbose),
         };
@@ -87,17 +96,26 @@ async fn offset_rows<'a>(admin: &Admin, group: &'a GroupDescription) -> Result<V
     Ok(rows.into_iter().map(|(partition, row)| OffsetRow { partition: Some(partition), ..row }).chain(idle).collect())
 }
 
+async fn add_lag_seconds(admin: &Admin, rows: &mut [OffsetRow<'_>]) {
+    let place = |row: &OffsetRow<'_>| row.partition.clone().zip(row.committed);
+    let backlogs = lag::backlogs(admin, &Vec::from_iter(rows.iter().filter_map(place)), LAG_TIMEOUT).await;
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64);
+    for row in rows {
+        row.lag_seconds = place(row).and_then(|place| backlogs.get(&place)?.seconds(now_ms));
+    }
+}
+
 #[rustfmt::skip]
-fn offset_table(group: &str, rows: &[OffsetRow<'_>], verbose: bool) -> Table {
+fn offset_table(group: &str, rows: &[OffsetRow<'_>], arguments: &Arguments) -> Table {
     let mut table = Table::new(&[
         ("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("LEADER-EPOCH", 15), ("CURRENT-OFFSET", 15), ("LOG-END-OFFSET", 15), ("LAG", 15),
-        ("CONSUMER-ID", 15), ("HOST", 15), ("CLIENT-ID", 0),
-    ]).only_if(verbose, &["LEADER-EPOCH"]);
+        ("LAG-SECONDS", 15), ("CONSUMER-ID", 15), ("HOST", 15), ("CLIENT-ID", 0),
+    ]).only_if(arguments.verbose, &["LEADER-EPOCH"]).only_if(arguments.lag_seconds, &["LAG-SECONDS"]);
     for row in rows {
         let (partition, member) = (row.partition.as_ref(), row.member);
         table.row(&[
             &group, &or_dash(partition.map(TopicPartition::topic)), &or_dash(partition.map(TopicPartition::partition)),
-            &or_dash(row.leader_epoch), &or_dash(row.committed), &or_dash(row.end), &or_dash(row.lag()),
+            &or_dash(row.leader_epoch), &or_dash(row.committed), &or_dash(row.end), &or_dash(row.lag()), &or_dash(row.lag_seconds),
             &or_dash(member.map(|it| &it.id)), &or_dash(member.map(|it| &it.host)), &or_dash(member.map(|it| &it.client_id)),
         ]);
     }
@@ -149,7 +167,7 @@ pub(crate) fn assignment(partitions: &[TopicPartition]) -> String {
     join(by_topic(partitions).iter().map(|(topic, indexes)| format!("{topic}:{}", join(indexes, ","))), ";")
 }
 
-fn document(group: &GroupDescription, offsets: Option<&[OffsetRow<'_>]>) -> Value {
+fn document(group: &GroupDescription, offsets: Option<&[OffsetRow<'_>]>, has_seconds: bool) -> Value {
     let members = group.members.iter().map(|member| {
         json!({
             "member_id": member.id, "instance_id": member.instance_id, "client_id": member.client_id, "host": member.host,
@@ -163,10 +181,14 @@ fn document(group: &GroupDescription, offsets: Option<&[OffsetRow<'_>]>) -> Valu
     if let Some(rows) = offsets {
         let rows = rows.iter().filter_map(|row| {
             let partition = row.partition.as_ref()?;
-            Some(json!({
+            let mut entry = json!({
                 "topic": partition.topic(), "partition": partition.partition(), "offset": row.committed, "leader_epoch": row.leader_epoch,
                 "end_offset": row.end, "lag": row.lag(), "member_id": row.member.map(|member| &member.id),
-            }))
+            });
+            if has_seconds {
+                entry["lag_seconds"] = row.lag_seconds.into();
+            }
+            Some(entry)
         });
         document["offsets"] = rows.collect();
     }

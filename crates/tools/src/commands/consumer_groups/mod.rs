@@ -23,7 +23,7 @@ const TYPES: [&str; 2] = ["Classic", "Consumer"];
 #[rustfmt::skip]
 const ACTIONS: ActionTable = &[
     ("list", &["state", "group_type", "output"]),
-    ("describe", &["group", "all_groups", "all_topics", "offsets", "members", "state", "verbose", "output"]),
+    ("describe", &["group", "all_groups", "all_topics", "offsets", "members", "state", "verbose", "lag_seconds", "output"]),
     ("delete", &["group", "all_groups"]),
     ("reset_offsets", &[
         "group", "all_groups", "topic", "all_topics", "dry_run", "execute", "export", "output",
@@ -84,6 +84,9 @@ pub(crate) struct Arguments {
     /// Add epochs and assignments to the description.
     #[arg(long)]
     verbose: bool,
+    /// Add the age of the oldest record that waits, without markers and aborted records. It needs Read on the topics.
+    #[arg(long, conflicts_with_all = ["members", "state"])]
+    lag_seconds: bool,
     /// How long each call may take [default: default.api.timeout.ms].
     #[arg(long, value_name = "MS")]
     timeout: Option<u32>,

@@ -118,7 +118,8 @@ impl Capacity {
             (Self::Double { scale: None }, Type::Float32 | Type::Float64) => return true,
             _ => {}
         }
-        let Some(number) = Number::parse(text) else { return true };
+        // The server refuses other text, except that `money` reads nothing, or only punctuation, as zero.
+        let Some(number) = Number::parse(text) else { return text.contains(char::is_alphanumeric) };
         match self {
             Self::Integer { min, max } => number.to_integer().is_some_and(|integer| (*min..=*max).contains(&integer)),
             Self::Decimal { precision, scale } => {

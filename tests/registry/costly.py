@@ -23,6 +23,15 @@ def avro_record(count: int, seed: int) -> object:
     return {"type": "record", "name": f"R{seed}", "fields": [{"name": f"f{at}", "type": "int"} for at in range(count)]}
 
 
+def nested_defaults(depth: int, seed: int) -> object:
+    """Each level doubles the size of the default."""
+    schema: object = {"type": "record", "name": "L0", "doc": str(seed), "fields": [{"name": "a", "type": "null", "default": None}]}
+    for at in range(1, depth + 1):
+        fields = [{"name": "a", "type": schema, "default": {}}, {"name": "b", "type": f"L{at - 1}", "default": {}}]
+        schema = {"type": "record", "name": f"L{at}", "fields": fields}
+    return schema
+
+
 def message(count: int, seed: int) -> str:
     return f'syntax = "proto3"; message M{seed} {{' + "".join(f"int32 f{at}={at + 20_000};" for at in range(count)) + "}"
 
@@ -42,6 +51,7 @@ SHAPES: dict[str, tuple[str, int, Callable[[int, int], object]]] = {
     "fields": ("AVRO", 25_000, avro_record),
     "text": ("AVRO", 990_000, lambda count, seed: {"type": "int", "note": str(seed) + "x" * count}),
     "default": ("AVRO", 300_000, lambda count, seed: {"type": "int", "note": [seed] + [0] * count}),
+    "nested_defaults": ("AVRO", 24, nested_defaults),
     "symbols": ("AVRO", 80_000, lambda count, seed: {"type": "enum", "name": f"E{seed}", "symbols": [f"s{at}" for at in range(count)]}),
     "protobuf_fields": ("PROTOBUF", 45_000, message),
     "messages": ("PROTOBUF", 50_000, lambda count, seed: "".join(f"message M{seed}_{at}{{}}" for at in range(count))),

@@ -13,8 +13,9 @@ import urllib.error
 import urllib.request
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from nodes import Site, broker, until
+from nodes import Node, Site, broker, until
 
 MODULE = "org.apache.kafka.common.security"
 STALE_CLIENTS = 150
@@ -105,6 +106,23 @@ def serve_others_beside_stale_passwords(node: Secured) -> None:
     assert set(statuses) == {401}
 
 
+def import_only_with_a_login_that_sees_everything(node: Secured) -> None:
+    target, url = Node(node.site), f"https://127.0.0.1:{node.port}"
+
+    def options(login: str) -> Path:
+        trust = {"schema.registry.ssl.truststore.type": "PEM", "schema.registry.ssl.truststore.location": node.site.directory / "store.pem"}
+        return node.site.properties(login[0], {**trust, "schema.registry.url": url, "basic.auth.user.info": login})
+
+    for subject, kind in (("orders-value", "int"), ("salaries-value", "long")):
+        (node.site.directory / "schema.avsc").write_text(f'"{kind}"')
+        node.site.tool(node.bootstrap, f"schemas register {subject} {node.site.directory}/schema.avsc --command-config {options('registry:r')}")
+    target.tool(f"schemas import --from {url} --from-config {options('scram:s')}", refusal="has the ID 2 and lists no subject")
+    assert target.tool(f"schemas import --from {url} --from-config {options('registry:r')}") == "Imported 2 versions; 0 already present."
+    for login, code in (("scram:s", 0), ("scram:wrong", 1)):
+        command = [node.site.milena, "doctor", "--bootstrap-server", target.bootstrap, "--command-config", options(login)]
+        assert subprocess.run(command, capture_output=True).returncode == code, login
+
+
 def issue(site: Site, name: str, authority: str | None) -> None:
     """Writes a key and its certificate to `name.key` and `name.crt`."""
     line = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt"
@@ -173,10 +191,11 @@ def logins(site: Site) -> None:
     with ThreadPoolExecutor(20) as pool:
         guesses = list(pool.map(lambda number: node.get(path, basic(f"scram:{number}"))[0], range(20)))
     assert set(guesses) == {401, 429} and node.get(path, basic("scram:s"))[0] == 404, guesses
+    import_only_with_a_login_that_sees_everything(node)
     serve_others_beside_stale_passwords(node)
     node.renew_certificate()
     until("the new certificate", lambda: node.get("/")[0] == 200)
     (site.directory / "store.pem").write_text("damaged")
     until("the warning", lambda: "registry_certificate_reload_failed" in (site.directory / "workers.log").read_text())
     metrics = node.get("/metrics")[1].splitlines()
-    assert {"milena_registry_ready 1", 'milena_registry_responses_total{status="403"} 1'} <= set(metrics), metrics
+    assert {"milena_registry_ready 1", 'milena_registry_responses_total{status="403"} 2'} <= set(metrics), metrics

@@ -106,7 +106,8 @@ pub struct RegistryConverter {
     style: Style,
     /// By topic. Most recently added last.
     writers: HashMap<String, Vec<Writer>>,
-    readers: HashMap<(SchemaId, Vec<usize>), Schema>,
+    /// By ID, message indexes and topic, because contexts reuse IDs.
+    readers: HashMap<(SchemaId, Vec<usize>, String), Schema>,
     has_reported_unknown_id: bool,
 }
 
@@ -317,9 +318,10 @@ impl RegistryConverter {
         if found == wanted { Ok(()) } else { Err(Error::data(format_args!("{id} is {found}, and this converter is for {wanted}"))) }
     }
 
-    fn read(&mut self, bytes: Option<Bytes>, header: Option<&[u8]>) -> Result<Data> {
+    fn read(&mut self, topic: &str, bytes: Option<Bytes>, header: Option<&[u8]>) -> Result<Data> {
         let Some(bytes) = bytes else { return Ok(Data::default()) };
-        let Payload { id, schema: written, indexes, bytes, .. } = self.client.read(&bytes, header).map_err(|error| match error.kind() {
+        let client = self.client.for_topic(topic, self.part);
+        let Payload { id, schema: written, indexes, bytes, .. } = client.read(&bytes, header).map_err(|error| match error.kind() {
             ErrorKind::Registry(40403) => {
                 // With the wrong registry, `errors.tolerance=all` would skip the whole topic without naming the cause.
                 if !std::mem::replace(&mut self.has_reported_unknown_id, true) {
@@ -332,7 +334,7 @@ impl RegistryConverter {
             _ => classified(error),
         })?;
         self.check_format(&written, id)?;
-        let key = (id, indexes);
+        let key = (id, indexes, topic.to_owned());
         if !self.readers.contains_key(&key) {
             let schema = connect_schema(&written, &key.1, self.style);
             if self.readers.len() >= MAX_CACHED {
@@ -389,16 +391,16 @@ impl Converter for RegistryConverter {
         written.map(|()| Encoded::Written).map_err(|error| error.context(SchemaId::Id(id)))
     }
 
-    fn decode(&mut self, _: &str, bytes: Option<Bytes>) -> Result<Data> {
-        self.read(bytes, None)
+    fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data> {
+        self.read(topic, bytes, None)
     }
 
     fn decode_with_headers<'a>(
         &mut self,
-        _: &str,
+        topic: &str,
         bytes: Option<Bytes>,
         headers: &mut dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
     ) -> Result<Data> {
-        self.read(bytes, self.part.find_header(headers))
+        self.read(topic, bytes, self.part.find_header(headers))
     }
 }

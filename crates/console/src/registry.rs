@@ -23,11 +23,14 @@ const MAX_LOOKUPS: usize = 200;
 /// The options of the registry's client.
 pub(crate) struct Registry(Vec<(String, String)>);
 
+/// An ID, and whether a key has it. A request reads one topic.
+type Lookup = (SchemaId, bool);
+
 /// The schemas that one request has looked up. Decoding reads only these, so it never waits for the registry.
 #[derive(Clone, Default)]
 pub(crate) struct Schemas {
     client: Option<RegistryClient>,
-    found: Arc<Mutex<HashMap<SchemaId, milena_schema::Result<Arc<Schema>>>>>,
+    found: Arc<Mutex<HashMap<Lookup, milena_schema::Result<Arc<Schema>>>>>,
 }
 
 /// How Avro's decimals, dates and times are decoded.
@@ -125,19 +128,19 @@ impl Schemas {
     /// Looks up the schemas that `records` name.
     pub(crate) async fn look_up(&self, records: &[ConsumerRecord]) {
         let Some(client) = &self.client else { return };
-        let parts = records.iter().flat_map(|record| [Part::Key, Part::Value].map(|part| framed(part, record)));
-        let ids: Vec<SchemaId> = parts.flatten().map(|it| it.id).collect();
-        for id in ids {
+        let parts = records.iter().flat_map(|record| [Part::Key, Part::Value].map(|part| Some((record, part, framed(part, record)?.id))));
+        for (record, part, id) in Vec::from_iter(parts.flatten()) {
+            let key = (id, part == Part::Key);
             let outage = {
                 let found = lock(&self.found);
-                if found.contains_key(&id) || found.len() >= MAX_LOOKUPS {
+                if found.contains_key(&key) || found.len() >= MAX_LOOKUPS {
                     continue;
                 }
                 found.values().find(|it| it.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable)).cloned()
             };
-            let client = client.clone();
+            let client = client.for_topic(record.topic(), part);
             if let Ok(schema) = tokio::task::spawn_blocking(move || outage.unwrap_or_else(|| client.schema(id))).await {
-                lock(&self.found).insert(id, schema);
+                lock(&self.found).insert(key, schema);
             }
         }
     }
@@ -145,7 +148,7 @@ impl Schemas {
     /// The format and the ID or GUID of the schema that a key or value names, if that is known.
     pub(crate) fn describe(&self, part: Part, record: &ConsumerRecord) -> Option<Value> {
         let id = framed(part, record)?.id;
-        let format = lock(&self.found).get(&id)?.as_ref().ok()?.format();
+        let format = lock(&self.found).get(&(id, part == Part::Key))?.as_ref().ok()?.format();
         Some(match id {
             SchemaId::Id(id) => json!({ "format": format, "id": id }),
             SchemaId::Guid(guid) => json!({ "format": format, "id": guid.to_string() }),
@@ -155,7 +158,7 @@ impl Schemas {
     /// The JSON form of a key or value, or why there is none. `None` if it does not name a registered schema.
     pub(crate) fn decode(&self, part: Part, record: &ConsumerRecord, notation: Notation) -> Option<std::result::Result<String, String>> {
         let framed = self.client.as_ref().and_then(|_| framed(part, record))?;
-        let found = lock(&self.found).get(&framed.id).cloned();
+        let found = lock(&self.found).get(&(framed.id, part == Part::Key)).cloned();
         let decoded = match found {
             None => return Some(Err(format!("the records name more than {MAX_LOOKUPS} schema IDs; this one was not looked up"))),
             Some(Err(error)) if error.kind() == ErrorKind::Registry(40403) => return None,

@@ -9,6 +9,7 @@
 //! - R3: a stored version is never replaced by another schema (`rules/register`).
 //! - R4: a response includes every change that was acknowledged before its request. The exception is a schema that is served from
 //!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
+//! - R5: a new schema never gets the GUID of another one (`rules/guids`).
 //!
 //! Reading order: `record`, `state`, `rules`, `store`, `api`, `login`, `certificate_login`, `access`, `validation`.
 
@@ -17,6 +18,7 @@ mod api;
 mod certificate;
 mod certificate_login;
 mod failure;
+mod health;
 mod login;
 mod metrics;
 mod parsed;

@@ -42,9 +42,11 @@ impl Metrics {
 pub(crate) async fn render(app: &App) -> String {
     let is_current = app.store.catch_up(CONFIRMATION_TIMEOUT).await.is_ok();
     let (state, metrics) = (app.store.state(), &app.metrics);
+    let has_lost_records = if is_current { app.store.has_lost_records(CONFIRMATION_TIMEOUT).await.ok() } else { None };
     let mut rows = vec![
-        ("ready", "1 if this node can confirm that its state is current.", u64::from(is_current)),
-        ("truncated", "1 if the topic has lost records, so that new schemas are refused.", u64::from(state.is_truncated())),
+        ("ready", "1 if this node can confirm that its state is current.", u64::from(has_lost_records.is_some())),
+        ("truncated", "1 if the topic has lost records.", u64::from(state.is_truncated() || has_lost_records == Some(true))),
+        ("write_failed", "1 if this node's last change failed, and none has succeeded since.", app.store.write_failure().is_some().into()),
         ("subjects", "Subjects, including soft-deleted ones.", state.subjects().count() as u64),
         ("stored_bytes", "The size of all schemas, which maxStoredBytes limits.", state.stored_bytes as u64),
         ("changes_total", "Changes that this node has committed.", metrics.changes.get()),

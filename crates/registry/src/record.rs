@@ -62,6 +62,9 @@ pub(crate) struct SchemaValue {
     pub(crate) schema: String,
     #[serde(default)]
     pub(crate) deleted: bool,
+    /// Present if the GUID is not the hash of the definition.
+    #[serde(rename = "milenaGuid", skip_serializing_if = "Option::is_none")]
+    pub(crate) guid: Option<String>,
 }
 
 /// An ID whose last version was erased, and the schema that it stood for.
@@ -107,6 +110,7 @@ impl SchemaValue {
             rule_set: definition.rule_set.clone(),
             schema: definition.text.clone(),
             deleted: false,
+            guid: None,
         }
     }
 

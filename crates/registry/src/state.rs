@@ -65,6 +65,8 @@ pub(crate) struct Version {
 /// Shared by the versions that have the same schema.
 pub(crate) struct Stored {
     pub(crate) definition: Definition,
+    /// Confluent's hash of the definition. Different schemas can have the same, and then only the first has it as its GUID.
+    pub(crate) hash: Guid,
     pub(crate) guid: Guid,
     /// Differs from `guid` only for some schemas with metadata or rules.
     former_guid: Guid,
@@ -87,15 +89,25 @@ pub(crate) enum ReplayError {
 }
 
 impl Stored {
-    /// `bytes` is the size of its record.
-    pub(crate) fn new(definition: Definition, bytes: usize) -> Self {
-        let guid = definition.guid();
-        let former_guid = if definition.metadata.is_none() && definition.rule_set.is_none() { guid } else { definition.former_guid() };
-        Self { definition, guid, former_guid, bytes, fingerprints: OnceLock::new() }
+    /// `bytes` is the size of its record. `assigned` replaces the hash as its GUID.
+    pub(crate) fn new(definition: Definition, assigned: Option<Guid>, bytes: usize) -> Self {
+        let hash = definition.guid();
+        let has_contract = definition.metadata.is_some() || definition.rule_set.is_some();
+        let guid = assigned.unwrap_or(hash);
+        let former_guid = if has_contract && assigned.is_none() { definition.former_guid() } else { guid };
+        Self { definition, hash, guid, former_guid, bytes, fingerprints: OnceLock::new() }
     }
 
     pub(crate) fn guids(&self) -> [Guid; 2] {
         [self.guid, self.former_guid]
+    }
+
+    pub(crate) fn assigned_guid(&self) -> Option<Guid> {
+        Some(self.guid).filter(|guid| *guid != self.hash)
+    }
+
+    fn index_keys(&self) -> [Guid; 3] {
+        [self.hash, self.guid, self.former_guid]
     }
 }
 
@@ -111,7 +123,7 @@ impl Version {
 
     pub(crate) fn value(&self) -> SchemaValue {
         let value = SchemaValue::new(&self.subject, self.number, self.id, &self.stored.definition);
-        SchemaValue { deleted: self.is_deleted, ..value }
+        SchemaValue { deleted: self.is_deleted, guid: self.stored.assigned_guid().map(|guid| guid.to_string()), ..value }
     }
 }
 
@@ -148,7 +160,11 @@ impl State {
     }
 
     pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Arc<Version>> {
-        self.at(self.by_guid.get(&guid))
+        self.at(self.by_guid.get(&guid)).filter(move |version| version.stored.guids().contains(&guid))
+    }
+
+    pub(crate) fn with_hash(&self, hash: Guid) -> impl Iterator<Item = &Arc<Version>> {
+        self.at(self.by_guid.get(&hash)).filter(move |version| version.stored.hash == hash)
     }
 
     /// The versions of `subject` with this ID, without visiting the ID's other subjects.
@@ -258,6 +274,7 @@ impl State {
         let mut definition = Definition::new(value.schema_type.unwrap_or_default(), value.schema);
         (definition.references, definition.metadata) = (value.references.unwrap_or_default(), value.metadata);
         definition.rule_set = value.rule_set;
+        let guid = value.guid.map(|guid| guid.parse()).transpose().map_err(|_| ReplayError::Incomplete)?;
         // References are resolved in a context, so a schema is shared only within one.
         let stored = match self.with_id(context_of(subject), id).next().map(|version| &version.stored) {
             Some(known) if known.definition == definition => Arc::clone(known),
@@ -267,9 +284,9 @@ impl State {
                 if !parsed::is_same_schema(self, subject, &known.definition, &definition) {
                     return Err(ReplayError::DuplicateId(id));
                 }
-                Arc::new(Stored::new(definition, bytes.len()))
+                Arc::new(Stored::new(definition, guid, bytes.len()))
             }
-            None => Arc::new(Stored::new(definition, bytes.len())),
+            None => Arc::new(Stored::new(definition, guid, bytes.len())),
         };
         let earlier = self.version(subject, number).cloned();
         if let Some(earlier) = earlier.as_ref().filter(|earlier| earlier.id != id || earlier.stored.guid != stored.guid) {
@@ -300,7 +317,7 @@ impl State {
         let added_bytes = if by_id.contains_key(&version.id) { 0 } else { version.stored.bytes };
         link(by_id, version.id, version.place());
         self.stored_bytes += added_bytes;
-        version.stored.guids().into_iter().for_each(|guid| link(&mut self.by_guid, guid, version.place()));
+        version.stored.index_keys().into_iter().for_each(|guid| link(&mut self.by_guid, guid, version.place()));
         version.targets().for_each(|target| link(&mut self.referrers, target, version.place()));
         match self.subjects.get_mut(&version.subject) {
             Some(versions) => versions.insert_mut(version.number, Arc::new(version)),
@@ -317,7 +334,7 @@ impl State {
             context.unrecorded.insert_mut(version.id);
         }
         self.stored_bytes = self.stored_bytes.saturating_sub(if is_last { version.stored.bytes } else { 0 });
-        version.stored.guids().iter().for_each(|guid| unlink(&mut self.by_guid, guid, &version.place()));
+        version.stored.index_keys().iter().for_each(|guid| unlink(&mut self.by_guid, guid, &version.place()));
         version.targets().for_each(|target| unlink(&mut self.referrers, &target, &version.place()));
         if self.subjects.get_mut(&version.subject).is_some_and(|versions| versions.remove_mut(&version.number) && versions.is_empty()) {
             self.subjects.remove_mut(&version.subject);

@@ -21,7 +21,7 @@ use super::route::Route;
 use crate::access::Session;
 use crate::failure::{Code, Result};
 use crate::rules::Query;
-use crate::{App, metrics, subject};
+use crate::{App, health, metrics, subject};
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const REQUEST_TYPES: [&str; 4] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
@@ -64,6 +64,9 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
     // The body is read first, because closing a connection with unread data can discard the response.
     let (body, _permit) = read_body(app, Body::new(body)).await?;
     // Health probes need no login.
+    if segments == ["health"] && parts.method == "GET" {
+        return health::check(app).await.map(|()| "{}".into());
+    }
     let session = if segments.is_empty() { None } else { authenticate(app, &parts).await? };
     check_headers(&parts, &body)?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();

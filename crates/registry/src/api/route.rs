@@ -57,6 +57,7 @@ pub(super) enum Mutation {
     UpdateMode(String, Members),
     DeleteMode(String),
     AcceptTruncation(Members),
+    ReserveIds(Members),
 }
 
 fn json_body<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T> {
@@ -141,6 +142,7 @@ impl Route {
             ("DELETE", ["config", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteConfig(scope(rest))),
             ("DELETE", ["mode", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteMode(scope(rest))),
             ("PUT", ["truncation"]) => return mutate(Mutation::AcceptTruncation(json_body(body)?)),
+            ("PUT", ["reserved-ids"]) => return mutate(Mutation::ReserveIds(json_body(body)?)),
             _ => return Ok(None),
         })))
     }
@@ -258,6 +260,7 @@ impl Mutation {
             Self::UpdateMode(scope, request) => rules.update_mode(scope, request, query.flag("force")),
             Self::DeleteMode(scope) => rules.delete_mode(scope),
             Self::AcceptTruncation(request) => rules.accept_truncation(request),
+            Self::ReserveIds(request) => rules.reserve_ids(request),
         }
     }
 
@@ -272,6 +275,7 @@ impl Mutation {
             Self::UpdateMode(scope, _) => ("update_mode", scope),
             Self::DeleteMode(scope) => ("delete_mode", scope),
             Self::AcceptTruncation(_) => ("accept_truncation", ""),
+            Self::ReserveIds(_) => ("reserve_ids", ""),
         }
     }
 }

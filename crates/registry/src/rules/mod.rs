@@ -4,6 +4,7 @@ mod compatibility;
 mod configure;
 mod contract;
 mod delete;
+mod guids;
 mod read;
 mod register;
 #[cfg(test)]

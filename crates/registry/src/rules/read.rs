@@ -83,6 +83,7 @@ impl Query {
 
 pub(crate) fn entry(version: &Version) -> Members {
     let Ok(Value::Object(mut members)) = serde_json::to_value(version.value()) else { unreachable!("a struct is serialized as an object") };
+    members.remove("milenaGuid");
     members.insert("guid".to_owned(), version.stored.guid.to_string().into());
     members.extend((version.timestamp >= 0).then(|| ("ts".to_owned(), version.timestamp.into())));
     members
@@ -163,16 +164,30 @@ impl<'a> Rules<'a> {
         self.formatted(found.ok_or_else(|| Code::SchemaNotFound.because("Schema not found"))?, query)
     }
 
-    /// The visible versions with `id`, in the context of the parameter `subject`. If that subject names no context and the default
-    /// context lacks the ID, it is looked for under that subject in the other contexts.
-    fn users(&self, id: i32, query: &Query, is_visible: Visible<'_>) -> Result<Vec<&'a Arc<Version>>> {
+    /// The context in which `id` is meant. A subject without a context stands for the one in which it has that ID, as in Confluent's
+    /// registry, and otherwise for the default context.
+    fn context_of_id(&self, id: i32, query: &Query) -> Result<String> {
         let (given, state) = (query.get("subject").unwrap_or_default(), self.state);
         let subject = subject::qualify(&query.context, given);
-        let mut users: Vec<_> = state.with_id(context_of(&subject), id).collect();
-        if users.is_empty() && !given.is_empty() && !given.starts_with(":.") && query.context.is_empty() {
-            let other = state.contexts.keys().find(|prefix| state.with_id_in(&format!("{prefix}{given}"), id).next().is_some());
-            users.extend(other.into_iter().flat_map(|prefix| state.with_id(prefix, id)));
+        if given.is_empty() || given.starts_with(":.") || !query.context.is_empty() || state.with_id_in(&subject, id).next().is_some() {
+            return Ok(context_of(&subject).to_owned());
         }
+        let in_context = |prefix: &String| state.with_id_in(&format!("{prefix}{given}"), id).next().cloned();
+        let mut found = state.contexts.keys().filter_map(in_context);
+        let Some(first) = found.next() else { return Ok(String::new()) };
+        match found.find(|other| self.content_of(other) != self.content_of(&first)) {
+            None => Ok(context_of(&first.subject).to_owned()),
+            Some(_) => Err(Code::NotPermitted.because(format_args!(
+                "The ID {id} of {given} stands for different schemas in several contexts; name one in the URL, as in /contexts/.NAME"
+            ))),
+        }
+    }
+
+    /// The visible versions with `id`, those of the parameter `subject` first.
+    fn users(&self, id: i32, query: &Query, is_visible: Visible<'_>) -> Result<Vec<&'a Arc<Version>>> {
+        let context = self.context_of_id(id, query)?;
+        let subject = subject::qualify(&context, query.get("subject").unwrap_or_default());
+        let mut users: Vec<_> = self.state.with_id(&context, id).collect();
         if users.is_empty() {
             return Err(schema_not_found(id));
         }
@@ -185,7 +200,8 @@ impl<'a> Rules<'a> {
         let version = self.users(id, query, is_visible)?[0];
         let mut entry = self.without_id(version, query)?;
         if query.flag("fetchMaxId") {
-            entry["maxId"] = self.state.contexts.get(context_of(&version.subject)).map_or(id, |context| context.max_id).into();
+            let highest = self.state.contexts.get(context_of(&version.subject)).map_or(id, |context| context.max_id);
+            entry["maxId"] = highest.max(self.state.truncation.highest_id).into();
         }
         Ok(entry)
     }

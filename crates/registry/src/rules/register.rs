@@ -28,7 +28,12 @@ pub(crate) struct SchemaRequest {
     schema_tags_to_remove: Option<Vec<Value>>,
     id: Option<i32>,
     version: Option<i32>,
+    /// In an import, the GUID that the source has assigned.
+    milena_guid: Option<String>,
 }
+
+/// An ID, and the GUID unless that is the definition's hash.
+type Identity = (i32, Option<milena_schema::Guid>);
 
 /// A request's schema, as it would be stored.
 pub(super) struct Candidate {
@@ -69,7 +74,8 @@ impl Rules<'_> {
             let id = id.ok_or_else(|| {
                 Code::NotPermitted.because(format_args!("Subject {subject} is in IMPORT mode, so the request needs an id"))
             })?;
-            return self.import(subject, id, number, self.verbatim(subject, request, query)?);
+            let guid = request.milena_guid.as_deref().map(str::parse).transpose().map_err(|error| Code::BadRequest.because(error))?;
+            return self.import(subject, (id, guid), number, self.verbatim(subject, request, query)?);
         }
         // Clients that do not omit the member send 0.
         let id = id.filter(|id| *id > 0);
@@ -115,7 +121,8 @@ impl Rules<'_> {
             return Err(Code::Incompatible.because(format_args!("{lead} \"{subject}\" under {level}: {problems}")));
         }
         let id = self.id_for(context_of(subject), &definition)?;
-        let change = self.store(subject, next, id, definition)?;
+        let guid = self.assign_guid(context_of(subject), id, &definition);
+        let change = self.store(subject, next, (id, guid), definition)?;
         if self.state.with_id(context_of(subject), id).next().is_none() {
             self.check_space(change.records.iter().filter_map(|record| record.value.as_ref()).map(Vec::len).sum())?;
         }
@@ -248,7 +255,7 @@ impl Rules<'_> {
     fn id_for(&self, context: &str, definition: &Definition) -> Result<i32> {
         let is_equal = |version: &Arc<Version>| version.stored.definition == *definition;
         let mut equal =
-            self.state.with_guid(definition.guid()).filter(|version| context_of(&version.subject) == context && is_equal(version));
+            self.state.with_hash(definition.guid()).filter(|version| context_of(&version.subject) == context && is_equal(version));
         if let Some(version) = equal.find(|version| self.state.with_id(context, version.id).all(is_equal)) {
             return Ok(version.id);
         }
@@ -256,14 +263,20 @@ impl Rules<'_> {
         highest.checked_add(1).ok_or_else(|| Code::NotPermitted.because("The context has used the highest ID; use another context"))
     }
 
-    fn import(&self, subject: &str, id: i32, number: Option<i32>, definition: Definition) -> Result<Change> {
+    fn import(&self, subject: &str, (id, guid): Identity, number: Option<i32>, definition: Definition) -> Result<Change> {
         let (context, guids) = (context_of(subject), [definition.guid(), definition.former_guid()]);
         let erased = self.state.contexts.get(context).and_then(|context| context.erased.get(&id));
-        if self.state.with_id(context, id).any(|version| version.stored.guid != guids[0]) || erased.is_some_and(|it| !guids.contains(it)) {
+        if self.state.with_id(context, id).any(|version| version.stored.hash != guids[0])
+            || erased.is_some_and(|it| !guids.contains(it) && Some(*it) != guid)
+        {
             return Err(
                 Code::NotPermitted.because(format_args!("Overwrite new schema with id {id} is not permitted: it has had another schema"))
             );
         }
+        if let Some(guid) = guid.filter(|guid| self.state.with_guid(*guid).any(|version| version.stored.definition != definition)) {
+            return Err(Code::NotPermitted.because(format_args!("The GUID {guid} belongs to another schema")));
+        }
+        let guid = self.state.with_id(context, id).next().map_or(guid, |known| known.stored.assigned_guid());
         let known = match number {
             Some(number) => self.state.version(subject, number),
             None => self.state.live_versions(subject).rfind(|version| version.id == id),
@@ -274,12 +287,12 @@ impl Rules<'_> {
                     .because(format_args!("Version {} of {subject} exists already, with the id {}", known.number, known.id)))
             }
             Some(known) if !known.is_deleted => Ok(Change { records: Vec::new(), response: registered(known) }),
-            _ => self.store(subject, number.map_or_else(|| self.next_number(subject), Ok)?, id, definition),
+            _ => self.store(subject, number.map_or_else(|| self.next_number(subject), Ok)?, (id, guid), definition),
         }
     }
 
-    fn store(&self, subject: &str, number: i32, id: i32, definition: Definition) -> Result<Change> {
-        let record = SchemaValue::new(subject, number, id, &definition).record();
+    fn store(&self, subject: &str, number: i32, (id, guid): Identity, definition: Definition) -> Result<Change> {
+        let record = SchemaValue { guid: guid.map(|guid| guid.to_string()), ..SchemaValue::new(subject, number, id, &definition) }.record();
         let size = record.value.as_ref().map_or(0, Vec::len);
         if size > MAX_SCHEMA_BYTES {
             return Err(
@@ -289,7 +302,7 @@ impl Rules<'_> {
         let context = context_of(subject);
         let is_new_context = !context.is_empty() && !self.state.contexts.contains_key(context);
         let records = is_new_context.then(|| Record::context(context)).into_iter().chain([record]).collect();
-        let stored = Arc::new(Stored::new(definition, size));
+        let stored = Arc::new(Stored::new(definition, guid, size));
         Ok(Change {
             records,
             response: registered(&Version { subject: subject.into(), number, id, stored, is_deleted: false, timestamp: -1 }),

@@ -181,3 +181,46 @@ fn the_guid_of_an_earlier_release_stays_readable() {
         assert_eq!(log.state.with_guid(guid.parse().unwrap()).count(), 1, "{guid}");
     }
 }
+
+fn record_of(name: &str, fields: [(&str, &str); 2]) -> String {
+    json!({ "type": "record", "name": name, "fields": fields.map(|(name, kind)| json!({ "name": name, "type": kind })) }).to_string()
+}
+
+#[test]
+fn schemas_with_one_hash_get_different_guids() {
+    let mut log = Log::default();
+    let pay = |log: &mut Log, context: &str, [first, second]: [&str; 2]| {
+        log.register(&format!("{context}money"), json!({ "schema": record_of("Money", [(first, "long"), (second, "long")]) })).unwrap();
+        let references = json!([{ "name": "Money", "subject": "money", "version": 1 }]);
+        let request = json!({ "schema": record_of("Pay", [("a", "Money"), ("b", "int")]), "references": references });
+        log.register(&format!("{context}pay"), request).unwrap()["guid"].take()
+    };
+    let mut guids = vec![pay(&mut log, "", ["amount", "fee"]), pay(&mut log, ":.stage:", ["fee", "amount"])];
+    assert_eq!(pay(&mut log, ":.same:", ["amount", "fee"]), guids[0]);
+    for subject in ["pay", "money", ":.same:pay"] {
+        [false, true].into_iter().for_each(|is_permanent| _ = log.apply(|rules| rules.delete_subject(subject, is_permanent)).unwrap());
+    }
+    log.compact_and_restart();
+    guids.push(pay(&mut log, "", ["net", "tax"]));
+    for properties in [json!({ "ab": "c" }), json!({ "a": "bc" })] {
+        guids.push(log.register("tagged", json!({ "schema": fixed(1), "metadata": { "properties": properties } })).unwrap()["guid"].take());
+    }
+    log.apply(|rules| rules.delete_subject(":.stage:pay", false)).unwrap();
+    log.compact_and_restart();
+    let holders = guids.iter().map(|guid| log.state.with_guid(guid.as_str().unwrap().parse().unwrap()).map(|it| &*it.subject).collect());
+    assert_eq!(holders.collect::<Vec<Vec<_>>>(), [&[][..], &[":.stage:pay"], &["pay"], &["tagged"], &["tagged"]]);
+}
+
+#[test]
+fn an_id_is_looked_up_in_the_context_of_its_subject() {
+    let mut log = Log::default();
+    for (subject, size) in [("refunds", 1), (":.eu:pay", 2), (":.us:tax", 3), (":.ca:tax", 4)] {
+        assert_eq!(log.register(subject, json!({ "schema": fixed(size) })).unwrap()["id"], 1);
+    }
+    let parsed = ParsedCache::new(crate::parsed::Purpose::Requests);
+    let found = ["refunds", "pay", "other", "tax", ":.us:tax"].map(|subject| {
+        let query = Query { parameters: vec![("subject".to_owned(), subject.to_owned())], ..Query::default() };
+        Rules::new(&log.state, &parsed, Level::BACKWARD).by_id(1, &query, &|_| true).ok().map(|mut entry| entry["schema"].take())
+    });
+    assert_eq!(found, [Some(1), Some(2), Some(1), None, Some(3)].map(|size| size.map(|size| fixed(size).into())));
+}

@@ -24,11 +24,21 @@ impl Rules<'_> {
         if self.state.log_start == 0 {
             return Err(Code::NotPermitted.because("The registry's topic was complete when this node started"));
         }
+        self.reserve_ids_since(self.state.log_start, request)
+    }
+
+    /// Keeps new schemas from getting the IDs that the source of an import has erased.
+    pub(crate) fn reserve_ids(&self, request: &Members) -> Result<Change> {
+        self.reserve_ids_since(0, request)
+    }
+
+    /// `start` is the offset before which the loss of records is accepted.
+    fn reserve_ids_since(&self, start: i64, request: &Members) -> Result<Change> {
         let given = request.get("highestId").and_then(Value::as_i64).and_then(|id| i32::try_from(id).ok());
         let given = given.filter(|id| (1..i32::MAX).contains(id));
         let given = given.ok_or_else(|| Code::BadRequest.because(format_args!("highestId must be a number from 1 to {}", i32::MAX - 1)))?;
         let earlier = self.state.truncation;
-        let accepted = TruncationValue { start: self.state.log_start.max(earlier.start), highest_id: given.max(earlier.highest_id) };
+        let accepted = TruncationValue { start: start.max(earlier.start), highest_id: given.max(earlier.highest_id) };
         Ok(Change { records: vec![Record::truncation(accepted)], response: json!({ "highestId": accepted.highest_id }) })
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use self::topic::Topic;
 use crate::failure::{Code, Failure, Result};
+use crate::lock;
 use crate::settings::Settings;
 use crate::state::State;
 
@@ -41,6 +42,8 @@ pub(crate) struct Store {
     /// The offset of a record whose commit the writer waits for, and the last such offset that the reader has replayed.
     awaited: AtomicI64,
     replayed: AtomicI64,
+    /// Why the last change could not be written, and the offset of the last record at that time.
+    write_failure: std::sync::Mutex<Option<(String, Option<i64>)>>,
 }
 
 #[derive(Default)]
@@ -73,6 +76,7 @@ impl Store {
             producer: Mutex::default(),
             awaited: AtomicI64::new(-1),
             replayed: AtomicI64::new(-1),
+            write_failure: std::sync::Mutex::default(),
         };
         Ok((store, Readers { records: consumer()?, ends: consumer()? }))
     }
@@ -106,6 +110,18 @@ impl Store {
             Some(problem) => Code::Store.because(format_args!("The registry cannot read {}: {problem}", self.topic.name)),
             None => Code::Timeout.because(format_args!("The registry has not read {} to its end within {limit:?}", self.topic.name)),
         }
+    }
+
+    /// Whether the topic now starts later than an operator has accepted, which may have happened after this node read it.
+    pub(crate) async fn has_lost_records(&self, limit: Duration) -> Result<bool> {
+        let start = timeout(limit, self.topic.start()).await.map_err(|_| self.problem(limit))??;
+        Ok(start > self.state().truncation.start)
+    }
+
+    /// `None` once any node has written a change.
+    pub(crate) fn write_failure(&self) -> Option<String> {
+        let (reason, last_offset) = lock(&self.write_failure).clone()?;
+        (last_offset == self.state().last_offset).then_some(reason)
     }
 
     pub(crate) async fn cluster_id(&self) -> Result<String> {

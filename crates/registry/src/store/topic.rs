@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use milena_client::admin::{Admin, ConfigResource, NewTopic};
+use milena_client::admin::{Admin, ConfigResource, NewTopic, OffsetSpec};
 use milena_client::{ClientConfig, Consumer, ConsumerRecord, ErrorCode, SeekTo, TopicPartition, Uuid};
 
 use crate::failure::{Code, Failure, Result};
@@ -60,6 +60,11 @@ impl Topic {
             return Err(Code::Store.because("its records were deleted; restore them, or delete the topic to start with no schemas"));
         }
         Ok(start)
+    }
+
+    pub(super) async fn start(&self) -> Result<i64> {
+        let listed = self.admin.list_offsets(&[self.partition()], OffsetSpec::Earliest).await?.into_values().next().transpose()?;
+        Ok(listed.flatten().ok_or_else(|| Code::Store.because("the topic's leader reported no start offset"))?.offset)
     }
 
     async fn create(&self) -> Result<()> {

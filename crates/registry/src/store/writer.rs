@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Store;
 use crate::failure::{Code, Failure, Result};
+use crate::lock;
 use crate::record::Record;
 use crate::rules::Change;
 use crate::state::State;
@@ -54,6 +55,7 @@ impl Store {
         loop {
             let failure = match Box::pin(self.attempt(&mut producer, &mut pending, &decide)).await {
                 Ok(response) => return Ok(response),
+                Err(Setback::Final(failure)) if failure.code == Code::Store => return Err(self.note_write_failure(failure)),
                 Err(Setback::Final(failure)) => return Err(failure),
                 Err(Setback::Transient(failure)) => failure,
             };
@@ -63,11 +65,16 @@ impl Store {
             if started.elapsed() > WRITE_TIMEOUT {
                 let outcome = if pending.is_some() { "may or may not have been stored" } else { "was not stored" };
                 tracing::warn!(error = failure.message, "registry_write_failed");
-                return Err(failure.code.because(format_args!("The change {outcome}: {}", failure.message)));
+                return Err(self.note_write_failure(failure.code.because(format_args!("The change {outcome}: {}", failure.message))));
             }
             sleep(Duration::from_millis(fastrand::u64(backoff_ms / 2..=backoff_ms))).await;
             backoff_ms = (backoff_ms * 2).clamp(100, MAX_BACKOFF_MS);
         }
+    }
+
+    fn note_write_failure(&self, failure: Failure) -> Failure {
+        *lock(&self.write_failure) = Some((failure.message.clone(), self.state().last_offset));
+        failure
     }
 
     async fn attempt<F: Future<Output = Result<Change>>>(

@@ -164,14 +164,18 @@ fn retention_stops_a_running_registry_and_a_truncation_needs_the_highest_id() {
     assert!(health["unavailable"].as_str().is_some_and(|problem| problem.contains("cleanup.policy")), "{health}");
     cluster.runtime.block_on(admin.try_delete_records(&lost)).unwrap().all().unwrap();
     set_policy("compact");
+    let problem = |node: &Node| node.get("/health")["unavailable"].as_str().map(str::to_owned).unwrap_or_default();
+    assert!((0..50).any(|_| problem(&node).contains("this node still has")), "{}", problem(&node));
     drop(node);
 
     let node = Node::start(&cluster.bootstrap, "");
     assert_eq!(node.get("/subjects"), json!(["kept"]));
+    assert!(problem(&node).contains("new schemas are refused"), "{}", problem(&node));
     assert_eq!(node.call("POST /subjects/kept/versions", record(&["a"]))["id"], 1);
     assert_eq!(node.call("POST /subjects/c/versions", record(&["c"]))["error_code"], 42205);
     assert_eq!((accept(&node, 0)["error_code"].take(), accept(&node, 100)), (json!(400), json!({ "highestId": 100 })));
     let restarted = Node::start(&cluster.bootstrap, "");
+    assert_eq!(restarted.get("/health"), json!({}));
     assert_eq!(restarted.call("POST /subjects/c/versions", record(&["c"]))["id"], 101);
     assert_eq!(restarted.call("POST /contexts/.other/subjects/c/versions", record(&["c"]))["id"], 101);
 }

@@ -15,6 +15,7 @@ use crate::{Error, MAX_DEPTH, Result};
 
 /// Bounds the search through nested unions, and the expansion of nested defaults.
 const MAX_STEPS: usize = 2_000_000;
+const BYTES_PER_STEP: usize = 64;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Dialect {
@@ -25,21 +26,23 @@ enum Dialect {
 struct Reader<'a> {
     avro: &'a Avro,
     steps: usize,
+    /// Whether records keep the values of their fields. A few nested defaults expand to millions, which a check does not need.
+    keeps_fields: bool,
 }
 
 impl Avro {
     pub(crate) fn encode_json(&self, json: &Json) -> Result<Vec<u8>> {
-        let (datum, mut out) = (Reader { avro: self, steps: 0 }.value(self.root, json, Dialect::Record, 0)?, Vec::new());
+        let (datum, mut out) = (Reader::new(self).value(self.root, json, Dialect::Record, 0)?, Vec::new());
         self.encode(&datum, &mut out).map(|()| out)
     }
 
     /// Reads `json` as the default of a field with the schema `id`.
     pub fn read_default(&self, id: Id, json: &Json) -> Result<Datum> {
-        Reader { avro: self, steps: 0 }.value(id, json, Dialect::Default, 0)
+        Reader::new(self).value(id, json, Dialect::Default, 0)
     }
 
     pub(super) fn check_defaults(&self) -> Result<()> {
-        let mut reader = Reader { avro: self, steps: 0 };
+        let mut reader = Reader { keeps_fields: false, ..Reader::new(self) };
         for node in &self.nodes[self.first_own..] {
             let Kind::Record { name, fields, .. } = &node.kind else { continue };
             for (field, default) in fields.iter().filter_map(|field| Some((field, field.default.as_ref()?))) {
@@ -51,9 +54,14 @@ impl Avro {
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(avro: &'a Avro) -> Self {
+        Self { avro, steps: 0, keeps_fields: true }
+    }
+
     fn value(&mut self, id: Id, json: &Json, dialect: Dialect, depth: usize) -> Result<Datum> {
-        self.steps += 1;
+        // A default is copied each time that it applies.
+        self.steps += 1 + json.as_str().filter(|_| dialect == Dialect::Default).map_or(0, |text| text.len() / BYTES_PER_STEP);
         if self.steps > MAX_STEPS || depth > MAX_DEPTH {
             return Err(Error::data("the value is too large or too deeply nested"));
         }
@@ -110,6 +118,9 @@ impl Reader<'_> {
     fn record(&mut self, fields: &[Field], members: &[(String, Json)], dialect: Dialect, depth: usize) -> Result<Datum> {
         self.steps += members.len();
         let mut given: HashMap<&String, &Json> = members.iter().map(|(name, json)| (name, json)).collect();
+        if given.len() < members.len() && dialect == Dialect::Record {
+            return Err(Error::data("the object has a member twice"));
+        }
         let mut values = Vec::new();
         for field in fields {
             let value = match (given.remove(&field.name), &field.default) {
@@ -117,7 +128,8 @@ impl Reader<'_> {
                 (None, Some(default)) => self.value(field.schema, default, Dialect::Default, depth + 1),
                 (None, None) => Err(Error::data("it is missing, and has no default")),
             };
-            values.push(value.map_err(|error| error.within(&field.name))?);
+            let value = value.map_err(|error| error.within(&field.name))?;
+            values.extend(self.keeps_fields.then_some(value));
         }
         match given.keys().min() {
             Some(unknown) if dialect == Dialect::Record => Err(Error::data("the schema has no such field").within(unknown)),

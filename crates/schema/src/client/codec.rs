@@ -101,9 +101,12 @@ impl SchemaCodec {
 
     /// Decodes a key or value. `header` is the value of its [schema ID header](Part::find_header).
     pub fn decode<T: DeserializeOwned>(&self, bytes: &[u8], header: Option<&[u8]>) -> Result<T> {
-        let payload = self.client.read(bytes, header)?;
-        let json = payload.schema.decode_in(JsonStyle::Serde, payload.bytes, &payload.indexes);
-        json.and_then(|json| serde_json::from_str(&json).map_err(Error::data)).map_err(|error| error.context(payload.id))
+        decode(&self.client, bytes, header)
+    }
+
+    /// As [`SchemaCodec::decode`], and also finds an ID that the subject of `topic` has in another context than the URL's.
+    pub fn decode_from<T: DeserializeOwned>(&self, topic: &str, part: Part, bytes: &[u8], header: Option<&[u8]>) -> Result<T> {
+        decode(&self.client.for_topic(topic, part), bytes, header)
     }
 
     fn writer(&self, topic: &str, part: Part) -> Result<Arc<Writer>> {
@@ -129,4 +132,10 @@ impl SchemaCodec {
         SchemaId::Id(id).write(writer.schema.format(), &writer.indexes, &mut writer.prefix);
         Ok(Arc::clone(lock(&self.writers)[slot].entry(topic.to_owned()).or_insert_with(|| Arc::new(writer))))
     }
+}
+
+fn decode<T: DeserializeOwned>(client: &RegistryClient, bytes: &[u8], header: Option<&[u8]>) -> Result<T> {
+    let payload = client.read(bytes, header)?;
+    let json = payload.schema.decode_in(JsonStyle::Serde, payload.bytes, &payload.indexes);
+    json.and_then(|json| serde_json::from_str(&json).map_err(Error::data)).map_err(|error| error.context(payload.id))
 }

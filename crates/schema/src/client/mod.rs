@@ -32,7 +32,7 @@ use serde_json::Value;
 
 pub use self::codec::SchemaCodec;
 use self::transport::Transport;
-use crate::wire::{Framed, SchemaId};
+use crate::wire::{Framed, Part, SchemaId};
 use crate::{Definition, Error, ErrorKind, Referenced, Result, Schema};
 
 /// A full cache is emptied.
@@ -44,9 +44,12 @@ const REFUSAL_LIFETIME: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct RegistryClient {
     transport: Arc<Transport>,
-    cache: Arc<Mutex<HashMap<SchemaId, Cached>>>,
+    cache: Arc<Mutex<HashMap<CacheKey, Cached>>>,
+    /// The subject of the records that it reads.
+    subject: Option<Arc<str>>,
 }
 
+type CacheKey = (SchemaId, Option<Arc<str>>);
 type Cached = (Instant, Result<Arc<Schema>>);
 
 /// The state of one node of a registry. For Milena's tools; not a stable interface.
@@ -96,7 +99,7 @@ impl RegistryClient {
     /// A client with Confluent's options: `schema.registry.url`, `basic.auth.user.info`, `bearer.auth.token`, their
     /// `*.credentials.source`, and `schema.registry.ssl.*`. Other options with these prefixes are refused, and the rest is ignored.
     pub fn from_properties<'a>(properties: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self> {
-        Ok(Self { transport: Arc::new(Transport::new(properties)?), cache: Arc::default() })
+        Ok(Self { transport: Arc::new(Transport::new(properties)?), cache: Arc::default(), subject: None })
     }
 
     /// Whether [`RegistryClient::from_properties`] reads the option `name`.
@@ -111,13 +114,20 @@ impl RegistryClient {
 
     /// Each URL with its state. For Milena's tools; not a stable interface.
     #[doc(hidden)]
-    pub fn health(&self) -> Vec<(String, Health)> {
-        self.transport.health()
+    pub fn health(&self, checks_login: bool) -> Vec<(String, Health)> {
+        self.transport.health(checks_login)
+    }
+
+    /// A clone for reading the keys or values of `topic`. Contexts reuse IDs, so the registry needs their subject to find the right schema.
+    #[must_use]
+    pub fn for_topic(&self, topic: &str, part: Part) -> Self {
+        Self { subject: Some(format!("{topic}-{}", part.name()).into()), ..self.clone() }
     }
 
     /// The schema with this ID or GUID.
     pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
-        if let Some((_, cached)) = lock(&self.cache).get(&id).filter(|(at, cached)| cached.is_ok() || at.elapsed() < REFUSAL_LIFETIME) {
+        let key = (id, self.subject.clone());
+        if let Some((_, cached)) = lock(&self.cache).get(&key).filter(|(at, cached)| cached.is_ok() || at.elapsed() < REFUSAL_LIFETIME) {
             return cached.clone();
         }
         let fetched = self.fetch(id).map(Arc::new).map_err(|error| error.context(id));
@@ -126,14 +136,14 @@ impl RegistryClient {
             if cache.len() >= MAX_CACHED {
                 cache.clear();
             }
-            cache.insert(id, (Instant::now(), fetched.clone()));
+            cache.insert(key, (Instant::now(), fetched.clone()));
         }
         fetched
     }
 
     fn fetch(&self, id: SchemaId) -> Result<Schema> {
         let entry = match id {
-            SchemaId::Id(id) => self.request(Method::GET, &["schemas", "ids", &id.to_string()], &[], None),
+            SchemaId::Id(id) => self.entry_of(id),
             SchemaId::Guid(guid) => self.request(Method::GET, &["schemas", "guids", &guid.to_string()], &[], None),
         }?;
         // A GUID may belong to any context, and its references are relative to that one.
@@ -141,6 +151,16 @@ impl RegistryClient {
         let context = subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or("", |end| &subject[..end + 3]).to_owned();
         let definition: Definition = typed(entry)?;
         Schema::parse_stored(definition.format, &definition.text, &self.referenced(&definition, &context)?.sources())
+    }
+
+    fn entry_of(&self, id: i32) -> Result<Value> {
+        let get = |query: &[(&str, &str)]| self.request(Method::GET, &["schemas", "ids", &id.to_string()], query, None);
+        match self.subject.as_deref().map(|subject| get(&[("subject", subject)])) {
+            // Some registries find only the IDs of that subject, and a record name strategy has others.
+            Some(Err(error)) if matches!(error.kind(), ErrorKind::Registry(403 | 40300..40500)) => get(&[]),
+            Some(found) => found,
+            None => get(&[]),
+        }
     }
 
     /// Fetches the references of a definition that need not be registered, and parses it.

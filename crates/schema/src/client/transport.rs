@@ -94,21 +94,40 @@ impl Transport {
         Err(Error::new(ErrorKind::Unavailable, problems.join("; ")))
     }
 
-    /// Asks each URL for its root, which needs no login here.
-    pub(super) fn health(&self) -> Vec<(String, Health)> {
-        let ask = |url: &str| {
-            let sent = self.http.send(Method::GET, &format!("{url}/"), self.authorization.as_ref().map(Secret::expose), Body::Empty);
-            match sent.and_then(|response| Ok((response.status(), response.read_body()?))) {
-                Err(error) => Health::Unreachable(error.as_io().and_then(explanation).unwrap_or_else(|| error.to_string())),
-                Ok((status, _)) if status.is_success() => Health::Ready,
-                Ok((status, bytes)) => {
-                    let body = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
-                    let reason = body["message"].as_str().map_or_else(|| format!("HTTP {status}"), str::to_owned);
-                    if status.is_server_error() { Health::Failing(reason) } else { Health::Unreachable(reason) }
-                }
-            }
+    /// With `checks_login`, each URL must also be a registry that accepts this client's credentials.
+    pub(super) fn health(&self, checks_login: bool) -> Vec<(String, Health)> {
+        self.urls.iter().map(|url| (url.clone(), self.check(url, checks_login).err().unwrap_or(Health::Ready))).collect()
+    }
+
+    fn check(&self, url: &str, checks_login: bool) -> std::result::Result<(), Health> {
+        let get = |path: &str| {
+            let sent = self.http.send(Method::GET, &format!("{url}/{path}"), self.authorization.as_ref().map(Secret::expose), Body::Empty);
+            let received = sent.and_then(|response| Ok((response.status(), response.read_body()?)));
+            let (status, bytes) =
+                received.map_err(|error| Health::Unreachable(error.as_io().and_then(explanation).unwrap_or_else(|| error.to_string())))?;
+            let body = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+            let reason = body["message"].as_str().map_or_else(|| format!("HTTP {status}"), str::to_owned);
+            if status.is_server_error() { Err(Health::Failing(reason)) } else { Ok((status.as_u16(), body, reason)) }
         };
-        self.urls.iter().map(|url| (url.clone(), ask(url))).collect()
+        if let (300.., _, reason) = get("")?
+            && !checks_login
+        {
+            return Err(Health::Unreachable(reason));
+        }
+        // Other registries do not have this route.
+        get("health")?;
+        if !checks_login {
+            return Ok(());
+        }
+        match get("config")? {
+            (200, config, _) if config["compatibilityLevel"].is_string() => Ok(()),
+            // The login has worked, and its user may only use some subjects.
+            (403, body, _) if body["error_code"].is_number() => Ok(()),
+            (401, _, reason) => Err(Health::Failing(format!("the login was refused: {reason}"))),
+            (status, ..) => {
+                Err(Health::Failing(format!("it is no schema registry: GET /config returned {status} without a compatibility level")))
+            }
+        }
     }
 
     fn exchange(&self, method: &Method, url: &str, body: Option<&str>) -> Result<Value> {

@@ -24,6 +24,6 @@ impl<T: Serialize + DeserializeOwned> TopicCodec<T> for SchemaCodec {
 
     fn decode(&self, context: CodecContext<'_>, headers: &Headers, bytes: Option<&[u8]>) -> Result<T, BoxError> {
         let Some(bytes) = bytes else { return Ok(serde_json::from_str("null")?) };
-        Ok(SchemaCodec::decode(self, bytes, headers.get(part(context).header()))?)
+        Ok(self.decode_from(context.topic, part(context), bytes, headers.get(part(context).header()))?)
     }
 }

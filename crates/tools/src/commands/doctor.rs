@@ -163,7 +163,7 @@ impl Examination<'_> {
             self.add(Check { subject: CLUSTER.to_owned(), step: HEALTH, detail, fix, finding: Some(finding) });
         }
         for registry in schemas::registry_health(&admin, options).await {
-            let fix = (registry.is_ready == Some(false)).then_some("Its log has the cause, in registry_topic_unavailable.");
+            let fix = (registry.is_ready == Some(false)).then_some("Check schema.registry.url and its login, and then the registry's log.");
             self.record(&format!("schema registry {}", registry.url), HEALTH, registry.detail, fix);
         }
     }

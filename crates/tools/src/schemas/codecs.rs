@@ -92,7 +92,8 @@ impl Decoder {
         let mut decoded = Converted::default();
         for (index, bytes) in [record.key(), record.value()].into_iter().enumerate().filter(|(index, _)| self.decodes[*index]) {
             let part = PARTS[index];
-            decoded[index] = match bytes.map(|bytes| self.json(bytes, part.find_header(record.headers()))).transpose() {
+            let client = self.client.for_topic(record.topic(), part);
+            decoded[index] = match bytes.map(|bytes| self.json(&client, bytes, part.find_header(record.headers()))).transpose() {
                 Ok(json) => json.map(String::into_bytes),
                 Err(error) if matches!(error.kind(), ErrorKind::Data | ErrorKind::Schema | ErrorKind::Registry(40403)) => {
                     return Ok(Err(format!("{}: {error}", part.name())));
@@ -103,11 +104,11 @@ impl Decoder {
         Ok(Ok(decoded))
     }
 
-    fn json(&self, bytes: &[u8], header: Option<&[u8]>) -> milena_schema::Result<String> {
-        let payload = self.client.read(bytes, header)?;
+    fn json(&self, client: &RegistryClient, bytes: &[u8], header: Option<&[u8]>) -> milena_schema::Result<String> {
+        let payload = client.read(bytes, header)?;
         let readable = self.has_iso_times.then(|| payload.schema.decode_readable_json(payload.bytes, &payload.indexes).ok()).flatten();
         // The client's error names the schema.
-        readable.map_or_else(|| self.client.decode_json(bytes, header), Ok)
+        readable.map_or_else(|| client.decode_json(bytes, header), Ok)
     }
 }
 

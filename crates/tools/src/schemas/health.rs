@@ -10,7 +10,7 @@ use crate::probe;
 pub(super) async fn check(admin: &Admin, options: Vec<(String, String)>) -> Vec<RegistryHealth> {
     let is_named = options.iter().any(|(name, _)| name == super::URL);
     let sets = if is_named { vec![options] } else { urls(admin).await.into_iter().map(|url| vec![(super::URL.to_owned(), url)]).collect() };
-    let asking: Vec<_> = sets.into_iter().map(|options| tokio::task::spawn_blocking(move || ask(&options))).collect();
+    let asking: Vec<_> = sets.into_iter().map(|options| tokio::task::spawn_blocking(move || ask(&options, is_named))).collect();
     let mut found = Vec::new();
     for asked in asking {
         found.extend(asked.await.unwrap_or_default());
@@ -18,14 +18,16 @@ pub(super) async fn check(admin: &Admin, options: Vec<(String, String)>) -> Vec<
     found
 }
 
-fn ask(options: &[(String, String)]) -> Vec<RegistryHealth> {
+/// A URL that the user has named must work from here.
+fn ask(options: &[(String, String)], is_named: bool) -> Vec<RegistryHealth> {
     let states = match RegistryClient::from_properties(options.iter().map(|(name, value)| (&**name, &**value))) {
-        Ok(client) => client.health(),
+        Ok(client) => client.health(is_named),
         Err(error) => vec![(super::URL.to_owned(), Health::Unreachable(error.to_string()))],
     };
     let describe = |(url, health)| match health {
         Health::Ready => RegistryHealth { url, is_ready: Some(true), detail: "ready".to_owned() },
         Health::Failing(reason) => RegistryHealth { url, is_ready: Some(false), detail: reason },
+        Health::Unreachable(reason) if is_named => RegistryHealth { url, is_ready: Some(false), detail: reason },
         Health::Unreachable(reason) => RegistryHealth { url, is_ready: None, detail: format!("not checked: {reason}") },
     };
     states.into_iter().map(describe).collect()

@@ -34,6 +34,10 @@ pub(super) struct Arguments {
 
 /// The scope whose config applies to every context.
 const GLOBAL: &str = ":.__GLOBAL:";
+/// How many unlisted IDs are requested below the highest listed one, and again above it.
+const MAX_PROBES: usize = 1000;
+/// How many are requested above it if the source does not report its highest ID.
+const BLIND_PROBES: i64 = 100;
 
 /// A subject and a version number.
 type Place = (String, i64);
@@ -59,6 +63,12 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
         conflicts.iter().for_each(|conflict| context.error(conflict));
         return rejected("nothing was imported, because the target has other schemas under these IDs or versions");
     }
+    let contexts: BTreeSet<&str> = wanted.keys().map(|(subject, _)| context_of(subject)).collect();
+    check_modes(target, &contexts)?;
+    let mut reserved = None;
+    for scope in &contexts {
+        reserved = reserved.max(check_unlisted_ids(&source, scope, &wanted)?);
+    }
     let order = references_first(&wanted);
     let missing: Vec<&Place> = order.iter().copied().filter(|place| !present.contains_key(*place)).collect();
     let summary = format!("{} version{}; {} already present", missing.len(), plural(missing.len()), wanted.len() - missing.len());
@@ -66,7 +76,6 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
         outln!(context, "Would import {summary}.");
         return Ok(());
     }
-    let contexts: BTreeSet<&str> = wanted.keys().map(|(subject, _)| context_of(subject)).collect();
     for scope in &contexts {
         target.request(Method::PUT, &scoped("mode", scope), &[("force", "true")], Some(&json!({ "mode": "IMPORT" }))).map_err(failure)?;
     }
@@ -75,9 +84,14 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
         let Version { id, definition, guid, .. } = &wanted[place];
         let mut body = serde_json::to_value(definition).map_err(|error| Failure::Rejected(error.to_string()))?;
         (body["id"], body["version"]) = ((*id).into(), (*number).into());
+        let assigned =
+            guid.as_ref().filter(|guid| ![definition.guid(), definition.former_guid()].iter().any(|it| it.to_string() == **guid));
+        if let Some(guid) = assigned {
+            body["milenaGuid"] = guid.as_str().into();
+        }
         let posted = target.request(Method::POST, &["subjects", subject, "versions"], &[], Some(&body));
-        if let (Some(guid), Ok(_)) = (guid, &posted)
-            && ![definition.guid(), definition.former_guid()].iter().any(|known| known.to_string() == *guid)
+        if let (Some(guid), Ok(response)) = (assigned, &posted)
+            && response["guid"] != **guid
         {
             context.warn(format!("ID {id} of {subject:?} has the GUID {guid} only in the source, so records that carry it are unreadable"));
         }
@@ -93,6 +107,9 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
             failed += report(deleted, &format!("the soft deletion of version {number} of {subject:?}"), context)?;
         }
     }
+    if let Some(highest) = reserved {
+        reserve_ids(target, highest, context)?;
+    }
     let scopes =
         contexts.iter().copied().chain(["", GLOBAL]).chain(wanted.keys().map(|(subject, _)| subject.as_str())).collect::<BTreeSet<_>>();
     failed += scopes.into_iter().map(|scope| copy_config(&source, target, scope, context)).sum::<Result<usize>>()?;
@@ -102,6 +119,59 @@ pub(super) fn run(arguments: &Arguments, target: &RegistryClient, context: &mut 
     outln!(context, "Imported {summary}.");
     context.note("Modes are not copied, nor the configs and aliases of subjects without versions, which a registry does not list.");
     if failed > 0 { rejected(format!("{failed} config{} or deletion{0} could not be copied", plural(failed))) } else { Ok(()) }
+}
+
+/// An import ends by removing the mode of each context, which would make a read-only one writable.
+fn check_modes(target: &RegistryClient, contexts: &BTreeSet<&str>) -> Result<()> {
+    for scope in contexts {
+        let mode = target.request(Method::GET, &scoped("mode", scope), &[("defaultToGlobal", "true")], None).map_err(failure)?;
+        if text(&mode["mode"]).starts_with("READONLY") {
+            return rejected(format!(
+                "nothing was imported, because the target is read-only; run `milena schemas mode {scope} --set readwrite`"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a context of the source has schemas that it did not list. Returns its highest ID, if the schema with that ID has been erased.
+fn check_unlisted_ids(source: &RegistryClient, scope: &str, listed: &Versions) -> Result<Option<i64>> {
+    let ids: BTreeSet<i64> =
+        listed.iter().filter(|((subject, _), _)| context_of(subject) == scope).map(|(_, version)| version.id).collect();
+    let Some(last) = ids.last().copied() else { return Ok(None) };
+    let get = |id: i64| {
+        let query = [("fetchMaxId", "true"), ("subject", scope)];
+        source.request(Method::GET, &["schemas", "ids", &id.to_string()], &query[..1 + usize::from(!scope.is_empty())], None)
+    };
+    let highest = get(last).map_err(failure)?["maxId"].as_i64();
+    let above = (last + 1..=highest.unwrap_or(last + BLIND_PROBES)).take(MAX_PROBES);
+    let below = (1..last).rev().filter(|id| !ids.contains(id)).take(MAX_PROBES);
+    for id in above.chain(below) {
+        match get(id) {
+            Err(error) if matches!(error.kind(), ErrorKind::Registry(404 | 40400..40500)) => {}
+            Err(error) if !matches!(error.kind(), ErrorKind::Registry(403 | 40300..40400)) => return Err(failure(error)),
+            Ok(entry) if context_of(text(&entry["subject"])) != scope && entry["subject"].is_string() => {}
+            _ => {
+                let remedy = "use a login that may describe every subject, and stop changes to the source";
+                return rejected(format!(
+                    "nothing was imported, because the source has the ID {id} and lists no subject with it; {remedy}"
+                ));
+            }
+        }
+    }
+    Ok(highest.filter(|highest| *highest > last))
+}
+
+/// Records may still name the IDs that the source has erased.
+fn reserve_ids(target: &RegistryClient, highest: i64, context: &mut Context) -> Result<()> {
+    match target.request(Method::PUT, &["reserved-ids"], &[], Some(&json!({ "highestId": highest }))) {
+        Ok(_) => context.note(format!("New schemas get IDs above {highest}, the highest that the source has used.")),
+        Err(error) if matches!(error.kind(), ErrorKind::Registry(404)) => {
+            context.warn(format!("the source has used IDs up to {highest}, and this target may give the erased ones to other schemas"));
+        }
+        Err(error) => return Err(failure(error)),
+    }
+    Ok(())
 }
 
 /// Reports a refusal and counts it as 1. Any other failure ends the import.

@@ -85,8 +85,8 @@ pub fn is_enabled(settings: &Settings) -> bool {
 /// Every `registry.*` option of a broker, with the defaults that depend on other options.
 pub fn properties(settings: &Settings) -> Properties {
     let mut properties = Properties::default();
-    let texts = [broker::REGISTRY_LISTENER, broker::REGISTRY_AUTHENTICATION, broker::REGISTRY_COMPATIBILITY_LEVEL, broker::REGISTRY_TOPIC];
-    for key in texts {
+    let access = [broker::REGISTRY_LISTENER, broker::REGISTRY_AUTHENTICATION, broker::REGISTRY_SUPER_USERS];
+    for key in access.into_iter().chain([broker::REGISTRY_COMPATIBILITY_LEVEL, broker::REGISTRY_TOPIC]) {
         let name = key.row.name;
         settings.optional(key).into_iter().filter(|text| !text.is_empty()).for_each(|text| properties.set(name, text));
     }

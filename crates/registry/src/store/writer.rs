@@ -147,6 +147,7 @@ impl From<milena_client::Error> for Setback {
         use ErrorCode::{ClusterAuthorizationFailed, MessageTooLarge, TopicAuthorizationFailed, TransactionalIdAuthorizationFailed};
         match (error.kind(), error.code()) {
             (ErrorKind::RecordTooLarge, _) | (_, Some(MessageTooLarge)) => Self::Final(Code::TooLarge.because(error)),
+            (_, Some(ErrorCode::InvalidRecord)) => Self::Final(Code::Store.because(format_args!("The topic refuses the record: {error}"))),
             (ErrorKind::Authentication | ErrorKind::Config, _)
             | (_, Some(ClusterAuthorizationFailed | TopicAuthorizationFailed | TransactionalIdAuthorizationFailed)) => {
                 Self::Final(Code::Store.because(format_args!("The registry's own principal cannot write: {error}")))

@@ -194,7 +194,7 @@ fn a_mutated_payload_decodes_if_it_is_valid() {
 
 #[test]
 fn backtracking_is_bounded_for_each_string_and_payload() {
-    let schema = |text: &str| Schema::parse(Format::Json, text).unwrap();
+    let schema = |text: &str| parse(Format::Json, text);
     let strings = |text: &str, count: usize| serde_json::to_vec(&vec![text; count]).unwrap();
     // The first branch tries every way to split the letters, and then the second one matches.
     let slow = schema(r#"{"items": {"pattern": "^(?:(a|a)*\\1b|a+)$"}}"#);

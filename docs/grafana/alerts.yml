@@ -35,6 +35,14 @@ groups:
         expr: max_over_time(milena_group_lag_seconds[5m]) > 600
         for: 5m
         annotations: {summary: "group {{ $labels.group }} is {{ $value }} s behind on topic {{ $labels.topic }}"}
+      - alert: MilenaGroupLagUnknown
+        expr: milena_group_lag_unknown_partitions > 0
+        for: 10m
+        annotations: {summary: "the lag of group {{ $labels.group }} is unknown in {{ $value }} partitions of {{ $labels.topic }}"}
+      - alert: MilenaMetricsIncomplete
+        expr: milena_scrape_left_out > 0
+        for: 15m
+        annotations: {summary: "{{ $labels.instance }}: {{ $value }} topics, partitions or groups have no series"}
       - alert: MilenaGroupStuck
         expr: milena_group_awaited_members > 0
         for: 10m
@@ -118,3 +126,24 @@ groups:
         expr: milena_tier_recovery_point_age_seconds > 3600 or min_over_time(milena_tier_unverified_partitions[1h]) > 0
         for: 1h
         annotations: {summary: "{{ $labels.instance }}: the backup in the object store is old or unverified"}
+      - alert: MilenaCertificateExpiring
+        # Two weeks.
+        expr: milena_tls_expiry_timestamp_seconds - time() < 1209600 or milena_registry_certificate_expiry_timestamp_seconds - time() < 1209600
+        annotations: {summary: "{{ $labels.instance }} {{ $labels.listener }} {{ $labels.store }}: a certificate expires within two weeks"}
+      - alert: MilenaDescriptorsLow
+        expr: process_open_fds / process_max_fds > 0.85 and on (instance) milena_build_info
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }}: the process is running out of file descriptors"}
+      - alert: MilenaRegistryUnhealthy
+        expr: >-
+          milena_registry_ready == 0 or milena_registry_truncated == 1 or milena_registry_write_failed == 1
+          or (last_over_time(milena_registry_ready[1h]) unless milena_registry_ready)
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }}: the schema registry is down or not current, has lost records or cannot write"}
+      - alert: MilenaConnectFailing
+        expr: >-
+          milena_connect_state{state="failed"} == 1 or milena_connect_partition_stopped == 1 or milena_connect_worker_healthy == 0
+          or increase(milena_connect_failures_total[10m]) > 2
+          or (last_over_time(milena_connect_worker_healthy[1h]) unless milena_connect_worker_healthy)
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }} {{ $labels.connector }}: a task fails, a partition is stopped or the worker is down or unhealthy"}

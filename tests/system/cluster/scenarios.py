@@ -6,12 +6,14 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 
+import alerts
 import balancing
 import broken_links
 import damage
 import diagnosis
 import disks
 import history
+import lag
 import operations
 import queues
 import releases
@@ -209,11 +211,13 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "lost_voters": lost_voters,
     "ca_change": rotation.ca_change,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
+    **alerts.SCENARIOS,
     **balancing.SCENARIOS,
     **broken_links.SCENARIOS,
     **damage.SCENARIOS,
     **diagnosis.SCENARIOS,
     **history.SCENARIOS,
+    **lag.SCENARIOS,
     **operations.SCENARIOS,
     **releases.SCENARIOS,
     **restarts.SCENARIOS,

@@ -99,7 +99,8 @@ export function Group({ name, tab }: { name: string; tab?: string }) {
 }
 
 function Body({ group, tab }: { group: Details; tab: (typeof TABS)[number] }) {
-  const absent = group.lag === null ? "The group has no committed offsets, or a partition is offline." : "This needs the Read permission on the topics.";
+  const absent =
+    group.lag === null ? "The group has no committed offsets, or a partition is offline." : "This needs the Read permission on the topics.";
   return (
     <>
       {group.causes.map((cause) => (

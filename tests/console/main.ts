@@ -1,4 +1,4 @@
-// Runs the suites in order. All but `secured` share one three-node cluster, which `outage` ends.
+// Runs the suites in order. All but `secured` and `singleSignOn` share one three-node cluster, which `outage` ends.
 
 import { after, afterEach, before, describe } from "node:test";
 import { brokers } from "./suites/brokers";
@@ -15,6 +15,7 @@ import { prefix } from "./suites/prefix";
 import { records } from "./suites/records";
 import { schemas } from "./suites/schemas";
 import { secured } from "./suites/secured";
+import { singleSignOn } from "./suites/single-sign-on";
 import { speed } from "./suites/speed";
 import { topics } from "./suites/topics";
 import { checkBrowserErrors, closeBrowser, launchBrowser } from "./support/browser";
@@ -38,6 +39,7 @@ const suites = options.speed
       guards,
       prefix,
       secured,
+      singleSignOn,
       outage,
     };
 const chosen = Object.entries(suites).filter(([name]) => new RegExp(options.only ?? "").test(name));

@@ -7,15 +7,15 @@ use axum::http::{Method, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_http::client::{Body, Client, Limits};
-use milena_security::tls::{ClientTls, explanation, pem_certificates, system_certificates};
-use milena_security::{Options, Secret, read_file};
+use milena_security::tls::explanation;
+use milena_security::{Options, Secret};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use url::Url;
 
 use crate::StartError;
 use crate::failure::{Failure, Result};
-use crate::settings::invalid;
+use crate::settings::{http_client, invalid};
 
 const URL: &str = "console.connect.url";
 const USERNAME: &str = "console.connect.username";
@@ -41,16 +41,6 @@ impl Connect {
         };
         let url = Url::parse(url).ok().filter(|url| ["http", "https"].contains(&url.scheme()) && !url.authority().contains('@'));
         let url = url.ok_or_else(|| invalid(URL, "expected a URL without credentials, such as http://127.0.0.1:8083"))?;
-        let trusted = match options.get(CA) {
-            Some(path) => {
-                let pem = read_file(path.as_ref()).map_err(|error| invalid(CA, format_args!("cannot read {path}: {error}")))?;
-                pem_certificates(&pem).ok_or_else(|| invalid(CA, format_args!("{path} has no PEM certificate")))?
-            }
-            None if url.scheme() == "http" => Vec::new(),
-            None => Some(system_certificates())
-                .filter(|certificates| !certificates.is_empty())
-                .ok_or_else(|| invalid(URL, format_args!("this system has no trusted certificates; set {CA}")))?,
-        };
         let authorization = match (options.get(USERNAME), options.get(PASSWORD)) {
             (None, Some(_)) => return Err(invalid(PASSWORD, format_args!("needs {USERNAME}"))),
             (None, None) => None,
@@ -58,7 +48,7 @@ impl Connect {
                 Some(Secret::new(format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.unwrap_or_default())))))
             }
         };
-        let client = Client::with_tls(ClientTls::trusting(&trusted, true).config(), None, LIMITS);
+        let client = http_client(options, (URL, &url), CA, LIMITS)?;
         Ok(Some(Self { url, client, authorization, calls: Arc::new(Semaphore::new(MAX_CALLS)) }))
     }
 

@@ -9,7 +9,7 @@
 //! - W3: data from the cluster leaves only as JSON or as a download, never as HTML.
 //! - W4: the console sends no request to the cluster until a browser uses it, and stops some minutes after the last use.
 //!
-//! Reading order: `settings`, `listener`, `prefix`, `guard`, `session`, `api`; then `records`, `groups`, `health`, `survey` and `monitor`.
+//! Reading order: `settings`, `listener`, `prefix`, `guard`, `session`, `oidc`, `api`; then `records`, `groups`, `health`, `survey` and `monitor`.
 
 mod api;
 mod assets;
@@ -20,6 +20,7 @@ mod guard;
 mod health;
 mod listener;
 mod monitor;
+mod oidc;
 mod prefix;
 mod records;
 mod registry;
@@ -113,7 +114,7 @@ impl Console {
         let (readers, tails) = (Arc::new(Semaphore::new(records::MAX_READERS)), Arc::new(Semaphore::new(records::MAX_TAILS)));
         let app = Arc::new(App { settings, bootstrap_servers: bootstrap_servers.to_owned(), sessions, readers, tails });
         Ok(async move {
-            tokio::join!(listener::accept(socket, tls, api::routes(app.clone())), app.sessions.expire_periodically());
+            tokio::join!(listener::accept(socket, tls, api::routes(app.clone())), app.sessions.expire_periodically(&app.settings));
         })
     }
 }

@@ -23,6 +23,14 @@ const MAX_LOOKUPS: usize = 200;
 /// The options of the registry's client.
 pub(crate) struct Registry(Vec<(String, String)>);
 
+/// What a user has logged in with.
+#[derive(Clone, Copy)]
+pub(crate) enum Login<'a> {
+    None,
+    Password(&'a str, &'a str),
+    Token(&'a str),
+}
+
 /// An ID, and whether a key has it. A request reads one topic.
 type Lookup = (SchemaId, bool);
 
@@ -47,16 +55,21 @@ impl Registry {
             .iter()
             .filter_map(|(name, value)| Some((format!("schema.registry.{}", name.strip_prefix(PREFIX)?), value.to_owned())));
         let registry = Some(Self(options.collect())).filter(|registry| !registry.0.is_empty());
-        let checked = registry.as_ref().map(|registry| registry.client(None)).transpose();
+        let checked = registry.as_ref().map(|registry| registry.client(Login::None)).transpose();
         checked.map_err(|error| invalid("console.registry.*", error.to_string().replace("schema.registry.", PREFIX)))?;
         Ok(registry)
     }
 
     /// Uses the user's `login`, unless the options have credentials.
-    pub(crate) fn client(&self, login: Option<(&str, &str)>) -> milena_schema::Result<RegistryClient> {
-        let user_info = login.map(|(user, password)| format!("{user}:{password}"));
+    pub(crate) fn client(&self, login: Login<'_>) -> milena_schema::Result<RegistryClient> {
+        let has_own = self.0.iter().any(|(name, _)| name.ends_with(USER_INFO) || name.ends_with("bearer.auth.token"));
+        let credentials = match login {
+            Login::Password(user, password) if !has_own => Some((USER_INFO, format!("{user}:{password}"))),
+            Login::Token(token) if !has_own => Some(("bearer.auth.token", token.to_owned())),
+            Login::Password(..) | Login::Token(_) | Login::None => None,
+        };
         let options = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        RegistryClient::from_properties(user_info.as_deref().map(|info| (USER_INFO, info)).into_iter().chain(options))
+        RegistryClient::from_properties(credentials.iter().map(|(name, value)| (*name, value.as_str())).chain(options))
     }
 }
 

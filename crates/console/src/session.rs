@@ -8,9 +8,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use futures_util::future::join_all;
 use milena_client::admin::{Admin, TopicDescription};
 use milena_client::{ClientConfig, ErrorKind};
 use milena_schema::client::RegistryClient;
+use milena_security::Secret;
+use milena_security::sasl::SharedToken;
 use subtle::ConstantTimeEq;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -20,8 +23,9 @@ use crate::failure::{Failure, Result, only};
 use crate::groups::LagHistories;
 use crate::health::HealthMonitor;
 use crate::monitor::Monitor;
+use crate::oidc::{Provider, Tokens};
 use crate::settings::Settings;
-use crate::{App, lock};
+use crate::{App, lock, registry};
 
 /// A further login ends the least recently used session of the user who has the most.
 const MAX_SESSIONS: usize = 32;
@@ -39,7 +43,8 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     pub(crate) client: ClientConfig,
     pub(crate) admin: Admin,
-    pub(crate) registry: Option<RegistryClient>,
+    /// Replaced whenever a token is renewed.
+    registry: Mutex<Option<RegistryClient>>,
     /// Has a short timeout, to report an unreachable cluster quickly.
     pub(crate) probe: Admin,
     pub(crate) monitor: Monitor,
@@ -66,13 +71,31 @@ struct Login {
     began: Instant,
     used: Instant,
     session: Arc<Session>,
+    /// Of a single sign-on.
+    grant: Option<Grant>,
+}
+
+/// A user's tokens.
+#[derive(Clone)]
+pub(crate) struct Grant {
+    pub(crate) access: SharedToken,
+    refresh: Option<Secret>,
+    renew_at: Instant,
+    expires_at: Instant,
+}
+
+impl Grant {
+    pub(crate) fn new(access: SharedToken, tokens: Tokens) -> Self {
+        let (now, lifetime) = (Instant::now(), tokens.lifetime.min(LIFETIME));
+        Self { access, refresh: tokens.refresh, renew_at: now + lifetime / 2, expires_at: now + lifetime }
+    }
 }
 
 impl Session {
     fn new(user: Option<String>, client: ClientConfig, registry: Option<RegistryClient>) -> milena_client::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             user,
-            registry,
+            registry: Mutex::new(registry),
             admin: Admin::new(client.clone())?,
             probe: Admin::new(client.clone().api_timeout(PROBE_TIMEOUT))?,
             monitor: Monitor::new(Admin::new(client.clone())?),
@@ -81,6 +104,10 @@ impl Session {
             alive: watch::Sender::new(()),
             client,
         }))
+    }
+
+    pub(crate) fn registry(&self) -> Option<RegistryClient> {
+        lock(&self.registry).clone()
     }
 
     pub(crate) async fn topic(&self, name: &str) -> Result<TopicDescription> {
@@ -99,10 +126,10 @@ impl FromRequestParts<Arc<App>> for User {
 
 impl Sessions {
     pub(crate) fn new(settings: &Settings, port: u16) -> milena_client::Result<Self> {
-        let anonymous = match settings.mechanisms.first() {
+        let anonymous = match settings.needs_login() {
             // Only validates the bootstrap addresses.
-            Some(mechanism) => Admin::new(settings.client_of(*mechanism, "user", "password")?).map(|_| None)?,
-            None => Some(Session::new(None, settings.client.clone(), settings.registry_of(None))?),
+            true => Admin::new(settings.sample_client()?).map(|_| None)?,
+            false => Some(Session::new(None, settings.client.clone(), settings.registry_of(registry::Login::None))?),
         };
         let attempts = Arc::new(Semaphore::new(MAX_CONCURRENT_LOGINS));
         Ok(Self { anonymous, logins: Mutex::default(), attempts, cookie: format!("milena-console-{port}") })
@@ -122,7 +149,13 @@ impl Sessions {
     }
 
     /// Logs in to the cluster with `client`, and returns the token of the new session.
-    pub(crate) async fn log_in(&self, user: String, client: ClientConfig, registry: Option<RegistryClient>) -> Result<String> {
+    pub(crate) async fn log_in(
+        &self,
+        user: String,
+        client: ClientConfig,
+        registry: Option<RegistryClient>,
+        grant: Option<Grant>,
+    ) -> Result<String> {
         let busy = |_| Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many login attempts; try again in a moment");
         let permit = self.attempts.clone().try_acquire_owned().map_err(busy)?;
         let session = Session::new(Some(user), client, registry)?;
@@ -138,7 +171,7 @@ impl Sessions {
             Ok(session)
         });
         let session = attempt.await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))??;
-        self.add(session, Instant::now())
+        self.add(session, grant, Instant::now())
     }
 
     pub(crate) fn log_out(&self, headers: &HeaderMap) {
@@ -149,14 +182,45 @@ impl Sessions {
     }
 
     /// Removes expired sessions, and with them their passwords and connections, even if no request arrives. Never returns.
-    pub(crate) async fn expire_periodically(&self) {
+    pub(crate) async fn expire_periodically(&self, settings: &Settings) {
         if self.anonymous.is_some() {
             return std::future::pending().await;
         }
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
+            if let Some(provider) = &settings.oidc {
+                self.renew_tokens(settings, provider).await;
+            }
             self.expire(Instant::now());
             self.end_revoked().await;
+        }
+    }
+
+    /// While the provider is unreachable, a session lasts as long as its access token.
+    async fn renew_tokens(&self, settings: &Settings, provider: &Provider) {
+        let due = |login: &Login| {
+            let grant = login.grant.as_ref().filter(|grant| Instant::now() >= grant.renew_at)?;
+            Some((login.token.clone(), grant.access.clone(), grant.refresh.clone()?))
+        };
+        let due: Vec<_> = lock(&self.logins).iter().filter_map(due).collect();
+        let results = join_all(due.iter().map(|(_, _, refresh)| provider.renew(refresh))).await;
+        let mut logins = lock(&self.logins);
+        for ((token, access, refresh), renewed) in due.into_iter().zip(results) {
+            let Some(index) = logins.iter().position(|login| login.token == token) else { continue };
+            let login = &mut logins[index];
+            let user = login.session.user.clone().unwrap_or_default();
+            match renewed.and_then(|tokens| access.replace(tokens.access.expose()).map(|()| tokens).map_err(Failure::forbidden)) {
+                Ok(tokens) => {
+                    *lock(&login.session.registry) = settings.registry_of(registry::Login::Token(tokens.access.expose()));
+                    // A provider need not rotate the refresh token.
+                    login.grant = Some(Grant::new(access, Tokens { refresh: tokens.refresh.clone().or(Some(refresh)), ..tokens }));
+                }
+                Err(failure) if failure.status == StatusCode::FORBIDDEN => {
+                    tracing::info!(?user, error = ?failure.message, "console_session_revoked");
+                    logins.remove(index);
+                }
+                Err(failure) => tracing::warn!(?user, error = ?failure.message, "console_token_renewal_failed"),
+            }
         }
     }
 
@@ -176,10 +240,11 @@ impl Sessions {
     }
 
     fn expire(&self, now: Instant) {
-        lock(&self.logins).retain(|login| now - login.used < IDLE_TIMEOUT && now - login.began < LIFETIME);
+        let has_token = |login: &Login| login.grant.as_ref().is_none_or(|grant| now < grant.expires_at);
+        lock(&self.logins).retain(|login| now - login.used < IDLE_TIMEOUT && now - login.began < LIFETIME && has_token(login));
     }
 
-    fn add(&self, session: Arc<Session>, now: Instant) -> Result<String> {
+    fn add(&self, session: Arc<Session>, grant: Option<Grant>, now: Instant) -> Result<String> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
         let (token, mut logins) = (BASE64_URL_SAFE_NO_PAD.encode(random), lock(&self.logins));
@@ -188,16 +253,20 @@ impl Sessions {
             let index = (0..MAX_SESSIONS).min_by_key(|index| std::cmp::Reverse(count(&logins[*index]))).unwrap_or(0);
             logins.remove(index);
         }
-        logins.push(Login { token: token.clone(), began: now, used: now, session });
+        logins.push(Login { token: token.clone(), began: now, used: now, session, grant });
         Ok(token)
     }
 
     fn position(&self, logins: &[Login], headers: &HeaderMap) -> Option<usize> {
-        let lines = headers.get_all(header::COOKIE).iter().map(|line| line.as_bytes());
-        let mut cookies = lines.flat_map(|line| line.split(|byte| *byte == b';'));
-        let token = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(self.cookie.as_bytes())?.strip_prefix(b"="))?;
+        let token = cookie(headers, &self.cookie)?;
         logins.iter().position(|login| login.token.as_bytes().ct_eq(token).into())
     }
+}
+
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let lines = headers.get_all(header::COOKIE).iter().map(|line| line.as_bytes());
+    let mut cookies = lines.flat_map(|line| line.split(|byte| *byte == b';'));
+    cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 /// Logs in on a new connection. An unreachable cluster is no refusal, because the console must stay usable in an outage.
@@ -219,7 +288,7 @@ mod tests {
     }
 
     fn log_in(sessions: &Sessions, user: &str, now: Instant) -> HeaderMap {
-        let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0"), None).unwrap(), now).unwrap();
+        let token = sessions.add(Session::new(Some(user.to_owned()), ClientConfig::new("localhost:0"), None).unwrap(), None, now).unwrap();
         HeaderMap::from_iter([(header::COOKIE, format!("other=é; milena-console-80={token}").into_bytes().try_into().unwrap())])
     }
 

@@ -9,13 +9,16 @@ use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use milena_config::property;
 use milena_config::providers::is_declaration;
+use milena_http::client::{Client, Limits};
 use milena_http::server::Tls;
 use milena_security::sasl::Mechanism;
-use milena_security::tls::ServerTls;
+use milena_security::tls::{ClientTls, ServerTls, pem_certificates, system_certificates};
 use milena_security::{Options, jaas, read_file};
+use url::Url;
 
 use crate::StartError;
 use crate::connect::Connect;
+use crate::oidc::{self, Provider};
 use crate::prefix::Prefix;
 use crate::registry::{self, Registry};
 
@@ -42,6 +45,7 @@ pub(crate) struct Settings {
     pub(crate) client: ClientConfig,
     /// What the login form offers; empty without SASL.
     pub(crate) mechanisms: Vec<Mechanism>,
+    pub(crate) oidc: Option<Provider>,
     pub(crate) read_only: bool,
     /// In lower case.
     pub(crate) allowed_hosts: Vec<String>,
@@ -63,12 +67,12 @@ impl Settings {
         for (name, value) in properties.iter() {
             match name.strip_prefix("console.") {
                 Some(option) if option.starts_with("ssl.") => tls.set(option, value),
-                Some(_) if OPTIONS.contains(&name) || name.starts_with(registry::PREFIX) => {}
+                Some(_) if OPTIONS.contains(&name) || name.starts_with(registry::PREFIX) || name.starts_with(oidc::PREFIX) => {}
                 // A misspelled console.read.only must not leave the console writable.
                 Some(_) => {
                     return Err(invalid(
                         name,
-                        format_args!("unknown option; use console.ssl.*, console.registry.* or {}", OPTIONS.join(", ")),
+                        format_args!("unknown option; use console.ssl.*, console.registry.*, console.oidc.* or {}", OPTIONS.join(", ")),
                     ));
                 }
                 // The client would resolve a placeholder that a user types as a password.
@@ -79,10 +83,12 @@ impl Settings {
         }
         warnings.extend_from_slice(client.warnings());
         let tls = (tls != Options::default()).then(|| ServerTls::load(&tls, &read_file)).transpose();
+        let oidc = Provider::load(properties)?;
         let settings = Self {
             // A `group.id` in a shared file must not make the console commit that group's offsets.
             client: client.connection_only(),
-            mechanisms: mechanisms(&options)?,
+            mechanisms: mechanisms(&options, oidc.is_some())?,
+            oidc,
             read_only: options.get(READ_ONLY).map_or(Ok(false), |text| {
                 property::boolean(text).map_err(|_| invalid(READ_ONLY, format_args!("`{text}` is neither true nor false")))
             })?,
@@ -95,22 +101,23 @@ impl Settings {
             warnings,
         };
         // Creating a client reads the trust store, so a wrong path fails now instead of at the first login. It does not connect.
-        let client = match settings.mechanisms.first() {
-            Some(mechanism) => settings.client_of(*mechanism, "user", "password")?,
-            None => settings.client.clone(),
-        };
-        Admin::new(client.bootstrap_servers("localhost:0"))?;
+        Admin::new(settings.sample_client()?.bootstrap_servers("localhost:0"))?;
         Ok(settings)
     }
 
+    /// With credentials of no user, if it needs any.
+    pub(crate) fn sample_client(&self) -> milena_client::Result<ClientConfig> {
+        if self.needs_login() { self.client_of(Mechanism::Plain, "user", "password") } else { Ok(self.client.clone()) }
+    }
+
     /// The registry client of one user. Its options were checked by `load`.
-    pub(crate) fn registry_of(&self, login: Option<(&str, &str)>) -> Option<milena_schema::client::RegistryClient> {
+    pub(crate) fn registry_of(&self, login: registry::Login<'_>) -> Option<milena_schema::client::RegistryClient> {
         let client = self.registry.as_ref()?.client(login);
         client.inspect_err(|error| tracing::warn!(%error, "console_registry_unusable")).ok()
     }
 
     pub(crate) fn needs_login(&self) -> bool {
-        !self.mechanisms.is_empty()
+        !self.mechanisms.is_empty() || self.oidc.is_some()
     }
 
     /// The client configuration of one user. It uses a JAAS entry because `sasl.password` would be trimmed.
@@ -124,15 +131,35 @@ pub(crate) fn invalid(option: &str, reason: impl Display) -> StartError {
     StartError::Option { option: option.to_owned(), reason: reason.to_string() }
 }
 
-fn mechanisms(options: &Options) -> Result<Vec<Mechanism>, StartError> {
+/// A client for the `url` of an option. It trusts the PEM file in the option `ca`, or else the system's certificates.
+pub(crate) fn http_client(options: &Options, (option, url): (&str, &Url), ca: &str, limits: Limits) -> Result<Client, StartError> {
+    let trusted = match options.get(ca) {
+        Some(path) => {
+            let pem = read_file(path.as_ref()).map_err(|error| invalid(ca, format_args!("cannot read {path}: {error}")))?;
+            pem_certificates(&pem).ok_or_else(|| invalid(ca, format_args!("{path} has no PEM certificate")))?
+        }
+        None if url.scheme() == "http" => Vec::new(),
+        None => Some(system_certificates())
+            .filter(|certificates| !certificates.is_empty())
+            .ok_or_else(|| invalid(option, format_args!("this system has no trusted certificates; set {ca}")))?,
+    };
+    Ok(Client::with_tls(ClientTls::trusting(&trusted, true).config(), None, limits))
+}
+
+fn mechanisms(options: &Options, has_oidc: bool) -> Result<Vec<Mechanism>, StartError> {
     if !options.get("security.protocol").is_some_and(|protocol| protocol.to_ascii_uppercase().starts_with("SASL_")) {
-        return Ok(Vec::new());
+        return if has_oidc {
+            Err(invalid("console.oidc.*", "single sign-on needs a listener with SASL and OAUTHBEARER"))
+        } else {
+            Ok(Vec::new())
+        };
     }
     let names = options.get("sasl.mechanism").unwrap_or(PASSWORD_MECHANISMS);
     let parsed = names.split(',').filter_map(|name| name.trim().to_ascii_uppercase().parse::<Mechanism>().ok());
     let usable: Vec<Mechanism> = parsed.filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer)).collect();
-    if usable.is_empty() {
-        return Err(invalid("sasl.mechanism", format_args!("the console's login needs one of {PASSWORD_MECHANISMS}, not `{names}`")));
+    if usable.is_empty() && !has_oidc {
+        let reason = format_args!("the console's login needs one of {PASSWORD_MECHANISMS}, not `{names}`, or the console.oidc.* options");
+        return Err(invalid("sasl.mechanism", reason));
     }
     Ok(usable)
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_config::HostPort;
+use milena_security::sasl::{Credentials, Mechanism, SharedToken};
 use milena_security::{ClientSecurity, Options};
 
 use self::dialect::Role;
@@ -51,6 +52,8 @@ pub struct ClientConfig {
     pub(crate) max_response_bytes: usize,
     /// `security.protocol` and the TLS and SASL properties.
     security: Options,
+    /// Replaces the credentials in `security`.
+    token: Option<SharedToken>,
     pub(crate) placeholders: Placeholders,
     pub(crate) warnings: Vec<String>,
     /// By Java name, the name under which each property was last set.
@@ -127,6 +130,7 @@ impl Default for ClientConfig {
             spellings: BTreeMap::new(),
             inheritance: Vec::new(),
             inheritance_error: None,
+            token: None,
         }
     }
 }
@@ -194,6 +198,13 @@ impl ClientConfig {
         self
     }
 
+    /// Logs in with OAUTHBEARER and a token that the caller renews. For Milena's console; not a stable interface.
+    #[doc(hidden)]
+    pub fn shared_token(self, token: SharedToken) -> Result<Self> {
+        let entry = format!("{} required accessToken=shared;", Mechanism::OAuthBearer.login_module());
+        Self { token: Some(token), ..self }.set("sasl.mechanism", Mechanism::OAuthBearer.name())?.set("sasl.jaas.config", entry)
+    }
+
     /// The names that [`set`](Self::set) honours or refuses.
     pub fn property_names() -> impl Iterator<Item = &'static str> {
         dialect::names(PROPERTIES).chain(ClientSecurity::PROPERTIES.iter().copied())
@@ -213,7 +224,11 @@ impl ClientConfig {
         if self.security.get("security.protocol").is_none() && self.security != Options::default() {
             tracing::warn!(warning = "TLS and SASL properties have no effect without security.protocol", "property_ignored");
         }
-        self.placeholders.load_security(self.security.clone())
+        let mut security = self.placeholders.load_security(self.security.clone())?;
+        if let Some(token) = self.token.clone().filter(|_| security.sasl.is_some()) {
+            security.sasl = Some(Credentials::of_token(token).into());
+        }
+        Ok(security)
     }
 
     pub(crate) fn backoff(&self) -> Backoff {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::App;
 use crate::failure::{Failure, Result};
+use crate::registry::Login;
 
 const MAX_CREDENTIAL_BYTES: usize = 1024;
 
@@ -29,6 +30,7 @@ pub(super) async fn describe(State(app): State<Arc<App>>, headers: HeaderMap) ->
         "user": session.as_ref().and_then(|session| session.user.as_ref()),
         "bootstrapServers": session.as_ref().map(|_| &app.bootstrap_servers),
         "mechanisms": app.settings.mechanisms.iter().map(|mechanism| mechanism.name()).collect::<Value>(),
+        "hasSingleSignOn": app.settings.oidc.is_some(),
         "readOnly": app.settings.read_only,
         "hasConnect": app.settings.connect.is_some(),
         "hasRegistry": app.settings.registry.is_some(),
@@ -45,8 +47,8 @@ pub(super) async fn log_in(State(app): State<Arc<App>>, headers: HeaderMap, Json
         )));
     }
     let client = app.settings.client_of(mechanism, &given.user, &given.password)?;
-    let registry = app.settings.registry_of(Some((&given.user, &given.password)));
-    let token = app.sessions.log_in(given.user, client, registry).await?;
+    let registry = app.settings.registry_of(Login::Password(&given.user, &given.password));
+    let token = app.sessions.log_in(given.user, client, registry, None).await?;
     app.sessions.log_out(&headers);
     // Behind a TLS proxy, only the origin shows that the browser uses HTTPS.
     let is_https = app.settings.tls.is_some() || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
@@ -59,6 +61,9 @@ pub(super) async fn log_out(State(app): State<Arc<App>>, headers: HeaderMap) -> 
 }
 
 fn set_cookie(app: &App, token: &str, attributes: &str) -> Response {
-    let cookie = format!("{}={token}; Path={}/; HttpOnly; SameSite=Strict{attributes}", app.sessions.cookie, app.settings.prefix.as_str());
-    ([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response()
+    ([(header::SET_COOKIE, session_cookie(app, token, attributes))], Json(json!({}))).into_response()
+}
+
+pub(super) fn session_cookie(app: &App, token: &str, attributes: &str) -> String {
+    format!("{}={token}; Path={}/; HttpOnly; SameSite=Strict{attributes}", app.sessions.cookie, app.settings.prefix.as_str())
 }

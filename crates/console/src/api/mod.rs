@@ -16,6 +16,7 @@ mod quotas;
 mod reassignments;
 mod records;
 mod schemas;
+mod single_sign_on;
 mod topics;
 mod transactions;
 mod users;
@@ -62,6 +63,8 @@ pub(crate) fn routes(app: Arc<App>) -> Router {
 fn reads() -> Router<Arc<App>> {
     Router::new()
         .route("/api/session", get(login::describe).post(login::log_in).delete(login::log_out))
+        .route("/oidc/login", get(single_sign_on::start))
+        .route(crate::oidc::CALLBACK_PATH, get(single_sign_on::callback))
         .route("/api/status", get(cluster::status))
         .route("/api/cluster", get(cluster::overview))
         .route("/api/brokers", get(brokers::list))

@@ -100,7 +100,7 @@ pub(super) async fn describe(
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
     let record = address.read(&session).await?;
-    let schemas = Schemas::new(session.registry.as_ref());
+    let schemas = Schemas::new(session.registry().as_ref());
     schemas.look_up(std::slice::from_ref(&record)).await;
     let unmarked = vec![Unmarked::new(&record, record_json(&record, decoders, &schemas, &DETAIL))];
     Ok(Json(Outcomes::new(&session.client).mark(unmarked).await?.pop().expect("marking keeps every record")))
@@ -178,7 +178,7 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
 /// A registry that cannot be read must not block topics without a schema. The dialog warns of that case.
 async fn refuse_text_for_schema(session: &Session, topic: &str, part: wire::Part) -> Result<()> {
     let subject = format!("{topic}-{}", part.name());
-    match registry::get(session.registry.as_ref(), &["subjects", &subject, "versions", "latest"], &[]).await {
+    match registry::get(session.registry().as_ref(), &["subjects", &subject, "versions", "latest"], &[]).await {
         Ok(Some(_)) => Err(Failure::invalid(format_args!(
             "the subject {subject} has a schema, and consumers that expect it cannot read plain text; encode the {} with it, or set skipSchema",
             part.name()
@@ -214,7 +214,7 @@ impl Data {
                 .decode(text.split_whitespace().collect::<String>())
                 .map(Some)
                 .map_err(|error| Failure::invalid(format_args!("the {} is not valid Base64: {error}", part.name()))),
-            Some(Self::Schema(json)) => registry::encode(session.registry.as_ref(), topic, part, json).await.map(Some),
+            Some(Self::Schema(json)) => registry::encode(session.registry().as_ref(), topic, part, json).await.map(Some),
         }
     }
 }

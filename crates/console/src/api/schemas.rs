@@ -33,7 +33,7 @@ pub(super) struct Candidate {
 }
 
 pub(super) async fn list(User(session): User, Query(paging): Query<Paging>) -> Reply {
-    let subjects = get(session.registry.as_ref(), &["subjects"], &[]).await?.unwrap_or_default();
+    let subjects = get(session.registry().as_ref(), &["subjects"], &[]).await?.unwrap_or_default();
     let matches = paging.matcher();
     let names: Vec<&str> =
         subjects.as_array().into_iter().flatten().filter_map(|name| name.as_str()).filter(|name| matches(name)).collect();
@@ -41,21 +41,22 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>) -> R
 }
 
 pub(super) async fn describe(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
-    let (client, paths) = (session.registry.as_ref(), (["subjects", &name, "versions"], ["config", &name]));
+    let registry = session.registry();
+    let (client, paths) = (registry.as_ref(), (["subjects", &name, "versions"], ["config", &name]));
     let (versions, config) = tokio::try_join!(get(client, &paths.0, &[]), get(client, &paths.1, &[("defaultToGlobal", "true")]))?;
     let versions = versions.ok_or_else(|| Failure::not_found(format_args!("subject {name} does not exist")))?;
     Ok(Json(json!({ "versions": versions, "compatibility": config.unwrap_or_default()["compatibilityLevel"] })))
 }
 
 pub(super) async fn version(User(session): User, Query(Version { name, version }): Query<Version>) -> Reply {
-    let entry = get(session.registry.as_ref(), &["subjects", &name, "versions", &version.to_string()], &[("deleted", "true")]).await?;
+    let entry = get(session.registry().as_ref(), &["subjects", &name, "versions", &version.to_string()], &[("deleted", "true")]).await?;
     entry.map(Json).ok_or_else(|| Failure::not_found(format_args!("subject {name} has no version {version}")))
 }
 
 /// The latest version of the subjects of a topic's keys and values.
 pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
     let latest = async |part: &str| {
-        let entry = get(session.registry.as_ref(), &["subjects", &format!("{name}-{part}"), "versions", "latest"], &[]).await?;
+        let entry = get(session.registry().as_ref(), &["subjects", &format!("{name}-{part}"), "versions", "latest"], &[]).await?;
         Ok::<_, Failure>(entry.map(|it| json!({ "format": it["schemaType"].as_str().unwrap_or("AVRO"), "id": it["id"] })))
     };
     Ok(Json(json!({ "key": latest("key").await?, "value": latest("value").await? })))
@@ -63,13 +64,14 @@ pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<N
 
 pub(super) async fn check(User(session): User, Query(Named { name }): Query<Named>, Json(candidate): Json<Candidate>) -> Reply {
     let path = ["compatibility", "subjects", &name, "versions"];
-    let verdict = send(session.registry.as_ref(), Method::POST, &path, &[("verbose", "true")], Some(candidate.body()?)).await?;
+    let verdict = send(session.registry().as_ref(), Method::POST, &path, &[("verbose", "true")], Some(candidate.body()?)).await?;
     let verdict = verdict.ok_or_else(|| Failure::not_found(format_args!("subject {name} does not exist")))?;
     Ok(Json(json!({ "compatible": verdict["is_compatible"], "reasons": verdict["messages"].as_array().cloned().unwrap_or_default() })))
 }
 
 pub(super) async fn register(User(session): User, Query(Named { name }): Query<Named>, Json(candidate): Json<Candidate>) -> Reply {
-    let registered = send(session.registry.as_ref(), Method::POST, &["subjects", &name, "versions"], &[], Some(candidate.body()?)).await?;
+    let registered =
+        send(session.registry().as_ref(), Method::POST, &["subjects", &name, "versions"], &[], Some(candidate.body()?)).await?;
     let registered = registered.ok_or_else(|| Failure::not_found("the registry does not have a subject that the schema refers to"))?;
     Ok(Json(json!({ "id": registered["id"], "version": registered["version"] })))
 }
@@ -78,7 +80,7 @@ pub(super) async fn register(User(session): User, Query(Named { name }): Query<N
 pub(super) async fn delete(User(session): User, Query(Deletion { name, version }): Query<Deletion>) -> Reply {
     let version = version.map(|number| number.to_string());
     let path: Vec<&str> = ["subjects", &name].into_iter().chain(version.iter().flat_map(|number| ["versions", number])).collect();
-    let deleted = send(session.registry.as_ref(), Method::DELETE, &path, &[], None).await?;
+    let deleted = send(session.registry().as_ref(), Method::DELETE, &path, &[], None).await?;
     deleted.ok_or_else(|| Failure::not_found(format_args!("subject {name} or that version does not exist")))?;
     done()
 }

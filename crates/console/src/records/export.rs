@@ -33,7 +33,7 @@ pub(crate) async fn export(session: &Session, topic: &str, selection: Selection)
     let partitions: BTreeMap<i32, TopicPartition> =
         session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect();
     let (mut addresses, mut reader, mut lines, mut bytes) = (selection.records, super::reader(&session.client)?, Vec::new(), 0);
-    let schemas = Schemas::new(session.registry.as_ref());
+    let schemas = Schemas::new(session.registry().as_ref());
     addresses.sort_unstable();
     for (index, offset) in addresses {
         let partition = partitions.get(&index).ok_or_else(|| Failure::not_found(format_args!("topic {topic} has no partition {index}")))?;

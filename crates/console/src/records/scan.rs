@@ -109,7 +109,7 @@ impl Scan {
             return Err(Failure::invalid(format_args!("the limit must be from 1 to {MAX_PAGE_RECORDS}")));
         }
         let (filter, permit) =
-            (Arc::new(Filter::new(&request.search, request.decoders, Schemas::new(session.registry.as_ref()))?), Arc::new(permit));
+            (Arc::new(Filter::new(&request.search, request.decoders, Schemas::new(session.registry().as_ref()))?), Arc::new(permit));
         let mut described = session.topic(&topic).await?;
         if let Some(index) = request.partition {
             described.partitions.retain(|partition| partition.index == index);

@@ -8,6 +8,7 @@ export interface Session {
   user: string | null;
   bootstrapServers: string | null;
   mechanisms: string[];
+  hasSingleSignOn: boolean;
   readOnly: boolean;
   hasConnect: boolean;
   hasRegistry: boolean;

@@ -1,5 +1,7 @@
 //! The client side of SASL: credentials from the options, and one exchange with them.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 #[cfg(feature = "scram")]
 use super::scram;
 use super::{Mechanism, Nonce, SaslError, oauthbearer};
@@ -32,14 +34,44 @@ enum Kind {
         source: Box<TokenSource>,
         extensions: Vec<(String, Secret)>,
     },
-    /// A token that was obtained elsewhere, and is never renewed.
+    /// A token that was obtained elsewhere, and that only its owner can renew.
     AccessToken {
-        token: Secret,
+        token: SharedToken,
         extensions: Vec<(String, Secret)>,
     },
 }
 
+/// An access token that its owner replaces before it expires. Clones share it. For Milena's console; not a stable interface.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct SharedToken(Arc<Mutex<Secret>>);
+
+impl SharedToken {
+    pub fn new(token: &str) -> Result<Self, ConfigError> {
+        // A control character would add fields to the SASL message.
+        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(ConfigError::new("sasl.jaas.config", "accessToken has characters that no token has"));
+        }
+        Ok(Self(Arc::new(Mutex::new(Secret::new(token)))))
+    }
+
+    pub fn replace(&self, token: &str) -> Result<(), ConfigError> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Self::new(token)?.get();
+        Ok(())
+    }
+
+    fn get(&self) -> Secret {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
 impl Credentials {
+    /// Logs in with the value that `token` has at that time. For Milena's console; not a stable interface.
+    #[doc(hidden)]
+    pub fn of_token(token: SharedToken) -> Self {
+        Self(Kind::AccessToken { token, extensions: Vec::new() })
+    }
+
     pub(crate) fn load(options: &Options, sections: &[&str], read: ReadFile<'_>) -> Result<Self, ConfigError> {
         let mechanism = options.get("sasl.mechanism").unwrap_or("GSSAPI").to_ascii_uppercase().parse::<Mechanism>();
         let mechanism = mechanism.map_err(|error| ConfigError::new("sasl.mechanism", error))?;
@@ -62,11 +94,7 @@ impl Credentials {
                 Kind::Scram { hash, user: user?, password: password?, is_token }
             }
             Mechanism::OAuthBearer if let Some(token) = module.get("accessToken") => {
-                // A control character would add fields to the SASL message.
-                if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-                    return Err(ConfigError::new("sasl.jaas.config", "accessToken has characters that no token has"));
-                }
-                Kind::AccessToken { token: Secret::new(token), extensions: extensions(&module)? }
+                Kind::AccessToken { token: SharedToken::new(token)?, extensions: extensions(&module)? }
             }
             Mechanism::OAuthBearer => {
                 Kind::OAuthBearer { source: Box::new(TokenSource::load(options, &module, read)?), extensions: extensions(&module)? }
@@ -102,7 +130,7 @@ impl Credentials {
             Kind::OAuthBearer { source, extensions } => {
                 (State::OAuthBearer, oauthbearer::client_first(&source.token(now_ms, read)?, extensions))
             }
-            Kind::AccessToken { token, extensions } => (State::OAuthBearer, oauthbearer::client_first(token, extensions)),
+            Kind::AccessToken { token, extensions } => (State::OAuthBearer, oauthbearer::client_first(&token.get(), extensions)),
         };
         Ok(Exchange { mechanism: self.mechanism(), first: Secret::new(first), state })
     }

@@ -14,7 +14,7 @@ pub mod scram;
 use std::fmt;
 use std::str::FromStr;
 
-pub use self::credentials::{Credentials, Exchange};
+pub use self::credentials::{Credentials, Exchange, SharedToken};
 
 /// Unpredictable bytes that are used for one exchange.
 pub type Nonce = [u8; 24];

@@ -8,8 +8,12 @@ import { sentence } from "../format";
 import { local } from "../router";
 import { useSession } from "../session";
 
+function signOn() {
+  location.assign(`${local("/oidc/login")}?${new URLSearchParams({ page: location.pathname + location.search })}`);
+}
+
 export function Login() {
-  const { mechanisms } = useSession();
+  const { mechanisms, hasSingleSignOn } = useSession();
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
   const [mechanism, setMechanism] = useState(mechanisms[0] ?? "");
@@ -33,27 +37,36 @@ export function Login() {
         <img src={local("/assets/icon.svg")} alt="" width={40} height={40} />
         <div>
           <h1>Log in to Milena</h1>
-          <p class="muted">Use your SASL credentials. Your ACLs decide what you can see and change.</p>
+          <p class="muted">{mechanisms.length > 0 && "Use your SASL credentials. "}Your ACLs decide what you can see and change.</p>
         </div>
-        <Field label="User name">
-          <Input required autocomplete="username" autocapitalize="none" value={user} set={setUser} />
-        </Field>
-        <Field label="Password">
-          <Input type="password" required autocomplete="current-password" value={password} set={setPassword} />
-        </Field>
-        {mechanisms.length > 1 && (
-          <Field label="Mechanism">
-            <Select value={mechanism} set={setMechanism} options={mechanisms.map((it) => [it, it] as const)} />
-          </Field>
+        {hasSingleSignOn && (
+          <button type="button" class={mechanisms.length > 0 ? undefined : "primary"} onClick={signOn}>
+            Continue with single sign-on
+          </button>
         )}
-        {error && (
-          <Notice tone="bad">
-            {error instanceof ApiError && error.status === 401 ? "The user name or password is wrong." : sentence(error.message)}
-          </Notice>
+        {mechanisms.length > 0 && (
+          <>
+            <Field label="User name">
+              <Input required autocomplete="username" autocapitalize="none" value={user} set={setUser} />
+            </Field>
+            <Field label="Password">
+              <Input type="password" required autocomplete="current-password" value={password} set={setPassword} />
+            </Field>
+            {mechanisms.length > 1 && (
+              <Field label="Mechanism">
+                <Select value={mechanism} set={setMechanism} options={mechanisms.map((it) => [it, it] as const)} />
+              </Field>
+            )}
+            {error && (
+              <Notice tone="bad">
+                {error instanceof ApiError && error.status === 401 ? "The user name or password is wrong." : sentence(error.message)}
+              </Notice>
+            )}
+            <button type="submit" class="primary" aria-busy={isBusy}>
+              Log in
+            </button>
+          </>
         )}
-        <button type="submit" class="primary" aria-busy={isBusy}>
-          Log in
-        </button>
       </form>
     </main>
   );

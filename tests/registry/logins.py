@@ -115,7 +115,8 @@ def import_only_with_a_login_that_sees_everything(node: Secured) -> None:
 
     for subject, kind in (("orders-value", "int"), ("salaries-value", "long")):
         (node.site.directory / "schema.avsc").write_text(f'"{kind}"')
-        node.site.tool(node.bootstrap, f"schemas register {subject} {node.site.directory}/schema.avsc --command-config {options('registry:r')}")
+        line = f"schemas register {subject} {node.site.directory}/schema.avsc --command-config {options('registry:r')}"
+        node.site.tool(node.bootstrap, line)
     target.tool(f"schemas import --from {url} --from-config {options('scram:s')}", refusal="has the ID 2 and lists no subject")
     assert target.tool(f"schemas import --from {url} --from-config {options('registry:r')}") == "Imported 2 versions; 0 already present."
     for login, code in (("scram:s", 0), ("scram:wrong", 1)):

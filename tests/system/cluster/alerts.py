@@ -37,7 +37,8 @@ KAFKA_ALERTS = {
 MEMBERS = """
 import sys
 from confluent_kafka import Consumer
-consumers = [Consumer({"bootstrap.servers": sys.argv[1], "group.id": f"lost{n}", "session.timeout.ms": 6000, "log_level": 3}) for n in range(24)]
+options = {"bootstrap.servers": sys.argv[1], "session.timeout.ms": 6000, "log_level": 3}
+consumers = [Consumer(options | {"group.id": f"lost{n}"}) for n in range(24)]
 [it.subscribe(["orders"]) for it in consumers]
 while not all([it.poll(0.01) or it.assignment() for it in consumers]): pass
 import os; os._exit(0)
@@ -188,6 +189,10 @@ class Faults:
         self.expect("TierFailing RecoveryPointOld NotCompacting CompactionBehind CorruptionFound")
         operations.run(self.cluster, "scrub", "--topic", "corrupt", code=1)
         self.expect("ReplicaDamaged")
+        # No record is given up while the store may have it.
+        (self.store / "tier").unlink()
+        if (self.store / "away").exists():
+            (self.store / "away").rename(self.store / "tier")
         operations.run(self.cluster, "accept-loss", "--topic", "corrupt", "--partition", "0", "--execute")
         self.expect("RecordsLost")
 
@@ -316,7 +321,8 @@ def kafka_names(context: Context) -> None:
         'log_log_size{topic="three",partition="0"}': 3 * size,
         'log_log_logendoffset{topic="three",partition="0"}': 3 * 7,
     }
-    meters = {"bytesin": size, "bytesout": size, "messagesin": 7, "totalproducerequests": 8, "failedproducerequests": 1, "failedfetchrequests": 0}
+    meters = {"bytesin": size, "bytesout": size, "messagesin": 7, "totalproducerequests": 8}
+    meters |= {"failedproducerequests": 1, "failedfetchrequests": 0}
     for suffix in ("_total", "persec"):
         exact |= {f'server_brokertopicmetrics_{name}{suffix}{{topic="three"}}': value for name, value in meters.items()}
     wrong = {name: (total(f"kafka_{name}"), value) for name, value in exact.items() if total(f"kafka_{name}") != value}

@@ -122,7 +122,8 @@ class Model:
             waiting, (start, end) = [at for position, at in logs[topic][0] if position >= offset], logs[topic][1]
             age = time.time() - waiting[0] if waiting else 0
             ages = [seconds, *([it] if (it := of_tool.get((group, topic))) is not None else [])]
-            if records != (end - offset if waiting or offset < start else 0) or any(it is None or abs(it - age) > STEP_SECONDS / 2 for it in ages):
+            has_wrong_age = any(it is None or abs(it - age) > STEP_SECONDS / 2 for it in ages)
+            if has_wrong_age or records != (end - offset if waiting or offset < start else 0):
                 problems.append(f"{case}; a consumer reads {len(waiting)} records of {start}..{end}, the first {age:.0f} s old")
             self.outcomes["behind" if waiting else "behind only markers" if offset < end else "at the end"] += 1
         return problems

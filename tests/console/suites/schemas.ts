@@ -29,6 +29,7 @@ export function schemas(): void {
     await see('"name": "note"', page.locator("pre.schema"));
     await page.locator("pre.schema .added", { hasText: '"note"' }).waitFor();
     assert.equal(await page.locator("pre.schema .added", { hasText: '"id"' }).count(), 0);
+    await page.getByText(/^[1-9]\d* lines added, \d+ lines? removed\.$/).waitFor();
     await inspect("schema");
     await page.goto(`${url}/topics/orders`);
     await expectRows("Records", 2);

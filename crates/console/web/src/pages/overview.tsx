@@ -103,7 +103,7 @@ function Details({ cluster }: { cluster: Cluster }) {
           ["Brokers online", `${brokers.filter((it) => it.online).length} of ${brokers.length}`],
           ["Active controller", cluster.controller === null ? UNKNOWN : `Node ${cluster.controller}`],
           ["Topics", count(cluster.topics)],
-          ["Partitions", count(partitions.total - partitions.internal)],
+          ["Partitions", `${count(partitions.total - partitions.internal)} + ${count(partitions.internal)} internal`],
           ["Size on disk", bytes(sizes.length > 0 ? sizes.reduce((a, b) => a + b) : null)],
         ]}
       />

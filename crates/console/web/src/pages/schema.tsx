@@ -1,19 +1,19 @@
 // One subject: the text of a version, and its differences from another.
 
 import { Plus, Trash2 } from "lucide-preact";
-import { useMemo } from "preact/hooks";
+import { useEffect, useMemo, useRef } from "preact/hooks";
 import { change, request, url, useApi } from "../api";
 import { Action } from "../components/action";
 import { ConfirmByName } from "../components/dialog";
 import { Field, Select } from "../components/fields";
 import { Header } from "../components/header";
 import { Name } from "../components/name";
-import { Loaded } from "../components/states";
+import { Loaded, Notice } from "../components/states";
 import { Stats } from "../components/stats";
 import { type Column, Table } from "../components/table";
 import { RegisterSchema } from "../dialogs/register-schema";
 import { diff } from "../diff";
-import { UNKNOWN } from "../format";
+import { plural, UNKNOWN } from "../format";
 import { indentedText } from "../records/payload";
 import { navigate, setQuery, useQuery } from "../router";
 
@@ -149,13 +149,21 @@ function linesOf({ schema, references, metadata, ruleSet }: Entry): string[] {
 
 function Text({ before, after }: { before: Entry; after: Entry }) {
   const lines = useMemo(() => diff(linesOf(before), linesOf(after)), [before, after]);
+  const block = useRef<HTMLPreElement>(null);
+  useEffect(() => {
+    block.current?.querySelector(".added, .removed")?.scrollIntoView({ block: "center" });
+  }, [lines]);
+  const counted = (kind: string) => plural(lines.filter((it) => it.kind === kind).length, "line");
   return (
-    <pre class="card schema">
-      {lines.map(({ kind, text }, index) => (
-        <span key={index} class={kind}>
-          {`${before === after ? "" : MARKS[kind]}${text}\n`}
-        </span>
-      ))}
-    </pre>
+    <>
+      {before !== after && <Notice tone="neutral">{`${counted("added")} added, ${counted("removed")} removed.`}</Notice>}
+      <pre class="card schema" ref={block}>
+        {lines.map(({ kind, text }, index) => (
+          <span key={index} class={kind}>
+            {`${before === after ? "" : MARKS[kind]}${text}\n`}
+          </span>
+        ))}
+      </pre>
+    </>
   );
 }

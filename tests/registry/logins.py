@@ -159,7 +159,8 @@ def certificates(site: Site) -> None:
         "allow-principal User:* --operation Delete --topic shared",
         "allow-principal User:b --operation Read --topic *",
         "allow-principal User:a --allow-host 127.0.0.2 --operation All --topic remote",
-        "allow-principal User:a --allow-host 127.0.0.1 --operation AlterConfigs --topic local",
+        "allow-principal User:a --allow-host 127.0.0.1 --operation AlterConfigs --operation Describe --topic local",
+        "allow-principal User:a --operation AlterConfigs --topic unlisted",
     ):
         node.tool(f"acls --add --{acl}")
     requests = [("GET", "/subjects/{}/versions"), ("POST", "/subjects/{}/versions"), ("DELETE", "/subjects/{}"), ("PUT", "/config/{}")]

@@ -73,8 +73,13 @@ impl CertificateLogins {
 }
 
 impl Grants {
-    /// As Kafka's authorizer decides without `allow.everyone.if.no.acl.found`: a denial wins, and an ACL must allow it.
+    /// As for a password: the cluster reports no operations on a topic that the user may not describe.
     pub(crate) fn allows(&self, operation: AclOperation, topic: &str) -> bool {
+        self.authorizes(AclOperation::Describe, topic) && self.authorizes(operation, topic)
+    }
+
+    /// As Kafka's authorizer decides without `allow.everyone.if.no.acl.found`: a denial wins, and an ACL must allow it.
+    fn authorizes(&self, operation: AclOperation, topic: &str) -> bool {
         let Some(acls) = &self.acls else { return true };
         let mut is_allowed = false;
         for acl in acls.iter().filter(|acl| self.applies(acl, topic)) {

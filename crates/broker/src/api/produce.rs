@@ -470,10 +470,7 @@ fn append(
         }
         appended => appended?,
     };
-    let (bytes, records) = (u64::try_from(length).unwrap_or(0), u64::try_from(checked.header.records_count).unwrap_or(0));
-    ask.metrics.produce_bytes.add(bytes);
-    ask.metrics.produce_records.add(records);
-    count_traffic(ask.traffic, Some(hosted), Ok((bytes, records)));
+    count_batch(ask, hosted, &checked);
     Ok(Outcome::Appended {
         partition: Arc::clone(partition),
         tenure,
@@ -482,6 +479,14 @@ fn append(
         stamped: appended.log_append_time,
         log_start: appended.log_start,
     })
+}
+
+fn count_batch(ask: &Ask<'_>, topic: &Arc<HostedTopic>, batch: &Checked) {
+    let bytes = u64::try_from(batch.size).unwrap_or(0);
+    let records = u64::try_from(batch.header.records_count).unwrap_or(0);
+    ask.metrics.produce_bytes.add(bytes);
+    ask.metrics.produce_records.add(records);
+    count_traffic(ask.traffic, Some(topic), Ok((bytes, records)));
 }
 
 fn count_traffic(all: Option<&Traffic>, topic: Option<&Arc<HostedTopic>>, outcome: Result<(u64, u64), ErrorCode>) {

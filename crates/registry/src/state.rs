@@ -183,6 +183,13 @@ impl State {
         self.at(self.referrers.get(&version.place()))
     }
 
+    /// The version numbers of `subject` that stored schemas refer to. After a takeover or an import, some may not exist.
+    pub(crate) fn referenced_numbers<'a>(&'a self, subject: &str) -> impl Iterator<Item = i32> + use<'a> {
+        let name: Arc<str> = subject.into();
+        let range = (Bound::Included((Arc::clone(&name), 1)), Bound::Included((name, i32::MAX)));
+        self.referrers.range(range).map(|((_, number), _)| *number)
+    }
+
     fn at<'a>(&'a self, places: Option<&'a Set<Place>>) -> impl Iterator<Item = &'a Arc<Version>> + use<'a> {
         places.into_iter().flatten().filter_map(|(subject, number)| self.version(subject, *number))
     }

@@ -161,6 +161,11 @@ impl Rules<'_> {
             return Err(Code::InvalidConfig.because("The request has no known setting, such as compatibility, normalize or alias"));
         }
         self.check_writable(scope)?;
+        match given.get("alias").and_then(Value::as_str) {
+            Some("") => self.check_alias(scope, scope)?,
+            Some(alias) => self.check_alias(scope, &subject::qualify(context_of(scope), alias))?,
+            None => {}
+        }
         let members = self.state.configs.get(scope).cloned().into_iter().flatten().chain(given.clone()).collect();
         let response =
             given.into_iter().map(|(name, value)| (if name == LEVEL { "compatibility".to_owned() } else { name }, value)).collect();
@@ -170,6 +175,7 @@ impl Rules<'_> {
     pub(crate) fn delete_config(&self, scope: &str) -> Result<Change> {
         let response = self.config(scope, false).map_err(|_| subject_not_found(scope))?;
         self.check_writable(scope)?;
+        self.check_alias(scope, scope)?;
         Ok(Change { records: self.state.tombstones(&Key::of_scope("CONFIG", scope)), response })
     }
 

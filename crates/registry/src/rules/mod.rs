@@ -6,6 +6,7 @@ mod contract;
 mod delete;
 mod guids;
 mod read;
+mod references;
 mod register;
 #[cfg(test)]
 mod tests;

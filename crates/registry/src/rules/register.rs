@@ -120,6 +120,7 @@ impl Rules<'_> {
             let lead = "Schema being registered is incompatible with an earlier schema for subject";
             return Err(Code::Incompatible.because(format_args!("{lead} \"{subject}\" under {level}: {problems}")));
         }
+        self.check_aliases_of(subject, next, &definition)?;
         let id = self.id_for(context_of(subject), &definition)?;
         let guid = self.assign_guid(context_of(subject), id, &definition);
         let change = self.store(subject, next, (id, guid), definition)?;
@@ -207,7 +208,11 @@ impl Rules<'_> {
                 -1 => self.state.live_versions(&target).next_back(),
                 number => self.state.version(&target, number).filter(|version| allows_deleted || !version.is_deleted),
             };
-            let version = found.ok_or_else(|| missing_reference(reference))?.number;
+            let found = found.ok_or_else(|| missing_reference(reference))?;
+            if !allows_deleted {
+                self.check_not_hidden(found)?;
+            }
+            let version = found.number;
             if seen.insert((&reference.name, target, version)) && !names.insert(&reference.name) {
                 return Err(invalid("is given twice, with different targets"));
             }
@@ -246,9 +251,19 @@ impl Rules<'_> {
         versions.collect::<Vec<_>>().into_iter()
     }
 
+    /// Skips the numbers of missing versions that stored schemas refer to. Only an import may restore those.
     pub(super) fn next_number(&self, subject: &str) -> Result<i32> {
-        let last = self.state.versions(subject).next_back().map_or(0, |version| version.number);
-        last.checked_add(1).ok_or_else(|| Code::NotPermitted.because(format_args!("Subject {subject} has used the highest version number")))
+        let mut next = number_after(subject, self.last_number(subject))?;
+        for referenced in self.state.referenced_numbers(subject) {
+            if referenced == next {
+                next = number_after(subject, next)?;
+            }
+        }
+        Ok(next)
+    }
+
+    fn last_number(&self, subject: &str) -> i32 {
+        self.state.versions(subject).next_back().map_or(0, |version| version.number)
     }
 
     /// The ID of an equal schema in the context, or else one that has never been used.
@@ -287,7 +302,7 @@ impl Rules<'_> {
                     .because(format_args!("Version {} of {subject} exists already, with the id {}", known.number, known.id)))
             }
             Some(known) if !known.is_deleted => Ok(Change { records: Vec::new(), response: registered(known) }),
-            _ => self.store(subject, number.map_or_else(|| self.next_number(subject), Ok)?, (id, guid), definition),
+            _ => self.store(subject, number.map_or_else(|| number_after(subject, self.last_number(subject)), Ok)?, (id, guid), definition),
         }
     }
 
@@ -333,8 +348,12 @@ impl SchemaRequest {
     }
 }
 
+fn number_after(subject: &str, number: i32) -> Result<i32> {
+    number.checked_add(1).ok_or_else(|| Code::NotPermitted.because(format_args!("Subject {subject} has used the highest version number")))
+}
+
 /// A definition's references, as they apply to `subject`.
-fn references(subject: &str, definition: &Definition) -> HashSet<(String, String, i32)> {
+pub(super) fn references(subject: &str, definition: &Definition) -> HashSet<(String, String, i32)> {
     let key = |it: &Reference| (it.name.clone(), subject::qualify(context_of(subject), &it.subject), it.version);
     definition.references.iter().map(key).collect()
 }

@@ -224,3 +224,43 @@ fn an_id_is_looked_up_in_the_context_of_its_subject() {
     });
     assert_eq!(found, [Some(1), Some(2), Some(1), None, Some(3)].map(|size| size.map(|size| fixed(size).into())));
 }
+
+fn referring_to(subject: &str) -> Value {
+    json!({ "schema": r#"["null","F"]"#, "references": [{ "name": "F", "subject": subject, "version": 1 }] })
+}
+
+fn set_alias(log: &mut Log, subject: &str, alias: &str) -> Result<Value> {
+    log.apply(|rules| rules.update_config(subject, json!({ "alias": alias }).as_object().unwrap()))
+}
+
+#[test]
+fn an_alias_cannot_lead_a_reference_to_another_schema() {
+    let mut log = Log::default();
+    for (subject, size) in [("one", 1), ("same", 1), ("two", 2), ("hidden", 3)] {
+        log.register(subject, json!({ "schema": fixed(size) })).unwrap();
+    }
+    log.register("user", referring_to("one")).unwrap();
+    for other in ["two", "absent"] {
+        assert_eq!(set_alias(&mut log, "one", other).unwrap_err().code, Code::NotPermitted);
+    }
+    set_alias(&mut log, "one", "same").unwrap();
+    for is_permanent in [false, true] {
+        log.apply(|rules| rules.delete_subject("same", is_permanent)).unwrap();
+    }
+    assert_eq!(log.register("same", json!({ "schema": fixed(4) })).unwrap_err().code, Code::NotPermitted);
+    log.apply(|rules| rules.delete_config("one")).unwrap();
+    set_alias(&mut log, "hidden", "two").unwrap();
+    assert_eq!(log.register("late", referring_to("hidden")).unwrap_err().code, Code::NotPermitted);
+}
+
+#[test]
+fn a_dangling_reference_does_not_get_a_new_schema() {
+    let (mut log, mut imported) = (Log::default(), referring_to("gone"));
+    imported["id"] = 2.into();
+    log.apply(|rules| rules.update_mode("user", json!({ "mode": "IMPORT" }).as_object().unwrap(), true)).unwrap();
+    log.register("user", imported).unwrap();
+    log.register("other", json!({ "schema": fixed(1) })).unwrap();
+    assert_eq!(set_alias(&mut log, "gone", "other").unwrap_err().code, Code::NotPermitted);
+    assert_eq!(log.register("gone", json!({ "schema": fixed(2) })).unwrap()["version"], 2);
+    assert!(log.state.version("gone", 1).is_none());
+}

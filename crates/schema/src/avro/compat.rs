@@ -92,7 +92,10 @@ impl Comparison<'_> {
     fn union_reads(&mut self, branches: &[Id], writer: Id, path: &str, depth: usize, findings: &mut Findings) -> bool {
         let (written, mut nearest) = (&self.writer.node(writer).kind, Findings::default());
         self.steps += branches.len();
-        for branch in branches {
+        // Resolution prefers the writer's own type to a promotion, so no other branch can excuse a changed scale.
+        let is_own_type = |branch: &Id| self.reader.node(*branch).kind.branch_name() == written.branch_name();
+        let selected = self.writer.node(writer).decimal().and_then(|_| branches.iter().position(is_own_type));
+        for branch in selected.map_or(branches, |index| &branches[index..=index]) {
             let kind = &self.reader.node(*branch).kind;
             if is_promotable(written, kind) && names_match(kind, written) && self.reads(*branch, writer, path, depth + 1, &mut nearest) {
                 return true;

@@ -50,13 +50,26 @@ fn compare_fields(message: &MessageDescriptor, written: &MessageDescriptor, pend
             }
             (kind, written) => compare_types(&field, &kind, written, pending, findings),
         }
-        if let (Some(label), Some(written)) = (explicit_label(&field), explicit_label(&source))
-            && label != written
-            && !matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Message(_))
-        {
-            let reason = format_args!("the reader's numeric field is {label} and the writer's {written}");
-            findings.add(field.full_name(), "FIELD_NUMERIC_LABEL_CHANGED", reason);
-        }
+        compare_labels(&field, &source, findings);
+    }
+}
+
+fn compare_labels(field: &FieldDescriptor, source: &FieldDescriptor, findings: &mut Findings) {
+    let is_numeric = !matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
+    if let (Some(label), Some(written)) = (explicit_label(field), explicit_label(source))
+        && label != written
+        && is_numeric
+    {
+        let reason = format_args!("the reader's numeric field is {label} and the writer's {written}");
+        findings.add(field.full_name(), "FIELD_NUMERIC_LABEL_CHANGED", reason);
+    } else if is_numeric && source.is_list() && real_oneof(field).is_some() {
+        findings.add(
+            field.full_name(),
+            "FIELD_NUMERIC_LABEL_CHANGED",
+            "the reader's numeric field is in a oneof and the writer's repeated",
+        );
+    } else if is_required(field) && !is_required(source) {
+        findings.add(field.full_name(), "REQUIRED_FIELD_ADDED", "the reader requires this field, and the writer may omit it");
     }
 }
 

@@ -4,10 +4,11 @@ use milena_schema::{Definition, Format, Policy, Schema};
 use serde_json::Value;
 
 /// Confluent's faults: a text in the new schema, and the correct verdicts for BACKWARD and FORWARD.
-const CORRECTED: [(&str, bool, bool); 8] = [
+const CORRECTED: [(&str, bool, bool); 9] = [
     (r#""scale":3"#, false, false),
     ("message M { oneof o { string a = 1; } }", false, false),
     (r#"{"type":"object","patternProperties":{"^a":{"type":"integer"}}}"#, false, false),
+    ("message M { required string a = 1; }", false, true),
     ("propertyNames", false, true),
     ("contains", false, true),
     (r#""then""#, false, true),
@@ -114,4 +115,28 @@ fn narrowings_that_confluent_misses_are_refused() {
     ] {
         assert!(!reads(&parse(Format::Json, &new), &parse(Format::Json, &old)), "{new}");
     }
+}
+
+#[test]
+fn another_branch_does_not_excuse_a_changed_scale() {
+    let decimal = |scale: u8| format!(r#"{{"type":"bytes","logicalType":"decimal","precision":9,"scale":{scale}}}"#);
+    let old = parse(Format::Avro, &decimal(2));
+    for (scale, expected) in [(2, true), (3, false)] {
+        for union in [format!(r#"["null",{},"string"]"#, decimal(scale)), format!(r#"["string",{}]"#, decimal(scale))] {
+            assert_eq!(reads(&parse(Format::Avro, &union), &old), expected, "{union}");
+        }
+    }
+}
+
+#[test]
+fn a_field_that_may_be_absent_cannot_become_required() {
+    let message = |syntax: u8, field: &str| parse(Format::Protobuf, &format!(r#"syntax = "proto{syntax}"; message M {{ {field} }}"#));
+    for kind in ["int32", "string"] {
+        let (field, required) = (format!("{kind} a = 1;"), message(2, &format!("required {kind} a = 1;")));
+        assert!(reads(&required, &required));
+        for old in [message(3, &field), message(2, &format!("optional {field}")), message(2, &format!("oneof o {{ {field} }}"))] {
+            assert!(!reads(&required, &old), "{}", old.text());
+        }
+    }
+    assert!(!reads(&message(3, "oneof o { int32 a = 1; }"), &message(3, "repeated int32 a = 1;")));
 }

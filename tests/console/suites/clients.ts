@@ -74,7 +74,7 @@ export function clients(): void {
     await expectRows("Records", 0);
     await cluster.tool("producer-perf --topic transfers --num-records 2 --throughput -1 --record-size 10 --transactional-id second-writer");
     await page.goto(`${cluster.url}/topics/transfers`);
-    await see("Aborted");
+    await rows("Records").filter({ hasText: "Aborted" }).first().waitFor();
     const marks = (await rows("Records").allInnerTexts()).map((row) => /Aborted|Unsettled/.exec(row)?.[0]);
     assert.deepEqual(marks, [undefined, undefined, ...marks.slice(2).map(() => "Aborted")]);
     await inspect("records-aborted");

@@ -232,6 +232,11 @@ class History:
         self.end_transaction()
         copied = sorted({topic for topic, _ in self.target.places(self.topics)})
         source, copy = self.snapshots(copied)
+        if source.acls - copy.acls:
+            assert "--keep-acls" in self.target.run("link", "reverse", "main", "--execute", "--accept-loss").stderr
+            for topic in source.acls - copy.acls:
+                self.source.tool("acls", "--remove", "--force", "--topic", topic)
+            source.acls &= copy.acls
         done = self.target.run("link", "reverse", "main", "--execute")
         if done.returncode == 0:
             assert not source.lost_in(copy), f"the reversal has deleted records:\n{done.stdout}"
@@ -240,9 +245,6 @@ class History:
             self.target.tool("link", "reverse", "main", "--execute", "--accept-loss")
         for topic in set(self.topics) - set(copied):
             self.source.tool("topics", "--delete", "--topic", topic)
-        # The former source's own ACLs on the new copies would be obstacles.
-        for topic in source.acls - copy.acls:
-            self.source.tool("acls", "--remove", "--force", "--topic", topic)
         self.source, self.target, self.topics, self.state = self.target, self.source, copied, "active"
         if not self.topics:
             self.create_topic()

@@ -116,9 +116,11 @@ async fn copy_offsets(context: &Context<'_>, request: &NodeRequest, copy: &Group
         shard.read(|machine| (machine.was_joined(&group), wanted.iter().map(|it| own(machine, it)).collect())).await?;
     if was_joined {
         let (mut unused, mut is_behind) = (Vec::new(), false);
-        for ((wanted, own), copy) in wanted.into_iter().zip(own).zip(copies) {
+        let read = |machine: &GroupShard| wanted.iter().map(|it| machine.is_reading(&group, &it.topic)).collect::<Vec<bool>>();
+        let is_reading = shard.read(read).await?;
+        for (((wanted, own), copy), is_reading) in wanted.into_iter().zip(own).zip(copies).zip(is_reading) {
             let own = own.map(|own| own.offset);
-            match import_into_joined(own.map(Offset::get), copy.previous, copy.offset, copy.goes_on_in_source) {
+            match import_into_joined(own.map(Offset::get), copy.previous, copy.offset, copy.goes_on_in_source, is_reading) {
                 Import::Write => unused.push((wanted, own)),
                 Import::Keep => {}
                 Import::Conflict => is_behind = true,

@@ -30,6 +30,8 @@ pub(super) struct Groups {
     sent: BTreeMap<String, Vec<OffsetCopy>>,
     /// The last round has copied the offsets of every group, or found a lasting reason why it cannot.
     pub(super) is_settled: bool,
+    /// The copies of the last settled round. An offset in one of them that has not been sent is new in the source.
+    settled_topics: BTreeSet<[u8; 16]>,
     /// The groups whose type has options.
     pub(super) configurable: Vec<String>,
     /// The groups that have members in the source.
@@ -50,7 +52,10 @@ impl Groups {
         let sent = self.sent.get(&copy.group).map_or(&[][..], Vec::as_slice);
         for offset in &mut copy.offsets {
             let place = sent.binary_search_by_key(&(offset.topic_id, offset.partition), |it| (it.topic_id, it.partition));
-            let Ok(place) = place else { continue };
+            let Ok(place) = place else {
+                offset.goes_on_in_source = self.settled_topics.contains(&offset.topic_id);
+                continue;
+            };
             offset.previous = Some(sent[place].offset);
             offset.goes_on_in_source = sent[place].goes_on_in_source || sent[place].in_source != offset.in_source;
         }
@@ -114,6 +119,9 @@ impl Driver {
         }
         self.import_groups(link, &mut plan, depth).await;
         self.groups.is_settled = plan.incomplete.is_empty() && plan.findings.iter().all(|finding| !finding.kind.is_temporary());
+        if self.groups.is_settled {
+            self.groups.settled_topics = topics.values().map(|linked| linked.topic.id.0).collect();
+        }
         if !is_final && plan.held != held_before {
             let held = self.step(link, LinkStep::HoldGroups(plan.held)).await;
             plan.findings.extend(held.err().map(|problem| problem.finding(FindingKind::Groups, "holding groups")));

@@ -69,12 +69,17 @@ impl Driver {
                 // A topic that cannot be linked is tried again in full rounds, or when its name is free.
                 None => depth == Depth::Full || !self.topic_findings.contains_key(name) || self.node.image().topic(name).is_none(),
             };
-            let due: Vec<_> = selected.iter().copied().filter(|(name, topic)| topic.error_code == 0 && is_due(name, topic)).collect();
+            let mut due: Vec<_> = selected.iter().copied().filter(|(name, topic)| topic.error_code == 0 && is_due(name, topic)).collect();
             let is_selected = |name: &String| selected.binary_search_by(|(selected, _)| (*selected).cmp(name)).is_ok();
             self.topic_findings.retain(|name, _| is_selected(name));
             self.min_insync_replicas.retain(|name, _| is_selected(name));
-            if link.spec.copies_acls && due.iter().any(|(name, _)| self.node.image().topic(name).is_none()) {
-                self.copy_acls_ahead(link).await?;
+            let new: Vec<String> =
+                due.iter().map(|(name, _)| (*name).clone()).filter(|name| self.node.image().topic(name).is_none()).collect();
+            if link.spec.copies_acls && !new.is_empty() {
+                for held in self.copy_acls_ahead(link, new).await?.into_iter().filter(|notice| notice.kind == LinkNoticeKind::Topic) {
+                    due.retain(|(name, _)| **name != held.subject);
+                    self.topic_findings.insert(held.subject.clone(), vec![finding_of(held)]);
+                }
             }
             self.send_topics(link, due).await
         };
@@ -82,11 +87,11 @@ impl Driver {
     }
 
     /// A new copy must not be readable under a broader ACL before its own DENY has arrived. Full rounds report what is left out.
-    async fn copy_acls_ahead(&mut self, link: &Link) -> Result<(), Problem> {
+    async fn copy_acls_ahead(&mut self, link: &Link, new_topics: Vec<String>) -> Result<Vec<LinkNotice>, Problem> {
         match self.read_acls().await {
-            Ok(acls @ Some(_)) => self.step(link, LinkStep::CopyAccess(SourceAccess { acls, ..SourceAccess::default() })).await.map(drop),
+            Ok(acls @ Some(_)) => self.step(link, LinkStep::CopyAccess(SourceAccess { acls, new_topics, ..SourceAccess::default() })).await,
             Err(error) if error.is_temporary() => Err(error.into()),
-            Ok(None) | Err(_) => Ok(()),
+            Ok(None) | Err(_) => Ok(Vec::new()),
         }
     }
 

@@ -194,6 +194,11 @@ impl GroupShard {
         self.groups.get(group).is_some_and(was_joined)
     }
 
+    /// Whether members of the group may be reading the topic.
+    pub fn is_reading(&self, group: &GroupId, topic: &TopicName) -> bool {
+        self.groups.get(group).is_some_and(|group| group.is_reading(topic))
+    }
+
     /// The partitions that a group has committed, by topic.
     pub fn committed_partitions(&self, group: &GroupId) -> Vec<(TopicName, Vec<PartitionIndex>)> {
         let Some(offsets) = self.offsets_of(group) else { return vec![] };

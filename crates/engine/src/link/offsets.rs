@@ -45,8 +45,10 @@ pub enum Import {
 /// `previous` is the offset that the link has copied last. While the group still has it, it has not used the partition here.
 ///
 /// A group that `goes_on_in_source` has not moved. Whoever has used it here, in a rehearsal for example, has processed nothing for it.
-pub fn import_into_joined(own: Option<i64>, previous: Option<i64>, wanted: i64, goes_on_in_source: bool) -> Import {
+/// If it `is_reading` the topic here without an offset, its members have started where `auto.offset.reset` says.
+pub fn import_into_joined(own: Option<i64>, previous: Option<i64>, wanted: i64, goes_on_in_source: bool, is_reading: bool) -> Import {
     match own {
+        None if goes_on_in_source && is_reading => Import::Conflict,
         None => Import::Write,
         Some(own) if own == wanted => Import::Keep,
         Some(own) if Some(own) == previous => Import::Write,
@@ -87,8 +89,10 @@ mod tests {
             ("copied by an earlier driver", Some(2), None, Import::Conflict),
         ];
         for (name, own, previous, expected) in cases {
-            assert_eq!(import_into_joined(own, previous, 4, false), expected, "{name}");
+            assert_eq!(import_into_joined(own, previous, 4, false, true), expected, "{name}");
         }
-        assert_eq!(import_into_joined(Some(9), Some(2), 4, true), Import::Conflict, "further here after a rehearsal");
+        assert_eq!(import_into_joined(Some(9), Some(2), 4, true, false), Import::Conflict, "further here after a rehearsal");
+        assert_eq!(import_into_joined(None, None, 4, true, true), Import::Conflict, "started here before the link saw it");
+        assert_eq!(import_into_joined(None, Some(4), 4, true, false), Import::Write, "stopped again");
     }
 }

@@ -20,7 +20,7 @@ use milena_client::admin::{Admin, TopicDescription};
 use milena_client::{ConsumerConfig, ErrorCode, TopicPartition};
 use serde::Serialize;
 
-pub use self::settings::fence;
+pub use self::settings::{covers, fence};
 use super::{LinkStatus, TopicFilter};
 
 /// The schema registry's default topic.

@@ -200,7 +200,8 @@ pub fn fence(topic: &str) -> Acl {
     Acl::deny("User:*", AclOperation::Write, AclResource::literal(AclResourceType::Topic, topic))
 }
 
-fn covers(resource: &AclResource, topics: &BTreeSet<String>) -> bool {
+/// Whether a topic resource includes one of `topics`.
+pub fn covers(resource: &AclResource, topics: &BTreeSet<String>) -> bool {
     match resource.pattern {
         AclPatternType::Prefixed => topics.range(resource.name.clone()..).next().is_some_and(|topic| topic.starts_with(&resource.name)),
         _ => resource.name == "*" || topics.contains(&resource.name),

@@ -113,3 +113,20 @@ fn a_group_that_was_rehearsed_here_and_goes_on_in_the_source_is_an_obstacle() {
         assert!(!link.is_finished() && has_finding(&link, FindingKind::Groups, "has gone on in the source"), "{link:?}");
     });
 }
+
+#[test]
+fn a_group_that_starts_here_before_the_link_has_seen_it_is_an_obstacle() {
+    simulate(34, async {
+        let pair = Pair::linked(&["a"]).await;
+        let Pair { source, target } = &pair;
+        pair.set_paused(true).await;
+        heartbeat(source, -1).await;
+        commit(source, -1, 1).await;
+        let (_, epoch) = heartbeat(target, 0).await;
+        pair.set_paused(false).await;
+        pair.until("the conflict", |link| has_finding(link, FindingKind::Groups, "has gone on in the source")).await;
+        commit(target, heartbeat(target, epoch).await.1, 3).await;
+        heartbeat(target, -1).await;
+        assert!(!command(target, links::promote(NAME)).await.unwrap().is_finished());
+    });
+}

@@ -16,6 +16,9 @@ use crate::metadata::{Acl, ConfigChange, ConfigResource, Metadata, QuotaChange, 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceAccess {
     pub acls: Option<Vec<SourceAcl>>,
+    /// The topics that the link is about to create. Each one that the ACLs here would leave too open gets a notice of the kind `Topic`.
+    #[serde(default)]
+    pub new_topics: Vec<String>,
     pub quotas: Option<Vec<SourceQuota>>,
     /// The options that are set on each group.
     pub group_options: BTreeMap<String, BTreeMap<String, String>>,
@@ -86,7 +89,7 @@ pub(super) type Copied = (Vec<Record>, Vec<LinkNotice>);
 impl Metadata {
     pub(super) fn copy_access(&self, link: &Link, access: SourceAccess) -> Copied {
         let mut copied = Copied::default();
-        access.acls.iter().for_each(|acls| self.copy_acls(link, acls, &mut copied));
+        access.acls.iter().for_each(|acls| self.copy_acls(link, acls, &access.new_topics, &mut copied));
         access.quotas.iter().for_each(|quotas| self.copy_quotas(link, quotas, &mut copied));
         let settings = self.cluster_settings();
         for (group, options) in access.group_options {

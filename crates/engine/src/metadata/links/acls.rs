@@ -9,7 +9,7 @@ use milena_protocol::enums::{AclPatternType, AclPermissionType, AclResourceType}
 
 use super::access::{Copied, hash, notice};
 use super::stored::{self, SHARED_ACLS, Values};
-use super::{Link, LinkNoticeKind, SourceAcl};
+use super::{Link, LinkNotice, LinkNoticeKind, SourceAcl};
 use crate::metadata::{Acl, AclId, Image, Metadata, Record, is_internal};
 
 /// What a topic of this cluster is to a link.
@@ -72,7 +72,7 @@ enum Action {
 }
 
 impl Metadata {
-    pub(super) fn copy_acls(&self, link: &Link, acls: &[SourceAcl], (records, notices): &mut Copied) {
+    pub(super) fn copy_acls(&self, link: &Link, acls: &[SourceAcl], new_topics: &[String], (records, notices): &mut Copied) {
         let image = &self.image;
         let mut report = |message: String| notices.push(notice(LinkNoticeKind::Acl, message));
         let mut wanted = BTreeSet::new();
@@ -92,6 +92,7 @@ impl Metadata {
                 describe(&acl)
             ));
         }
+        let mut too_open = Vec::new();
         let (resource, mut shared) = (stored::resource(SHARED_ACLS, &link.name), Values::new());
         for (id, acl) in image.acls().iter() {
             let copier = same_source.iter().find(|name| id == acl_id(name, acl));
@@ -109,7 +110,11 @@ impl Metadata {
             if wanted.contains(&**acl) {
                 continue;
             }
-            match when_revoked(&topics, acl, origin) {
+            let action = when_revoked(&topics, acl, origin);
+            if !matches!(action, Action::Apply) && copier.is_some() && acl.permission == AclPermissionType::Allow {
+                too_open.push(Acl::clone(acl));
+            }
+            match action {
                 Action::Apply => records.push(Record::Acl { id, acl: None }),
                 Action::Leave => {}
                 Action::Report(cause) => {
@@ -119,13 +124,26 @@ impl Metadata {
         }
         records.extend(stored::replace(image, &resource, &shared));
         for acl in wanted.into_iter().filter(|acl| !image.acls().contains(acl)) {
-            match when_added(&topics, &acl) {
+            let action = when_added(&topics, &acl);
+            if !matches!(action, Action::Apply) && acl.permission == AclPermissionType::Deny {
+                too_open.push(acl.clone());
+            }
+            match action {
                 Action::Apply => records.push(Record::Acl { id: acl_id(&link.name, &acl), acl: Some(acl) }),
                 Action::Leave => {}
                 Action::Report(cause) => report(format!("{} is not copied: {cause}; add it here if you want that", describe(&acl))),
             }
         }
+        notices.extend(new_topics.iter().filter_map(|topic| held_back(topic, &too_open)));
     }
+}
+
+/// `too_open` are the revoked grants that stay here, and the denials that are not copied.
+fn held_back(topic: &str, too_open: &[Acl]) -> Option<LinkNotice> {
+    let new = Topics(BTreeMap::from([(topic, Role::Copy)]));
+    let acl = describe(too_open.iter().find(|acl| new.covered(acl, Role::Copy).is_some())?);
+    let message = format!("topic {topic} is not copied until both clusters agree on {acl}, which also applies to a promoted topic");
+    Some(LinkNotice { kind: LinkNoticeKind::Topic, subject: topic.to_owned(), message })
 }
 
 fn when_revoked(topics: &Topics<'_>, acl: &Acl, origin: Origin) -> Action {

@@ -302,3 +302,16 @@ fn a_denial_that_looks_like_an_earlier_fence_is_reported() {
     let access = SourceAccess { acls: Some(vec![SourceAcl::fence("orders")]), ..SourceAccess::default() };
     assert_eq!(change(&mut metadata, None, LinkStep::CopyAccess(access)).unwrap().len(), 1);
 }
+
+#[test]
+fn a_new_topic_waits_for_an_acl_that_a_promoted_topic_keeps_unchanged() {
+    let deny = SourceAcl { pattern_type: 4, ..SourceAcl::fence("ord") };
+    let allow = SourceAcl { permission_type: 3, ..deny.clone() };
+    for (now, expected) in [(vec![allow.clone()], vec![]), (vec![], vec!["ordinary"]), (vec![allow.clone(), deny], vec!["ordinary"])] {
+        let mut metadata = after_first_wave(std::slice::from_ref(&allow));
+        let access =
+            SourceAccess { acls: Some(now), new_topics: vec!["ordinary".to_owned(), "other".to_owned()], ..SourceAccess::default() };
+        let notices = change(&mut metadata, None, LinkStep::CopyAccess(access)).unwrap();
+        assert_eq!(Vec::from_iter(notices.iter().map(|notice| notice.subject.as_str())), expected);
+    }
+}

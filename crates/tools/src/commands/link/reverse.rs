@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use milena_admin::link::verify::{Depth, Item, Side, Subject, Verdict, fence};
+use milena_admin::link::verify::{Depth, Item, Side, Subject, Verdict, covers, fence};
 use milena_admin::link::{self, LinkError, LinkRequest, LinkStatus, TopicFilter, whole_names};
 use milena_admin::partitions::{Offsets, look_up};
 use milena_client::admin::{Acl, AclFilter, AclPermissionType, AclResourceType, Admin, OffsetSpec};
@@ -37,7 +37,7 @@ pub(super) struct Reverse {
     /// Delete the source's topics although they have records or group offsets that this cluster lacks.
     #[arg(long)]
     accept_loss: bool,
-    /// Go on although the source has ACLs for groups, transactional IDs or the cluster that this cluster lacks.
+    /// Go on although the source's ACLs grant access that this cluster's do not.
     #[arg(long)]
     keep_acls: bool,
     /// Reverse the link. Without this flag, the records are compared and nothing is changed.
@@ -65,9 +65,11 @@ impl Reverse {
             let topics = topics_to_delete(source.admin(), &admin, &ended).await?;
             let is_mutual = copies_settings_from(&admin, &ended.source_cluster_id).await?;
             if is_mutual {
-                context.warn("another link still copies the source, so the new one copies no ACLs and quotas; compare those by hand");
-            } else if ended.selection.acls && !self.keep_acls {
-                check_revoked_acls(source.admin(), &admin).await?;
+                context
+                    .warn("another link still copies the source, so the new one copies no ACLs and quotas; repeat later changes by hand");
+            }
+            if ended.selection.acls && !self.keep_acls {
+                check_acls(source.admin(), &admin, &topics, !is_mutual).await?;
             }
             let ends = ends_of(source.admin(), &topics).await?;
             check_records(&source, &verify::side(&settings)?, &ended, &topics, self.accept_loss, context).await?;
@@ -163,18 +165,24 @@ fn linked_topics(ended: &LinkStatus) -> Result<BTreeSet<String>> {
     Ok(ended.partitions.iter().map(|partition| partition.topic.clone()).filter(|name| filter.selects(name)).collect())
 }
 
-/// The new link reports such ACLs for its topics, but cannot tell the others from those that belong to the source alone.
-async fn check_revoked_acls(source: &Admin, own: &Admin) -> Result<()> {
-    let grants = async |admin: &Admin| match admin.describe_acls(&AclFilter::any().permission(AclPermissionType::Allow)).await {
+/// Fails if the source would admit someone whom this cluster refuses. A link that copies ACLs adds the missing denials itself.
+async fn check_acls(source: &Admin, own: &Admin, topics: &[String], copies_acls: bool) -> Result<()> {
+    let topics: BTreeSet<String> = topics.iter().cloned().collect();
+    let applies = |acl: &Acl| acl.resource.kind != AclResourceType::Topic || covers(&acl.resource, &topics);
+    let read = async |admin: &Admin| match admin.describe_acls(&AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(BTreeSet::new()),
-        acls => acls.map(|acls| acls.into_iter().filter(|acl| acl.resource.kind != AclResourceType::Topic).collect::<BTreeSet<Acl>>()),
+        acls => acls.map(|acls| acls.into_iter().filter(applies).collect::<BTreeSet<Acl>>()),
     };
-    let (theirs, ours) = (grants(source).await?, grants(own).await?);
-    let describe = |acl: &Acl| format!("{:?} on {:?} {:?} to {:?}", acl.operation, acl.resource.kind, acl.resource.name, acl.principal);
-    match join(theirs.difference(&ours).map(describe), ", ") {
-        revoked if revoked.is_empty() => Ok(()),
-        revoked => rejected(format!(
-            "nothing was deleted, because the source grants what this cluster does not ({revoked}); remove those ACLs there, or add --keep-acls"
+    let (theirs, ours) = (read(source).await?, read(own).await?);
+    let revoked = theirs.difference(&ours).filter(|acl| acl.permission == AclPermissionType::Allow);
+    let denied = ours.difference(&theirs).filter(|acl| acl.permission == AclPermissionType::Deny && !copies_acls);
+    let describe = |acl: &Acl| {
+        format!("{:?} {:?} on {:?} {:?} to {:?}", acl.permission, acl.operation, acl.resource.kind, acl.resource.name, acl.principal)
+    };
+    match join(revoked.chain(denied).map(describe), ", ") {
+        differing if differing.is_empty() => Ok(()),
+        differing => rejected(format!(
+            "nothing was deleted, because the source grants what this cluster does not ({differing}); correct its ACLs, or add --keep-acls"
         )),
     }
 }

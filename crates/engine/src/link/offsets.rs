@@ -44,7 +44,7 @@ pub enum Import {
 
 /// `previous` is the offset that the link has copied last. While the group still has it, it has not used the partition here.
 ///
-/// A group that `goes_on_in_source` has not moved. Whoever has used it here, in a rehearsal for example, has processed nothing for it.
+/// A group that `goes_on_in_source` has not moved, so its offsets here may come from a rehearsal and would skip records.
 /// If it `is_reading` the topic here without an offset, its members have started where `auto.offset.reset` says.
 pub fn import_into_joined(own: Option<i64>, previous: Option<i64>, wanted: i64, goes_on_in_source: bool, is_reading: bool) -> Import {
     match own {

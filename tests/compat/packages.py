@@ -47,6 +47,17 @@ def test_jar(package: str, version: str) -> pathlib.Path:
     return jar
 
 
+def conda_program(package: str, program: str) -> pathlib.Path:
+    """A program of conda-forge's `package`, which is given as NAME=VERSION. The first call installs it."""
+    prefix = CACHE / package.replace("=", "-")
+    if not (prefix / "bin" / program).exists():
+        if not shutil.which("micromamba"):
+            sys.exit(f"this check installs {package} with micromamba, which is not on the PATH")
+        create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
+        subprocess.run([*create, package], check=True, stdout=sys.stderr)
+    return prefix / "bin" / program
+
+
 def python_with_clients():
     """The interpreter of a virtual environment that has the pinned Python clients."""
     wanted = HERE / "python" / "requirements.txt"

@@ -1,7 +1,4 @@
 """SeaweedFS, the S3 server of the tests. It comes from conda-forge."""
-import shutil
-import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -14,13 +11,7 @@ PORTS = [f"{service}.port{kind}" for service in ("master", "volume", "filer", "s
 
 def binary() -> Path:
     """The first call installs it."""
-    prefix = packages.CACHE / PACKAGE.replace("=", "-")
-    if not (prefix / "bin" / "weed").exists():
-        if not shutil.which("micromamba"):
-            sys.exit("this check installs SeaweedFS with micromamba, which is not on the PATH")
-        create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
-        subprocess.run([*create, PACKAGE], check=True, stdout=sys.stderr)
-    return prefix / "bin" / "weed"
+    return packages.conda_program(PACKAGE, "weed")
 
 
 def command(data: Path, identities: Path, ports: Mapping[str, int]) -> list[str]:

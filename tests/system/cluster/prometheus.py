@@ -1,9 +1,7 @@
 """A real Prometheus on loopback that scrapes nodes and evaluates alert rules, and direct scrapes."""
 import json
 import re
-import shutil
 import subprocess
-import sys
 import urllib.parse
 import urllib.request
 from pathlib import Path
@@ -22,13 +20,7 @@ UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
 
 def binary() -> Path:
     """The first call installs it."""
-    prefix = packages.CACHE / PACKAGE.replace("=", "-")
-    if not (prefix / "bin" / "prometheus").exists():
-        if not shutil.which("micromamba"):
-            sys.exit("this check installs Prometheus with micromamba, which is not on the PATH")
-        create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
-        subprocess.run([*create, PACKAGE], check=True, stdout=sys.stderr)
-    return prefix / "bin" / "prometheus"
+    return packages.conda_program(PACKAGE, "prometheus")
 
 
 def get(url: str) -> str:

@@ -21,6 +21,7 @@ import quiet
 import releases
 import restarts
 import restoring
+import retries
 import rotation
 import sweeps
 import tiering
@@ -226,6 +227,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **quiet.SCENARIOS,
     **releases.SCENARIOS,
     **restarts.SCENARIOS,
+    **retries.SCENARIOS,
     **sweeps.SCENARIOS,
     **tiering.SCENARIOS,
     **restoring.SCENARIOS,

@@ -16,6 +16,8 @@
 //!
 //! Source: KIP-98, KIP-360; semantics rules 17–19; observed 9. Invariant: L6.
 
+mod handovers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::batch::control::{ControlType, EndTxnMarker};
@@ -24,8 +26,9 @@ use milena_protocol::batch::{RawBatch, RecordIter};
 use milena_protocol::hash::crc32c;
 use milena_protocol::wire::Cursor;
 
+use self::handovers::Handovers;
 use crate::planted::Planted;
-use crate::types::{Monotonic, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use crate::types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 /// Batches remembered per producer. Part of the contract with clients, which have at most five in flight.
 pub const BATCHES_REMEMBERED: usize = 5;
@@ -54,6 +57,10 @@ impl BatchFacts {
         let around = if back < 0 { back.saturating_add(i64::from(i32::MAX) + 1) } else { back };
         Sequence(i32::try_from(around).unwrap_or(0))
     }
+
+    fn follows(&self, earlier: &Self) -> bool {
+        earlier.last_offset < self.base_offset() && self.first_sequence().get() == sequence_after(earlier.last_sequence.get(), 1)
+    }
 }
 
 /// What is known of one producer.
@@ -72,13 +79,23 @@ pub struct Producer {
     pub(super) same_epoch_marker: Option<Offset>,
     batches: [BatchFacts; BATCHES_REMEMBERED],
     remembered: usize,
+    handovers: Handovers,
 }
 
 /// What was remembered once and is forgotten makes no difference.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
-        let Self { epoch, coordinator_epoch, last_timestamp, transaction, opened: _, same_epoch_marker: _, batches: _, remembered: _ } =
-            self;
+        let Self {
+            epoch,
+            coordinator_epoch,
+            last_timestamp,
+            transaction,
+            opened: _,
+            same_epoch_marker: _,
+            batches: _,
+            remembered: _,
+            handovers: _,
+        } = self;
         (*epoch, *coordinator_epoch, *last_timestamp, *transaction)
             == (other.epoch, other.coordinator_epoch, other.last_timestamp, other.transaction)
             && self.batches() == other.batches()
@@ -98,6 +115,7 @@ impl Producer {
             same_epoch_marker: None,
             batches: [BatchFacts::default(); BATCHES_REMEMBERED],
             remembered: 0,
+            handovers: Handovers::default(),
         }
     }
 
@@ -140,6 +158,7 @@ impl Producer {
         if epoch != self.epoch {
             self.epoch = epoch;
             self.remembered = 0;
+            self.handovers.forget();
         }
     }
 }
@@ -256,7 +275,7 @@ impl Producers {
     }
 
     /// Whether a client's batch may be appended. Any first sequence is taken from a producer that is not known (rule 18), a new
-    /// epoch begins at 0, and the last five batches are recognised.
+    /// epoch begins at 0, and the last five batches are recognised, as are those before a recent leader change.
     pub fn check(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         if !header.has_producer_id() {
             return Ok(());
@@ -272,7 +291,8 @@ impl Producers {
             return if first == Sequence(0) { Ok(()) } else { Err(out_of_order(id, producer, first)) };
         }
         let last = Sequence(header.last_sequence());
-        if let Some(batch) = producer.batches().iter().find(|batch| batch.first_sequence() == first && batch.last_sequence == last) {
+        let mut stored = producer.batches().iter().chain(producer.handovers.batches());
+        if let Some(batch) = stored.find(|batch| batch.first_sequence() == first && batch.last_sequence == last) {
             let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset);
             return Err(ProducerError::Duplicate { base_offset, last_offset, timestamp: batch.timestamp });
         }
@@ -295,12 +315,15 @@ impl Producers {
         let producer = self.known.entry(ProducerId(header.producer_id)).or_insert_with(|| Producer::new(epoch));
         producer.enter(epoch);
         producer.last_timestamp = Timestamp(header.max_timestamp);
-        producer.remember(BatchFacts {
+        let batch = BatchFacts {
             last_sequence: Sequence(header.last_sequence()),
             last_offset: Offset(header.last_offset()),
             offset_delta: header.last_offset_delta,
             timestamp: Timestamp(header.max_timestamp),
-        });
+        };
+        let recent = producer.batches.get(..producer.remembered).unwrap_or(&[]);
+        producer.handovers.note(LeaderEpoch(header.partition_leader_epoch), recent, batch);
+        producer.remember(batch);
         if header.is_transactional() && producer.transaction.is_none() {
             producer.transaction = Some(Offset(header.base_offset));
             producer.opened = now;

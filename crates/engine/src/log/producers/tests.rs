@@ -61,3 +61,54 @@ fn a_snapshot_recognises_what_was_under_way() {
         partition.write(&appended, &batch);
     }
 }
+
+/// A batch of two records from producer 7.
+fn placed(leader_epoch: i32, base_offset: i64, sequence: i32) -> BatchHeader {
+    BatchHeader { base_offset, partition_leader_epoch: leader_epoch, ..BatchHeader::parse(&idempotent(7, 0, sequence, 2)).unwrap() }
+}
+
+fn stored_at(producers: &Producers, header: &BatchHeader) -> Option<i64> {
+    let Err(ProducerError::Duplicate { base_offset, .. }) = producers.check(header) else { return None };
+    Some(base_offset.get())
+}
+
+#[test]
+fn the_last_five_batches_to_each_recent_leader_are_recognised() {
+    for per_leader in 1..12 {
+        for restarts in [false, true] {
+            let mut producers = Producers::default();
+            let batch = |number: i32| placed(number / per_leader, i64::from(number) * 3, number * 2);
+            for number in 0..6 * per_leader {
+                if restarts && number == 3 * per_leader {
+                    producers = Producers::from_snapshot(&producers.to_snapshot()).unwrap();
+                }
+                assert_eq!(producers.check(&batch(number)), Ok(()));
+                producers.note(&batch(number));
+            }
+            for number in 0..7 * per_leader {
+                let may_be_in_flight = (3..=6).any(|leader| (leader * per_leader - 5..leader * per_leader).contains(&number));
+                let expected = may_be_in_flight.then_some(batch(number).base_offset);
+                assert_eq!(stored_at(&producers, &batch(number)), expected, "batch {number}, {per_leader} per leader");
+            }
+        }
+    }
+}
+
+#[test]
+fn reused_sequences_are_no_duplicates_of_a_batch_to_an_earlier_leader() {
+    let mut before = Producers::default();
+    (0..10).for_each(|number| before.note(&placed(number / 2, i64::from(number) * 2, number * 2)));
+    let old = placed(4, 2, 2);
+    assert_eq!(stored_at(&before, &old), Some(2));
+    for (name, next) in [
+        ("a new producer epoch", BatchHeader { producer_epoch: 1, ..placed(4, 20, 0) }),
+        ("a producer that expired on the leader", placed(4, 20, 0)),
+        ("sequences that wrap", BatchHeader { last_offset_delta: i32::MAX - 18, ..placed(4, 20, 20) }),
+    ] {
+        let mut producers = before.clone();
+        producers.note(&next);
+        assert_eq!(producers.check(&BatchHeader { producer_epoch: next.producer_epoch, ..old }), Ok(()), "{name}");
+    }
+    before.note_marker(&BatchHeader { producer_epoch: 1, ..placed(4, 20, 0) }, Marker { committed: false, coordinator_epoch: 0 });
+    assert_eq!(stored_at(&before, &BatchHeader { producer_epoch: 1, ..old }), None);
+}

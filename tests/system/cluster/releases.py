@@ -128,6 +128,8 @@ class Feature:
     first_use: Callable[[Site], Result]
     wait_for_effect: Callable[[Site], object] = lambda _: None
     more_topics: tuple[str, ...] = ()
+    # False for a feature that a new cluster has by default. Its first use does not wait for a voter that is down.
+    needs_every_voter: bool = True
 
 
 def gates() -> dict[str, list[str]]:
@@ -216,7 +218,7 @@ FEATURES = [
         set_options("milena.value.payload.validation=true"),
     ),
     Feature("topic protection", lambda _: {}, set_options("milena.protection.enable=true")),
-    Feature("undelete", lambda _: {}, delete_with_hold),
+    Feature("undelete", lambda _: {}, delete_with_hold, needs_every_voter=False),
     Feature("the audit log", lambda _: {}, set_default("milena.audit.enable=true")),
 ]
 
@@ -273,10 +275,11 @@ def sweep_cluster(site: Site) -> None:
         if not site.old_has_feature:
             check_use_is_refused(site, f"{role} {node.id} runs a release without {site.feature.title}")
         site.switch(node, site.new)
-    voter.stop()
-    check_use_is_refused(site, f"controller {voter.id} does not respond")
-    site.start(voter, site.new)
-    site.wait_until_healthy()
+    if site.feature.needs_every_voter:
+        voter.stop()
+        check_use_is_refused(site, f"controller {voter.id} does not respond")
+        site.start(voter, site.new)
+        site.wait_until_healthy()
 
     absent.stop()
     use(site)

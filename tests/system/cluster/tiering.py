@@ -145,6 +145,8 @@ def tiered_faults(context: Context) -> None:
     prefix = "topics/" + "".join(f"{half % (1 << 64):016x}" for half in halves)
     check(bucket.names(prefix), f"the bucket has nothing in {prefix}")
     clients.admin.delete_topics([TOPIC])[TOPIC].result(TIMEOUT_SECONDS)
+    check(bucket.names(prefix), "the bucket has lost a topic that can still be undeleted")
+    milena(cluster, "topics", "purge", TOPIC)
     wait_for(lambda: f"the removal of {bucket.names(prefix)[:3]}", lambda: not bucket.names(prefix))
 
 

@@ -12,7 +12,9 @@ import column_types
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres, certificates
 from servers import DIRECT, Site, broker, stop, until
 
-ITEMS, LABELS, LOG_LINES = 750, 450, 450
+ITEMS, LABELS = 750, 450
+# A table without a key is copied in one transaction, which must last long enough for a kill to hit it.
+LOG_LINES = 20_000
 # Every such item has a value that PostgreSQL stores out of line.
 LARGE_EVERY = 250
 ODD_TABLE, ODD_COLUMN = '"odd ""`; --"', '"a ""b"" `c` $1 :d ?"'
@@ -120,6 +122,8 @@ def series(database: Database, count: int) -> str:
 
 
 def kinds_of(database: Database) -> dict[str, tuple[str, str]]:
+    if isinstance(database, MySql):
+        return column_types.MYSQL
     return column_types.POSTGRES if isinstance(database, Postgres) else column_types.MARIADB
 
 

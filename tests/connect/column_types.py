@@ -92,3 +92,5 @@ MARIADB = {
     "uuid": ("'123e4567-e89b-12d3-a456-426614174000'", "'00000000-0000-0000-0000-000000000000'"),
     "inet6": ("'2001:db8::'", "'::1'"),
 }
+
+MYSQL = {name.replace("uca1400", "0900"): values for name, values in MARIADB.items() if name not in ("uuid", "inet6")}

@@ -196,6 +196,8 @@ class MariaDb(Database):
 
     def storage(self) -> list[str]:
         options = ["--no-defaults", f"--datadir={self.directory}/data", "--innodb-log-file-size=16M", "--innodb-buffer-pool-size=64M"]
+        # A starting server deletes the temporary tables in this directory, even those of another server.
+        options.append(f"--tmpdir={self.directory}")
         return options + ["--user=root"] * (os.geteuid() == 0)
 
     def populate(self) -> None:

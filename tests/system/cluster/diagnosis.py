@@ -144,10 +144,13 @@ def diagnose_dedicated_controller(context: Context) -> None:
     dedicated = cluster.nodes.pop(3)
     dedicated.options |= {"process.roles": "controller", "listeners": f"CONTROLLER://{dedicated.controller_endpoint}"}
     for node in cluster.nodes.values():
-        node.options["offsets.topic.replication.factor"] = "2"
+        node.options |= {"offsets.topic.replication.factor": "2", "milena.audit.enable": "true"}
     dedicated.format(cluster.id)
     dedicated.start()
     cluster.format_and_start()
+    diagnose(cluster, "audit_incomplete", None, "through node 3,")
+    remedy = "configs --alter --entity-type brokers --entity-default --add-config milena.audit.enable=true".split()
+    subprocess.run([cluster.program.binary, *remedy, "--bootstrap-server", cluster.bootstrap], check=True, capture_output=True)
     wait_until_clean(cluster)
     wait_for_readiness(dedicated, 200)
     check(status(cluster)["nodes"][2]["incarnation"], "the dedicated controller has no incarnation")

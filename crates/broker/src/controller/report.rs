@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use milena_admin::health::{DiskReport, NodeReport};
+use milena_config::broker::AUDIT_ENABLE;
 use milena_engine::metadata::advertised_features;
+use milena_engine::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::Controller;
@@ -64,6 +66,8 @@ impl Controller {
     pub(super) fn voter_report(&self) -> VoterReport {
         let (quorum, mut node) = (&*self.quorum, self.process_report());
         node.disks.extend(self.metadata_disk());
+        let options = quorum.applied.borrow().image.broker_levels(&quorum.config.settings, Some(BrokerId(quorum.config.node_id)));
+        node.is_auditing = options.effective().get(AUDIT_ENABLE);
         let leadership = self.describe().map(|description| {
             let voters = description.voters.iter().map(|voter| {
                 let lag = voter.log_end.map(|end| (description.high_watermark - end).max(0));

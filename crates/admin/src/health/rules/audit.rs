@@ -1,23 +1,29 @@
 //! Whether the audit log is complete and current.
 
 use crate::health::finding::Finding;
-use crate::health::view::ClusterView;
+use crate::health::view::{ClusterView, NodeView};
 
 pub(super) fn findings(view: &ClusterView) -> Vec<Finding> {
-    let reports = || view.nodes.values().filter_map(|node| Some((node.id, node.report.as_ref()?)));
+    let reports = || view.nodes.values().filter_map(|node| node.report.as_ref());
     let mut findings = Vec::new();
-    let silent: Vec<String> = reports().filter(|(_, report)| !report.is_auditing).map(|(id, _)| id.to_string()).collect();
-    if !silent.is_empty() && reports().any(|(_, report)| report.is_auditing) {
+    let silent: Vec<String> = view.nodes.values().filter(|node| has_auditing_off(node)).map(|node| node.id.to_string()).collect();
+    if !silent.is_empty() && reports().any(|report| report.is_auditing) {
         let message = format!("the audit log lacks what clients do through node {}, where milena.audit.enable is false", silent.join(", "));
         let remedy = "Set it for all nodes with `milena configs --alter --entity-type brokers --entity-default --add-config \
                       milena.audit.enable=true`, and remove any node's own value.";
         findings.push(Finding::problem("audit_incomplete", message, remedy));
     }
-    if let Some(events) = reports().filter_map(|(_, report)| report.stalled_audit_events).max() {
+    if let Some(events) = reports().filter_map(|report| report.stalled_audit_events).max() {
         let message = format!("{events} audit events are waiting in the metadata, because the topic __milena_audit takes no writes");
         let remedy = "Start the topic's brokers; it is created with offsets.topic.replication.factor replicas. The events are kept, \
                       but changes are refused once 32 MiB of them are waiting.";
         findings.push(Finding::problem("audit_stalled", message, remedy));
     }
     findings
+}
+
+/// A dedicated controller of release 0.5.0 or earlier does not report the option. Releases before 0.5.0 report no version.
+fn has_auditing_off(node: &NodeView) -> bool {
+    let reports_option = node.broker.is_some() || node.version().is_some_and(|version| version != "0.5.0");
+    reports_option && node.report.as_ref().is_some_and(|report| !report.is_auditing)
 }

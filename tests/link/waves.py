@@ -92,6 +92,9 @@ def waves(site: Site) -> None:
         application.finish()
         check_records(milena, application.topic, application.events["acknowledged"])
         assert set(application.events["consumed"]) == set(application.events["acknowledged"])
+    # The consumers moved without leaving their groups, so Kafka keeps them as members until their sessions expire.
+    empty_groups = ["consumer-groups", "--list", "--state", "empty", "-b", kafka.bootstrap]
+    until("Kafka's groups to be empty", lambda: site.tool(*empty_groups).count("-readers") == len(TOPICS))
     for link in ("first", "old"):
         site.tool("link", "reverse", link, "--execute", *source, *target)
     for wave, earlier in enumerate(applications):

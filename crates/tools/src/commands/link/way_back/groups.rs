@@ -54,9 +54,9 @@ impl Group {
         };
         match committed.and_then(|results| results.all()) {
             Ok(_) => Ok(()),
-            Err(error) if matches!(error.code(), Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)) => {
-                rejected(format!("group {id:?} has members in the source; stop them, and run the command again"))
-            }
+            Err(error) if matches!(error.code(), Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)) => rejected(format!(
+                "group {id:?} has members in the source; stop them or let their sessions expire, and run the command again"
+            )),
             Err(error) => rejected(format!("the offsets of group {id:?} cannot be set in the source: {error}")),
         }
     }

@@ -82,7 +82,7 @@ def migrate(site: Site, nodes: int) -> None:
         time.sleep(3)
         cluster.start(node)
         clients.progress()
-    assert "[writes]" in site.tool("link", "promote", "old", "-b", milena.bootstrap, "--dry-run", succeeds=False)
+    assert "[writes]" in site.tool("link", "promote", "old", "-b", milena.bootstrap, "--dry-run")
     until("all groups to be held", lambda: set(site.status(milena.bootstrap, "old").get("held_groups", [])) >= {*GROUPS, "counter"})
     print(site.tool("link", "status", "-b", milena.bootstrap, succeeds=None))
 

@@ -44,6 +44,7 @@ class Side:
         self.milena, self.address = milena, address
         self.client = {"bootstrap.servers": address, "log_level": 0, "allow.auto.create.topics": False}
         self.admin = AdminClient(self.client)
+        self.has_failed_over = False
 
     def run(self, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
         command = [self.milena, *words, "-b", self.address]
@@ -191,7 +192,9 @@ class History:
         return True
 
     def promote(self, link: str, topics: list[str]) -> bool:
-        done = self.target.run("link", "promote", link, "--timeout", "3s" if self.open is not None else "60s")
+        # After a failover, the source may have been restored and have reused IDs. No producer of the model outlives a reversal.
+        accepted = ["--accept", "producers"] if self.target.has_failed_over else []
+        done = self.target.run("link", "promote", link, *accepted, "--timeout", "3s" if self.open is not None else "60s")
         (status,) = json.loads(self.target.run("link", "status", link, "--output", "json").stdout)
         assert (done.returncode == 0) == (status["state"] == "promoted"), done
         if done.returncode == 0:
@@ -218,6 +221,7 @@ class History:
     def fail_over(self) -> None:
         self.target.tool("link", "failover", "main")
         self.state = "failed-over"
+        self.target.has_failed_over = True
 
     def check_status(self) -> None:
         """After a link has ended, its status names every partition in which only the source has records, from the first of them."""

@@ -21,7 +21,7 @@ use axum::routing::{get, post, put};
 use serde_json::{Value as Json, json};
 
 pub(crate) use self::listeners::Listeners;
-#[cfg(feature = "mirror")]
+#[cfg(any(feature = "iceberg", feature = "mirror"))]
 pub(crate) use self::listeners::host_name;
 use crate::config::MAX_CONFIG_BYTES;
 use crate::runtime::Shared;

@@ -1,5 +1,7 @@
 //! Tests of optional kernel features. Where the host lacks one, its tests are reported as ignored.
 
+// A portable build has no asynchronous writes.
+#[cfg(not(feature = "portable"))]
 mod async_write;
 mod seccomp;
 
@@ -7,7 +9,9 @@ use libtest_mimic::{Arguments, Completion, Trial};
 
 fn main() -> std::process::ExitCode {
     let trials = vec![
+        #[cfg(not(feature = "portable"))]
         trial("async_write::what_has_ended_is_there", async_write::probe, async_write::what_has_ended_is_there),
+        #[cfg(not(feature = "portable"))]
         trial("async_write::an_error_comes_with_the_bytes", async_write::probe, async_write::an_error_comes_with_the_bytes),
         trial("seccomp::rejected_calls_are_not_disk_failures", seccomp::probe, seccomp::rejected_calls_are_not_disk_failures),
     ];

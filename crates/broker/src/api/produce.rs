@@ -7,7 +7,7 @@
 //! - One whole batch of magic 2 a partition; bytes behind it that are less than a batch are dropped. What may be wrong with a
 //!   batch and how it is called: `refusal`.
 //! - A topic with schema validation refuses invalid records with INVALID_RECORD (`schemas`).
-//! - A repeat of one of the last five batches of a producer is answered like the first time and not stored again.
+//! - A repeat of a batch that the log remembers (rule 17) is answered like the first time and not stored again.
 //! - A batch that directly follows one that was refused with a retriable error gets the same error (`order`).
 //! - The wait for acknowledgement ends with REQUEST_TIMED_OUT, and the data stays. It lasts `timeout_ms` if it is for other replicas,
 //!   and at least `WRITE_PATIENCE` otherwise.

@@ -30,7 +30,7 @@ use self::handovers::Handovers;
 use crate::planted::Planted;
 use crate::types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// Batches remembered per producer. Part of the contract with clients, which have at most five in flight.
+/// Batches remembered per producer. Part of the contract with clients, which have at most five in flight to each broker.
 pub const BATCHES_REMEMBERED: usize = 5;
 
 const SNAPSHOT_VERSION: i16 = 1;

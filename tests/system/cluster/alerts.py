@@ -503,7 +503,7 @@ def kafka_names(context: Context) -> None:
     check(total('milena_client_fetch_bytes_total{user="ANONYMOUS",client_id="billing"}') == size, "the consumer's bytes differ")
     check(total('milena_client_produce_bytes_total{user="ANONYMOUS",client_id="shop"}') > size, "the producer's bytes differ")
     compare_with_the_kernel(cluster.nodes[1])
-    documented = RULES.parents[1].joinpath("manual", "kafka-metrics.md").read_text()
+    documented = RULES.parents[1].joinpath("reference", "kafka-metrics.md").read_text()
     names = {series.partition("{")[0] for page in pages for series in page if series.startswith("kafka_")}
     missing = {name for name in names if re.sub("_total$|persec$", "", name).rsplit("_", 1)[1] + "`" not in documented}
     check(not missing, f"the manual lacks {missing}")

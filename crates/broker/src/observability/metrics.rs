@@ -754,7 +754,7 @@ Generated from the definitions in `crates/broker/src/observability/metrics.rs` b
 
 Served in Prometheus' text format at `/metrics` on `metrics.listener`; `/health` returns 200 while the broker is serving and 503
 otherwise. A metric with a label has one series for each value that has occurred. *Kafka* names the nearest Kafka metric.
-The page also has the standard `process_*` metrics and, with an option, [Kafka's names](../manual/kafka-metrics.md).
+The page also has the standard `process_*` metrics and, with an option, [Kafka's names](kafka-metrics.md).
 
 | Name | Kind | Label | Description | Kafka |
 | --- | --- | --- | --- | --- |

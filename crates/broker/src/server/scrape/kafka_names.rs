@@ -1,7 +1,7 @@
 //! The metrics that have an exact equivalent in Kafka, under the names that the usual rules for the JMX exporter give them.
 //!
 //! Strimzi's and Confluent's rules agree on gauges. The count of a meter such as `BytesInPerSec` ends in `bytesin_total` for Strimzi and in
-//! `bytesinpersec` for Confluent, so it is written twice. `docs/manual/kafka-metrics.md` lists them all.
+//! `bytesinpersec` for Confluent, so it is written twice. `docs/reference/kafka-metrics.md` lists them all.
 
 use std::fmt::Display;
 use std::sync::PoisonError;

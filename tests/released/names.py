@@ -1,13 +1,20 @@
 """Lists the names that programs use: from the binary, from the generated reference, which tests keep current, and from the sources."""
+import contextlib
 import re
 import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "tests/connect"))
+from servers import Site  # noqa: E402
+
 # The broker's options are in the reference. These components name theirs in the code that reads them.
 CONFIGURED = ["client", "streams", "connect*", "console", "registry", "schema", "security"]
+NO_USER_VARIABLE = re.compile(r"KAFKA_PRODUCE|KAFKA_STORAGE_ERROR|MILENA_COMMIT|MILENA_TEST_\w+")
 FILE_OR_HOST = re.compile(r"\.(json|txt|properties|proto|rs|js|css|html|svg|lock|tmp|com|so(\.\d)?|dylib)$")
 
 
@@ -42,6 +49,50 @@ def commands(milena: Path) -> Iterator[Offer]:
     for aliases in re.findall(r'alias(?:es)?(?: = |\()(\[[^\]]*\]|"[^"]*")', code):
         yield from found("alias", r'"([^"]+)"', aliases)
     yield from found("program name", r'"([a-z][a-z0-9-]+)"', source("tools", "catalog"))
+
+
+def help_of(milena: Path, command: str, verb: str) -> str | None:
+    done = subprocess.run([milena, command, verb, "--help"], capture_output=True, text=True)
+    return done.stdout if done.returncode == 0 else None
+
+
+def verbs(milena: Path, listed: set[Offer], released: set[Offer] | None) -> Iterator[Offer]:
+    """The tools rewrite a verb such as `group seek` before they parse it, so the completion script lacks it.
+
+    A verb exists if its help differs from that of an unknown word. Without `released`, this tries each word of the rewriting code.
+    """
+    if released is None:
+        words = set(re.findall(r'"([a-z][a-z-]+)"', source("tools", "words")))
+        heads = words | {offer.member for offer in listed if offer.subject == "milena" and offer.member[0] != "-"}
+        candidates = {Offer(f"verb of {head}", word) for head in heads - {"help"} for word in words - {"topics"}}
+    else:
+        candidates = {offer for offer in released if offer.subject.startswith("verb of ")}
+    flags = {offer.member for offer in listed}
+    for subject in {offer.subject for offer in candidates}:
+        command = subject.removeprefix("verb of ")
+        unknown = help_of(milena, command, "unknown")
+        for verb in (offer.member for offer in candidates if offer.subject == subject):
+            text = help_of(milena, command, verb)
+            if text and text != unknown:
+                yield Offer(subject, verb)
+                own = re.findall(r"^ +(?:-\w, )?(--[a-z-]+)", text, re.MULTILINE)
+                yield from (Offer(f"milena {command} {verb}", flag) for flag in own if flag not in flags or verb == "seek")
+
+
+def variables() -> Iterator[Offer]:
+    named = found("environment variable", r'"((?:MILENA|KAFKA|PG|MYSQL)[A-Z_]*[A-Z])"', source("*"))
+    yield from (offer for offer in named if not NO_USER_VARIABLE.fullmatch(offer.member))
+
+
+def plugin_options(milena: Path) -> Iterator[Offer]:
+    """What a running worker declares for each plugin. A name in the sources could also be part of a message."""
+    with tempfile.TemporaryDirectory(prefix="milena-names-") as directory, contextlib.ExitStack() as stack:
+        site = Site(milena, Path(directory), stack)
+        _, rest = site.worker("milena", site.broker(), "names", {})
+        for plugin in rest.call("GET", "/connector-plugins?connectorsOnly=false")[1]:
+            yield Offer("connect plugin", plugin["class"])
+            keys = rest.call("GET", f"/connector-plugins/{plugin['class']}/config")[1]
+            yield from (Offer(f"option of {plugin['class']}", key["name"]) for key in keys)
 
 
 def options() -> Iterator[Offer]:
@@ -88,5 +139,7 @@ def log_events() -> Iterator[Offer]:
     yield from found("log event", r'\b(?:info|warn|error)!\((?:[^;"]|"(?:[^"\\]|\\.)*")*?"([a-z0-9_]+)",?\s*\)(?:[;,]?$| \})', source("*"))
 
 
-def offers(milena: Path) -> set[Offer]:
-    return {*commands(milena), *options(), *wire_apis(), *routes(), *metrics(), *log_events()}
+def offers(milena: Path, released: set[Offer] | None) -> set[Offer]:
+    listed = set(commands(milena))
+    of_binary = {*listed, *verbs(milena, listed, released), *plugin_options(milena)}
+    return {*of_binary, *variables(), *options(), *wire_apis(), *routes(), *metrics(), *log_events()}

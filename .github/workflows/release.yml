@@ -34,6 +34,8 @@ jobs:
           grep -qxF "version = \"$version\"" Cargo.toml
           grep -qxF "version: $version" deploy/helm/milena/Chart.yaml
           grep -qxF "appVersion: $version" deploy/helm/milena/Chart.yaml
+          grep -qxF "release $version" tests/released/lists/names.txt
+          grep -qxF "release $version" tests/released/lists/signatures.txt
           echo "VERSION=$version" >>"$GITHUB_ENV"
 
       # The container below must not reuse artifacts that were linked against this host's glibc, and it needs their disk space.
@@ -65,10 +67,6 @@ jobs:
           find target/package -name '*.whl' | grep -E 'manylinux_2_(1[0-9]|2[0-8])_'
           tests/wrappers/run --no-recipes --milena target/released/*/dist/milena
 
-      - name: Leave the npm package that has no executable to one job
-        if: matrix.architecture != 'amd64'
-        run: rm "target/package/milena-kafka-$VERSION.tgz"
-
       - name: Build the image from the packaged binary
         run: |
           mkdir target/image
@@ -96,12 +94,17 @@ jobs:
       - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.architecture }}
-          path: target/package/milena*
+          path: |
+            target/package/milena*
+            !target/package/milena-kafka-[0-9]*.tgz
 
   # It has no profile-guided optimization, because the benchmark that trains it needs Linux.
   macos:
     runs-on: macos-15
     timeout-minutes: 180
+    env:
+      # The wheel's tag names this version. Without the variable, the C code is compiled for the runner's.
+      MACOSX_DEPLOYMENT_TARGET: "11.0"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -113,21 +116,30 @@ jobs:
           cargo build --locked --profile dist --package milena
           tests/wrappers/run --no-recipes --milena target/dist/milena
           deploy/package-wrappers target/dist/milena target/package
-          rm "target/package/milena-kafka-${GITHUB_REF_NAME#v}.tgz"
 
       - uses: actions/upload-artifact@v6
         with:
           name: macos
-          path: target/package/milena*
+          path: |
+            target/package/milena*
+            !target/package/milena-kafka-[0-9]*.tgz
 
   release:
     needs: [build, macos]
     if: ${{ !cancelled() && needs.build.result == 'success' }}
     runs-on: ubuntu-24.04
     steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
       - uses: actions/download-artifact@v7
         with:
+          path: target/package
           merge-multiple: true
+
+      - name: Write the npm package for the platforms that were built
+        run: deploy/package-wrappers --npm-only "${GITHUB_REF_NAME#v}" target/package
 
       - name: Give both images one tag
         if: vars.IMAGE != ''
@@ -141,6 +153,7 @@ jobs:
           docker buildx imagetools create --tag "$tag" "$tag-amd64" "$tag-arm64"
 
       - name: Create the draft release
+        working-directory: target/package
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -1,0 +1,32 @@
+# Runs `.ci/run` for pushes and pull requests. It has not run on GitHub yet; see docs/releasing.md.
+name: ci
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # Some checks read the files of earlier releases.
+          fetch-depth: 0
+
+      - name: Install the toolchain
+        run: rustup toolchain install
+
+      # As root, the checks can install Debian's packages and mount their test file systems.
+      - name: Run the checks
+        run: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_CACHE=$RUNNER_TEMP/cache" .ci/run

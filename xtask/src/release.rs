@@ -5,6 +5,7 @@
 //!
 //! Wants rustup's `llvm-tools`, which are installed where they are missing.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::UNIX_EPOCH;
@@ -68,21 +69,22 @@ pub fn release(root: &Path) -> Result<PathBuf> {
     let merged = counts.join(format!("{}.profdata", UNIX_EPOCH.elapsed()?.as_secs())).display().to_string();
     run(root, &profdata, &["merge", "--sparse", "--output", &merged, &counts.display().to_string()])?;
     let milena = build(root, &host, &target.join(RELEASED), &format!("-Cprofile-use={merged}"))?;
+    let counted = std::fs::read(&counting)?;
+    let optimized = std::fs::read(&milena)?;
     ensure!(
-        name_in(&counting)? == name_in(&milena)?,
+        !broker_symbols(&counted).is_disjoint(&broker_symbols(&optimized)),
         "the compiler has named functions differently in both builds, so that no count was used"
     );
     Ok(milena)
 }
 
-/// The name that the compiler gave a function which every load runs through; it ends in a hash of how its crate was built.
-fn name_in(program: &Path) -> Result<Vec<u8>> {
-    const BEGINNING: &[u8] = b"milena_broker3api7produce5begin17h";
-    const HASH: usize = 16;
-    let bytes = std::fs::read(program)?;
-    let at = bytes.windows(BEGINNING.len()).position(|window| window == BEGINNING);
-    let name = at.and_then(|at| bytes.get(at..at + BEGINNING.len() + HASH));
-    name.map(<[u8]>::to_vec).with_context(|| format!("{}: no function has the name that is looked for", program.display()))
+/// The mangled names of the broker's functions in a program. Each has a hash of how the crate was built, so two builds that differ in
+/// that hash share no name, whichever functions they have inlined.
+fn broker_symbols(program: &[u8]) -> BTreeSet<&str> {
+    let texts = program.split(|byte| *byte == 0).filter_map(|bytes| std::str::from_utf8(bytes).ok());
+    let symbols = texts.filter(|text| (text.starts_with("_ZN") || text.starts_with("_R")) && text.contains("13milena_broker"));
+    // Link-time optimization appends a hash of its own.
+    symbols.filter_map(|symbol| symbol.split(".llvm.").next()).collect()
 }
 
 /// `--target` is named although it is this machine's: the flag is for the broker, not for what only helps to build it. The profile is the same
@@ -112,4 +114,18 @@ fn said(root: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new("rustc").args(arguments).current_dir(root).output().context("rustc")?;
     ensure!(output.status.success(), "rustc {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::broker_symbols;
+
+    #[test]
+    fn builds_share_a_symbol_only_if_their_hashes_agree() {
+        let counting = broker_symbols(b"main\0_ZN13milena_broker5begin17h01E\0_ZN13milena_broker3end17h02E\0");
+        let inlined = broker_symbols(b"main\0_ZN13milena_broker3end17h02E.llvm.7\0");
+        let renamed = broker_symbols(b"main\0_ZN13milena_broker5begin17h03E\0_ZN13milena_broker3end17h04E\0");
+        assert!(!counting.is_disjoint(&inlined));
+        assert!(counting.is_disjoint(&renamed));
+    }
 }

@@ -112,8 +112,14 @@ struct DependenciesArguments {
     feature: Vec<String>,
 }
 
-fn earlier_releases() -> [PossibleValue; 4] {
-    [PossibleValue::new("0.5.0"), PossibleValue::new("0.4.0"), PossibleValue::new("0.3.0").alias("afcace05"), PossibleValue::new("0.2.0")]
+fn earlier_releases() -> [PossibleValue; 5] {
+    [
+        PossibleValue::new("0.6.0"),
+        PossibleValue::new("0.5.0"),
+        PossibleValue::new("0.4.0"),
+        PossibleValue::new("0.3.0").alias("afcace05"),
+        PossibleValue::new("0.2.0"),
+    ]
 }
 
 /// Does what the words ask for; a failure is told as an error.

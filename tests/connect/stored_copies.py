@@ -1,0 +1,131 @@
+"""A `milena copy` that a release has started continues without a new snapshot, also in the middle of a repair.
+
+A sample has a stopped broker, the Iceberg tables, and MariaDB's binary log with the statements that rebuild both databases. Before a
+format changes, run `stored_copy_record` with the last release as `--milena`. A replication slot cannot be stored, so
+`postgres_upgraded_copy` runs the release that the variable RELEASE_BINARY names.
+"""
+import dataclasses
+import os
+import shutil
+import subprocess
+import tarfile
+from pathlib import Path
+
+from copy_command import Copy, allow_snapshots
+from databases import USER, Database, MariaDb, Postgres
+from servers import Site, broker, stop, until
+from stored_state import BROKER, SAMPLES, WAREHOUSE
+from table_readers import Reader
+
+REPAIRED_ROWS = 1500
+TABLES = {"orders": "id, item", "notes": "line, note", "repaired": "id", "größe": "id"}
+
+
+class Copies:
+    """A copy into SQL and one into Iceberg, with their broker."""
+
+    def __init__(self, site: Site, database: Database, *flags: str) -> None:
+        self.site = site
+        self.database = database
+        bootstrap = f"127.0.0.1:{broker.free_port()}"
+        options = BROKER | {"listeners": f"PLAINTEXT://{bootstrap}", "transaction.state.log.num.partitions": 1}
+        self.server = site.start(site.command("milena", "server", site.properties("server", options)))
+        self.sql = Copy(site, bootstrap, database, database, "sql", *flags)
+        self.lake = Copy(site, bootstrap, database, Path(WAREHOUSE), "lake", *flags)
+        for copy in (self.sql, self.lake):
+            copy.log.write_text("")
+            copy.start()
+
+    def wait_until_current(self) -> None:
+        until("current copies", lambda: self.sql.is_up_to_date() and self.lake.is_up_to_date())
+
+    def stop(self) -> None:
+        for process in (self.sql.process, self.lake.process, self.server):
+            stop(process)
+
+
+def start_and_interrupt(site: Site, database: Database) -> None:
+    database.sql(f"""
+        CREATE TABLE orders (id int PRIMARY KEY, item varchar(9)); INSERT INTO orders VALUES (1, 'tea'), (2, 'milk');
+        CREATE TABLE notes (line int, note varchar(9)); INSERT INTO notes VALUES (1, 'a'), (1, 'a');
+        CREATE TABLE größe (id int PRIMARY KEY); INSERT INTO größe VALUES (1);
+        CREATE TABLE repaired (id int PRIMARY KEY, old int); INSERT INTO repaired VALUES (0, 0)
+    """)
+    allow_snapshots(database)
+    copies = Copies(site, database, "--source-option", "repair.delay.ms=200", "--source-option", "incremental.snapshot.chunk.size=2")
+    copies.wait_until_current()
+    rows = ", ".join(f"({number}, 0)" for number in range(1, REPAIRED_ROWS))
+    database.sql(f"INSERT INTO repaired VALUES {rows}; UPDATE orders SET item = 'rice' WHERE id = 2; INSERT INTO notes VALUES (2, 'b')")
+    until("the rows", lambda: database.sql("SELECT count(*) FROM repaired", "target") == [str(REPAIRED_ROWS)])
+    database.sql("ALTER TABLE repaired DROP COLUMN old")
+    until("the repair", lambda: 0 < int(database.sql("SELECT count(*) FROM repaired", "target")[0]) < REPAIRED_ROWS)
+    copies.stop()
+    assert copies.sql.snapshots()["repaired"] == 1, "the repair has ended"
+
+
+def continue_copies(site: Site, database: Database) -> None:
+    database.sql("DELETE FROM orders WHERE id = 1; INSERT INTO notes VALUES (3, 'c'); DELETE FROM repaired WHERE id = 0")
+    database.sql("INSERT INTO größe VALUES (2)")
+    copies = Copies(site, database)
+    copies.wait_until_current()
+    reader = Reader(site, "duckdb")
+    for table, columns in TABLES.items():
+        query = f"SELECT concat_ws(' ', {columns}) FROM {table}"
+        expected = sorted(database.sql(query))
+        assert sorted(database.sql(query, "target")) == expected, table
+        rows = reader.rows(Path(WAREHOUSE, database.namespace, table.replace("öß", "__")))
+        assert sorted(" ".join(str(row[column]) for column in columns.split(", ")) for row in rows) == expected, table
+    copies.stop()
+    for copy in (copies.sql, copies.lake):
+        assert set(copy.snapshots()) <= {"repaired"}, copy.snapshots()
+
+
+def dump(database: MariaDb, name: str) -> str:
+    statements = [f"USE {name}"]
+    for table in database.sql("SHOW TABLES", name):
+        statements.append(database.sql(f'SHOW CREATE TABLE "{table}"', name)[0].split("\t")[1].replace("\\n", "\n"))
+        columns = [row.split("\t")[0] for row in database.sql(f'SHOW COLUMNS FROM "{table}"', name)]
+        values = ", ".join(f'quote("{column}")' for column in columns)
+        rows = database.sql(f"""SELECT concat_ws(',', {values}) FROM "{table}" """, name)
+        statements.append(f'INSERT INTO "{table}" VALUES ({"), (".join(rows)})')
+    return ";\n".join(statements) + ";\n"
+
+
+def stored_copy_record(site: Site) -> None:
+    database = MariaDb(site)
+    start_and_interrupt(site, database)
+    (site.directory / "databases.sql").write_text(dump(database, "source") + dump(database, "target"))
+    database.shut_down(60)
+    release = subprocess.check_output([site.milena, "--version"], text=True).split()[1]
+    with tarfile.open(SAMPLES / f"copy-{release}.tar.xz", "w:xz") as archive:
+        for name in ("data", "lake", "databases.sql"):
+            archive.add(site.directory / name, name)
+        for log in database.directory.glob("data/binlog.*"):
+            archive.add(log, f"binlog/{log.name}")
+
+
+def stored_copies(site: Site) -> None:
+    samples = sorted(SAMPLES.glob("copy-*.tar.xz"))
+    assert samples
+    for file in samples:
+        own = dataclasses.replace(site, directory=site.directory / file.name.removesuffix(".tar.xz"))
+        with tarfile.open(file) as archive:
+            archive.extractall(own.directory)
+        database = MariaDb(own)
+        database.sql((own.directory / "databases.sql").read_text(), "")
+        database.sql(f"GRANT RELOAD ON *.* TO {USER}@'127.0.0.1'")
+        database.shut_down(60)
+        for log in database.directory.glob("data/binlog.*"):
+            log.unlink()
+        shutil.copytree(own.directory / "binlog", database.directory / "data", dirs_exist_ok=True)
+        database.start()
+        continue_copies(own, database)
+
+
+def postgres_upgraded_copy(site: Site) -> None:
+    database = Postgres(site)
+    start_and_interrupt(dataclasses.replace(site, milena=Path(os.environ["RELEASE_BINARY"])), database)
+    continue_copies(site, database)
+
+
+CHECKS = {check.__name__: check for check in (stored_copy_record, stored_copies, postgres_upgraded_copy)}

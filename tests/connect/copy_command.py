@@ -4,6 +4,8 @@ import json
 import re
 import shutil
 import subprocess
+import time
+import urllib.request
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -12,7 +14,7 @@ from urllib.parse import quote
 import column_types
 from capture import Pipeline, kinds_of
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from servers import DIRECT, TIMEOUT_SECONDS, Site, broker, stop, until
 from table_readers import Reader
 
 
@@ -39,7 +41,8 @@ class Copy:
         assert "panicked" not in text and PASSWORD not in text and quote(PASSWORD) not in text
 
     def start(self, *flags: str) -> None:
-        self.process = self.site.start([*self.command, "--log-level", "info", *flags], self.log.name)
+        self.listener = f"127.0.0.1:{broker.free_port()}"
+        self.process = self.site.start([*self.command, "--log-level", "info", "--metrics-listener", self.listener, *flags], self.log.name)
 
     def run(self, *flags: str) -> subprocess.CompletedProcess[str]:
         done = subprocess.run([*self.command, *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=TIMEOUT_SECONDS)
@@ -53,15 +56,33 @@ class Copy:
         assert self.process.poll() is None, "the command has ended"
         return [*re.findall(r"^(?!20\d\d-).+", self.log.read_text(), re.MULTILINE), ""][-2:][0].startswith("Up to date")
 
+    def as_of(self) -> int:
+        """The metric's time, and 0 without one."""
+        try:
+            with urllib.request.build_opener(DIRECT).open(f"http://{self.listener}/metrics", timeout=TIMEOUT_SECONDS) as response:
+                text = response.read().decode()
+        except OSError:
+            return 0
+        return int([*re.findall(r"^milena_connect_copy_up_to_date_timestamp_seconds (\d+)", text, re.MULTILINE), 0][0])
+
+    def wait_until_current(self) -> None:
+        """Returns once the copy claims to have everything that has been committed so far."""
+        self.wait_until_all_current([self])
+
+    @staticmethod
+    def wait_until_all_current(copies: "list[Copy]") -> None:
+        now = time.time()
+        until("a later time", lambda: all(copy.process.poll() is not None or copy.as_of() > now for copy in copies))
+        assert all(copy.process.poll() is None for copy in copies), "the command has ended"
+
     def snapshots(self) -> Counter[str]:
         """How often each table has been copied."""
         return Counter(re.findall(r'incremental_snapshot_completed table="\w+\.(\w+)"', self.log.read_text()))
 
     def wait_until_verified(self) -> None:
-        try:
-            until("an equal copy", lambda: self.is_up_to_date() and ", 0 different" in self.run("--verify").stdout)
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {self.run('--verify').stdout}") from None
+        self.wait_until_current()
+        verified = self.run("--verify").stdout
+        assert ", 0 different" in verified, verified
 
 
 def allow_snapshots(database: Database) -> None:
@@ -170,7 +191,7 @@ def postgres_copy_command(site: Site) -> None:
     name_and_repair_differences(database, copy)
     repair_dropped_copies_and_attached_rows(database, copy, lake)
 
-    until("the Iceberg tables", tables.is_up_to_date)
+    tables.wait_until_current()
     for reader in (Reader(site, "duckdb"), Reader(site, "pyiceberg")):
         assert reader.rows(lake / "public/orders", "id = 0") == [{"id": 0, "total": "2030-01-11"}]
         assert reader.rows(lake / "staff/users") == [{"id": 7, "name": "cy"}] and reader.rows(lake / "public/unused") == []
@@ -243,7 +264,7 @@ def mariadb_excluded_table(site: Site) -> None:
     stop(copy.process)
     database.sql("DELETE FROM hidden", "target")
     copy.start("--exclude", "hidden")
-    copy.wait_for("Up to date: 1 table")
+    copy.wait_for("Up to date as of .*: 1 table")
     assert database.sql("SELECT id FROM hidden", "target") == []
 
 

@@ -229,13 +229,15 @@ class MariaDb(Database):
 class MySql(MariaDb):
     """With GTIDs. The connectors' user cannot lock tables, as on a hosted server."""
 
+    version = MYSQL_VERSION
+
     def initialize(self) -> None:
-        self.programs = packages.CACHE / f"mysql-{MYSQL_VERSION}" / "bin"
+        self.programs = packages.CACHE / f"mysql-{self.version}" / "bin"
         if not (self.programs / "mysqld").exists():
             if not shutil.which("micromamba"):
                 sys.exit("this check installs MySQL with micromamba, which is not on the PATH")
-            create = f"micromamba create --yes --quiet --override-channels --channel conda-forge mysql-server={MYSQL_VERSION}"
-            create += f" mysql-client={MYSQL_VERSION} --prefix"
+            create = f"micromamba create --yes --quiet --override-channels --channel conda-forge mysql-server={self.version}"
+            create += f" mysql-client={self.version} --prefix"
             subprocess.run([*create.split(), self.programs.parent], check=True, stdout=sys.stderr)
         subprocess.run([self.programs / "mysqld", *self.storage(), "--initialize-insecure"], check=True, capture_output=True)
 

@@ -1,18 +1,24 @@
-"""A seeded model of DML, DDL and kills under `milena copy`. The SQL copy and the Iceberg tables must end equal without any help."""
+"""A seeded model of DML, DDL and kills under `milena copy`. The SQL copy and the Iceberg tables must end equal without any help.
+
+Meanwhile an observer checks that each time that a copy claims is true, and that no reader sees a part of a repair.
+"""
 
 import os
 import random
 import re
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from copy_command import Copy, allow_snapshots
 from databases import Database, MariaDb, MySql, Postgres
-from servers import TIMEOUT_SECONDS, Site, broker, rig
+from servers import Site, broker
 from table_readers import Reader
 
 VALUES = {"int": ["0", "-5", "70000"], "bigint": ["1", str(2**40)], "varchar(40)": ["''", "'007'", "'it''s'"]}
+WITNESS_ROWS = 120
 
 
 @dataclass
@@ -150,10 +156,55 @@ class Model:
         return None
 
     def settle(self) -> None:
-        try:
-            rig.until("equal copies", lambda: all(it.is_up_to_date() for it in self.copies) and not self.difference(), TIMEOUT_SECONDS, 1)
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {self.difference()}") from None
+        Copy.wait_until_all_current(self.copies)
+        difference = self.difference()
+        assert not difference, difference
+
+
+class Observer:
+    """It advances two counters in the source: `ticks` by an update, and every row of `witness` by a migration that the log lacks."""
+
+    def __init__(self, model: Model) -> None:
+        self.model = model
+        self.reader = Reader(model.site, "duckdb")
+        self.random = random.Random(0)
+        self.done = threading.Event()
+        # By table, when each value had been committed.
+        self.commits = {"ticks": [0.0], "witness": [0.0]}
+        self.samples = 0
+        rows = ", ".join(f"({number}, 0)" for number in range(WITNESS_ROWS))
+        model.run("CREATE TABLE ticks (id int PRIMARY KEY, n int); INSERT INTO ticks VALUES (1, 0)")
+        model.run(f"CREATE TABLE witness (id int PRIMARY KEY, n int); INSERT INTO witness VALUES {rows}")
+
+    def run(self) -> None:
+        while not self.done.wait(self.random.random() / 3):
+            self.advance("ticks", "UPDATE ticks SET n = {}")
+            # A migration that never pauses would leave no time to check.
+            if all(copy.as_of() > self.commits["witness"][-1] for copy in self.model.copies):
+                self.advance("witness", "ALTER TABLE witness DROP COLUMN n, ADD n int DEFAULT {}")
+            for copy in self.model.copies:
+                self.check(copy)
+
+    def advance(self, table: str, statement: str) -> None:
+        if self.model.database.attempt(statement.format(len(self.commits[table]))).returncode == 0:
+            self.commits[table].append(time.time())
+
+    def check(self, copy: Copy) -> None:
+        as_of = copy.as_of()
+        for table, count in {"ticks": 1, "witness": WITNESS_ROWS}.items():
+            values = self.read(copy, table)
+            if values is not None:
+                assert len(values) == count and len(set(values)) == 1, f"a reader of {table} in {copy.log.name} sees {values}"
+                due = sum(committed < as_of for committed in self.commits[table]) - 1
+                assert values[0] >= due, f"{copy.log.name} claims {as_of}, but {table} has {values[0]} instead of {due}"
+                self.samples += as_of > 0
+
+    def read(self, copy: Copy, table: str) -> list[int] | None:
+        """`None` while the database is down."""
+        if copy is self.model.copies[1]:
+            return [row["n"] for row in self.reader.rows(self.model.lake / self.model.database.namespace / table)]
+        done = self.model.database.attempt(f"SELECT coalesce(n, -1) FROM {table}", "target")
+        return list(map(int, done.stdout.split())) if done.returncode == 0 else None
 
 
 def check_model(site: Site, database: Database) -> None:
@@ -163,15 +214,25 @@ def check_model(site: Site, database: Database) -> None:
     model = Model(site, database, seed)
     for name in ("a", "b", "c"):
         model.create(name)
+    observer = Observer(model)
     for copy in model.copies:
         copy.start()
     model.settle()
-    for victim in ("copies", "database", "broker", "copies")[: int(os.environ.get("ROUNDS", 4))]:
-        model.change(20)
-        model.kill(victim)
-        model.change(10)
-        model.settle()
+    with ThreadPoolExecutor() as threads:
+        observing = threads.submit(observer.run)
+        try:
+            for victim in ("copies", "database", "broker", "copies")[: int(os.environ.get("ROUNDS", 4))]:
+                model.change(20)
+                model.kill(victim)
+                model.change(10)
+                model.settle()
+        finally:
+            observer.done.set()
+            observing.result()
+    repairs = len(observer.commits["witness"]) - 1
+    assert observer.samples > 0 and repairs > 0
     model.copies[0].wait_until_verified()
+    print(f"  the observer has checked {observer.samples} claims, across {repairs} repairs")
     print(f"  {model.copies[0].snapshots().total()} snapshots have kept {len(model.tables)} tables equal")
 
 

@@ -26,7 +26,7 @@ def name_a_table_until_it_is_copied(pipeline: Pipeline) -> None:
 def publish_only_the_tables_that_allow_it(pipeline: Pipeline) -> None:
     database = pipeline.database
     database.sql("CREATE TABLE tags (tag int); CREATE TABLE posts (id int PRIMARY KEY); INSERT INTO posts VALUES (1); VACUUM FULL history")
-    pipeline.wait_for_failure("in", "public.tags: the publication lacks it: give it a primary key")
+    pipeline.wait_for_failure("in", "public.tags: the publication lacks it; give it a primary key")
     database.sql("INSERT INTO tags VALUES (1); DELETE FROM tags")
     pipeline.wait_for_copy("SELECT id FROM posts")
     pipeline.wait_for_failure("in", "public.history: it was rewritten")

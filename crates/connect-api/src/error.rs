@@ -2,6 +2,7 @@
 #![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::fmt;
+use std::time::Duration;
 
 use milena_client::ErrorKind as ClientErrorKind;
 
@@ -24,11 +25,26 @@ pub enum ErrorKind {
 
 /// A failure with a message for the operator. The message appears in the log and in the task's status.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
 pub struct Error {
     kind: ErrorKind,
     message: String,
     is_recurring: bool,
+    advice: Option<Box<Advice>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Advice {
+    /// What the operator of a worker can do. A command that embeds the worker has other remedies.
+    remedy: Option<String>,
+    /// The least time before the next attempt.
+    rest: Duration,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        self.remedy().map_or(Ok(()), |remedy| write!(f, "; {remedy}"))
+    }
 }
 
 impl Error {
@@ -71,8 +87,46 @@ impl Error {
     }
 
     #[doc(hidden)]
+    #[must_use]
+    pub fn with_remedy(mut self, remedy: String) -> Self {
+        self.advice.get_or_insert_default().remedy = Some(remedy);
+        self
+    }
+
+    /// The message without its remedy.
+    #[doc(hidden)]
+    pub fn problem(&self) -> &str {
+        &self.message
+    }
+
+    #[doc(hidden)]
+    pub fn remedy(&self) -> Option<&str> {
+        self.advice.as_ref()?.remedy.as_deref()
+    }
+
+    /// Marks the failure of costly work, which is not to be tried again within `rest`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_rest(mut self, rest: Duration) -> Self {
+        self.advice.get_or_insert_default().rest = rest;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn rest(&self) -> Duration {
+        self.advice.as_ref().map_or(Duration::ZERO, |advice| advice.rest)
+    }
+
+    /// Hides the secrets of `config` in the message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn redacted(self, config: &crate::Config) -> Self {
+        Self { message: config.redact(&self.message), ..self }
+    }
+
+    #[doc(hidden)]
     pub fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string(), is_recurring: false }
+        Self { kind, message: message.to_string(), is_recurring: false, advice: None }
     }
 
     /// A file error, with the path that `std::io::Error` omits.

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use milena_connect_api::{Config, Error, Result};
-use milena_security::tls::{ClientTls, pem_certificates};
+use milena_security::tls::{ClientTls, pem_certificates, system_certificates};
 
 /// Covers the TLS handshake and the login.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// TCP keepalives start after this much silence.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// In place of a file of trusted certificates, as in libpq: those of the operating system.
+pub(super) const SYSTEM_ROOTS: &str = "system";
 
 /// It has no `Debug`, because of the password.
 #[derive(Clone, Default)]
@@ -74,6 +77,9 @@ impl Endpoint {
     /// The TLS client of the modes that verify the server, and `None` for the others.
     pub(super) fn trust(&self) -> Result<Option<ClientTls>> {
         let Some(path) = self.roots.as_ref().map(std::path::Path::new) else { return Ok(None) };
+        if path.as_os_str() == SYSTEM_ROOTS {
+            return Ok(Some(ClientTls::trusting(&system_certificates(), self.tls == TlsMode::VerifyFull)));
+        }
         let roots = pem_certificates(&milena_connect_api::support::read_file(path)?);
         let roots = roots.ok_or_else(|| Error::file(path, "expected certificates in PEM format"))?;
         Ok(Some(ClientTls::trusting(&roots, self.tls == TlsMode::VerifyFull)))

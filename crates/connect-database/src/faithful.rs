@@ -8,6 +8,12 @@ pub(crate) const KEY: Key =
 pub(crate) const REPAIR: Key =
     Key::with_default("repair.enabled", Kind::Boolean, "false", "Whether a table is copied again when the log cannot explain its change.");
 
+pub(crate) const ATOMIC: Key =
+    Key::with_default("repair.atomic", Kind::Boolean, "false", "Whether a repair has an end marker, at which sinks publish all its rows.");
+
+pub(crate) const UNIQUE_TOPICS: Key =
+    Key::with_default("topic.names.unique", Kind::Boolean, "false", "Whether topic names escape what they cannot hold of a table's name.");
+
 type Defaults = Vec<(&'static str, &'static str)>;
 
 /// Without them, the converters replace a null with its column's default.

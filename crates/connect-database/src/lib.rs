@@ -12,6 +12,8 @@
 //! - D4: a log that does not continue at the stored position is an error.
 //! - D5: names reach SQL only as quoted identifiers, record values only as parameters, and defaults only as escaped literals.
 //! - D6: with `repair.enabled`, each record fits the definition in its topic's last truncation, apart from added columns.
+//! - D7: with `repair.atomic`, a truncation that announces an end marker is followed by one, or by another such truncation.
+//! - D8: a checkpoint gives a table a time only if its committed records have every change that the source had committed by then.
 //!
 //! Reading order: `endpoint`, `tls`, `transport`; `capture` (what both sources share), then `postgres` or `mysql`; `sink`; `polling`;
 //! `transform`. `faithful` and `zone` serve several of them, and `copy` serves `milena copy`.

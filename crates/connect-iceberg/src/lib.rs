@@ -11,9 +11,11 @@
 //! - I4: a commit never deletes a file. Maintenance deletes one only if no snapshot has it, and no commit can still add it.
 //! - I5: maintenance changes no row of the table, and gives up its work if another writer has changed the files that it read.
 //! - I6: a commit removes replaced rows by their positions in the files of its parent snapshot, which every reader can apply.
+//! - I7: between the truncation of an atomic repair and its end marker, I1 to I3 hold for the stage, and the table does not change.
 //!
 //! Reading order: this file, `options`, `task`, `writer`, `offsets`, `snapshot` and `catalog`; then `record` (values and schemas),
-//! `buffer`, `parquet` and `format` (files); then `scan`, `deletes`, `keyless`, `equality`, `migration`, `defaults` and `maintenance`.
+//! `buffer`, `parquet` and `format` (files); then `scan`, `deletes`, `keyless`, `equality`, `migration`, `defaults`, `maintenance`
+//! and `inspection`.
 //!
 //! Events are logged under `milena_connect::iceberg`.
 
@@ -26,6 +28,7 @@ mod deletes;
 mod equality;
 mod foreign;
 mod format;
+mod inspection;
 mod keyless;
 mod maintenance;
 mod metrics;
@@ -45,8 +48,10 @@ mod tests;
 mod writer;
 
 use async_trait::async_trait;
-use milena_connect_api::{Config, Connector, Error, Key, Problem, Properties, Result, Sink, SinkConnector, TaskContext};
+use milena_connect_api::{Config, Connector, Error, Key, Problem, Result, Sink, SinkConnector, TaskContext};
 
+#[doc(hidden)]
+pub use self::inspection::Tables;
 use self::options::Settings;
 use self::task::Task;
 
@@ -60,21 +65,6 @@ struct IcebergSink {
 /// The sink, in place of Apache's `IcebergSinkConnector`.
 pub fn connector() -> impl SinkConnector {
     IcebergSink::default()
-}
-
-/// Those of `routes` whose tables the catalog of a sink with `options` lacks. It is not part of the API.
-#[doc(hidden)]
-pub async fn missing_tables(options: Properties, routes: &[String]) -> Result<Vec<String>> {
-    let catalog = catalog::open(&settings(&Config::new(options, options::OPTIONS))?.catalog)?;
-    let mut missing = Vec::new();
-    for route in routes {
-        if let Some(name) = catalog::TableName::parse(&route.to_lowercase())
-            && catalog.load(&name).await?.is_none()
-        {
-            missing.push(route.clone());
-        }
-    }
-    Ok(missing)
 }
 
 fn settings(config: &Config) -> Result<Settings> {

@@ -190,6 +190,11 @@ impl Offsets {
         self.0.values().flat_map(|stored| stored.keys.clone()).collect()
     }
 
+    /// The ID columns of a table whose truncations have given all its topics the same.
+    pub(crate) fn latest_keys(&self) -> Vec<i32> {
+        self.0.values().next_back().map(|stored| stored.keys.clone()).unwrap_or_default()
+    }
+
     /// After a truncation, no row has the former ID columns.
     pub(crate) fn set_keys(&mut self, keys: &[i32]) {
         self.0.values_mut().for_each(|stored| stored.keys = keys.to_vec());

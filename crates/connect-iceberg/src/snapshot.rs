@@ -111,6 +111,10 @@ impl Draft {
         Ok(draft)
     }
 
+    pub(crate) fn allow_old_files(&mut self) {
+        self.oldest_file_ms = wall_clock_ms();
+    }
+
     /// Whether an attempt has succeeded, whatever its response said.
     pub(crate) fn is_in(&self, table: &Table) -> bool {
         table.metadata.snapshot(self.id).is_some()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{Assignment, SourceMetrics};
+use milena_connect_api::support::{Assignment, RepairMark, SourceMetrics};
 use milena_connect_api::{Error, ErrorKind, Feedback, FlushReason, Result, Sink, SinkOffsets, SinkRecord, TopicPartition};
 use tokio::time::Instant;
 
@@ -164,6 +164,13 @@ impl Task {
     async fn accept(&mut self, records: &[SinkRecord]) -> Result<()> {
         let settings = self.context.settings.clone();
         let record = &records[0].record;
+        if let Some(mark) = RepairMark::ending(record) {
+            for name in settings.routing.route(record)?.iter() {
+                let writer = self.writer(name).await.map_err(in_table(name))?;
+                Box::pin(writer.end_stage(&records[0], mark)).await.map_err(in_table(name))?;
+            }
+            return Ok(());
+        }
         let Some(request) = settings.rules.request(record)? else { return Ok(()) };
         for name in settings.routing.route(record)?.iter() {
             let writer = self.writer(name).await.map_err(in_table(name))?;

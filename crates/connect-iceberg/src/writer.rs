@@ -5,6 +5,7 @@ mod commit;
 mod opening;
 mod progress;
 mod replacement;
+mod staging;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use milena_connect_api::{Error, ErrorKind, Result, Schema, SinkRecord, TopicPart
 
 use self::progress::{Progress, lost_records};
 use crate::buffer::{Changes, Files, Keyed, Layout};
+use crate::catalog::stage::Stage;
 use crate::catalog::{Catalog, Outcome, Table, TableName};
 use crate::format::cell::Row;
 use crate::format::metadata::Update;
@@ -52,7 +54,9 @@ pub(crate) struct Context {
 }
 
 pub(crate) struct TableWriter {
+    /// During an atomic repair, its catalog is the stage.
     context: Arc<Context>,
+    stage: Option<Stage>,
     pub(crate) handle: Arc<Handle>,
     /// `None` until the table exists.
     loaded: Option<Loaded>,
@@ -96,6 +100,7 @@ impl TableWriter {
         let (progress, files, changes, keys, batch) = Default::default();
         let mut writer = Self {
             context,
+            stage: None,
             handle,
             loaded: None,
             progress,
@@ -112,6 +117,7 @@ impl TableWriter {
         };
         writer.refresh().await?;
         if writer.exists() {
+            writer.resume_stage().await?;
             writer.restore_columns().await?;
             writer.apply_stated_types().await?;
         }
@@ -182,6 +188,9 @@ impl TableWriter {
             return Ok(());
         }
         let replacement = request.replacement().filter(|_| self.context.settings.evolves_schemas);
+        if let Some(definition) = replacement.filter(|_| self.begins_stage(record) && self.has_one_partition()) {
+            Box::pin(self.begin_stage(definition)).await?;
+        }
         let change = if replacement.is_some() { Ok(Change::Truncate) } else { self.prepare(records, request).await };
         // That may have loaded the table, to which another task may have added this record and later ones.
         let Progress { source, next, .. } = &self.progress[&record.origin];
@@ -218,11 +227,7 @@ impl TableWriter {
         self.handle.metrics.on_record(record.record.timestamp);
         // The next records need the new columns.
         if self.next_schema.is_some() {
-            let committed = async {
-                self.commit().await?;
-                self.refresh().await
-            };
-            Box::pin(committed).await.inspect_err(|_| self.is_in_doubt = true)?;
+            Box::pin(self.commit_schema()).await.inspect_err(|_| self.is_in_doubt = true)?;
         }
         Ok(())
     }

@@ -1,30 +1,38 @@
 //! A capture connector and its sink in a worker of their own, as `milena copy` runs them. It is not part of the API.
 //!
 //! The copy `NAME` has the topics `NAME.SCHEMA.TABLE` and `NAME-offsets`, and the group `connect-NAME-target`.
+//!
+//! Reading order: this file; `watch`, which measures a running copy; `target`; `tracker` and `status`, which decide how current it is.
+
+mod status;
+mod target;
+mod tracker;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::ErrorCode;
 use milena_client::admin::Admin;
-pub use milena_connect_api::support::{OutdatedTable, properties};
+use milena_connect_api::support::Assignment;
+pub use milena_connect_api::support::{OutdatedTable, Outlook, properties, wall_clock_ms};
 pub use milena_connect_database::copy::{Address, Comparison, Databases, SourceTable, Verdict};
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::status::{Ending, Problem, Side, State, Status, TableStatus};
+use self::target::Target;
+pub(crate) use self::watch::Work;
+pub use self::watch::{Finding, Watch};
 use crate::config::clients::ClientProperties;
-use crate::runtime::Health;
 use crate::runtime::setup::Setup;
+pub use crate::runtime::troubles::Trouble;
 use crate::single::{self, START_TIMEOUT};
 use crate::worker::Compiled;
-use crate::{Config, Error, OwnedTask, Properties, Result, Worker};
+use crate::{Config, Error, OwnedTask, Properties, Result, Worker, json};
 
-/// The words of both sinks.
-const DROPPED: &str = "the table was dropped";
-const NOT_IN_LEDGER: &str = "the sink has not seen its first copy";
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// The group keeps a killed process for its session timeout.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(15);
-const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The options of one copy.
 #[derive(Clone)]
@@ -33,32 +41,24 @@ pub struct Plan {
     pub worker: Properties,
     pub capture: Properties,
     pub sink: Properties,
+    /// How long the sink may keep records before it commits them.
+    pub commit_interval: Duration,
+}
+
+/// The tables that a start copies again, besides those that the target lacks.
+#[derive(Default)]
+pub struct Discards {
+    /// Regular expressions, each of which must match a table.
+    pub patterns: Vec<String>,
+    pub topics: Vec<String>,
 }
 
 /// A running copy.
 pub struct Running {
     worker: Worker,
     cluster: Cluster,
+    plan: Plan,
     _services: Vec<OwnedTask<()>>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Progress {
-    /// The tables whose copies have begun. `None` while capture checks them.
-    pub tables: Option<u64>,
-    pub outdated: Vec<OutdatedTable>,
-    /// The failures that a task is retrying.
-    pub problems: Vec<String>,
-    /// The records that this run has sent.
-    pub sent: u64,
-    /// The age of the last change when capture read it.
-    pub delay_ms: u64,
-    /// The records that the sink has yet to read.
-    pub backlog: u64,
-    /// Whether the target has every record that capture has sent.
-    pub is_applied: bool,
-    pub(crate) is_sent: bool,
-    pub(crate) applied_topics: usize,
 }
 
 /// What a copy keeps in the brokers.
@@ -69,7 +69,7 @@ struct Cluster {
 }
 
 /// The topics of the `tables` whose copies are lost, or whose names match one of `patterns`. Each pattern must match one.
-pub fn topics_to_discard(tables: &[SourceTable], patterns: &[String]) -> Result<Vec<String>> {
+fn topics_to_discard(tables: &[SourceTable], patterns: &[String]) -> Result<Vec<String>> {
     let mut chosen = Vec::from_iter(tables.iter().filter(|table| table.is_lost));
     for pattern in patterns {
         let expression = regex::Regex::new(&format!(r"(?i)^([^.]+\.)?({})$", pattern.trim())).ok();
@@ -83,45 +83,13 @@ pub fn topics_to_discard(tables: &[SourceTable], patterns: &[String]) -> Result<
 }
 
 impl Plan {
-    /// Compares the lists of tables in the source and the target.
-    #[inline(never)]
-    pub fn survey<'a>(&'a self, databases: &'a Databases) -> Compiled<'a, Result<Vec<SourceTable>>> {
-        Box::pin(async move {
-            let mut tables = databases.survey().await?;
-            if !databases.has_sql_target() {
-                let routes = Vec::from_iter(tables.iter().map(|table| table.topic[self.name.len() + 1..].to_owned()));
-                let missing = milena_connect_iceberg::missing_tables(self.sink.clone(), &routes).await?;
-                tables.iter_mut().zip(&routes).for_each(|(table, route)| table.is_lost = missing.contains(route));
-            }
-            Ok(tables)
-        })
-    }
-
-    /// It deletes the topics `discarded`, with the records that the target could not take. Each table without a topic is copied again.
-    ///
     /// `listener` is the URL for `/health` and `/metrics`.
     #[inline(never)]
-    pub fn start(
-        mut self,
-        tables: Vec<SourceTable>,
-        discarded: Vec<String>,
-        listener: Option<String>,
-    ) -> Compiled<'static, Result<Running>> {
+    pub fn start(mut self, databases: &Databases, discards: Discards, listener: Option<String>) -> Compiled<'_, Result<Running>> {
         Box::pin(async move {
             let listeners = single::bind(listener).await?;
             let cluster = self.stopped_cluster().await?;
-            let mut topics = cluster.topics().await?;
-            for topic in topics.iter().filter(|topic| discarded.contains(topic)) {
-                cluster.admin.delete_topic(topic).await?;
-            }
-            topics.retain(|topic| !discarded.contains(topic));
-            let missing =
-                Vec::from_iter(tables.iter().filter(|table| !topics.contains(&table.topic)).map(|table| regex::escape(&table.name)));
-            if !missing.is_empty() {
-                let pattern = if missing.len() == tables.len() { ".*".to_owned() } else { missing.join("|") };
-                self.capture.insert("repair.request".to_owned(), format!("{}:{pattern}", crate::wall_clock_ms()));
-            }
-            let mut builder = Worker::builder(self.worker);
+            let mut builder = Worker::builder(self.worker.clone());
             builder.embedded_id = Some(format!("{}:{}", crate::rest::host_name(), std::process::id()));
             builder.is_alone = true;
             let worker = builder.distributed().await?;
@@ -134,9 +102,10 @@ impl Plan {
                         return Err(Error::config(format_args!("the {side}'s connector has no option {option}")));
                     }
                 }
+                self.request_copies(&worker, &cluster, databases, discards).await?;
                 // Capture changes the source, so it starts only with a valid sink.
-                worker.put_connector(self.sink).await?;
-                worker.put_connector(self.capture).await
+                worker.put_connector(self.sink.clone()).await?;
+                worker.put_connector(self.capture.clone()).await
             };
             if let Err(error) = started.await {
                 worker.stop().await;
@@ -144,8 +113,30 @@ impl Plan {
             }
             let mut services = single::serve(listeners, &worker.shared);
             services.push(OwnedTask::spawn(cluster.clone().trim()));
-            Ok(Running { worker, cluster, _services: services })
+            Ok(Running { worker, cluster, plan: self, _services: services })
         })
+    }
+
+    /// Deletes the topics of the lost tables, with the records that the target could not take. Each table without a topic is copied again.
+    async fn request_copies(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<()> {
+        let store = Setup::new(&worker.shared, &self.capture)?.offset_store(&worker.shared).await?;
+        let offsets = store.read(&self.capture["name"]).await?;
+        let mut tables = databases.survey(offsets.get(&json!({ "server": self.name }))).await?;
+        let mut target = Target::new(self, databases)?;
+        target.mark_missing(&mut tables).await?;
+        let lost = target.lost_topics(&cluster.written().await?, false).await?;
+        let discarded = [topics_to_discard(&tables, &discards.patterns)?, discards.topics, lost].concat();
+        let mut topics = cluster.topics().await?;
+        for topic in topics.iter().filter(|topic| discarded.contains(topic)) {
+            cluster.admin.delete_topic(topic).await?;
+        }
+        topics.retain(|topic| !discarded.contains(topic));
+        let missing = Vec::from_iter(tables.iter().filter(|table| !topics.contains(&table.topic)).map(|table| regex::escape(&table.name)));
+        if !missing.is_empty() {
+            let pattern = if missing.len() == tables.len() { ".*".to_owned() } else { format!("(?-i){}", missing.join("|")) };
+            self.capture.insert("repair.request".to_owned(), format!("{}:{pattern}", wall_clock_ms()));
+        }
+        Ok(())
     }
 
     /// Removes what the copy keeps in the source and in the brokers, and passes the name of each part to `report`.
@@ -175,6 +166,10 @@ impl Plan {
             }
             cluster.admin.delete_topic(&offsets).await?;
             report(&format!("{} topics and the group {}", topics.len() + 1, cluster.group()));
+            let unreached = |error: Error| error.context("the copy is removed, but tables of unfinished repairs may remain in the target");
+            if databases.remove_stages().await.map_err(unreached)? > 0 {
+                report("the staged rows of unfinished repairs");
+            }
             Ok(removed.len() + 1)
         })
     }
@@ -208,40 +203,8 @@ impl Plan {
 }
 
 impl Running {
-    /// It also keeps `/health` current.
-    pub async fn progress(&self) -> Progress {
-        let shared = &self.worker.shared;
-        let late = |_| Err(Error::retriable("the brokers do not answer"));
-        let topics = timeout(BROKER_TIMEOUT, self.cluster.topics()).await.unwrap_or_else(late);
-        let mut progress = shared.metrics.copy_progress(&format!("{}-target", self.cluster.name));
-        progress.is_applied = progress.is_sent && topics.as_ref().is_ok_and(|topics| topics.len() == progress.applied_topics);
-        progress.problems.extend(topics.err().map(|error| error.to_string()));
-        for (job, status) in shared.local.borrow().iter() {
-            let side = job.connector.rsplit('-').next().unwrap_or_default();
-            // The last line of a failure says when the task tries again.
-            let mut lines =
-                Vec::from_iter(status.trace.iter().flat_map(|trace| trace.lines()).take_while(|line| !line.starts_with("out of date: ")));
-            lines.truncate(lines.len().saturating_sub(1).max(1));
-            progress.problems.extend(lines.iter().map(|line| format!("{side}: {line}")));
-        }
-        let stuck = progress.outdated.iter().find(|table| !table.is_being_repaired).map(|it| format!("{}: {}", it.table, it.reason));
-        shared.health.send_replace(progress.problems.first().cloned().or(stuck).map_or(Health::Healthy, Health::Unhealthy));
-        progress
-    }
-
-    /// The topics of the tables that a sink has found dropped in the target. After a failure, the next call tries again.
-    pub async fn lost_topics(&self, progress: &Progress, databases: &Databases) -> Result<Vec<String>> {
-        if progress.outdated.iter().any(|table| table.reason.starts_with(DROPPED) || table.reason.starts_with(NOT_IN_LEDGER)) {
-            return topics_to_discard(&databases.survey().await?, &[]);
-        }
-        if !progress.problems.iter().any(|problem| problem.contains(DROPPED)) {
-            return Ok(Vec::new());
-        }
-        // The Iceberg sink names a table after its topic.
-        let sign = |topic: &str| format!("table {}: {DROPPED}", topic[self.cluster.name.len() + 1..].to_lowercase());
-        let mut topics = self.cluster.topics().await?;
-        topics.retain(|topic| progress.problems.iter().any(|problem| problem.contains(&sign(topic))));
-        Ok(topics)
+    pub fn watch(&self, databases: &Databases) -> Result<Watch<'_>> {
+        Ok(Watch::new(self, Target::new(&self.plan, databases)?))
     }
 
     /// Resolves when a task has failed and is not retried any more.
@@ -263,6 +226,14 @@ impl Cluster {
     async fn topics(&self) -> Result<Vec<String>> {
         let prefix = format!("{}.", self.name);
         Ok(self.admin.list_topics().await?.into_iter().map(|topic| topic.name).filter(|name| name.starts_with(&prefix)).collect())
+    }
+
+    /// The partitions of which the sink has committed records.
+    async fn written(&self) -> Result<Vec<Assignment>> {
+        let group = self.group();
+        let mut offsets = self.admin.list_group_offsets(&group).await?;
+        offsets.retain(|_, committed| committed.offset > 0);
+        Ok(offsets.into_iter().map(|(partition, committed)| crate::runtime::stamp::assignment(&group, partition, &committed)).collect())
     }
 
     /// The topics have no retention, which could delete a change before the target has it. This deletes the changes that it has.

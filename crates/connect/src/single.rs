@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use crate::rest::Listeners;
-use crate::runtime::{GIVEN_UP, Health, Shared, metrics, probe};
+use crate::runtime::{Health, Shared, metrics, probe};
 use crate::storage::statuses::State as JobState;
 use crate::worker::Compiled;
 use crate::{Config, Error, OwnedTask, Properties, Result, Worker};
@@ -105,12 +105,10 @@ impl SingleSink {
 pub(crate) async fn given_up(shared: &Shared) -> Error {
     let mut statuses = shared.local.subscribe();
     loop {
-        let cause = statuses.borrow_and_update().values().find_map(|status| {
-            let (cause, _) = status.trace.as_deref()?.split_once(GIVEN_UP)?;
-            Some(Error::failed(cause.trim_end_matches(['\n', ' ', ';'])))
-        });
-        if let Some(cause) = cause {
-            return cause;
+        // A job records its trouble before it changes its status.
+        statuses.mark_unchanged();
+        if let Some((_, trouble)) = shared.metrics.troubles().into_iter().find(|(_, trouble)| trouble.is_given_up) {
+            return Error::failed(trouble);
         }
         statuses.changed().await.expect("the worker holds the sender");
     }

@@ -31,6 +31,9 @@ pub(crate) struct Arguments {
     /// Copy all tables but these.
     #[arg(long, value_name = "PATTERN,...", value_delimiter = ',')]
     exclude: Vec<String>,
+    /// Copy everything that the source has committed so far, and exit. Fails if a table needs an operator.
+    #[arg(long, conflicts_with_all = ["verify", "remove", "print_config"])]
+    to_end: bool,
     /// Compare the rows of a SQL copy with the source, and exit. Fails unless all are equal.
     #[arg(long, group = "action")]
     verify: bool,
@@ -46,7 +49,7 @@ pub(crate) struct Arguments {
     /// The name of the slot, the publication and the topics [default: derived from SOURCE and TARGET]
     #[arg(long)]
     name: Option<String>,
-    /// The time between commits to Iceberg tables, in seconds or with a unit such as 5m [default: 60]
+    /// The time between commits to Iceberg tables, in seconds or with a unit such as 5m [default: 60, or 5 with --to-end]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
     interval: Option<u32>,
     /// An option of the capture connector. May be repeated.

@@ -1,5 +1,9 @@
 //! The metrics that a built-in source or sink adds to those that the worker keeps for its task.
 
+use std::fmt;
+
+use super::Checkpoint;
+
 /// One series. A name that ends in `_total` is a counter, and any other a gauge.
 #[derive(Debug, Clone, Copy)]
 pub struct SourceSample {
@@ -13,10 +17,46 @@ pub struct SourceSample {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutdatedTable {
     pub table: String,
-    /// Why, and what ends it.
-    pub reason: String,
-    /// Whether it ends without an operator.
-    pub is_being_repaired: bool,
+    pub cause: String,
+    pub outlook: Outlook,
+}
+
+/// What makes an outdated table current again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outlook {
+    Planned,
+    Copying,
+    /// Its snapshot has failed with this error.
+    Failed(String),
+    /// An operator must send a signal for a snapshot.
+    NeedsSignal {
+        truncates: bool,
+    },
+    /// An operator must have it repaired.
+    NeedsRepair,
+    /// An operator must do this.
+    Needs(String),
+}
+
+impl OutdatedTable {
+    /// Whether it becomes current without an operator.
+    pub fn is_being_repaired(&self) -> bool {
+        matches!(self.outlook, Outlook::Planned | Outlook::Copying)
+    }
+}
+
+impl fmt::Display for Outlook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Planned => f.write_str("it will be copied"),
+            Self::Copying => f.write_str("it is being copied"),
+            Self::Failed(error) => write!(f, "its snapshot has failed: {error}"),
+            Self::NeedsSignal { truncates: true } => f.write_str("copy it again with a signal that sets truncate"),
+            Self::NeedsSignal { truncates: false } => f.write_str("copy it again with a signal"),
+            Self::NeedsRepair => f.write_str("have it copied again"),
+            Self::Needs(remedy) => f.write_str(remedy),
+        }
+    }
 }
 
 /// The worker reads it on each scrape, from another thread than the task's.
@@ -26,6 +66,11 @@ pub trait SourceMetrics: Send + Sync {
     /// The task's status names these tables.
     fn outdated_tables(&self) -> Vec<OutdatedTable> {
         Vec::new()
+    }
+
+    /// The latest one whose records are committed. Only capture with repairs and exactly-once delivery has any.
+    fn checkpoint(&self) -> Option<Checkpoint> {
+        None
     }
 
     /// Series with the label `table`, each after its value.

@@ -2,8 +2,16 @@
 //!
 //! A truncation with a definition replaces the table's copy: afterwards, the copy has no rows, and exactly those columns and that key.
 //! Until the next such truncation, the events can only gain columns.
+//!
+//! With `repair.atomic`, the truncation of a repair announces an end marker. A sink then stages the topic's records until that marker.
 
-use crate::Schema;
+use std::sync::Arc;
+
+use crate::{Data, Header, Record, Schema, Type, Value};
+
+/// Before a table's repair is repeated, it rests for this many times as long as the last attempt took.
+pub const REST_FACTOR: u32 = 9;
+const REPAIR_HEADER: &str = "milena.repair";
 
 /// A parameter of the row's schema: a JSON array with the names of the key's fields.
 const KEY_PARAMETER: &str = "milena.key";
@@ -36,6 +44,53 @@ impl<'a> TableDefinition<'a> {
         match names.iter().find(|name| self.row.fields().iter().all(|field| field.name != **name)) {
             Some(name) => Err(crate::Error::data(format_args!("the rows lack the key's field {name}"))),
             None => Ok(names),
+        }
+    }
+}
+
+/// A header that delimits an atomic repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RepairMark {
+    /// On a truncation: one of the other two marks follows.
+    Begin,
+    /// On a record without a key and a value: the staged rows are complete.
+    Publish,
+    /// On such a record: the staged rows are to be discarded.
+    Abort,
+}
+
+impl RepairMark {
+    pub fn of(record: &Record) -> Option<Self> {
+        let header = record.headers.iter().find(|header| header.name == REPAIR_HEADER)?;
+        let is_named = |mark: &Self| match &header.value.value {
+            Value::String(text) => text == mark.name(),
+            Value::Bytes(bytes) => bytes == mark.name().as_bytes(),
+            _ => false,
+        };
+        [Self::Begin, Self::Publish, Self::Abort].into_iter().find(is_named)
+    }
+
+    /// The mark of `record`, if it is an end marker.
+    pub fn ending(record: &Record) -> Option<Self> {
+        Self::of(record).filter(|mark| *mark != Self::Begin && record.value.value == Value::Null)
+    }
+
+    pub fn header(self) -> Header {
+        Header { name: REPAIR_HEADER.to_owned(), value: Data::new(Schema::new(Type::String), self.name()) }
+    }
+
+    pub fn end_marker(self, topic: Arc<str>) -> Record {
+        assert_ne!(self, Self::Begin);
+        let mut record = Record::new(topic, Data::default());
+        record.headers.push(self.header());
+        record
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Begin => "begin",
+            Self::Publish => "publish",
+            Self::Abort => "abort",
         }
     }
 }

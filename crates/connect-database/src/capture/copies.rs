@@ -1,22 +1,29 @@
 //! What capture knows about the copies of its tables: which are out of date, and with `repair.enabled`, when to copy them again.
 //!
 //! With that option, the changes of an outdated table are not sent. Its repair begins with a truncation that has the table's definition,
-//! so a sink never gets a record that does not fit its copy (D6). This file only decides; `output::repair` reads and sends.
+//! so a sink never gets a record that does not fit its copy (D6). The exception is a *stale* table, which lacks some changes but has kept
+//! its columns: its other changes go on. This file reads no clock and does no I/O besides logging; `output::repair` reads and sends.
+
+mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_connect_api::support::OutdatedTable;
+use milena_connect_api::support::REST_FACTOR;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
+pub(crate) use self::status::Uncovered;
 use super::outline::{Fit, Outline};
 use super::table::{Table, TableName};
 use super::{LOG_TARGET, Remedy};
 
 /// Under DDL that never pauses, a table waits this many times `repair.delay.ms`.
 const MAX_DELAYS: u32 = 12;
+/// The first failure of a snapshot is often caused by a migration.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Bounds the size of the offset.
 const MAX_REASON_CHARS: usize = 160;
@@ -25,6 +32,8 @@ const CHANGED: &str = "its columns or its key have changed";
 
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
+    /// The time since the task's start, which the caller sets before each use.
+    pub(super) now: Duration,
     /// `repair.delay.ms`, with `repair.enabled`.
     delay: Option<Duration>,
     outlines: BTreeMap<TableName, Outline>,
@@ -32,7 +41,7 @@ pub(crate) struct Copies {
     /// The ID of the last `repair.request` that was applied.
     request: Option<String>,
     /// The tables whose changes the log lacks for a lasting reason. Each start finds them again.
-    pub(crate) uncovered: BTreeMap<TableName, String>,
+    pub(crate) uncovered: BTreeMap<TableName, Uncovered>,
     /// The tables whose definitions have to be compared with their outlines.
     suspects: BTreeSet<TableName>,
     /// Without repairs, the new tables whose earlier rows have to be sent.
@@ -40,12 +49,24 @@ pub(crate) struct Copies {
     /// The tables without a key that the current snapshot is for.
     pub(super) keyless: BTreeSet<TableName>,
     pub(super) is_listed: bool,
-    last_ddl: Option<Instant>,
+    last_ddl: Option<Duration>,
+    /// The tables whose truncations have announced an end marker that has not been sent.
+    staged: BTreeSet<TableName>,
+    /// When each table that has been copied in this run may be copied again for being stale.
+    rests_until: BTreeMap<TableName, Duration>,
+    /// Whether the earlier runs have followed MySQL's cascades. Release 0.6.0 did not.
+    pub(crate) has_followed_cascades: bool,
+    /// The stream has passed every change that the source had committed at this time.
+    pub(crate) streamed_ms: Option<i64>,
+    /// The same, and a reading of the catalog that began afterwards has been compared.
+    compared_ms: Option<i64>,
+    /// The tables that this reading could not decide.
+    doubted: BTreeSet<TableName>,
     /// Whether the offset lacks a change.
     pub(super) is_dirty: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Outdated {
     reason: String,
     /// Whether a snapshot has begun since it was found.
@@ -54,9 +75,30 @@ struct Outdated {
     /// Whether the copies can have rows that the table has lost.
     #[serde(default)]
     needs_truncation: bool,
+    /// Whether its changes still fit its copies, and are sent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_stale: bool,
+    /// Why it will be stale again after the running snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    next_reason: Option<String>,
     /// `None` after a restart.
     #[serde(skip)]
-    found_at: Option<Instant>,
+    found_at: Option<Duration>,
+    /// When the current attempt first read the table.
+    #[serde(skip)]
+    started_at: Option<Duration>,
+    /// `Copies::streamed_ms` when its snapshot began.
+    #[serde(skip)]
+    snapshot_ms: Option<i64>,
+    /// The same for its last complete snapshot, during which it became stale.
+    #[serde(skip)]
+    current_at_ms: Option<i64>,
+    /// Whether it may have a row that cannot be read.
+    #[serde(skip)]
+    needs_trial: bool,
+    #[serde(skip)]
+    has_failed: bool,
+    /// Until the next snapshot begins.
     #[serde(skip)]
     failure: Option<Failure>,
 }
@@ -64,7 +106,9 @@ struct Outdated {
 #[derive(Debug, Clone, PartialEq)]
 struct Failure {
     error: String,
-    retry_at: Instant,
+    retry_at: Duration,
+    /// Whether a repair is about to try again for the first time. The status does not report that yet.
+    may_pass: bool,
 }
 
 /// The part that the offset has.
@@ -75,15 +119,28 @@ pub(super) struct StoredCopies {
     outdated: Vec<(TableName, Outdated)>,
     published: BTreeSet<TableName>,
     request: Option<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    staged: BTreeSet<TableName>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_followed_cascades: bool,
+}
+
+impl StoredCopies {
+    /// The tables that have a copy.
+    pub(super) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.outlines.iter().map(|(table, _)| table)
+    }
 }
 
 impl Copies {
     /// Without `delay`, it repairs nothing.
     pub(super) fn restore(stored: StoredCopies, delay: Option<Duration>) -> Self {
-        let StoredCopies { outlines, outdated, published, request } = stored;
+        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades } = stored;
         let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
         let suspects = outlines.keys().cloned().collect();
-        Self { delay, outlines, outdated: outdated.into_iter().collect(), published, request, suspects, ..Self::default() }
+        let outdated = outdated.into_iter().collect();
+        let has_followed_cascades = has_followed_cascades && delay.is_some();
+        Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, ..Self::default() }
     }
 
     pub(super) fn store(&self) -> Option<StoredCopies> {
@@ -92,8 +149,15 @@ impl Copies {
             outdated: self.outdated.clone().into_iter().collect(),
             published: self.published.clone(),
             request: self.request.clone(),
+            staged: self.staged.clone(),
+            has_followed_cascades: self.has_followed_cascades,
         };
         (stored != StoredCopies::default()).then_some(stored)
+    }
+
+    /// After a gap in the log, no copy counts. A sink that is staging rows still needs its end marker.
+    pub(super) fn start_over(&mut self) {
+        *self = Self { delay: self.delay, staged: std::mem::take(&mut self.staged), ..Self::default() };
     }
 
     /// For DDL that adds, removes or changes rows of a captured table, which the server does not log.
@@ -107,7 +171,7 @@ impl Copies {
 
     /// The definition of `table` may have changed, or it may have been created or dropped.
     pub(crate) fn on_ddl(&mut self, table: &TableName) {
-        self.last_ddl = Some(Instant::now());
+        self.last_ddl = Some(self.now);
         self.is_listed = false;
         self.suspect(table);
     }
@@ -127,20 +191,45 @@ impl Copies {
         }
     }
 
+    /// The copies of `table` may no longer fit its changes. A running snapshot starts again.
     pub(super) fn outdate(&mut self, table: &TableName, reason: &str, needs_truncation: bool) {
         self.is_dirty = true;
         let needs_truncation = needs_truncation || self.outdated.get(table).is_some_and(|it| it.needs_truncation);
-        if let Some(waiting) = self.outdated.get_mut(table).filter(|it| !it.is_copying) {
+        if let Some(waiting) = self.outdated.get_mut(table).filter(|it| !it.is_copying && !it.is_stale) {
             waiting.needs_truncation = needs_truncation;
             return;
         }
+        let outdated = Outdated { needs_truncation, ..self.plan(table, reason) };
+        self.outdated.insert(table.clone(), outdated);
+    }
+
+    /// The topic of `table` lacks a change of its rows. A running snapshot goes on, and another follows it.
+    pub(crate) fn on_missed_change(&mut self, table: &TableName, reason: &str) {
+        assert!(self.delay.is_some(), "only a repair makes up for a missed change");
+        match self.outdated.get_mut(table) {
+            Some(copying) if copying.is_copying && copying.next_reason.is_none() => copying.next_reason = Some(shorten(reason)),
+            Some(_) => return,
+            None => {
+                let stale = Outdated { needs_truncation: true, is_stale: self.outlines.contains_key(table), ..self.plan(table, reason) };
+                self.outdated.insert(table.clone(), stale);
+            }
+        }
+        self.is_dirty = true;
+    }
+
+    /// A change cannot be read. Without `table`, it may belong to any.
+    pub(super) fn on_unreadable(&mut self, table: Option<&TableName>, reason: &str) {
+        for name in table.map_or_else(|| Vec::from_iter(self.outlines.keys().cloned()), |table| vec![table.clone()]) {
+            self.on_missed_change(&name, reason);
+            self.outdated.get_mut(&name).expect("it has missed a change").needs_trial |= table.is_some();
+        }
+    }
+
+    fn plan(&self, table: &TableName, reason: &str) -> Outdated {
         if self.delay.is_some() {
             tracing::info!(target: LOG_TARGET, table = ?table.to_string(), reason, "table_repair_planned");
         }
-        let reason = reason.split(';').next().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
-        let reason = reason.chars().take(MAX_REASON_CHARS).collect();
-        let outdated = Outdated { reason, is_copying: false, needs_truncation, found_at: Some(Instant::now()), failure: None };
-        self.outdated.insert(table.clone(), outdated);
+        Outdated { reason: shorten(reason), found_at: Some(self.now), ..Outdated::default() }
     }
 
     /// Applies `repair.request` once.
@@ -169,6 +258,7 @@ impl Copies {
         self.outlines.retain(|table, _| exists(table));
         self.outdated.retain(|table, _| exists(table));
         self.suspects.retain(&exists);
+        self.rests_until.retain(|table, _| exists(table));
         self.is_dirty |= count != self.outlines.len() + self.outdated.len();
     }
 
@@ -189,7 +279,7 @@ impl Copies {
         }
         let known = self.outlines.get(&table.name).map(|outline| outline.fit(&table.outline, &table.columns));
         if known == Some(Fit::Changed) {
-            self.last_ddl = Some(Instant::now());
+            self.last_ddl = Some(self.now);
         }
         let fit = known.unwrap_or(Fit::Changed);
         if fit == Fit::Changed {
@@ -205,70 +295,136 @@ impl Copies {
         self.is_dirty = true;
     }
 
+    /// The repair of `table` is about to be queued. Returns whether all its rows are first to be read on trial.
+    ///
+    /// The changes during a snapshot reach only the staged rows, so a stale table would lose them if that snapshot failed.
+    pub(super) fn on_due(&mut self, table: &TableName) -> bool {
+        // A restart or a signal has ended its snapshot.
+        if self.is_copying(table) {
+            self.outdate(table, "its snapshot was interrupted", true);
+        }
+        self.outdated.get(table).is_some_and(|outdated| outdated.needs_trial)
+    }
+
+    /// A repair is about to read rows of `table`.
+    pub(super) fn on_reading(&mut self, table: &TableName) {
+        if let Some(outdated) = self.outdated.get_mut(table) {
+            outdated.started_at.get_or_insert(self.now);
+        }
+    }
+
+    /// A truncation with the columns of `table` is about to be sent.
+    pub(super) fn on_truncating(&mut self, table: &Table) {
+        let is_stale = self.outdated.get(&table.name).is_some_and(|outdated| outdated.is_stale && !outdated.is_copying);
+        if !is_stale || self.outlines.get(&table.name) != Some(&table.outline) {
+            self.outdate(&table.name, "a new copy was requested", true);
+        }
+    }
+
     /// A snapshot of all rows begins.
     pub(super) fn on_begun(&mut self, table: &TableName, is_truncated: bool) {
         let is_enough = |outdated: &&mut Outdated| is_truncated || self.delay.is_none() && !outdated.needs_truncation;
         if let Some(outdated) = self.outdated.get_mut(table).filter(is_enough) {
             outdated.is_copying = true;
+            outdated.needs_trial = false;
+            outdated.next_reason = None;
             outdated.failure = None;
+            outdated.snapshot_ms = self.streamed_ms;
+            outdated.started_at.get_or_insert(self.now);
             self.is_dirty = true;
         }
     }
 
-    pub(super) fn on_completed(&mut self, table: &TableName) {
-        if self.outdated.get(table).is_some_and(|outdated| outdated.is_copying) {
-            self.outdated.remove(table);
-            self.is_dirty = true;
-        }
+    /// The truncation of `table` has announced an end marker.
+    pub(super) fn on_staged(&mut self, table: &TableName) {
+        assert!(self.is_copying(table), "only a snapshot is staged");
+        self.staged.insert(table.clone());
     }
 
-    pub(super) fn on_failed(&mut self, table: &TableName, error: String) {
+    /// Returns whether the staged rows are to be published.
+    pub(super) fn on_completed(&mut self, table: &TableName) -> bool {
+        if !self.is_copying(table) {
+            return false;
+        }
+        let copied = self.outdated.remove(table).expect("it is being copied");
+        self.is_dirty = true;
+        self.rests_until.insert(table.clone(), self.now + copied.rest(self.now).max(self.delay.unwrap_or_default()));
+        if let Some(reason) = copied.next_reason.filter(|_| self.delay.is_some()) {
+            self.on_missed_change(table, &reason);
+            let stale = self.outdated.get_mut(table).expect("it has missed a change");
+            stale.current_at_ms = copied.snapshot_ms;
+            stale.needs_trial = copied.needs_trial;
+        }
+        self.staged.remove(table)
+    }
+
+    /// `is_unreadable` tells that a row was the cause.
+    pub(super) fn on_failed(&mut self, table: &TableName, error: String, is_unreadable: bool) {
         self.is_listed = false;
-        if let Some(outdated) = self.outdated.get_mut(table) {
-            outdated.is_copying = false;
-            outdated.failure = Some(Failure { error, retry_at: Instant::now() + RETRY_DELAY });
-        }
+        let Some(outdated) = self.outdated.get_mut(table) else { return };
+        // The stream stands still during the snapshot of a table without a key, so its staged copy has taken no change.
+        let is_intact = !outdated.is_copying || self.keyless.contains(table) && self.staged.contains(table);
+        let is_first = !outdated.has_failed && !is_unreadable;
+        let pause = outdated.rest(self.now).max(if is_first { FIRST_RETRY_DELAY } else { RETRY_DELAY });
+        let may_pass = is_first && pause <= RETRY_DELAY && self.delay.is_some();
+        outdated.failure = Some(Failure { error, retry_at: self.now + pause, may_pass });
+        outdated.has_failed = true;
+        outdated.is_stale &= is_intact;
+        outdated.is_copying = false;
+        outdated.needs_trial |= is_unreadable;
+        outdated.started_at = None;
+        self.is_dirty = true;
     }
 
+    /// The tables whose staged rows will never be complete. The caller sends their end markers.
+    pub(super) fn take_abandoned(&mut self) -> Vec<TableName> {
+        let is_abandoned = |table: &TableName| !self.outdated.get(table).is_some_and(|outdated| outdated.is_copying);
+        let abandoned = Vec::from_iter(self.staged.extract_if(.., is_abandoned));
+        self.is_dirty |= !abandoned.is_empty();
+        abandoned
+    }
+
+    /// Whether the changes of `table` are held back until its repair.
     pub(super) fn is_waiting(&self, table: &TableName) -> bool {
-        self.outdated.get(table).is_some_and(|outdated| !outdated.is_copying)
+        self.outdated.get(table).is_some_and(|outdated| !outdated.is_copying && !outdated.is_stale)
+    }
+
+    #[cfg(feature = "mysql")]
+    pub(crate) fn has_copy(&self, table: &TableName) -> bool {
+        self.outlines.contains_key(table)
+    }
+
+    pub(super) fn is_copying(&self, table: &TableName) -> bool {
+        self.outdated.get(table).is_some_and(|outdated| outdated.is_copying)
     }
 
     pub(super) fn take_suspects(&mut self) -> BTreeSet<TableName> {
         std::mem::take(&mut self.suspects)
     }
 
-    /// The outdated tables whose migrations seem to have ended.
-    pub(super) fn due(&self, now: Instant) -> Vec<TableName> {
+    /// The outdated tables whose migrations seem to have ended, and which have had their rest.
+    pub(super) fn due(&self) -> Vec<TableName> {
         let Some(delay) = self.delay else { return Vec::new() };
-        let is_quiet = self.last_ddl.is_none_or(|at| now >= at + delay);
-        let is_due = |outdated: &Outdated| {
-            let has_waited = is_quiet || outdated.found_at.is_none_or(|at| now >= at + delay * MAX_DELAYS);
-            has_waited && outdated.failure.as_ref().is_none_or(|failure| now >= failure.retry_at)
+        let is_quiet = self.last_ddl.is_none_or(|at| self.now >= at + delay);
+        let is_due = |table: &TableName, outdated: &Outdated| {
+            let has_waited = is_quiet || outdated.found_at.is_none_or(|at| self.now >= at + delay * MAX_DELAYS);
+            // A table whose changes are held back must not wait for a multiple of its first copy's time.
+            let has_rested = !outdated.is_stale || self.rests_until.get(table).is_none_or(|until| self.now >= *until);
+            has_waited && has_rested && outdated.failure.as_ref().is_none_or(|failure| self.now >= failure.retry_at)
         };
-        self.outdated.iter().filter(|(_, outdated)| is_due(outdated)).map(|(table, _)| table.clone()).collect()
+        self.outdated.iter().filter(|(table, outdated)| is_due(table, outdated)).map(|(table, _)| table.clone()).collect()
     }
+}
 
-    /// The number of tables that have a copy. `None` until they have been listed and compared.
-    pub(super) fn count(&self) -> Option<usize> {
-        (self.is_listed && self.suspects.is_empty()).then_some(self.outlines.len())
+impl Outdated {
+    /// The pause after an attempt that ends `now`.
+    fn rest(&self, now: Duration) -> Duration {
+        self.started_at.map_or(Duration::ZERO, |started_at| now.saturating_sub(started_at) * REST_FACTOR)
     }
+}
 
-    pub(super) fn status(&self) -> Vec<OutdatedTable> {
-        let describe = |(table, outdated): (&TableName, &Outdated)| {
-            let next = match &outdated.failure {
-                Some(failure) => &format!("its snapshot has failed: {}", failure.error),
-                None if outdated.is_copying => "it is being copied",
-                None if self.delay.is_some() => "it will be copied",
-                None if outdated.needs_truncation => "copy it again with a signal that sets truncate",
-                None => "copy it again with a signal",
-            };
-            let is_being_repaired = outdated.failure.is_none() && (outdated.is_copying || self.delay.is_some());
-            OutdatedTable { table: table.to_string(), reason: format!("{}; {next}", outdated.reason), is_being_repaired }
-        };
-        let uncovered = self.uncovered.iter();
-        let uncovered =
-            uncovered.map(|(table, reason)| OutdatedTable { table: table.to_string(), reason: reason.clone(), is_being_repaired: false });
-        uncovered.chain(self.outdated.iter().map(describe)).collect()
-    }
+/// The first clause of `reason`, on one line.
+fn shorten(reason: &str) -> String {
+    let words = Vec::from_iter(reason.split(';').next().unwrap_or_default().split_whitespace());
+    words.join(" ").chars().take(MAX_REASON_CHARS).collect()
 }

@@ -1,10 +1,12 @@
 //! The metrics of a capture task.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use milena_connect_api::support::{OutdatedTable, SourceMetrics, SourceSample};
+use milena_connect_api::support::{Checkpoint, OutdatedTable, SourceMetrics, SourceSample};
+use tokio::time::Instant;
 
+use super::checkpoints::Checkpoints;
 use super::copies::Copies;
 
 #[derive(Debug, Default)]
@@ -21,6 +23,9 @@ pub(crate) struct Metrics {
     pub(crate) changes_skipped: Metric,
     pub(crate) values_dropped: Metric,
     copies: Mutex<Copies>,
+    /// The origin of `Copies::now`.
+    started: OnceLock<Instant>,
+    checkpoints: Mutex<Checkpoints>,
 }
 
 #[derive(Debug, Default)]
@@ -28,13 +33,23 @@ pub(crate) struct Metric(AtomicU64);
 
 impl Metrics {
     pub(super) fn copies(&self) -> MutexGuard<'_, Copies> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        copies.now = self.started.get_or_init(Instant::now).elapsed();
+        copies
+    }
+
+    pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
+        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl SourceMetrics for Metrics {
     fn outdated_tables(&self) -> Vec<OutdatedTable> {
         self.copies().status()
+    }
+
+    fn checkpoint(&self) -> Option<Checkpoint> {
+        self.checkpoints().latest()
     }
 
     fn samples(&self) -> Vec<SourceSample> {

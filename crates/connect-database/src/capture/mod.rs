@@ -5,9 +5,10 @@
 //!
 //! Reading order: this file; `options`, `settings` and `selection`; `offset` and `progress` (resuming); `mapping`, `inexact`, `table`,
 //! `rewrite`, `naming`, `source` and `transaction` (the parts of a record); `outbox`; `output`; `signal` and `signal_topic`;
-//! `outline` and `copies` (outdated tables); `metrics`.
+//! `outline` and `copies` (outdated tables); `topics`; `checkpoints` (how current the topics are); `metrics`.
 
-mod copies;
+mod checkpoints;
+pub(super) mod copies;
 mod inexact;
 pub(super) mod mapping;
 pub(super) mod metrics;
@@ -25,6 +26,7 @@ pub(super) mod signal;
 mod signal_topic;
 mod source;
 pub(super) mod table;
+mod topics;
 pub(super) mod transaction;
 
 use std::marker::PhantomData;
@@ -47,6 +49,7 @@ use self::output::{Output, Queries};
 use self::progress::{Progress, Replay};
 use self::selection::TableColumns;
 use self::settings::Settings;
+use self::topics::StoredTopics;
 
 const LOG_TARGET: &str = "milena_connect::database::capture";
 
@@ -66,6 +69,9 @@ pub(super) trait Position: Serialize + DeserializeOwned + Clone + PartialEq + Se
     const KNOWS_WRITE_ORDER: bool = false;
     /// Whether an earlier release sent this database's UUIDs as bytes.
     const HAD_BINARY_UUIDS: bool = false;
+
+    /// Whether the log has all DDL. Otherwise the database's reader compares the catalog, and reports that to `Copies`.
+    const LOGS_DDL: bool = false;
 
     /// Replaces `CONNECTOR` in Debezium's format.
     fn connector(_config: &Config) -> &'static str {
@@ -273,6 +279,7 @@ impl<D: Database> Source for Task<D> {
             Ok(Some(batch)) => {
                 self.resume = batch.offsets.get(&self.settings.partition).cloned();
                 self.last_batch_incomplete = batch.incomplete;
+                self.settings.metrics.checkpoints().on_polled(batch.records.len());
                 Ok(batch)
             }
             Ok(None) => {
@@ -284,6 +291,7 @@ impl<D: Database> Source for Task<D> {
     }
 
     async fn committed(&mut self, offsets: &SourceOffsets) -> Result<()> {
+        self.settings.metrics.checkpoints().on_committed();
         if let Some(offset) = offsets.get(&self.settings.partition) {
             self.durable.send_replace(Some(Offset::parse(offset)?.position));
         }
@@ -339,17 +347,23 @@ impl Remedy {
     }
 }
 
-fn restore_copies(settings: &Settings, stored: Option<StoredCopies>) -> Result<()> {
+fn restore_copies(settings: &Settings, stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
     let delay = settings.config.millis("repair.delay.ms")?;
-    let mut copies = Copies::restore(stored.unwrap_or_default(), settings.repairs.then_some(delay));
+    let mixed = settings.restore_topics(topics, stored.as_ref());
+    let mut copies = settings.copies();
+    *copies = Copies::restore(stored.unwrap_or_default(), settings.repairs.then_some(delay));
+    mixed.iter().for_each(|table| copies.outdate(table, "it has shared its topic with another table", true));
     copies.retain(|table| settings.captures(table));
     if !settings.exactly_once {
         copies.on_repeats();
     }
+    apply_request(settings, &mut copies)
+}
+
+fn apply_request(settings: &Settings, copies: &mut Copies) -> Result<()> {
     if let Some((request, pattern)) = settings.config.get("repair.request").zip(settings::requested_tables(&settings.config)?) {
         copies.apply_request(request, &pattern);
     }
-    *settings.copies() = copies;
     Ok(())
 }
 
@@ -361,7 +375,9 @@ async fn read<D: Database>(
 ) -> Result<()> {
     let mut resume = resume.as_ref().map(Offset::<D::Position>::parse).transpose()?;
     settings.definitions.set(resume.as_ref().and_then(|offset| offset.definitions.clone()));
-    restore_copies(&settings, resume.as_mut().and_then(|offset| offset.copies.take()))?;
+    settings.metrics.checkpoints().on_new_reader();
+    let topics = resume.as_ref().map(|offset| offset.topics.clone()).unwrap_or_default();
+    restore_copies(&settings, resume.as_mut().and_then(|offset| offset.copies.take()), topics)?;
     let mut abandoned = None;
     let mut database = match D::open(settings.clone(), resume.as_mut().map(|offset| &mut offset.position), durable.subscribe()).await? {
         Ok(database) => database,
@@ -370,7 +386,8 @@ async fn read<D: Database>(
             let remedy = "copy the tables again with a signal that sets truncate";
             if settings.repairs {
                 tracing::warn!(target: LOG_TARGET, ?reason, remedy = "none; capture copies every table again", "snapshot_needed");
-                restore_copies(&settings, None)?;
+                settings.copies().start_over();
+                apply_request(&settings, &mut settings.copies())?;
             } else {
                 tracing::warn!(target: LOG_TARGET, ?reason, risk, remedy, "snapshot_needed");
             }
@@ -450,7 +467,7 @@ async fn copy_keyless<D: Database>(settings: &Settings, database: &mut D, output
         // The other tables go on. After an outage, the stream fails too.
         Err(error) => {
             let tables = settings.copies().keyless.clone();
-            tables.iter().for_each(|table| output.on_failed(table, &error));
+            tables.iter().for_each(|table| output.on_failed(table, &error, false));
             return Ok(());
         }
     };

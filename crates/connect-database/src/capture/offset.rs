@@ -12,6 +12,7 @@ use super::copies::StoredCopies;
 use super::progress::{Progress, Replay};
 use super::selection::StoredSelection;
 use super::signal::Agenda;
+use super::topics::StoredTopics;
 use super::transaction::Counts;
 
 const UUID_MODE: &str = "uuid.handling.mode";
@@ -45,6 +46,7 @@ pub(super) struct Offset<P> {
     pub(super) definitions: Option<Arc<str>>,
     pub(super) selection: Option<StoredSelection>,
     pub(super) copies: Option<StoredCopies>,
+    pub(super) topics: StoredTopics,
 }
 
 /// The source's latest description of the captured tables. Each offset has it, so that the next run notices the DDL in between.
@@ -90,7 +92,17 @@ impl Format {
 
 impl<P: Position> Offset<P> {
     pub(super) fn new(position: P, format: Format, snapshot: Option<Progress>) -> Self {
-        Self { position, format, snapshot, transaction: None, agenda: Agenda::default(), definitions: None, selection: None, copies: None }
+        Self {
+            position,
+            format,
+            snapshot,
+            transaction: None,
+            agenda: Agenda::default(),
+            definitions: None,
+            selection: None,
+            copies: None,
+            topics: Vec::new(),
+        }
     }
 
     pub(super) fn parse(json: &Json) -> Result<Self> {
@@ -118,6 +130,7 @@ impl<P: Position> Offset<P> {
                 ("signals", (self.agenda != Agenda::default()).then(|| serde_json::to_string(&self.agenda))),
                 ("selection", self.selection.as_ref().map(serde_json::to_string)),
                 ("copies", self.copies.as_ref().map(serde_json::to_string)),
+                ("topics", (!self.topics.is_empty()).then(|| serde_json::to_string(&self.topics))),
                 ("definitions", self.definitions.as_deref().map(|summary| Ok(summary.to_owned()))),
             ];
             for (name, text) in members {
@@ -153,8 +166,16 @@ impl<P: Position> Offset<P> {
             definitions: json["definitions"].as_str().map(Arc::from),
             selection: member(json, "selection")?,
             copies: member(json, "copies")?,
+            topics: member(json, "topics")?.unwrap_or_default(),
         })
     }
+}
+
+/// Makes `settings` name the topics as the task does that has stored `offset`.
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+pub(crate) fn restore_topics(settings: &super::Settings, offset: &Json) -> Result<()> {
+    settings.restore_topics(member(offset, "topics")?.unwrap_or_default(), member(offset, "copies")?.as_ref());
+    Ok(())
 }
 
 fn member<T: DeserializeOwned>(json: &Json, name: &str) -> Result<Option<T>> {

@@ -26,6 +26,8 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("tombstones.on.delete", Kind::Boolean, "true", "Whether a tombstone follows each delete."),
     crate::faithful::KEY,
     crate::faithful::REPAIR,
+    crate::faithful::ATOMIC,
+    crate::faithful::UNIQUE_TOPICS,
     Key::with_default("repair.delay.ms", Kind::Integer(0, 3_600_000), "10000", "How long the schema must stay unchanged before a repair."),
     Key::optional("repair.request", Kind::String, "ID:PATTERN. Each new ID has the matching tables copied again."),
     Key::with_default("skipped.operations", Kind::List, "t", "The operations to leave out: c, u, d, t, or none."),

@@ -3,10 +3,11 @@
 //! The methods that add records do not wait. The caller then updates `position`, before it calls one that may send a batch.
 //!
 //! `changes` adds the records of the log, `copy` those of the initial snapshot, and `incremental` those that signals or
-//! `repair` ask for.
+//! `repair` ask for. `currency` finds out as of which time the records are complete.
 
 mod changes;
 mod copy;
+mod currency;
 mod incremental;
 mod repair;
 
@@ -20,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::changes::Change;
+use self::currency::Probes;
 pub(crate) use self::incremental::{Chunk, Queries, Unreadable};
 use self::incremental::{Inbox, Window};
 use super::Position;
@@ -73,6 +75,9 @@ pub(crate) struct Output<P> {
     heartbeat_at: Instant,
     chunk_at: Instant,
     plan_at: Instant,
+    probes: Probes<P>,
+    /// The table without a key that is being copied.
+    replaced: Option<TableName>,
     /// Whether the stream has stopped for the snapshot of tables without a key.
     pub(super) is_interrupted: bool,
     /// Whether a change has been read since the last timed commit.
@@ -110,6 +115,8 @@ impl<P: Position> Output<P> {
             heartbeat_at: now,
             chunk_at: now,
             plan_at: now,
+            probes: Probes::new(now),
+            replaced: None,
             is_interrupted: false,
             is_active: false,
             topics: BTreeMap::new(),
@@ -162,19 +169,47 @@ impl<P: Position> Output<P> {
         self.in_transaction = in_transaction;
     }
 
-    /// Handles a change or a snapshot's row that cannot be read: the caller skips it if this returns `Ok`.
+    /// Handles a row of a snapshot at one position that cannot be read: the caller skips it if this returns `Ok`.
     ///
     /// Only an error of the kind `Data` can be skipped. `id` must be the same in each run, and have no comma.
     pub(crate) fn reject(&mut self, id: &str, error: Error) -> Result<()> {
-        let config = &self.settings.config;
-        if error.kind() != ErrorKind::Data {
-            return Err(error);
+        match self.skip(id, error) {
+            Err(error) if self.is_interrupted && error.kind() == ErrorKind::Data => {
+                self.replaced.take().iter().for_each(|table| self.on_failed(table, &error, true));
+                Ok(())
+            }
+            skipped => skipped,
         }
-        if config.is("event.processing.failure.handling.mode", "fail") && !config.list("skip.changes").contains(&id) {
-            return Err(Error::data(format_args!("{error}; to skip this change, add {id} to skip.changes")));
+    }
+
+    /// The same for a change of `table`, or of an unknown table. With repairs, a change that is not skipped makes its table stale.
+    pub(crate) fn reject_change(&mut self, table: Option<&TableName>, id: &str, error: Error) -> Result<()> {
+        match self.skip(id, error) {
+            Err(error) if self.settings.repairs && error.kind() == ErrorKind::Data => {
+                let table = table.filter(|table| !self.settings.is_signal_table(table));
+                self.settings.copies().on_unreadable(table, &format!("a change cannot be read: {}", error.problem()));
+                Ok(())
+            }
+            skipped => skipped,
         }
+    }
+
+    /// Fails unless the operator has chosen to skip what cannot be read.
+    fn skip(&self, id: &str, error: Error) -> Result<()> {
+        self.check_skippable(id, &error)?;
         tracing::warn!(target: LOG_TARGET, change = id, error = ?error.to_string(), "change_skipped");
         self.settings.metrics.changes_skipped.add(1);
+        Ok(())
+    }
+
+    fn check_skippable(&self, id: &str, error: &Error) -> Result<()> {
+        let config = &self.settings.config;
+        if error.kind() != ErrorKind::Data {
+            return Err(error.clone());
+        }
+        if config.is("event.processing.failure.handling.mode", "fail") && !config.list("skip.changes").contains(&id) {
+            return Err(Error::data(error).with_remedy(format!("to skip this change, add {id} to skip.changes")));
+        }
         Ok(())
     }
 
@@ -220,12 +255,14 @@ impl<P: Position> Output<P> {
             definitions: self.settings.definitions.get(),
             selection: self.settings.is_faithful().then(|| self.settings.selection.to_stored()),
             copies: self.settings.copies().store().filter(|_| self.settings.is_faithful()),
+            topics: self.settings.stored_topics(),
             ..Offset::new(self.position.clone(), self.settings.format, self.progress.clone())
         };
         let incomplete = self.copied_rows.is_some() && !self.progress().is_keyed();
         let commit = !incomplete && if self.settings.connector_boundaries { !self.in_transaction } else { commit };
         let mut batch = SourceBatch::default();
         batch.records = std::mem::take(&mut self.records);
+        self.settings.metrics.checkpoints().on_sending(batch.records.len());
         batch.commit = commit;
         batch.incomplete = incomplete;
         batch.offsets.set(self.settings.partition.clone(), offset.to_json()?);

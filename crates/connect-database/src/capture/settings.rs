@@ -1,12 +1,12 @@
 //! The options that both sources have, parsed.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use milena_connect_api::{Bytes, Config, Error, Json, Problem, Result, Schema, Type, Value, json};
 use regex::{Regex, RegexBuilder};
 
-use super::copies::Copies;
+use super::copies::{Copies, StoredCopies};
 use super::mapping::Modes;
 use super::metrics::Metrics;
 use super::naming::Adjustment;
@@ -14,7 +14,8 @@ use super::offset::{Definitions, Format};
 use super::rewrite::{BinaryText, Mask};
 use super::selection::{Filter, Selection};
 use super::table::{TableName, is_topic_character};
-use crate::faithful::REPAIR;
+use super::topics::{StoredTopics, Topics};
+use crate::faithful::{ATOMIC, REPAIR, UNIQUE_TOPICS};
 
 pub(crate) struct Settings {
     pub(crate) config: Config,
@@ -26,6 +27,8 @@ pub(crate) struct Settings {
     /// `repair.enabled`.
     pub(crate) repairs: bool,
     pub(crate) prefix: String,
+    /// With `topic.names.unique`.
+    topics: Option<Mutex<Topics>>,
     /// The only source partition.
     pub(super) partition: Json,
     pub(super) tombstones: bool,
@@ -77,6 +80,9 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
 /// A repair replaces a whole copy, so the topic must have every change, in one order.
 fn check_repair(config: &Config) -> Result<()> {
     if !config.flag(REPAIR.name) {
+        if let Some(option) = [ATOMIC.name, UNIQUE_TOPICS.name].into_iter().find(|option| config.flag(option)) {
+            return Err(Error::config(format_args!("{option} needs repair.enabled=true")));
+        }
         return config.get("repair.request").map_or(Ok(()), |_| Err(Error::config("repair.request needs repair.enabled=true")));
     }
     let needed = [
@@ -131,6 +137,7 @@ impl Settings {
             metrics: Arc::default(),
             definitions: Definitions::default(),
             repairs: config.flag(REPAIR.name),
+            topics: config.flag(UNIQUE_TOPICS.name).then(Mutex::default),
             format,
             exactly_once,
             partition: json!({ "server": prefix }),
@@ -178,6 +185,29 @@ impl Settings {
 
     pub(crate) fn is_signal_table(&self, name: &TableName) -> bool {
         self.signal_table.as_ref().is_some_and(|table| *table == name.to_string())
+    }
+
+    pub(crate) fn topic_of(&self, table: &TableName) -> String {
+        match self.topics() {
+            Some(mut topics) => topics.of(table, |parts| self.topic(parts)),
+            None => self.topic(&[&table.namespace, &table.table]),
+        }
+    }
+
+    /// Returns the tables whose records have shared a topic.
+    pub(super) fn restore_topics(&self, stored: StoredTopics, copies: Option<&StoredCopies>) -> Vec<TableName> {
+        let Some(mut topics) = self.topics() else { return Vec::new() };
+        let (restored, mixed) = Topics::restore(stored, copies.into_iter().flat_map(StoredCopies::tables), |parts| self.topic(parts));
+        *topics = restored;
+        mixed
+    }
+
+    pub(super) fn stored_topics(&self) -> StoredTopics {
+        self.topics().map(|topics| topics.store()).unwrap_or_default()
+    }
+
+    fn topics(&self) -> Option<MutexGuard<'_, Topics>> {
+        Some(self.topics.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// The name of a topic below the prefix.

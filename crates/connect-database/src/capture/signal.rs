@@ -46,6 +46,9 @@ pub(crate) struct Request {
     /// Whether it sends only one row, which adds new columns to the table's copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_sample: bool,
+    /// Before its truncation, the request that reads all rows without sending them, to see that they can be read.
+    #[serde(skip)]
+    pub(super) trial: Option<Box<Request>>,
 }
 
 /// Identifies the order of a table's rows, in which alone a cursor has a meaning.
@@ -77,7 +80,7 @@ impl Signal {
 
 impl Request {
     pub(crate) fn new(table: TableName) -> Self {
-        Self { table, filter: None, cursor: None, ordering: None, truncates: false, is_sample: false }
+        Self { table, filter: None, cursor: None, ordering: None, truncates: false, is_sample: false, trial: None }
     }
 
     pub(super) fn is_whole(&self) -> bool {

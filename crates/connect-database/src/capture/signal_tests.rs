@@ -22,6 +22,10 @@ impl Queries<Counter> for Rows {
         Ok(vec![orders().name])
     }
 
+    async fn end_of_commits(&mut self) -> Result<Counter> {
+        unreachable!("only capture with repairs probes the log")
+    }
+
     async fn read_chunk(&mut self, request: &Request, limit: usize) -> Result<Option<Chunk<Counter>>> {
         let ordering = Ordering::new(&[]);
         let after: i64 = request.in_order(&ordering).cursor.as_ref().map_or(0, |cursor| cursor.parse().unwrap());

@@ -20,7 +20,7 @@ use crate::PLACEHOLDER;
 
 const LOG_TARGET: &str = "milena_connect::database::capture::table";
 
-const MAX_TOPIC_BYTES: usize = 249;
+pub(super) const MAX_TOPIC_BYTES: usize = 249;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TableName {
@@ -136,7 +136,7 @@ impl Table {
 
     /// `key` has the indexes of Debezium's key columns, in key order. The legacy format and `message.key.columns` override it.
     pub(crate) fn with_key<P: Position>(settings: &Settings, name: TableName, mut columns: Vec<Column>, key: Vec<usize>) -> Result<Self> {
-        let (topic, legacy) = (settings.topic(&[&name.namespace, &name.table]), settings.modes.is_legacy());
+        let (topic, legacy) = (settings.topic_of(&name), settings.modes.is_legacy());
         if topic.len() > MAX_TOPIC_BYTES {
             return Err(Error::config(format_args!("the topic name for {name} exceeds {MAX_TOPIC_BYTES} bytes; shorten topic.prefix")));
         }

@@ -5,16 +5,18 @@ use std::fmt;
 use milena_connect_api::support::{properties, stable_hash};
 use milena_connect_api::{Config, Error, Properties, Result};
 
+use super::parameters::Parameters;
 use crate::endpoint::TlsMode;
-use crate::sink::Vendor;
 use crate::sink::connection::Connection;
 use crate::sink::naming::SOURCE_FORMAT;
 use crate::sink::sql::Dialect;
 use crate::sink::url::Url;
+use crate::sink::{PUBLICATION_TIMEOUT, Vendor};
 
 const FORM: &str = "expected postgres://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE, with %XX for any of /?#% in a password";
 
 /// It prints without its login.
+#[derive(Clone)]
 pub struct Address {
     url: Url,
     /// Without the user and the password.
@@ -35,26 +37,25 @@ impl Address {
         let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let mut user = Some(decode(user)).filter(|user| !user.is_empty());
         let mut password = password.map(decode);
-        let mut kept = Vec::new();
+        let mut parameters = Parameters::default();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=') {
                 Some((name, value)) if name.eq_ignore_ascii_case("user") => user = Some(decode(value)),
                 Some((name, value)) if name.eq_ignore_ascii_case("password") => password = Some(decode(value)),
-                Some(("ssl-mode", value)) => kept.push(format!("sslmode={value}")),
-                Some(("ssl-ca", value)) => kept.push(format!("serverSslCert={value}")),
-                _ => kept.push(pair.to_owned()),
+                _ => parameters.add(pair),
             }
         }
         let is_postgres = scheme == "postgresql";
         let user = user.or_else(|| variable("PGUSER").filter(|_| is_postgres)).ok_or_else(|| Error::config(FORM))?;
         let password =
             password.or_else(|| variable(password_variable)).or_else(|| variable(if is_postgres { "PGPASSWORD" } else { "MYSQL_PWD" }));
-        let jdbc = format!("jdbc:{scheme}://{location}{}{}", if kept.is_empty() { "" } else { "?" }, kept.join("&"));
+        if is_postgres {
+            parameters.inherit(&variable);
+        }
+        let query = parameters.into_query(if is_postgres { "sslrootcert" } else { "serverSslCert" });
+        let jdbc = format!("jdbc:{scheme}://{location}{}{query}", if query.is_empty() { "" } else { "?" });
         let login = [("connection.url", &*jdbc), ("connection.username", &user), ("connection.password", &password.unwrap_or_default())];
-        let url = Url::parse(Vendor::Debezium, &Config::new(properties(&login), &[])).map_err(|error| {
-            let message = error.to_string().replace("invalid connection.url: ", "");
-            Error::config(if message.starts_with("expected jdbc") { FORM } else { &message })
-        })?;
+        let url = Url::parse_in(Vendor::Debezium, &Config::new(properties(&login), &[]), FORM)?;
         Ok(Self { url, jdbc })
     }
 
@@ -64,7 +65,7 @@ impl Address {
 
     /// The options of the capture connector of the copy `name`.
     pub fn capture_options(&self, name: &str) -> Result<Properties> {
-        if !self.url.session.is_empty() {
+        if self.url.session.iter().any(|(name, _)| name != "application_name") {
             return Err(Error::config("the source's URL cannot set session variables or a schema; select tables with --tables"));
         }
         let endpoint = &self.url.endpoint;
@@ -76,6 +77,8 @@ impl Address {
             ("database.password", &endpoint.password),
             ("faithful.copy", "true"),
             ("repair.enabled", "true"),
+            ("repair.atomic", "true"),
+            ("topic.names.unique", "true"),
             ("extended.headers.enabled", "false"),
         ]);
         let [postgres_tls, mysql_tls] = match endpoint.tls {
@@ -97,6 +100,7 @@ impl Address {
                 ("slot.name", name),
                 ("publication.name", name),
                 ("publication.autocreate.mode", "filtered"),
+                ("publication.managed", "true"),
                 ("message.prefix.exclude.list", ".*"),
             ]),
             Dialect::MySql => properties(&[
@@ -124,6 +128,7 @@ impl Address {
             ("faithful.copy", "true"),
             ("collection.name.format", SOURCE_FORMAT),
             ("quote.identifiers", "true"),
+            ("consumer.override.max.poll.interval.ms", &PUBLICATION_TIMEOUT.as_millis().to_string()),
         ]);
         options.retain(|_, value| !value.is_empty());
         options
@@ -155,13 +160,44 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-fn decode(text: &str) -> String {
+pub(super) fn decode(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_urls_of_hosted_databases_and_libpqs_variables_choose_the_tls_mode() {
+        use TlsMode::{Disable, Prefer, Require, VerifyCa, VerifyFull};
+        let cases = [
+            ("postgres", "sslmode=require&channel_binding=require", "", VerifyFull, Some("system")),
+            ("postgres", "sslmode=require&options=endpoint%3Dep-1&connect_timeout=10&application_name=a", "", Require, None),
+            ("postgres", "sslrootcert=system", "", VerifyFull, Some("system")),
+            ("postgres", "sslmode=verify-full&target_session_attrs=read-write&keepalives=1", "", VerifyFull, Some("system")),
+            ("postgres", "sslmode=require&sslrootcert=/ca%20.pem", "", VerifyCa, Some("/ca .pem")),
+            ("postgres", "pgbouncer=true&schema=public&supa=base-pooler.x", "", Prefer, None),
+            ("postgres", "", "PGSSLMODE=verify-full", VerifyFull, Some("system")),
+            ("postgres", "", "PGSSLMODE=verify-ca PGSSLROOTCERT=/a&b.pem", VerifyCa, Some("/a&b.pem")),
+            ("postgres", "", "PGSSLROOTCERT=/ca.pem", Prefer, None),
+            ("postgres", "sslmode=disable", "PGSSLMODE=verify-full PGSSLROOTCERT=/ca.pem", Disable, None),
+            ("mysql", "ssl-mode=REQUIRED", "PGSSLMODE=disable", Require, None),
+            ("mysql", "sslaccept=strict", "", VerifyFull, Some("system")),
+            ("mysql", r#"ssl={"rejectUnauthorized":true}"#, "", VerifyFull, Some("system")),
+            ("mysql", "ssl-mode=VERIFY_CA&ssl-ca=ca.pem", "", VerifyCa, Some("ca.pem")),
+        ];
+        for (scheme, query, environment, tls, roots) in cases {
+            let variable =
+                |name: &str| environment.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
+            let address = Address::parse(&format!("{scheme}://app:secret@db/shop?{query}"), "PASSWORD", variable).unwrap();
+            assert_eq!((address.url.endpoint.tls, address.url.endpoint.roots.as_deref()), (tls, roots), "{query} {environment}");
+            address.capture_options("copy").unwrap();
+        }
+        for refused in ["sslmode=disable&channel_binding=require", "target_session_attrs=standby", "sslmode=sure", "unknown=1"] {
+            assert!(Address::parse(&format!("postgres://app@db/shop?{refused}"), "PASSWORD", |_| None).is_err(), "{refused}");
+        }
+    }
 
     #[test]
     fn a_password_is_read_whole_and_is_in_no_message() {

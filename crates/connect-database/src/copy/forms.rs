@@ -6,6 +6,9 @@ use milena_connect_api::Json;
 
 use crate::sink::sql::Dialect;
 
+const MYSQL_SHAPES: [&str; 9] =
+    ["geometry", "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon", "geomcollection", "geometrycollection"];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Text,
@@ -15,6 +18,11 @@ pub(super) enum Form {
     Double,
     Json,
     Bytes,
+    /// Binary digits. Leading zeros do not count.
+    Bits,
+    /// Numbers between any punctuation: a vector, and a point.
+    Floats,
+    Doubles,
     /// A type that is comparable only within one kind of database.
     Native,
 }
@@ -56,6 +64,10 @@ impl SqlType<'_> {
             }
             (Dialect::Postgres, name, Form::Json) if !name.starts_with("json") && name != "text" => format!("to_json({quoted})"),
             (Dialect::Postgres, _, Form::Bytes) => format!("encode({quoted}, 'hex')"),
+            (Dialect::MySql, _, Form::Bits) => format!("BIN({quoted} + 0)"),
+            // A stored shape is its SRID, followed by WKB.
+            (Dialect::MySql, _, Form::Doubles) => format!("ST_AsText(ST_GeomFromWKB(SUBSTRING({quoted}, 5)))"),
+            (Dialect::MySql, name, Form::Bytes) if MYSQL_SHAPES.contains(&name) => format!("LOWER(HEX(SUBSTRING({quoted}, 5)))"),
             (Dialect::MySql, _, Form::Bytes | Form::Native) => format!("LOWER(HEX({quoted}))"),
             // The server prints only six digits of a float, and pads ZEROFILL.
             (Dialect::MySql, _, Form::Float | Form::Double) => format!("{quoted} + 0e0"),
@@ -69,7 +81,14 @@ impl Form {
     /// `None` if the two have no common form.
     pub(super) fn common(source: SqlType<'_>, copy: SqlType<'_>) -> Option<Self> {
         let is_plain_array = ["_text", "_varchar", "_int2", "_int4", "_int8", "_bool", "_uuid"].contains(&source.name);
+        let is_across = source.dialect != copy.dialect;
         match (source.form(), copy.form()) {
+            _ if is_across && source.name == "bit" && copy.name == "bit" => Some(Self::Bits),
+            _ if is_across && source.dialect == Dialect::MySql && source.name == "point" && copy.name == "point" => Some(Self::Doubles),
+            (_, Self::Bytes) if source.dialect == Dialect::MySql && MYSQL_SHAPES.contains(&source.name) => Some(Self::Bytes),
+            _ if ["vector", "halfvec"].contains(&source.name) && ["_float4", "_float8", "json", "longtext"].contains(&copy.name) => {
+                Some(Self::Floats)
+            }
             (Self::Native, Self::Native) => {
                 let is_same = source.name == copy.name || ["_text", "geometry"].contains(&copy.name);
                 (source.dialect == copy.dialect && is_same).then_some(Self::Native)
@@ -95,6 +114,13 @@ impl Form {
             Self::Text | Self::Bytes | Self::Native => None,
             Self::Digits if text.contains('.') => return text.trim_end_matches('0').trim_end_matches('.').into(),
             Self::Digits => None,
+            Self::Bits => return text.trim_start_matches('0').into(),
+            Self::Floats | Self::Doubles => {
+                let parts =
+                    text.trim_start_matches("POINT").split(['(', ')', '[', ']', '{', '}', ',', ' ']).filter(|part| !part.is_empty());
+                let form = if self == Self::Floats { Self::Float } else { Self::Double };
+                Some(Vec::from_iter(parts.map(|part| form.normalize(part))).join(","))
+            }
             Self::Float => text.parse::<f64>().ok().map(|number| (number as f32).to_string()),
             Self::Double => text.parse::<f64>().ok().map(|number| number.to_string()),
             Self::Json => serde_json::from_str::<Json>(text).ok().map(|json| milena_connect_api::support::canonical(&json)),

@@ -12,7 +12,8 @@ const POSTGRES_TABLES: &str = "SELECT nspname, relname, (relkind = 'r')::int, pg
     (NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate AND (indisprimary OR indisreplident)) \
     AND relreplident <> 'f')::int FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
     WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't' AND c.oid >= 16384 ORDER BY 1, 2";
-const MYSQL_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, 0, 1, 0 FROM information_schema.TABLES \
+const MYSQL_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, 0, 1, TABLE_NAME NOT IN (SELECT TABLE_NAME FROM information_schema.COLUMNS \
+    WHERE TABLE_SCHEMA = DATABASE() AND COLUMN_KEY = 'PRI') FROM information_schema.TABLES \
     WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') ORDER BY 2";
 /// A domain has its base type, and an enum that of text.
 const POSTGRES_COLUMNS: &str = "SELECT attname, CASE b.typtype WHEN 'e' THEN 'text' ELSE b.typname END, \
@@ -64,7 +65,9 @@ pub(super) async fn columns(connection: &mut Connection, table: &Target) -> Resu
             format!("{POSTGRES_COLUMNS} AND attrelid = to_regclass({name}) ORDER BY attnum")
         }
         Dialect::MySql => {
-            format!("{MYSQL_COLUMNS} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION", quoting::mysql_hexadecimal(table.table.as_bytes()))
+            let is_folded = connection.rows("SELECT 1 FROM DUAL WHERE @@lower_case_table_names = 1").await?.len() == 1;
+            let name = if is_folded { table.table.to_lowercase() } else { table.table.clone() };
+            format!("{MYSQL_COLUMNS} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION", quoting::mysql_hexadecimal(name.as_bytes()))
         }
     };
     let column =

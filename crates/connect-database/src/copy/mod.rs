@@ -1,17 +1,20 @@
 //! What `milena copy` does in the databases besides running the connectors. It is not part of the API.
 //!
-//! Reading order: `address`; this file and `inventory`; `prerequisites`; `verify` and `forms`.
+//! Reading order: `address` and `parameters`; this file and `inventory`; `prerequisites`; `target`; `verify` and `forms`.
 
 mod address;
 mod forms;
 mod inventory;
+mod parameters;
 mod prerequisites;
+mod target;
 mod verify;
 
-use milena_connect_api::{Config, Connector, Error, Properties, Result};
+use milena_connect_api::{Config, Connector, Error, Json, Properties, Result};
 
 pub use self::address::Address;
 use self::inventory::Listed;
+pub use self::target::SqlTarget;
 pub use self::verify::{Comparison, Verdict};
 use crate::capture::offset::Format;
 use crate::capture::settings::Settings;
@@ -20,6 +23,7 @@ use crate::sink::connection::Connection;
 use crate::sink::ledger::Ledger;
 use crate::sink::naming::Target;
 use crate::sink::sql::Dialect;
+use crate::sink::tables::{discard_stage, stage_of};
 
 /// The source of a copy, and its target if that is a database.
 pub struct Databases {
@@ -48,18 +52,23 @@ impl Databases {
         Ok(Self { source, target, settings: settings? })
     }
 
-    pub fn has_sql_target(&self) -> bool {
-        self.target.is_some()
+    pub fn sql_target(&self) -> Option<SqlTarget> {
+        self.target.clone().map(SqlTarget::new)
     }
 
-    pub async fn survey(&self) -> Result<Vec<SourceTable>> {
+    pub fn has_slot(&self) -> bool {
+        self.source.dialect() == Dialect::Postgres
+    }
+
+    /// `offset` is the one that capture has stored, which says what the topics are called.
+    pub async fn survey(&self, offset: Option<&Json>) -> Result<Vec<SourceTable>> {
+        if let Some(offset) = offset {
+            crate::capture::offset::restore_topics(&self.settings, offset)?;
+        }
         let mut source = self.source.connect().await?;
         let tables = self.tables(&mut source).await?;
-        let describe = |Listed { name, .. }: &Listed| SourceTable {
-            name: name.to_string(),
-            topic: self.settings.topic(&[&name.namespace, &name.table]),
-            is_lost: false,
-        };
+        let describe =
+            |Listed { name, .. }: &Listed| SourceTable { name: name.to_string(), topic: self.settings.topic_of(name), is_lost: false };
         let mut surveyed = Vec::from_iter(tables.iter().map(describe));
         let Some(target) = &self.target else { return Ok(surveyed) };
         let mut target = target.connect().await?;
@@ -71,6 +80,20 @@ impl Databases {
                 || !target.has_rows(&copy).await? && source.has_rows(&table.target()).await?;
         }
         Ok(surveyed)
+    }
+
+    /// Drops the tables of this copy's unfinished repairs in the target, and returns their number.
+    pub async fn remove_stages(&self) -> Result<usize> {
+        let Some(target) = &self.target else { return Ok(0) };
+        let mut target = target.connect().await?;
+        let mut ledger = Ledger::read(&mut target).await?.0;
+        ledger.retain(|_, entry| entry.topic.split('.').next() == Some(&self.settings.prefix));
+        let mut count = 0;
+        for staged in ledger.values().filter_map(|entry| entry.staged.as_ref()) {
+            count += usize::from(!inventory::columns(&mut target, &stage_of(&staged.target())).await?.is_empty());
+            discard_stage(&mut target, &staged.target()).await?;
+        }
+        Ok(count)
     }
 
     /// Drops the replication slot and the publication, and names those that existed.

@@ -18,7 +18,7 @@ impl Databases {
         let tables = self.tables(&mut source).await?;
         let mut problems = match self.source.dialect() {
             Dialect::Postgres => self.postgres_problems(&mut source, &tables).await?,
-            Dialect::MySql => self.mysql_problems(&mut source).await,
+            Dialect::MySql => self.mysql_problems(&mut source, &tables).await?,
         };
         if let Some(target) = &self.target {
             problems.extend(self.target_problems(target, &tables).await.unwrap_or_else(|error| vec![format!("target: {error}")]));
@@ -33,12 +33,15 @@ impl Databases {
         let mut generated = Vec::new();
         for table in &tables {
             let columns = inventory::columns(&mut source, &table.target()).await?;
-            generated.extend(columns.iter().filter(|column| column.is_generated).map(|column| format!("{}.{}", table.name, column.name)));
+            generated.extend(
+                columns
+                    .iter()
+                    .filter(|column| column.is_generated && !column.in_key)
+                    .map(|column| format!("{}.{}", table.name, column.name)),
+            );
         }
-        notes.extend(
-            names(generated.into_iter()).map(|names| format!("The log lacks these generated columns, so they are not copied: {names}.")),
-        );
-        let keyless = names(tables.iter().filter(|table| table.lacks_identity).map(|table| table.name.to_string()));
+        notes.extend(names(generated.into_iter()).map(|names| format!("These generated columns are not copied: {names}.")));
+        let keyless = keyless(&tables).filter(|_| self.source.dialect() == Dialect::Postgres);
         notes.extend(keyless.map(|names| format!("These tables have no primary key, and get REPLICA IDENTITY FULL: {names}.")));
         Ok(notes)
     }
@@ -50,7 +53,10 @@ impl Databases {
         );
         let mut conditions = vec![
             ("current_setting('server_version_num')::int >= 130000", "the source needs PostgreSQL 13 or later"),
-            ("current_setting('wal_level') = 'logical'", "the source needs ALTER SYSTEM SET wal_level = logical, and a restart"),
+            (
+                "current_setting('wal_level') = 'logical'",
+                "the source needs wal_level = logical and a restart; use ALTER SYSTEM, or turn on logical replication at its hosting service",
+            ),
             (&has_free_slots, "the source needs two free replication slots; raise max_replication_slots, or drop unused ones"),
         ];
         let is_new = !self.has_publication(source).await?;
@@ -74,7 +80,7 @@ impl Databases {
         Ok(problems)
     }
 
-    async fn mysql_problems(&self, source: &mut Connection) -> Vec<String> {
+    async fn mysql_problems(&self, source: &mut Connection, tables: &[Listed]) -> Result<Vec<String>> {
         let mut problems =
             Vec::from_iter(crate::mysql_connector().probe(&self.settings.config).await.into_iter().map(|problem| problem.message));
         if problems.is_empty()
@@ -82,7 +88,14 @@ impl Databases {
         {
             problems.push(format!("the source's user needs GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.*: {error}"));
         }
-        problems
+        let config = &self.settings.config;
+        if let Some(names) = keyless(tables).filter(|_| problems.is_empty() && !config.is("snapshot.locking.mode", "none"))
+            && !crate::mysql::may_lock_tables(config, self.source.database()).await?
+        {
+            problems
+                .push(format!("the source's user needs GRANT LOCK TABLES on the database, for the tables without a primary key: {names}"));
+        }
+        Ok(problems)
     }
 
     async fn target_problems(&self, address: &Address, tables: &[Listed]) -> Result<Vec<String>> {
@@ -130,6 +143,10 @@ async fn unmet(connection: &mut Connection, conditions: &[(&str, &str)]) -> Resu
         }
     }
     Ok(problems)
+}
+
+fn keyless(tables: &[Listed]) -> Option<String> {
+    names(tables.iter().filter(|table| table.lacks_identity).map(|table| table.name.to_string()))
 }
 
 fn names(mut tables: impl Iterator<Item = String>) -> Option<String> {

@@ -87,8 +87,14 @@ impl Queries<BinlogPosition> for Chunks {
     }
 
     async fn tables(&mut self) -> Result<Vec<TableName>> {
+        // The log has a new table a moment before the catalog.
+        status::visible_end(&self.server, &mut self.connection, COMMIT_TIMEOUT).await?;
         let tables = catalog::captured_tables(&self.server, &mut self.connection).await?;
         Ok(tables.into_iter().filter(|(_, storage)| *storage != Storage::SystemVersioned).map(|(name, _)| name).collect())
+    }
+
+    async fn end_of_commits(&mut self) -> Result<BinlogPosition> {
+        status::end_of_log(&mut self.connection).await
     }
 
     async fn read_chunk(&mut self, request: &Request, limit: usize) -> Result<Option<Chunk<BinlogPosition>>> {

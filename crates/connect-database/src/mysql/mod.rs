@@ -5,7 +5,7 @@
 //!
 //! Reading order: this file, `options`; `position`, `gtid`, `status` and `resume` (places in the log); `catalog`, `privileges`,
 //! `defaults`, `view`, `snapshot` and `chunks` (reading tables); `dump`, `stream`, `lookahead`, `statement` and `rows` (reading the log);
-//! `values`, `compressed`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
+//! `foreign_keys` and `cascades`; `values`, `compressed`, `charset`, `client`, `relay` (TLS that the driver cannot provide).
 
 mod cascades;
 mod catalog;
@@ -15,6 +15,7 @@ pub(super) mod client;
 mod compressed;
 mod defaults;
 mod dump;
+mod foreign_keys;
 mod gtid;
 mod lookahead;
 mod options;
@@ -78,7 +79,10 @@ pub(super) struct MySql {
     includes_query: bool,
     calendar: Calendar,
     charsets: Arc<Charsets>,
-    /// As of the start.
+    /// `lower_case_table_names=1`.
+    folds_names: bool,
+    logs_cascades: bool,
+    /// The stream has it while it runs.
     cascades: Cascades,
 }
 
@@ -118,6 +122,8 @@ impl Database for MySql {
             cascades: Cascades::default(),
             has_gtids: is_mariadb || variables.get("gtid_mode").is_some_and(|mode| mode == "ON"),
             orders_commits: variables.get("binlog_order_commits").is_some_and(|value| value == "ON"),
+            folds_names: variables.get("lower_case_table_names").is_some_and(|value| value == "1"),
+            logs_cascades: variables.get("innodb_native_foreign_keys").is_some_and(|value| value == "OFF"),
             uuid: variables.remove("server_uuid"),
             includes_query,
             calendar: Calendar::new(&settings),
@@ -134,9 +140,7 @@ impl Database for MySql {
             }
         }
         server.check_log_filters(&mut connection).await?;
-        let mut cascades = Cascades::default();
-        cascades.check_all(&server, &mut connection).await?;
-        server.cascades = cascades;
+        server.cascades = Cascades::read(&server, &mut connection).await?;
         connection.disconnect().await.map_err(error)?;
         Ok(Ok(server))
     }
@@ -166,7 +170,10 @@ impl Database for MySql {
     }
 
     async fn stream(&mut self, output: &mut Output<BinlogPosition>, until: Option<&BinlogPosition>) -> Result<()> {
-        stream::read(self, output, until).await
+        let mut cascades = std::mem::take(&mut self.cascades);
+        let streamed = stream::read(self, &mut cascades, output, until).await;
+        self.cascades = cascades;
+        streamed
     }
 
     async fn queries(&mut self) -> Result<Box<dyn Queries<BinlogPosition>>> {
@@ -198,6 +205,11 @@ impl MySql {
         }
     }
 
+    /// The catalog's spelling of a name that a statement has as it was typed.
+    fn resolve(&self, name: TableName) -> TableName {
+        if self.folds_names { TableName::new(name.namespace.to_lowercase(), name.table.to_lowercase()) } else { name }
+    }
+
     fn captures_database(&self, database: &str) -> bool {
         !SYSTEM_DATABASES.contains(&database) && self.settings.captures_namespace(database)
     }
@@ -207,12 +219,25 @@ impl MySql {
     }
 }
 
+/// Whether the user can take one of the locks that the snapshot of a table without a key needs. The probes lock nothing.
+#[cfg(feature = "postgres")]
+pub(super) async fn may_lock_tables(config: &Config, database: &str) -> Result<bool> {
+    const DATABASE_ACCESS_DENIED: u16 = 1044;
+    let mut connection = client::connect(&endpoint(config)?).await?;
+    let is_mariadb = variables(&mut connection).await?.get("version").is_some_and(|version| version.contains("MariaDB"));
+    let missing = catalog::quote_table(&TableName::new(database, "milena_no_such_table"))?;
+    let locked = connection.query_drop(format!("LOCK TABLES {missing} READ")).await;
+    let is_denied = matches!(locked, Err(mysql_async::Error::Server(reported)) if reported.code == DATABASE_ACCESS_DENIED);
+    Ok(is_mariadb || !is_denied || connection.query_drop(format!("FLUSH LOCAL TABLES {missing}")).await.is_ok())
+}
+
 fn endpoint(config: &Config) -> Result<Endpoint> {
     Endpoint::of_source(config, "database.ssl.mode", "database.ssl.truststore")
 }
 
 async fn variables(connection: &mut Conn) -> Result<BTreeMap<String, String>> {
-    let names = "Variable_name LIKE '%bin%' OR Variable_name IN ('gtid_mode', 'server_id', 'server_uuid', 'version')";
+    let names = "Variable_name LIKE '%bin%' OR Variable_name IN \
+        ('gtid_mode', 'innodb_native_foreign_keys', 'lower_case_table_names', 'server_id', 'server_uuid', 'version')";
     Ok(connection.query(format!("SHOW GLOBAL VARIABLES WHERE {names}")).await.map_err(error)?.into_iter().collect())
 }
 

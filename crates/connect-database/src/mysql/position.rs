@@ -58,6 +58,7 @@ impl Position for BinlogPosition {
     const REQUIRED_SOURCE_FIELDS: &[&str] = &["server_id", "file", "pos", "row"];
     const LEGACY_MEMBER: &str = "created";
     const HAD_BINARY_UUIDS: bool = true;
+    const LOGS_DDL: bool = true;
 
     fn connector(config: &Config) -> &'static str {
         if config.get("connector.class").is_some_and(|class| class.contains("MariaDb")) { "mariadb" } else { Self::CONNECTOR }

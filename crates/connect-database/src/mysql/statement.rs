@@ -46,10 +46,21 @@ pub(super) enum Statement {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Token {
+pub(super) enum Token {
     Word(String),
     Quoted(String),
     Symbol(char),
+}
+
+impl Statement {
+    pub(super) fn map_name(self, convert: impl FnOnce(TableName) -> TableName) -> Self {
+        match self {
+            Self::Truncate(name) => Self::Truncate(convert(name)),
+            Self::Write(name) => Self::Write(convert(name)),
+            Self::Define(name) => Self::Define(convert(name)),
+            other => other,
+        }
+    }
 }
 
 /// `database` is the session's default.
@@ -140,6 +151,11 @@ pub(super) fn remedies(sql: &str) -> Vec<Remedy> {
     for_values.into_iter().chain(loses_name.then_some(Remedy::DropColumn)).collect()
 }
 
+/// Whether the DDL `sql` may drop a foreign key.
+pub(super) fn drops_constraint(sql: &str) -> bool {
+    tokens(sql).windows(2).any(|pair| pair[0].is("DROP") && (pair[1].is("FOREIGN") || pair[1].is("CONSTRAINT")))
+}
+
 fn drops_column(pair: &[Token]) -> bool {
     let others = ["INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "DEFAULT", "PARTITION"];
     pair[0].is("DROP") && !others.iter().any(|word| pair[1].is(word))
@@ -181,11 +197,11 @@ fn from_verb(tokens: &[Token]) -> &[Token] {
 }
 
 impl Token {
-    fn is(&self, keyword: &str) -> bool {
+    pub(super) fn is(&self, keyword: &str) -> bool {
         matches!(self, Self::Word(word) if word.eq_ignore_ascii_case(keyword))
     }
 
-    fn name(&self) -> Option<&str> {
+    pub(super) fn name(&self) -> Option<&str> {
         match self {
             Self::Word(name) | Self::Quoted(name) => Some(name),
             Self::Symbol(_) => None,
@@ -193,14 +209,14 @@ impl Token {
     }
 }
 
-fn table_name(tokens: &[Token], database: &str) -> Option<TableName> {
+pub(super) fn table_name(tokens: &[Token], database: &str) -> Option<TableName> {
     match tokens {
         [database, Token::Symbol('.'), table, ..] => Some(TableName::new(database.name()?, table.name()?)),
         _ => Some(TableName::new(database, tokens.first()?.name()?)),
     }
 }
 
-fn tokens(mut rest: &str) -> Vec<Token> {
+pub(super) fn tokens(mut rest: &str) -> Vec<Token> {
     let is_word = |character: char| character.is_alphanumeric() || "_$".contains(character);
     let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next().filter(|_| tokens.len() < MAX_TOKENS) {

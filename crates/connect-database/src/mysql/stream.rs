@@ -1,5 +1,7 @@
 //! Turns the events of the binary log into changes, and tracks the position between and within transactions.
 
+mod parents;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use super::gtid::{Gtid, GtidSet};
 use super::lookahead::Outcome;
 use super::position::FIRST_EVENT;
 use super::rows::{Layout, malformed};
-use super::statement::{Statement, changed_defaults, classify, remedies, replaced_tables};
+use super::statement::{Statement, changed_defaults, classify, drops_constraint, remedies, replaced_tables};
 use super::{BinlogPosition, MySql, client, status};
 use crate::capture::output::{Change, Origin, Output};
 use crate::capture::table::{Column, Table, TableName};
@@ -51,7 +53,9 @@ struct Reader<'a> {
     future_gtids: Option<(GtidSet, BinlogPosition)>,
     /// The tables for which `statement_not_captured` has been logged.
     reported: BTreeSet<TableName>,
-    cascades: Cascades,
+    cascades: &'a mut Cascades,
+    /// By table ID, the layouts of the tables that are read only for their cascades. `None` if that is impossible.
+    parents: BTreeMap<u64, Option<Layout>>,
 }
 
 /// The transaction or statement that the next event belongs to.
@@ -73,7 +77,12 @@ struct At {
     start: Option<u32>,
 }
 
-pub(super) async fn read(server: &MySql, output: &mut Output<BinlogPosition>, until: Option<&BinlogPosition>) -> Result<()> {
+pub(super) async fn read(
+    server: &MySql,
+    cascades: &mut Cascades,
+    output: &mut Output<BinlogPosition>,
+    until: Option<&BinlogPosition>,
+) -> Result<()> {
     let (dump, connection) = (open(server, &output.position).await?, client::connect(&server.endpoint).await?);
     let (tables, current, outcome, highest_offset) = (BTreeMap::new(), Current::default(), Outcome::default(), output.position.pos);
     let mut reader = Reader {
@@ -88,7 +97,8 @@ pub(super) async fn read(server: &MySql, output: &mut Output<BinlogPosition>, un
         highest_offset,
         future_gtids: None,
         reported: BTreeSet::new(),
-        cascades: server.cascades.clone(),
+        cascades,
+        parents: BTreeMap::new(),
     };
     reader.look_up_gtids().await?;
     while until.is_none_or(|until| !reader.output.position.has_reached(until)) {
@@ -136,13 +146,15 @@ impl Reader<'_> {
             Some(EventData::TableMapEvent(map)) => self.on_table_map(map).await?,
             Some(EventData::RowsEvent(rows)) => return self.on_rows(&rows, at).await,
             Some(EventData::XidEvent(_) | EventData::XaPrepareLogEvent(_)) => self.end(at)?,
-            Some(EventData::IncidentEvent(_)) => self.reject(Error::data("the server logged an incident, so changes may be missing"))?,
-            Some(EventData::ExecuteLoadQueryEvent(_)) => self.reject(unreadable(STATEMENT_FORMAT))?,
+            Some(EventData::IncidentEvent(_)) => {
+                self.reject(None, Error::data("the server logged an incident, so changes may be missing"))?
+            }
+            Some(EventData::ExecuteLoadQueryEvent(_)) => self.reject(None, unreadable(STATEMENT_FORMAT))?,
             Some(_) => {}
             None => match at.header.event_type_raw() {
                 kind if kind == MYSQL_HEARTBEAT_V2 || MARIADB_INFORMATIONAL.contains(&kind) => {}
                 _ if at.header.flags().contains(EventFlags::LOG_EVENT_IGNORABLE_F) => {}
-                165..=171 => self.reject(unreadable("log_bin_compress=ON"))?,
+                165..=171 => self.reject(None, unreadable("log_bin_compress=ON"))?,
                 kind => return Err(Error::failed(format_args!("unknown event type {kind}"))),
             },
         }
@@ -194,6 +206,7 @@ impl Reader<'_> {
         self.current = Current { start, is_repeated, ..Current::default() };
         if self.tables.len() >= MAX_CACHED_TABLES {
             self.tables.clear();
+            self.parents.clear();
         }
         if self.current.start.group == Group::Transaction { self.begin_transaction(at) } else { Ok(()) }
     }
@@ -223,7 +236,7 @@ impl Reader<'_> {
 
     async fn on_query(&mut self, query: &QueryEvent<'_>, at: At) -> Result<()> {
         let (sql, was_tentative) = (query.query(), self.current.start.is_tentative);
-        let statement = classify(&sql, &query.schema());
+        let statement = classify(&sql, &query.schema()).map_name(|name| self.server.resolve(name));
         match &statement {
             Statement::Begin | Statement::BeginXa => {
                 self.current.thread = Some(query.thread_id());
@@ -233,10 +246,11 @@ impl Reader<'_> {
             Statement::Savepoint(_) => self.current.start.is_tentative = true,
             Statement::RollbackTo(_) if was_tentative => {}
             Statement::Rollback | Statement::RollbackTo(_) if self.current.has_unchecked_rows => {
-                self.reject(Error::data("a transaction rolled back changes that have been sent"))?;
+                self.reject(None, Error::data("a transaction rolled back changes that have been sent"))?;
             }
             Statement::Write(name) if !name.table.is_empty() && self.server.captures(name) => {
-                self.reject(unreadable(STATEMENT_FORMAT).context(name))?;
+                // Through a join, a trigger or a foreign key, it can change other tables too.
+                self.reject(None, unreadable(STATEMENT_FORMAT).context(name))?;
             }
             Statement::Write(name) => self.report_statement(name),
             Statement::Truncate(name) | Statement::Define(name) if self.is_new() => {
@@ -270,9 +284,8 @@ impl Reader<'_> {
 
     /// Reports the rows that DDL changes, and those that its foreign keys will. `database` is the session's default.
     async fn report_ddl(&mut self, statement: &Statement, sql: &str, database: &str) -> Result<()> {
-        let mut tables = replaced_tables(sql, database);
-        tables.retain(|table| self.captures(table));
-        for table in &tables {
+        let mut tables = Vec::from_iter(replaced_tables(sql, database).into_iter().map(|name| self.server.resolve(name)));
+        for table in tables.iter().filter(|table| self.captures(table)) {
             let reason = format!("the server logs no rows for {:.300}", sql.trim());
             remedies(sql).into_iter().for_each(|remedy| self.server.settings.copies().report(table, &reason, remedy));
         }
@@ -283,12 +296,15 @@ impl Reader<'_> {
             copies.on_ddl(name);
             // A dropped database has taken its tables with it.
             copies.retain(|table| !(name.table.is_empty() && tables.contains(name) && table.namespace == name.namespace));
+        }
+        if let Statement::Define(name) = statement {
+            if drops_constraint(sql) {
+                self.cascades.on_dropped_constraint(self.server, name, &self.output.position);
+            }
             tables.push(name.clone());
         }
-        for table in tables.iter().filter(|table| !table.table.is_empty()) {
-            self.cascades.check(self.server, &mut self.connection, table).await?;
-        }
-        Ok(())
+        tables.retain(|table| !table.table.is_empty());
+        self.cascades.on_ddl(self.server, &mut self.connection, &tables).await
     }
 
     /// A copy gives the earlier rows of a new column the default of the column's first record. That is right only if the record was
@@ -357,6 +373,7 @@ impl Reader<'_> {
             if let Some(Err(error)) = layout.as_ref().filter(|layout| layout.as_ref().is_err_and(|error| error.kind() != ErrorKind::Data)) {
                 return Err(error.clone());
             }
+            self.parents.remove(&map.table_id());
             self.tables.insert(map.table_id(), (map.into_owned(), layout));
         }
         Ok(())
@@ -370,6 +387,9 @@ impl Reader<'_> {
             None if rows.rows_data().is_empty() => false,
             None => return Err(Error::failed("its table map is missing; an offset must be at the start of a transaction")),
         };
+        if self.server.settings.repairs && rows.columns_before_image().is_some() && self.is_new() {
+            Box::pin(self.follow_cascades(rows)).await?;
+        }
         self.current.has_unchecked_rows |= is_captured && !self.current.start.is_tentative;
         if is_captured && self.is_new() {
             if self.current.start.is_tentative && !self.outcome.events.contains(&self.events) {
@@ -384,7 +404,7 @@ impl Reader<'_> {
                 let (map, layout) = self.tables.remove(&rows.table_id()).expect("the table is captured");
                 match layout.as_ref().expect("the table is captured").as_ref().map_err(Error::clone).and_then(|it| self.check(it, rows)) {
                     Ok(layout) => self.send_rows(layout, rows, at).await?,
-                    Err(error) => self.reject(error)?,
+                    Err(error) => self.reject(Some(&TableName::new(map.database_name(), map.table_name())), error)?,
                 }
                 self.tables.insert(rows.table_id(), (map, layout));
             }
@@ -424,7 +444,7 @@ impl Reader<'_> {
                 let origin = self.origin(&table.name, at, index);
                 if let Err(error) = change.and_then(|change| self.output.change(table, change, origin)) {
                     let BinlogPosition { file, pos, .. } = &self.output.position;
-                    self.output.reject(&format!("{file}:{pos}:{}:{index}", self.events), error)?;
+                    self.output.reject_change(Some(&table.name), &format!("{file}:{pos}:{}:{index}", self.events), error)?;
                 } else if has_after {
                     layout.has_sent_row.store(true, Ordering::Relaxed);
                 }
@@ -437,10 +457,10 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Fails unless the operator has chosen to skip what cannot be read of this transaction.
-    fn reject(&mut self, error: Error) -> Result<()> {
+    /// Handles what cannot be read of this transaction. Without `table`, it may have changed any.
+    fn reject(&mut self, table: Option<&TableName>, error: Error) -> Result<()> {
         let BinlogPosition { file, pos, .. } = &self.output.position;
-        if self.is_new() { self.output.reject(&format!("{file}:{pos}"), error) } else { Ok(()) }
+        if self.is_new() { self.output.reject_change(table, &format!("{file}:{pos}"), error) } else { Ok(()) }
     }
 
     /// Whether the current event is after the stored offset.

@@ -24,6 +24,13 @@ const MAX_RECENT_TRANSACTIONS: usize = 8192;
 const MAX_RETRIES: u32 = 5;
 const END_OF_LOG: &str = "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END)::text";
 
+/// With `synchronous_commit=off`, an acknowledged commit may not be flushed yet. The server flushes its log within 15 seconds anyway.
+const END_OF_COMMITS: &str = "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_insert_lsn() END)::text, \
+    current_setting('wal_block_size')::bigint, pg_size_bytes(current_setting('wal_segment_size'))";
+/// The sizes of the header of a page of the log, and of that of a segment's first page.
+const PAGE_HEADER_BYTES: u64 = 24;
+const SEGMENT_HEADER_BYTES: u64 = 40;
+
 /// The IDs of streamed transactions that queries may not see yet, as while they wait for a synchronous standby.
 #[derive(Clone, Default)]
 pub(super) struct Recent(Arc<Mutex<VecDeque<u32>>>);
@@ -68,6 +75,12 @@ impl Queries<WalPosition> for Chunks {
 
     async fn tables(&mut self) -> Result<Vec<TableName>> {
         Ok(self.catalog.published(None).await?.into_iter().map(|table| table.name).collect())
+    }
+
+    async fn end_of_commits(&mut self) -> Result<WalPosition> {
+        let row = self.catalog.client.query_one(END_OF_COMMITS, &[]).await.map_err(error)?;
+        let lsn = end_of_last_record(parse_lsn(row.get(0))?, row.get::<_, i64>(1).cast_unsigned(), row.get::<_, i64>(2).cast_unsigned());
+        Ok(WalPosition { lsn, ..WalPosition::default() })
     }
 
     async fn read_chunk(&mut self, request: &Request, limit: usize) -> Result<Option<Chunk<WalPosition>>> {
@@ -164,6 +177,17 @@ impl Chunks {
         let ordering = definition.ordering();
         self.known = Some((definition, relation.clone()));
         Ok((relation, ordering))
+    }
+}
+
+/// After a record that ends with its page, the next one begins behind a header, which the stream of an idle server never reaches.
+pub(super) fn end_of_last_record(next_record: u64, page_bytes: u64, segment_bytes: u64) -> u64 {
+    if next_record % segment_bytes == SEGMENT_HEADER_BYTES {
+        next_record - SEGMENT_HEADER_BYTES
+    } else if next_record % page_bytes == PAGE_HEADER_BYTES {
+        next_record - PAGE_HEADER_BYTES
+    } else {
+        next_record
     }
 }
 

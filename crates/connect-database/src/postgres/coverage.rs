@@ -17,6 +17,7 @@ use super::catalog::Catalog;
 use super::client::error;
 use super::columns::{Change, Columns};
 use crate::capture::Remedy;
+use crate::capture::copies::Uncovered;
 use crate::capture::selection::TableColumns;
 use crate::capture::settings::Settings;
 use crate::capture::table::TableName;
@@ -41,7 +42,7 @@ const OMITTED: &str = "SELECT concat(CASE WHEN NOT pubinsert THEN 'c' END, CASE 
 /// The stream has sent every visible truncation once it reaches this LSN, because a commit that removes files is always flushed.
 const LOG_END: &str = "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END)::text";
 /// Each table with the one under whose name its changes are published, the ID of its entry in the publication, its [`Columns`],
-/// [`Entry::missing`] and [`Entry::identity`].
+/// [`Entry::missing`], [`Entry::identity`] and [`Entry::partitions`].
 const TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publication_tables \
     JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON (relnamespace, relname) = (n.oid, tablename) WHERE pubname = $1) \
     SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = 'p', c.relfilenode, \
@@ -56,7 +57,8 @@ const TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publi
             JOIN pg_enum e ON enumtypid IN (t.oid, typelem, typbasetype) WHERE attrelid = c.oid))::text END, \
     ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND atthasmissing), \
     concat((SELECT indkey::text FROM pg_index WHERE indrelid = c.oid AND indimmediate AND c.relreplident <> 'n' \
-    AND CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END), CASE c.relreplident WHEN 'f' THEN 'f' END) \
+    AND CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END), CASE c.relreplident WHEN 'f' THEN 'f' END), \
+    CASE WHEN c.relkind = 'p' THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE isleaf) END \
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' \
     AND c.oid >= 16384";
 
@@ -65,6 +67,8 @@ const TABLES: &str = "WITH published AS MATERIALIZED (SELECT c.oid FROM pg_publi
 pub(super) struct Coverage {
     /// Whether each reading adds the new tables to the publication.
     pub(super) adds_tables: bool,
+    /// Whether the connector had no offset. Its snapshot then has the tables of the first reading.
+    pub(super) is_first_start: bool,
     latest: Mutex<Option<Reading>>,
     /// The stream has sent all transactions that commit before this LSN.
     streamed: AtomicU64,
@@ -80,6 +84,9 @@ struct Reading {
     omitted: String,
     /// The highest OID of a table. It tells a new table from one that existed but is not stored.
     newest: u32,
+    /// Whether it has every table that was captured. Releases before 0.7.0 did not store this.
+    #[serde(default)]
+    is_complete: bool,
     tables: BTreeMap<u32, Entry>,
 }
 
@@ -104,6 +111,9 @@ struct Entry {
     /// Its key and its replica identity. It is empty without either.
     #[serde(skip)]
     identity: String,
+    /// For a partitioned table, the OIDs of the partitions that have rows.
+    #[serde(skip)]
+    partitions: Option<Vec<u32>>,
     /// Only a published table has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     columns: Option<Columns>,
@@ -159,8 +169,11 @@ impl Coverage {
     pub(super) async fn update(&self, catalog: &Catalog) -> Result<()> {
         let settings = &catalog.settings;
         let publication = settings.config.string("publication.name")?;
+        let streamed_ms = settings.copies().streamed_ms;
         let logged = std::mem::take(&mut *self.logged());
+        catalog.withdraw_tables().await?;
         let mut current = Reading::read(catalog, publication).await?;
+        let unpublished = BTreeSet::from_iter(current.tables.iter().filter(|(_, entry)| entry.is_unpublished()).map(|(oid, _)| *oid));
         let mut refused = BTreeMap::new();
         let needs_change = |entry: &Entry| entry.is_unpublished() || entry.identity.is_empty() && current.captured_as(entry).is_some();
         if self.adds_tables && current.tables.values().any(needs_change) {
@@ -198,11 +211,13 @@ impl Coverage {
         for Finding { table, change } in findings.into_iter().chain(current.passing_names(&logged)) {
             settings.copies().report(&table, &format!("{when}{}", change.reason), change.remedy);
         }
-        self.update_copies(settings, &current, &earlier, is_first);
+        self.update_copies(settings, &current, &earlier, is_first, &unpublished);
         // Without a list, a publication of the user's own decides which tables count.
         if self.adds_tables || settings.config.get("table.include.list").is_some() {
             settings.copies().uncovered = current.uncovered(&refused);
         }
+        let doubted = current.tables.values().filter(|entry| matches!(entry.rewrite, Some(Rewrite::Unexplained(_))));
+        settings.copies().on_compared(streamed_ms, doubted.map(|entry| entry.name.clone()).collect());
         current.store(settings);
         *self.latest() = Some(current);
         Ok(())
@@ -229,14 +244,16 @@ impl Coverage {
         }
     }
 
-    /// `is_first` tells that `earlier` is from the offset, which may lack tables.
-    fn update_copies(&self, settings: &Settings, current: &Reading, earlier: &Reading, is_first: bool) {
+    /// `is_first` tells that `earlier` is from the offset, which may lack tables. The publication lacked `unpublished` a moment ago.
+    fn update_copies(&self, settings: &Settings, current: &Reading, earlier: &Reading, is_first: bool, unpublished: &BTreeSet<u32>) {
         let mut copies = settings.copies();
         let mut captured = BTreeSet::new();
         for (oid, new) in current.tables.iter().filter(|(oid, new)| new.is_selected && new.published_as == Some(**oid)) {
             captured.insert(&new.name);
             let old = earlier.tables.get(oid).filter(|old| old.published_as.is_some());
-            let is_known_to_be_new = old.is_none() && (!is_first || settings.definitions.get().is_some() && *oid > earlier.newest);
+            let is_missing_from_offset = settings.definitions.get().is_some() && (earlier.is_complete || *oid > earlier.newest);
+            let is_just_published = !self.is_first_start && unpublished.contains(oid);
+            let is_known_to_be_new = old.is_none() && (!is_first || is_missing_from_offset || is_just_published);
             if self.adds_tables && is_known_to_be_new && !settings.is_signal_table(&new.name) {
                 copies.on_published(&new.name, true);
             }
@@ -307,12 +324,13 @@ impl Reading {
                     file: row.get(4),
                     missing: row.get(8),
                     identity: row.get(9),
+                    partitions: row.get(10),
                     columns,
                     rewrite: None,
                 },
             );
         }
-        Ok(Self { omitted, newest: tables.keys().next_back().copied().unwrap_or_default(), tables })
+        Ok(Self { omitted, newest: tables.keys().next_back().copied().unwrap_or_default(), is_complete: true, tables })
     }
 
     fn store(&self, settings: &Settings) {
@@ -325,11 +343,13 @@ impl Reading {
         for (oid, entry) in self.tables.iter().filter(|(_, entry)| self.captured_as(entry).is_some()) {
             families.entry(entry.published_as).or_default().insert(*oid, entry.clone());
         }
-        let (mut stored, mut free_bytes) = (Self { newest: self.newest, ..Self::default() }, limit_bytes);
+        let (mut stored, mut free_bytes) = (Self { newest: self.newest, is_complete: true, ..Self::default() }, limit_bytes);
         for family in families.into_values() {
             if let Some(rest) = free_bytes.checked_sub(serde_json::to_string(&family).expect("its keys are numbers").len()) {
                 free_bytes = rest;
                 stored.tables.extend(family);
+            } else {
+                stored.is_complete = false;
             }
         }
         serde_json::to_string(&stored).expect("its keys are numbers")
@@ -351,18 +371,24 @@ impl Reading {
     }
 
     /// The selected tables whose changes the server does not send. `refused` has the errors of publishing them.
-    fn uncovered(&self, refused: &BTreeMap<TableName, String>) -> BTreeMap<TableName, String> {
+    fn uncovered(&self, refused: &BTreeMap<TableName, String>) -> BTreeMap<TableName, Uncovered> {
         let describe = |entry: &Entry| {
             let remedy =
-                refused.get(&entry.name).map_or("publish it, which an unlogged table does not allow, or exclude it", String::as_str);
-            (entry.name.clone(), format!("the publication lacks it: {remedy}"))
+                refused.get(&entry.name).map_or("publish it, or exclude it; an unlogged table needs SET LOGGED first", String::as_str);
+            (entry.name.clone(), Uncovered { cause: "the publication lacks it".to_owned(), remedy: remedy.to_owned() })
         };
-        self.tables.values().filter(|entry| entry.is_unpublished()).map(describe).collect()
+        self.tables.values().filter(|entry| self.lacks_changes_of(entry)).map(describe).collect()
     }
 
     fn newly_unpublished<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TableName> {
-        let is_new = |oid| !earlier.tables.get(oid).is_some_and(Entry::is_unpublished);
-        self.tables.iter().filter(move |(oid, entry)| entry.is_unpublished() && is_new(*oid)).map(|(_, entry)| &entry.name)
+        let is_new = |oid| !earlier.tables.get(oid).is_some_and(|entry| earlier.lacks_changes_of(entry));
+        self.tables.iter().filter(move |(oid, entry)| self.lacks_changes_of(entry) && is_new(*oid)).map(|(_, entry)| &entry.name)
+    }
+
+    /// The changes of a partitioned table may all arrive under the names of its partitions.
+    fn lacks_changes_of(&self, entry: &Entry) -> bool {
+        let is_captured = |oid: &u32| self.tables.get(oid).is_some_and(|partition| self.captured_as(partition).is_some());
+        entry.is_unpublished() && !entry.partitions.as_ref().is_some_and(|partitions| partitions.iter().all(is_captured))
     }
 
     /// Returns why the rows of captured tables may differ from their records by now, and takes over what `earlier` remembers.

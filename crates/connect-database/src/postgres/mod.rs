@@ -2,8 +2,8 @@
 //!
 //! Snapshot and stream both read values as text, with the same session settings, so one parser serves both.
 //!
-//! Reading order: this file and `options`; `catalog`, `publication`, `coverage`, `columns`, `slot` and `relation` (the server's state);
-//! `snapshot` and `chunks`; `stream`, `tuple` and `message`; `codec`, `text`, `shapes` and `defaults` (values). `client` and
+//! Reading order: this file and `options`; `catalog`, `publication`, `managed`, `coverage`, `columns`, `slot` and `relation` (the
+//! server's state); `snapshot` and `chunks`; `stream`, `tuple` and `message`; `codec`, `text`, `shapes` and `defaults` (values). `client` and
 //! `replication` are the two kinds of connection, and `wire` carries the second. `session` is the connection of the sink and the
 //! JDBC source.
 
@@ -14,6 +14,7 @@ pub(super) mod codec;
 mod columns;
 mod coverage;
 mod defaults;
+mod managed;
 mod message;
 mod new_tables;
 mod options;
@@ -272,6 +273,8 @@ impl Postgres {
             self.settings.copies().on_published(table, false);
         }
         self.coverage.adds_tables = catalog.follows_tables().await?;
+        self.coverage.is_first_start = is_first_start;
+        catalog.publish_generated_columns().await?;
         self.coverage.update(catalog).await?;
         match catalog.slot().await? {
             Slot::Missing if is_first_start => catalog.create_slot(replication).await,

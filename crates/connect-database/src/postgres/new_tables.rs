@@ -11,11 +11,15 @@ use super::publication::PUBLISHABLE_TABLES;
 use crate::capture::table::TableName;
 
 /// The application's statements queue behind a request for a lock. The next reading of the catalog tries again.
-const BRIEFLY: &str = "SET LOCAL lock_timeout = '200ms'";
-/// A table and its partitions. From version 18, `REPLICA IDENTITY FULL` makes the updates of one with a generated column fail.
-const FAMILY: &str = "SELECT oid::regclass::text, current_setting('server_version_num')::int >= 180000 \
-    AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped) FROM pg_class c \
-    WHERE oid = ANY (to_regclass($1)::oid || ARRAY (SELECT relid::oid FROM pg_partition_tree(to_regclass($1)))) AND relreplident <> 'f'";
+pub(super) const BRIEFLY: &str = "SET LOCAL lock_timeout = '200ms'";
+/// A table and its partitions, each with whether it has `REPLICA IDENTITY FULL`, and whether that would make its updates fail under the
+/// publication `$2`.
+const FAMILY: &str = "SELECT oid::regclass::text, relreplident = 'f', current_setting('server_version_num')::int >= 180000 \
+    AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped \
+    AND attgenerated::text IS DISTINCT FROM (SELECT to_jsonb(g) ->> 'pubgencols' FROM pg_publication g WHERE pubname = $2)) \
+    FROM pg_class c WHERE oid = ANY (to_regclass($1)::oid || ARRAY (SELECT relid::oid FROM pg_partition_tree(to_regclass($1))))";
+const GENERATED_IDENTITY: &str = "PostgreSQL would refuse its updates, because its replica identity would include a generated column; \
+    give it a primary key of other columns, and REPLICA IDENTITY DEFAULT";
 
 impl Catalog {
     /// Returns why each of the remaining tables could not be added.
@@ -56,16 +60,19 @@ impl Catalog {
     }
 
     /// PostgreSQL refuses the updates and deletes of a published table without a replica identity.
-    async fn identify_by_whole_rows(&self, table: &TableName) -> Result<()> {
+    pub(super) async fn identify_by_whole_rows(&self, table: &TableName) -> Result<()> {
+        let publication = self.settings.config.string("publication.name")?;
+        let mut statements = BRIEFLY.to_owned();
+        for row in self.client.query(FAMILY, &[&quote_table(table)?, &publication]).await.map_err(error)? {
+            if row.get(2) {
+                return Err(Error::failed(GENERATED_IDENTITY));
+            }
+            if !row.get::<_, bool>(1) {
+                statements += &format!("; ALTER TABLE {} REPLICA IDENTITY FULL", row.get::<_, &str>(0));
+            }
+        }
         if !self.settings.repairs {
             return Err(Error::failed("give it a primary key, or set repair.enabled=true"));
-        }
-        let mut statements = BRIEFLY.to_owned();
-        for row in self.client.query(FAMILY, &[&quote_table(table)?]).await.map_err(error)? {
-            if row.get(1) {
-                return Err(Error::failed("a table with a generated column needs a primary key"));
-            }
-            statements += &format!("; ALTER TABLE {} REPLICA IDENTITY FULL", row.get::<_, &str>(0));
         }
         self.client.batch_execute(&statements).await.map_err(error)?;
         tracing::info!(target: CATALOG_LOG_TARGET, table = ?table.to_string(), identity = "FULL", "replica_identity_set");

@@ -3,6 +3,7 @@
 use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Config, Key, Kind, Problem};
 
+use super::managed::MANAGED;
 use super::{endpoint, publication, replication};
 use crate::PLACEHOLDER;
 use crate::capture::selection::Filter;
@@ -28,6 +29,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("offset.mismatch.strategy", MISMATCH_MODES, "trust_offset", "trust_slot accepts a slot that is beyond the offset."),
     Key::with_default("publication.name", Kind::String, "dbz_publication", "The publication that selects the tables."),
     Key::with_default("publication.autocreate.mode", CREATION_MODES, "all_tables", "Which tables a missing publication gets."),
+    MANAGED,
     Key::optional(
         "publish.via.partition.root",
         Kind::Boolean,
@@ -84,10 +86,16 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
     let is_slot_name = |name: &str| name.len() < 64 && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     let expect = |option, is_valid: bool, expected| (option, (!is_valid).then(|| config.invalid(option, expected)));
     let is_text = !config.get(PLACEHOLDER.name).is_some_and(|text| text.starts_with("hex:"));
+    let may_manage = config.flag(crate::faithful::REPAIR.name) && config.is("publication.autocreate.mode", "filtered");
     let checks = [
         ("database.hostname", endpoint(config).err()),
         expect("slot.name", config.get("slot.name").is_some_and(is_slot_name), "1 to 63 lower-case letters, digits or underscores"),
         expect(PLACEHOLDER.name, is_text, "plain text, without the prefix hex:"),
+        expect(
+            MANAGED.name,
+            !config.flag(MANAGED.name) || may_manage,
+            "false without repair.enabled and publication.autocreate.mode=filtered",
+        ),
         ("slot.stream.params", replication::stream_parameters(config).err()),
         ("replica.identity.autoset.values", publication::identities(config).err()),
         ("message.prefix.exclude.list", Filter::new(config, "message.prefix").err()),

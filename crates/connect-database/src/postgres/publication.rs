@@ -12,16 +12,37 @@ use crate::capture::table::TableName;
 const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
 
 const PUBLICATION: &str = "SELECT to_jsonb(p) ->> 'pubviaroot' IS NOT DISTINCT FROM 'true' FROM pg_publication p WHERE pubname = $1";
-/// Each with whether it and all its partitions have a replica identity, and whether it is published. `$2` adds partitioned tables.
-pub(super) const PUBLISHABLE_TABLES: &str = "SELECT n.nspname::text, c.relname::text, NOT EXISTS (SELECT FROM pg_class l \
-    WHERE l.oid = ANY (c.oid || ARRAY (SELECT relid::oid FROM pg_partition_tree(c.oid))) AND l.relkind = 'r' AND l.relreplident <> 'f' \
-    AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = l.oid AND indimmediate \
-    AND CASE l.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END)), \
+/// Whether the publication `$1` would let the table `c` and all its partitions be updated. Each needs a replica identity, which from
+/// version 18 must not include a generated column that the publication lacks.
+macro_rules! has_identity {
+    () => {
+        "NOT EXISTS (SELECT FROM pg_class l LEFT JOIN pg_index i ON indrelid = l.oid AND indimmediate \
+        AND CASE l.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END \
+        WHERE l.oid = ANY (c.oid || ARRAY (SELECT relid::oid FROM pg_partition_tree(c.oid))) AND l.relkind = 'r' \
+        AND (l.relreplident <> 'f' AND i.indexrelid IS NULL OR current_setting('server_version_num')::int >= 180000 \
+        AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = l.oid AND attgenerated <> '' AND NOT attisdropped \
+        AND (l.relreplident = 'f' OR attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])) AND attgenerated::text IS DISTINCT FROM \
+        (SELECT to_jsonb(g) ->> 'pubgencols' FROM pg_publication g WHERE pubname = $1))))"
+    };
+}
+/// The tables that the publication lists, each with `has_identity`.
+pub(super) const MEMBERS: &str = concat!(
+    "SELECT n.nspname::text, c.relname::text, ",
+    has_identity!(),
+    " FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid \
+    JOIN pg_namespace n ON n.oid = c.relnamespace WHERE pubname = $1"
+);
+/// Each with `has_identity`, and whether it is published. `$2` adds partitioned tables.
+pub(super) const PUBLISHABLE_TABLES: &str = concat!(
+    "SELECT n.nspname::text, c.relname::text, ",
+    has_identity!(),
+    ", \
     EXISTS (SELECT FROM pg_publication_tables p WHERE (pubname, schemaname, tablename) = ($1, n.nspname, c.relname)) \
     OR EXISTS (SELECT FROM pg_publication p WHERE pubname = $1 AND (puballtables OR p.oid IN (SELECT prpubid FROM pg_publication_rel \
     WHERE prrelid IN (SELECT relid FROM pg_partition_ancestors(c.oid))))) \
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (c.relkind = 'r' OR c.relkind = 'p' AND $2) \
-    AND c.relpersistence = 'p' AND c.oid >= 16384";
+    AND c.relpersistence = 'p' AND c.oid >= 16384"
+);
 /// The partitions and the partitioned tables, each with whether it has partitions, and whether the publication lists it.
 const PARTITIONING: &str = "SELECT n.nspname::text, c.relname::text, c.relkind = 'p', c.relhassubclass, \
     EXISTS (SELECT FROM pg_publication_tables p WHERE (pubname, schemaname, tablename) = ($1, n.nspname, c.relname)) \
@@ -100,7 +121,8 @@ impl Catalog {
     /// Whether the running task adds new tables to the publication.
     pub(super) async fn follows_tables(&self) -> Result<bool> {
         let config = &self.settings.config;
-        if !config.is("publication.autocreate.mode", "following") {
+        // With the default name, a connector that wants all tables can meet the publication of one that follows its own.
+        if !["following", "all_tables"].iter().any(|mode| config.is("publication.autocreate.mode", mode)) {
             return Ok(self.settings.repairs && config.is("publication.autocreate.mode", "filtered"));
         }
         Ok(self.client.query_opt(IS_FOLLOWING, &[&config.string("publication.name")?, &FOLLOWING]).await.map_err(error)?.is_some())
@@ -178,7 +200,7 @@ impl Catalog {
                     let exclusion = if filtered { "the table lists" } else { "publication.autocreate.mode=filtered" };
                     return Err(Error::failed(format_args!(
                         "publishing {table} would make its updates and deletes fail: give it a primary key or REPLICA IDENTITY FULL, \
-                         or leave it out with {exclusion}"
+                         or leave it out with {exclusion}; from PostgreSQL 18, that identity must not include a generated column"
                     )));
                 }
             }

@@ -132,6 +132,8 @@ impl Catalog {
             if let Some(attribute) =
                 definition.attributes.iter().find(|it| definition.position(it, logged) == Some(index)).filter(|_| !legacy)
             {
+                // A copy that was created from the source's schema computes them itself, and refuses their values.
+                column.in_value &= !(attribute.is_generated && self.is_managed());
                 column.required = attribute.required;
                 column.default = attribute.default.as_deref().and_then(|expression| defaults::value(codec, expression));
                 column.earlier = attribute.history.earlier_value(codec, attribute.required || attribute.default.is_some());
@@ -173,7 +175,10 @@ impl Catalog {
     pub(super) async fn report_doubts(&self, definition: &Definition, table: &Table, flags_are_key: bool, transaction: u32) -> Result<()> {
         let name = &definition.name;
         for Attribute { name: column, .. } in definition.attributes.iter().filter(|attribute| attribute.is_generated) {
-            if self.settings.captures_column(name, column) && table.columns.iter().all(|logged| logged.name != *column) {
+            if !self.is_managed()
+                && self.settings.captures_column(name, column)
+                && table.columns.iter().all(|logged| logged.name != *column)
+            {
                 let remedy = "exclude the column, or compute it in the copy; PostgreSQL 18 can publish it";
                 tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), ?column, remedy, "generated_column_not_logged");
             }

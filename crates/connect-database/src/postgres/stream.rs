@@ -162,7 +162,7 @@ impl Reader<'_> {
             self.output.rename_transaction(|| format!("{id}:{lsn}"));
             let change = logged.decode(self.catalog, relation, id).await;
             if let Err(error) = change.and_then(|change| self.output.change(&relation.table, change, origin)) {
-                self.output.reject(&format!("{}#{changes}", format_lsn(commit_lsn)), error)?;
+                self.output.reject_change(Some(&relation.table.name), &format!("{}#{changes}", format_lsn(commit_lsn)), error)?;
             }
         }
         self.output.position.changes = changes;

@@ -104,3 +104,9 @@ fn a_list_of_databases_does_not_select_schemas() {
     let settings = Settings::new(config, Postgres::NAMESPACE, false, Format::Debezium).unwrap();
     assert_eq!(["public", "other"].map(|schema| settings.captures(&TableName::new(schema, "t"))), [true, false]);
 }
+
+#[test]
+fn the_end_of_the_log_is_never_within_an_empty_page() {
+    let end = |next_record| super::chunks::end_of_last_record(next_record, 0x2000, 0x100_0000);
+    assert_eq!([0x100_0028, 0x100_2018, 0x100_2028, 0x100_0060].map(end), [0x100_0000, 0x100_2000, 0x100_2028, 0x100_0060]);
+}

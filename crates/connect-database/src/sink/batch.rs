@@ -150,7 +150,10 @@ pub(super) fn statement_rows(operations: &[&Operation]) -> usize {
 async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result<()> {
     let (first, dialect) = (operations[0], connection.dialect());
     let cells = Vec::from_iter(operations.iter().flat_map(|operation| &operation.cells));
-    let about = |error: Error| remedies::explain(first, error).context(format_args!("table {}", first.target));
+    let about = |error: Error| {
+        let error = remedies::explain(first, error).context(format_args!("table {}", first.target));
+        if first.stops_alone && error.kind() == ErrorKind::Failed { Error::data(error).recurring() } else { error }
+    };
     let matched = connection.execute(&dialect.statement(first.action, first, operations.len())?, &cells).await.map_err(about)?;
     let is_new_row = first.action == Action::Insert || first.action == Action::Patch && matched == 0;
     if first.action == Action::Patch && matched == 0 {

@@ -1,10 +1,13 @@
 //! Applies the table definitions that capture sends with `repair.enabled`, and leaves out the records that the ledger has.
 
+use milena_connect_api::support::{Outlook, RepairMark};
 use milena_connect_api::{Error, Feedback, Result, SinkRecord};
 
 use super::connection::Connection;
-use super::ledger::{Entry, Layout, Ledger};
+use super::ledger::{Entry, Layout, Ledger, Staged};
+use super::naming::Target;
 use super::operation::Action;
+use super::tables::Tables;
 use super::{Task, batch, blame, tables};
 
 /// What a record needs, given the ledger.
@@ -14,6 +17,8 @@ enum Step {
     /// It has columns that the ledger lacks.
     Extend,
     Replace,
+    /// It is the end marker of an atomic repair.
+    End(RepairMark),
     Refuse(Error),
 }
 
@@ -40,6 +45,7 @@ impl Task {
                 Step::Write | Step::Skip => Ok(()),
                 Step::Extend => self.extend(connection, record).await,
                 Step::Replace => self.replace(connection, record).await,
+                Step::End(mark) => self.end_repair(connection, record, mark, feedback).await,
                 Step::Refuse(error) => Err(error),
             };
             if let Err(error) = batch::split(applied).map_err(|error| blame(record, error))? {
@@ -55,13 +61,19 @@ impl Task {
     }
 
     async fn step(&mut self, connection: &mut Connection, record: &SinkRecord) -> Result<Step> {
+        if let Some(mark) = RepairMark::ending(&record.record) {
+            return Ok(Step::End(mark));
+        }
         let Some(definition) = self.rules.definition(&record.record) else { return Ok(Step::Write) };
         let Some(event) = self.rules.event(&record.record) else { return Ok(Step::Write) };
         let table = event.target.unquoted();
         if self.ledger.is_none() {
-            self.ledger = Some(Ledger::read(connection).await?);
+            self.ledger = Some(Ledger::open(connection).await?);
         }
         let entry = self.ledger.as_ref().and_then(|ledger| ledger.0.get(&table));
+        if entry.is_some_and(|entry| entry.is_of(record)) {
+            self.positions.follow(&record.origin, &table);
+        }
         Ok(match entry {
             Some(entry) if entry.topic != record.origin.topic() => Step::Refuse(Error::data(format_args!(
                 "the table {table} is the copy of the topic {}; write to another table, or drop it and delete its row in milena_copies",
@@ -70,13 +82,13 @@ impl Task {
             Some(entry) if entry.has_applied(record) => Step::Skip,
             _ if event.action == Action::Truncate => Step::Replace,
             Some(entry) if entry.is_of(record) => {
-                let is_known = |name: &String| entry.layout.key.contains_key(name) || entry.layout.values.contains_key(name);
+                let is_known = |name: &String| entry.staged.as_ref().map_or(&entry.layout, |staged| &staged.layout).type_of(name).is_some();
                 let mut fields = definition.row.fields().iter();
                 let is_extended = fields.any(|field| !is_known(&field.name) && self.rules.includes(&record.record.topic, &field.name));
                 if is_extended { Step::Extend } else { Step::Write }
             }
             _ => {
-                self.tables.outdated.add(&table, "the sink has not seen its first copy, and waits for the next one; have it copied again");
+                self.tables.outdated.add(&table, "the sink has not seen its first copy, and waits for the next one", Outlook::NeedsRepair);
                 Step::Skip
             }
         })
@@ -86,7 +98,8 @@ impl Task {
         let columns = self.rules.columns(&record.record)?;
         let table = columns.target.unquoted();
         let ledger = self.ledger.as_mut().expect("`step` has read it");
-        let entry = Entry { layout: Layout::of(connection.dialect(), &columns.cells), ..ledger.0[&table].clone() };
+        let mut entry = ledger.0[&table].clone();
+        *entry.staged.as_mut().map_or(&mut entry.layout, |staged| &mut staged.layout) = Layout::of(connection.dialect(), &columns.cells);
         ledger.write(connection, &table, entry).await
     }
 
@@ -100,9 +113,64 @@ impl Task {
             Some(entry) => entry.layout.clone(),
             None => tables::require_empty(connection, &self.rules.settings, &columns.target).await.map(|()| layout.clone())?,
         };
-        ledger.write(connection, &table, Entry::before(record, former.clone())).await?;
+        let is_staged = ledger.0.get(&table).is_some_and(|entry| entry.staged.is_some());
+        // A first copy has no readers to protect. The source's own truncation during a repair empties only the staged rows.
+        let stages = (is_staged || ledger.0.contains_key(&table) && RepairMark::of(&record.record) == Some(RepairMark::Begin))
+            && Tables::exists(connection, &self.rules.settings, &columns.target).await?;
         self.postponed.forget(std::slice::from_ref(&record.origin));
-        self.tables.replace(connection, &self.rules.settings, &columns, &former).await?;
-        ledger.write(connection, &table, Entry { next_offset: record.offset + 1, ..Entry::before(record, layout) }).await
+        self.positions.forget(&record.origin);
+        if stages {
+            self.tables.stage(connection, &self.rules.settings, &columns, &former).await?;
+            let staged = Staged { layout, namespace: columns.target.namespace, table: columns.target.table };
+            ledger.write(connection, &table, Entry { staged: Some(staged), ..Entry::after(record, former) }).await?;
+        } else {
+            if is_staged {
+                tables::discard_stage(connection, &columns.target).await?;
+            }
+            ledger.write(connection, &table, Entry::before(record, former.clone())).await?;
+            self.tables.replace(connection, &self.rules.settings, &columns, &former).await?;
+            ledger.write(connection, &table, Entry::after(record, layout)).await?;
+        }
+        self.positions.follow(&record.origin, &table);
+        Ok(())
+    }
+
+    /// Publishes or discards the staged rows. The entry keeps its stage's name until that is dropped, so that a restart leaves nothing.
+    async fn end_repair(
+        &mut self,
+        connection: &mut Connection,
+        marker: &SinkRecord,
+        mark: RepairMark,
+        feedback: &mut Feedback,
+    ) -> Result<()> {
+        if self.ledger.is_none() {
+            self.ledger = Some(Ledger::open(connection).await?);
+        }
+        let ledger = self.ledger.as_mut().expect("it was read above");
+        let Some((table, entry)) = ledger.of_topic(marker).map(|(table, entry)| (table.clone(), entry.clone())) else { return Ok(()) };
+        self.positions.follow(&marker.origin, &table);
+        // Beyond the marker, the stage is that of a later repair.
+        let Some(staged) = entry.staged.clone().filter(|_| entry.next_offset <= marker.offset + 1) else { return Ok(()) };
+        let mut layout = entry.layout.clone();
+        if mark == RepairMark::Publish && !entry.has_applied(marker) {
+            if self.postponed.has_events_of(&marker.origin) {
+                self.postponed.retry(connection, feedback).await?;
+            }
+            if self.postponed.has_events_of(&marker.origin) || feedback.abandoned.iter().any(|(origin, ..)| *origin == marker.origin) {
+                let cause = "two repaired rows have the same values in one of its unique indexes; drop that index";
+                return Err(Error::data(format_args!("{table} keeps its earlier rows, because {cause}")));
+            }
+            layout = staged.layout.clone();
+            let published = Entry { staged: Some(staged.clone()), ..Entry::after(marker, layout.clone()) };
+            self.tables.publish(connection, &self.rules.settings, &staged.target(), &entry.layout, &published).await?;
+        }
+        self.postponed.forget(std::slice::from_ref(&marker.origin));
+        tables::discard_stage(connection, &staged.target()).await?;
+        ledger.write(connection, &table, Entry::after(marker, layout)).await
+    }
+
+    /// Whether the records of `table` go to its stage.
+    pub(super) fn is_staged(&self, table: &Target) -> bool {
+        self.ledger.as_ref().and_then(|ledger| ledger.0.get(&table.unquoted())).is_some_and(|entry| entry.staged.is_some())
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
 //! `tombstones`, `tables` and `defaults` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `sharing`,
-//! `batch` (transactions), `remedies`, `postponed`, `ledger` and `definitions` (repairs), `outdated`, `sql`, `connection`.
+//! `batch` (transactions), `remedies`, `postponed`, `ledger`, `definitions` and `positions` (repairs), `outdated`, `sql`,
+//! `connection`.
 
 mod batch;
 mod catalog;
@@ -21,12 +22,13 @@ mod operation;
 pub(super) mod options;
 mod outdated;
 mod parameter;
+pub(super) mod positions;
 mod postponed;
 mod remedies;
 mod respelling;
 mod sharing;
 pub(super) mod sql;
-mod tables;
+pub(super) mod tables;
 mod tombstones;
 pub(super) mod url;
 mod widening;
@@ -36,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{Alteration, SourceMetrics};
+use milena_connect_api::support::{Alteration, Assignment, Outlook, RepairMark, SourceMetrics};
 use milena_connect_api::{
     Config, Connector, Error, Feedback, FlushReason, Key, Problem, Result, Sink, SinkConnector, SinkOffsets, SinkRecord, TaskContext,
     TopicPartition,
@@ -49,6 +51,7 @@ use self::naming::Target;
 use self::operation::{Action, Operation, Rules};
 use self::options::Settings;
 pub(super) use self::options::Vendor;
+use self::positions::Positions;
 use self::postponed::Postponed;
 use self::sharing::Sharing;
 use self::tables::Tables;
@@ -59,6 +62,8 @@ const LOG_TARGET: &str = "milena_connect::database::sink";
 
 /// A batch that takes longer is rolled back and retried.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(240);
+/// The same for a batch that publishes a repair, which writes a whole table.
+pub(crate) const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 const UNORDERED_TRUNCATION: Alteration = Alteration {
     change: "a truncation has no order with the rows of its topic's other partitions, so it can remove later rows or leave earlier ones",
     remedy: "once the sink has caught up, empty the table and copy it again with a snapshot; to prevent this, capture into a topic with \
@@ -81,6 +86,7 @@ struct Task {
     tables: Tables,
     /// It is read at the first record that needs it.
     ledger: Option<Ledger>,
+    positions: Positions,
     tombstones: Tombstones,
     sharing: Sharing,
     postponed: Postponed,
@@ -128,6 +134,7 @@ impl SinkConnector for JdbcSink {
             partitioned: BTreeSet::new(),
             tables: Tables::default(),
             ledger: None,
+            positions: Positions::default(),
             tombstones: Tombstones::default(),
             sharing: Sharing::default(),
             postponed: Postponed::default(),
@@ -138,6 +145,10 @@ impl SinkConnector for JdbcSink {
 
 #[async_trait]
 impl Sink for Task {
+    fn announce(&mut self, assignments: Vec<Assignment>) {
+        assignments.iter().for_each(|assignment| self.positions.assign(assignment));
+    }
+
     async fn open(&mut self, partitions: &[TopicPartition]) -> Result<SinkOffsets> {
         self.ledger = None;
         self.partitioned.extend(partitions.iter().filter(|it| it.partition() > 0).map(|it| it.topic().to_owned()));
@@ -148,17 +159,10 @@ impl Sink for Task {
         if records.is_empty() && !self.postponed.is_due() {
             return Ok(());
         }
-        // After a failure the connection is dropped, which rolls its transaction back.
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => {
-                self.ledger = None;
-                self.tables.clear();
-                Connection::open(&self.url).await?
-            }
-        };
-        let late = |_| Error::retriable(format_args!("the database did not finish a batch within {BATCH_TIMEOUT:?}"));
-        tokio::time::timeout(BATCH_TIMEOUT, Box::pin(self.write(&mut connection, records, feedback))).await.map_err(late)??;
+        let mut connection = self.take_connection().await?;
+        let publishes = records.iter().any(|record| RepairMark::ending(&record.record).is_some());
+        let limit = if publishes { PUBLICATION_TIMEOUT } else { BATCH_TIMEOUT };
+        within(limit, Box::pin(self.write(&mut connection, records, feedback))).await?;
         self.connection = Some(connection);
         feedback.request_commit();
         Ok(())
@@ -169,11 +173,22 @@ impl Sink for Task {
             |(partition, next): (&TopicPartition, &i64)| (partition.clone(), *self.unwritten.get(partition).unwrap_or(next).min(next));
         let mut offsets = consumed.iter().map(written).collect();
         self.postponed.hold_back(&mut offsets);
+        let due = self.positions.due(&offsets);
+        if !due.is_empty() {
+            let mut connection = self.take_connection().await?;
+            within(BATCH_TIMEOUT, self.positions.store(&mut connection, due, &self.tables.outdated)).await?;
+            self.connection = Some(connection);
+        }
         Ok(offsets)
+    }
+
+    fn note(&self, partition: &TopicPartition) -> Option<String> {
+        self.positions.note(partition)
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.postponed.forget(partitions);
+        partitions.iter().for_each(|partition| self.positions.forget(partition));
         Ok(())
     }
 
@@ -183,6 +198,16 @@ impl Sink for Task {
 }
 
 impl Task {
+    /// After a failure the caller drops it, which rolls its transaction back.
+    async fn take_connection(&mut self) -> Result<Connection> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        self.ledger = None;
+        self.tables.clear();
+        Connection::open(&self.url).await
+    }
+
     async fn write(&mut self, connection: &mut Connection, records: &[SinkRecord], feedback: &mut Feedback) -> Result<()> {
         self.write_in_runs(connection, records, feedback).await?;
         // After a rejection, the worker replaces the task, which reads the postponed events again.
@@ -275,15 +300,18 @@ impl Task {
             None => self.rules.operations(record)?,
         };
         let mut bound = Vec::new();
-        for operation in operations {
+        for mut operation in operations {
+            if operation.is_defined && self.is_staged(&operation.target) {
+                operation.target = tables::stage_of(&operation.target);
+            }
+            operation.stops_alone = operation.is_defined && !self.tolerates_errors;
             let requested = operation.target.clone();
             let Some(operation) = self.tables.bind(connection, &self.rules.settings, operation).await? else { continue };
             let topic = &record.record.topic;
             if let Some(other) = self.sharing.observe(topic, requested, &operation)?.filter(|_| self.rules.settings.has_implied_format) {
                 let remedy = "set collection.name.format to ${source} to keep them apart, or to ${source.table} to merge them";
-                self.tables
-                    .outdated
-                    .add(&operation.target.unquoted(), &format!("the rows of {other} and {topic} replace each other; {remedy}"));
+                let cause = format!("the rows of {other} and {topic} replace each other");
+                self.tables.outdated.add(&operation.target.unquoted(), &cause, Outlook::Needs(remedy.to_owned()));
             }
             if operation.action == Action::Truncate && self.partitioned.contains(record.origin.topic()) {
                 UNORDERED_TRUNCATION.report_each(&operation.target.unquoted(), "op");
@@ -300,6 +328,11 @@ impl Task {
     fn stops_at(&self, refused: &Refused) -> Option<usize> {
         refused.iter().find(|(_, error)| !self.tolerates_errors || remedies::is_missing_key(error)).map(|(index, _)| *index)
     }
+}
+
+async fn within(limit: Duration, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let late = |_| Error::retriable(format_args!("the database did not finish a batch within {limit:?}"));
+    tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
 fn blame(record: &SinkRecord, error: Error) -> Error {

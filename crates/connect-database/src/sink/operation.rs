@@ -69,6 +69,8 @@ pub(super) struct Operation {
     pub(super) is_filtered: bool,
     /// Whether its table follows capture's definitions.
     pub(super) is_defined: bool,
+    /// Whether any refusal of its table stops only its partition.
+    pub(super) stops_alone: bool,
     pub(super) receipt: Option<Receipt>,
 }
 
@@ -362,6 +364,7 @@ impl Operation {
             may_collide: false,
             is_filtered: false,
             is_defined: false,
+            stops_alone: false,
             receipt: None,
         }
     }

@@ -3,34 +3,39 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use milena_connect_api::support::{Alteration, OutdatedTable, SourceMetrics, SourceSample};
+use milena_connect_api::support::{Alteration, OutdatedTable, Outlook, SourceMetrics, SourceSample};
 
-const COLUMN: &str = "column ";
-
-/// The reason for each table.
 #[derive(Default)]
-pub(super) struct Outdated(Mutex<BTreeMap<String, String>>);
+pub(super) struct Outdated(Mutex<BTreeMap<String, Finding>>);
+
+struct Finding {
+    cause: String,
+    outlook: Outlook,
+    /// Whether it only lacks the values of a new column.
+    is_unfilled: bool,
+}
 
 impl Outdated {
-    pub(super) fn add(&self, table: &str, reason: &str) {
-        self.tables().insert(table.to_owned(), reason.to_owned());
+    pub(super) fn add(&self, table: &str, cause: &str, outlook: Outlook) {
+        self.tables().insert(table.to_owned(), Finding { cause: cause.to_owned(), outlook, is_unfilled: false });
     }
 
     /// For a new column whose values the earlier rows may lack.
     pub(super) fn add_column(&self, table: &str, column: &str, alteration: Alteration) {
-        self.add(table, &format!("{COLUMN}{column}: {}; {}", alteration.change, alteration.remedy));
+        let cause = format!("column {column}: {}", alteration.change);
+        self.tables().insert(table.to_owned(), Finding { cause, outlook: Outlook::Needs(alteration.remedy.to_owned()), is_unfilled: true });
     }
 
     /// A snapshot fills such a column.
     pub(super) fn on_snapshot(&self, table: &str) {
-        self.tables().retain(|other, reason| other != table || !reason.starts_with(COLUMN));
+        self.tables().retain(|other, finding| other != table || !finding.is_unfilled);
     }
 
     pub(super) fn remove(&self, table: &str) {
         self.tables().remove(table);
     }
 
-    fn tables(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+    fn tables(&self) -> MutexGuard<'_, BTreeMap<String, Finding>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -41,6 +46,11 @@ impl SourceMetrics for Outdated {
     }
 
     fn outdated_tables(&self) -> Vec<OutdatedTable> {
-        self.tables().clone().into_iter().map(|(table, reason)| OutdatedTable { table, reason, is_being_repaired: false }).collect()
+        let describe = |(table, finding): (&String, &Finding)| OutdatedTable {
+            table: table.clone(),
+            cause: finding.cause.clone(),
+            outlook: finding.outlook.clone(),
+        };
+        self.tables().iter().map(describe).collect()
     }
 }

@@ -87,6 +87,10 @@ impl Postponed {
         }
     }
 
+    pub(super) fn has_events_of(&self, partition: &TopicPartition) -> bool {
+        self.events.values().any(|event| event.origin == *partition)
+    }
+
     pub(super) fn is_due(&self) -> bool {
         !self.events.is_empty() && self.retried_at.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
     }

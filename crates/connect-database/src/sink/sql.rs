@@ -56,7 +56,13 @@ impl Dialect {
             let row = |row: usize| {
                 (0..cells.len()).map(|index| self.marker(row * cells.len() + index, &cells[index])).collect::<Vec<_>>().join(", ")
             };
-            format!("INSERT INTO {table} ({}) VALUES ({})", names.join(", "), (0..rows).map(row).collect::<Vec<_>>().join("), ("))
+            // A copy has the source's values, also in an identity column.
+            let overriding = if operation.is_defined && self == Self::Postgres { " OVERRIDING SYSTEM VALUE" } else { "" };
+            format!(
+                "INSERT INTO {table} ({}){overriding} VALUES ({})",
+                names.join(", "),
+                (0..rows).map(row).collect::<Vec<_>>().join("), (")
+            )
         };
         // A row that has only a key still needs an assignment.
         let assignments = |new_value: fn(&String) -> String| {
@@ -68,6 +74,9 @@ impl Dialect {
         };
         Ok(match (action, self) {
             (Action::Insert, _) => insert(),
+            (Action::Upsert, Self::Postgres) if operation.is_defined && values.is_empty() => {
+                format!("{} ON CONFLICT ({}) DO NOTHING", insert(), key.join(", "))
+            }
             (Action::Upsert, Self::Postgres) => {
                 format!("{} ON CONFLICT ({}) DO UPDATE SET {}", insert(), key.join(", "), assignments(|name| format!("EXCLUDED.{name}")))
             }
@@ -117,18 +126,20 @@ impl Dialect {
     /// `key_collation` is that of the text columns in the key.
     pub(super) fn create_table(self, target: &Target, cells: &[Cell], key_collation: Option<&str>) -> Result<String> {
         let (key, others): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.in_key);
-        let mut parts = Vec::new();
-        let text_key = format!("VARCHAR({})", mysql_text_key_length(&key));
-        let collation = key_collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-        for cell in key.iter().chain(&others) {
-            let column = self.column(cell)?;
-            parts.push(column.strip_suffix(MYSQL_TEXT_KEY).map_or_else(|| column.clone(), |name| format!("{name}{text_key}{collation}")));
-        }
+        let mut parts = key.iter().chain(&others).map(|cell| self.definition(cell, &key, key_collation)).collect::<Result<Vec<_>>>()?;
         let key = key.iter().map(|cell| self.quote(&cell.column)).collect::<Result<Vec<_>>>()?;
         parts.extend((!key.is_empty()).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
         // A binary collation keeps keys apart that differ in case or accents.
         let options = if self == Self::MySql { " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin" } else { "" };
         Ok(format!("CREATE TABLE IF NOT EXISTS {} ({}){options}", self.table(target)?, parts.join(", ")))
+    }
+
+    /// The name and the type of `cell` in a table with the columns `key`.
+    pub(super) fn definition(self, cell: &Cell, key: &[&Cell], key_collation: Option<&str>) -> Result<String> {
+        let column = self.column(cell)?;
+        let Some(name) = column.strip_suffix(MYSQL_TEXT_KEY) else { return Ok(column) };
+        let collation = key_collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+        Ok(format!("{name}VARCHAR({}){collation}", mysql_text_key_length(key)))
     }
 
     pub(super) fn add_columns(self, target: &Target, added: &[NewColumn], has_defaults: bool) -> Result<String> {

@@ -1,15 +1,19 @@
 //! Finds, creates and extends the tables that the sink writes to, and checks that they hold each value and key.
 
+mod publication;
 mod replacement;
+mod search_index;
+mod staging;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_connect_api::support::{Alteration, EarlierValue, OutputVersion};
+use milena_connect_api::support::{Alteration, EarlierValue, Outlook, OutputVersion};
 use milena_connect_api::{Error, ErrorKind, Result, Schema};
 
 pub(super) use self::replacement::require_empty;
+pub(crate) use self::staging::{discard_stage, stage_of};
 use super::LOG_TARGET;
 use super::catalog::{Description, Keys, UniqueIndex};
 use super::column::{Capacity, Column};
@@ -42,6 +46,8 @@ const WIDENED_FLOATS: Alteration = Alteration {
 pub(super) struct Tables {
     /// The tables written so far, by the name that their records ask for.
     known: BTreeMap<Target, Table>,
+    /// The tables without a key that have been given an index, if they can have one.
+    indexed: BTreeSet<Target>,
     pub(super) outdated: Arc<Outdated>,
 }
 
@@ -95,6 +101,9 @@ impl Tables {
             table.refresh(connection).await?;
             // A column or the whole table may be gone.
             return Box::pin(self.bind(connection, settings, operation)).await;
+        }
+        if operation.action == Action::Remove && operation.is_defined && self.indexed.insert(operation.target.clone()) {
+            table.create_search_index(connection, &operation.cells).await?;
         }
         operation.target.clone_from(&table.name);
         operation.may_collide = table.may_collide(&operation)?;
@@ -328,7 +337,7 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
         }
         if table.columns.is_empty() && operation.is_defined {
             // With only its later rows, it would pass for a copy.
-            outdated.add(&table.name.unquoted(), "the table was dropped in the copy; have it copied again");
+            outdated.add(&table.name.unquoted(), "the table was dropped in the copy", Outlook::NeedsRepair);
             return Ok(None);
         }
         if table.columns.is_empty()

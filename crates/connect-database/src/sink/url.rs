@@ -51,6 +51,7 @@ const LIMITED: &[ForeignOption] = &[
     ForeignOption::refused("trustcertificatekeystore*", "name a PEM file in serverSslCert"),
 ];
 
+#[derive(Clone)]
 pub(crate) struct Url {
     pub(crate) dialect: Dialect,
     pub(crate) endpoint: Endpoint,
@@ -62,7 +63,13 @@ pub(crate) struct Url {
 
 impl Url {
     pub(crate) fn parse(vendor: Vendor, config: &Config) -> Result<Self> {
-        let malformed = || invalid("expected jdbc:postgresql://host:port/database with one host, or the same with mysql or mariadb");
+        let form = "expected jdbc:postgresql://host:port/database with one host, or the same with mysql or mariadb";
+        Self::parse_in(vendor, config, form).map_err(|error| error.context("invalid connection.url"))
+    }
+
+    /// Its errors do not name the option. `form` is the one for a malformed URL.
+    pub(crate) fn parse_in(vendor: Vendor, config: &Config, form: &str) -> Result<Self> {
+        let malformed = || Error::config(form);
         let text = config.string("connection.url")?.strip_prefix("jdbc:").ok_or_else(malformed)?;
         let (address, query) = text.split_once('?').unwrap_or((text, ""));
         let uri: Uri = address.parse().map_err(|_| malformed())?;
@@ -100,7 +107,7 @@ impl Url {
             (Some(certificate), Some(key)) if endpoint.tls != TlsMode::Disable => {
                 Some(Identity { certificate: certificate.to_owned(), key: key.to_owned() })
             }
-            _ => return Err(invalid("a client certificate needs sslcert, sslkey, and an sslmode with TLS")),
+            _ => return Err(Error::config("a client certificate needs sslcert, sslkey, and an sslmode with TLS")),
         };
         Ok(Self { dialect, endpoint: endpoint.checked(roots_parameter)?, session: session(&parameters)?, parameters })
     }
@@ -132,12 +139,12 @@ fn parameters(vendor: Vendor, dialect: Dialect, config: &Config, query: &str) ->
     for (index, (name, value)) in form_urlencoded::parse(query.as_bytes()).enumerate() {
         // The name could be the rest of a password with an ampersand.
         if !is_known(&name.to_ascii_lowercase()) {
-            return Err(invalid(format_args!("its parameter number {} is not supported for this database; remove it", index + 1)));
+            return Err(Error::config(format_args!("its parameter number {} is not supported for this database; remove it", index + 1)));
         }
         parameters.insert(name.to_ascii_lowercase(), value.into_owned());
     }
     let parameters = Config::new(parameters, &[]);
-    ForeignOption::problems(&parameters, &[LIMITED]).first().map_or(Ok(parameters), |problem| Err(invalid(&problem.message)))
+    ForeignOption::problems(&parameters, &[LIMITED]).first().map_or(Ok(parameters), |problem| Err(Error::config(&problem.message)))
 }
 
 /// `sslmode` overrides the older parameters, each of which means what it does to its driver.
@@ -145,7 +152,7 @@ fn tls_mode(is_mariadb: bool, parameters: &Config) -> Result<TlsMode> {
     let trusts_any = parameters.is("sslfactory", NON_VALIDATING) || parameters.flag("trustservercertificate");
     let asks_for_tls = parameters.exact("ssl").is_some_and(|_| !parameters.is("ssl", "false")) || is_mariadb && parameters.flag("usessl");
     Ok(match parameters.get("sslmode") {
-        Some(mode) => TlsMode::parse(mode).ok_or_else(|| invalid("unknown TLS mode"))?,
+        Some(mode) => TlsMode::parse(mode).ok_or_else(|| Error::config("unknown TLS mode"))?,
         None if asks_for_tls && trusts_any => TlsMode::Require,
         None if asks_for_tls => TlsMode::VerifyFull,
         None if parameters.is("usessl", "false") => TlsMode::Disable,
@@ -160,7 +167,8 @@ fn session(parameters: &Config) -> Result<Vec<(String, String)>> {
     let mut options = parameters.get("options").unwrap_or_default().split_whitespace();
     while let Some(word) = options.next() {
         let assignment = if word == "-c" { options.next() } else { word.strip_prefix("-c").or(word.strip_prefix("--")) };
-        assignments.push(assignment.filter(|text| !text.contains('\\')).ok_or_else(|| invalid("options must be a list of -c name=value"))?);
+        assignments
+            .push(assignment.filter(|text| !text.contains('\\')).ok_or_else(|| Error::config("options must be a list of -c name=value"))?);
     }
     let mut is_quoted = false;
     let variables = parameters.get("sessionvariables").unwrap_or_default().split(|character| {
@@ -169,10 +177,10 @@ fn session(parameters: &Config) -> Result<Vec<(String, String)>> {
     });
     let mut session = Vec::new();
     for assignment in assignments.into_iter().chain(variables.filter(|text| !text.is_empty())) {
-        let (name, value) = assignment.split_once('=').ok_or_else(|| invalid("a session variable has no value"))?;
+        let (name, value) = assignment.split_once('=').ok_or_else(|| Error::config("a session variable has no value"))?;
         let name = name.trim().to_ascii_lowercase().replace('-', "_");
         if let Some(fixed) = FIXED_VARIABLES.iter().find(|fixed| name.starts_with(**fixed)) {
-            return Err(invalid(format_args!("the connector sets {fixed} itself; remove that session variable")));
+            return Err(Error::config(format_args!("the connector sets {fixed} itself; remove that session variable")));
         }
         session.push((name, value.trim().trim_matches('\'').to_owned()));
     }
@@ -180,8 +188,4 @@ fn session(parameters: &Config) -> Result<Vec<(String, String)>> {
         session.extend(parameters.get(parameter).map(|value| (name.to_owned(), value.to_owned())));
     }
     Ok(session)
-}
-
-fn invalid(reason: impl std::fmt::Display) -> Error {
-    Error::config(format_args!("invalid connection.url: {reason}"))
 }

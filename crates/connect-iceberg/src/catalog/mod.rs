@@ -4,6 +4,7 @@ mod auth;
 mod bucket;
 mod http;
 mod rest;
+pub(crate) mod stage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct Table {
     pub(crate) name: TableName,
     pub(crate) metadata: Metadata,
     pub(crate) storage: Arc<Storage>,
-    /// In the bucket catalog, the number of the metadata file and its content.
+    /// In the bucket catalog and in a stage, the number of the metadata file and its content.
     version: Option<(u64, Json)>,
 }
 

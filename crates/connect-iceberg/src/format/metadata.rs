@@ -91,6 +91,7 @@ pub(crate) enum Update {
     /// Both at once, for a snapshot whose files have that schema.
     Migration(Schema, Snapshot, Properties),
     RemoveSnapshots(Vec<i64>),
+    Properties(Properties),
 }
 
 impl Metadata {
@@ -219,6 +220,9 @@ impl Update {
                 json["last-sequence-number"] = snapshot.sequence_number.into();
                 json["current-snapshot-id"] = snapshot.snapshot_id.into();
                 json["refs"][MAIN] = base.main_at(snapshot.snapshot_id);
+                Self::Properties(properties.clone()).apply(base, json);
+            }
+            Self::Properties(properties) => {
                 for (name, value) in properties {
                     json["properties"][name] = value.as_str().into();
                 }
@@ -265,6 +269,10 @@ impl Update {
                 main["ref-name"] = MAIN.into();
                 updates.extend([json!({ "action": "add-snapshot", "snapshot": snapshot }), main]);
                 updates.extend((!properties.is_empty()).then(|| json!({ "action": "set-properties", "updates": properties })));
+            }
+            Self::Properties(properties) => {
+                requirements.push(at(MAIN, base.head_id()));
+                updates.push(json!({ "action": "set-properties", "updates": properties }));
             }
             Self::RemoveSnapshots(ids) => {
                 requirements.extend(base.refs.iter().map(|(name, reference)| at(name, Some(reference.snapshot_id))));

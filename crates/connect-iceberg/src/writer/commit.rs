@@ -24,6 +24,10 @@ impl TableWriter {
     /// After an error, the writer must be dropped.
     pub(crate) async fn commit(&mut self) -> Result<()> {
         self.check_certain()?;
+        self.commit_certain().await
+    }
+
+    pub(super) async fn commit_certain(&mut self) -> Result<()> {
         self.anchor_idle_partitions();
         // The credentials of the last load may have expired.
         self.refresh().await?;

@@ -7,6 +7,7 @@ use milena_connect_api::support::PartitionState;
 use tokio::time::Instant;
 
 use super::job::Restarts;
+use super::troubles::Trouble;
 use crate::{Config, Error, ErrorKind, Key, Kind, Result, TopicPartition};
 
 pub(crate) const SKIP_RECORDS: Key =
@@ -25,7 +26,7 @@ pub(crate) struct Halts {
 struct Halt {
     /// The record that has failed. `None` if the partition cannot be read.
     offset: Option<i64>,
-    cause: String,
+    trouble: Trouble,
     restarts: Restarts,
     phase: Phase,
 }
@@ -44,11 +45,11 @@ pub(crate) fn parse_partition(text: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, index.parse().ok()?))
 }
 
-/// The message of `error`, and how to skip the record at `offset` if it is at fault.
-pub(super) fn with_remedy(partition: &TopicPartition, offset: Option<i64>, error: &Error) -> String {
+/// Adds how to skip the record at `offset`, if it is at fault.
+pub(super) fn with_remedy(partition: &TopicPartition, offset: Option<i64>, error: Error) -> Error {
     match offset.filter(|_| error.kind() == ErrorKind::Data && !error.is_recurring()) {
-        Some(offset) => format!("{error}; to skip the record, add {partition}@{offset} to {}", SKIP_RECORDS.name),
-        None => error.to_string(),
+        Some(offset) => error.with_remedy(format!("to skip the record, add {partition}@{offset} to {}", SKIP_RECORDS.name)),
+        None => error,
     }
 }
 
@@ -73,14 +74,12 @@ impl Halts {
     pub(crate) fn halt(&mut self, partition: &TopicPartition, offset: Option<i64>, error: &Error, kind: ErrorKind) {
         let earlier = self.stopped.remove(partition).filter(|halt| halt.offset == offset);
         let mut restarts = earlier.map_or_else(|| Restarts::new(&self.config), |halt| halt.restarts);
-        let delay = restarts.after(kind, Duration::ZERO);
-        let mut cause = self.config.redact(&with_remedy(partition, offset, error));
-        if delay.is_none() {
-            cause.push_str(&format!("; {}; restart the task manually", super::GIVEN_UP));
-        }
-        tracing::error!(%partition, offset, cause, retry_in = ?delay, "partition_stopped");
+        let delay = restarts.after(kind, Duration::ZERO).map(|delay| delay.max(error.rest()));
+        let error = with_remedy(partition, offset, error.clone()).redacted(&self.config);
+        let trouble = Trouble { partition: Some(partition.clone()), is_given_up: delay.is_none(), ..Trouble::new(error) };
+        tracing::error!(%partition, offset, cause = cause(&trouble), retry_in = ?delay, "partition_stopped");
         let phase = delay.map_or(Phase::Abandoned, |delay| Phase::WaitingUntil(Instant::now() + delay));
-        self.stopped.insert(partition.clone(), Halt { offset, cause, restarts, phase });
+        self.stopped.insert(partition.clone(), Halt { offset, trouble, restarts, phase });
     }
 
     /// The partitions to resume for another try.
@@ -117,8 +116,16 @@ impl Halts {
         self.stopped.remove(partition);
     }
 
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        self.stopped.values().map(|halt| halt.trouble.clone()).collect()
+    }
+
     pub(crate) fn state(&self, partition: &TopicPartition) -> PartitionState {
-        let stopped = self.stopped.get(partition).map(|halt| halt.cause.clone());
+        let stopped = self.stopped.get(partition).map(|halt| cause(&halt.trouble));
         PartitionState { topic: partition.topic().to_owned(), partition: Some(partition.partition()), lag: None, stopped }
     }
+}
+
+fn cause(Trouble { error, is_given_up, .. }: &Trouble) -> String {
+    if *is_given_up { format!("{error}; {}; restart the task manually", super::GIVEN_UP) } else { error.to_string() }
 }

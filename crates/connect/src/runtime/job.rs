@@ -8,12 +8,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use milena_connect_api::support::{OutputVersion, PartitionState};
+use milena_connect_api::support::{OutdatedTable, OutputVersion, PartitionState};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::metrics::JobMetrics;
 use super::setup::{RESTART, Setup};
+use super::troubles::{Trouble, Troubles};
 use super::{Shared, planning, sink_task, source_task};
 use crate::plugins::Role;
 use crate::storage::Job;
@@ -206,9 +207,9 @@ impl JobContext {
     /// Names the outdated tables in the status. The tools tell these lines from a failure by their first words.
     pub(super) fn report_outdated(&self, config: &Config) {
         let tables = self.metrics.reported.outdated_tables();
+        let reason = |table: &OutdatedTable| config.redact(&format!("{}; {}", table.cause, table.outlook));
         let listed = tables.iter().take(MAX_OUTDATED_TABLES);
-        let mut lines =
-            Vec::from_iter(listed.map(|it| format!("out of date: {}: {:.500}", it.table.escape_debug(), config.redact(&it.reason))));
+        let mut lines = Vec::from_iter(listed.map(|it| format!("out of date: {}: {:.500}", it.table.escape_debug(), reason(it))));
         if tables.len() > lines.len() {
             lines.push(format!("and {} more tables", tables.len() - lines.len()));
         }
@@ -223,6 +224,7 @@ impl JobContext {
     pub(super) fn report_stall(&self, config: &Config, failure: Option<String>) {
         let cause = failure.map(|failure| config.redact(&failure).chars().take(MAX_TRACE_CHARS).collect::<String>());
         let trace = cause.as_ref().map(|cause| format!("{cause}\nthe task's client keeps trying"));
+        self.metrics.troubles().stall = cause.as_ref().map(|cause| Trouble::new(Error::retriable(cause)));
         let earlier = std::mem::replace(&mut *self.stall(), trace.clone());
         match (&earlier, cause) {
             (None, Some(cause)) => tracing::warn!(cause, "task_stalled"),
@@ -247,6 +249,7 @@ impl JobContext {
     pub(super) fn on_retry(&self, cause: &str, delay: Duration) {
         let cause: String = cause.chars().take(MAX_TRACE_CHARS).collect();
         let trace = format!("{cause}\nthe task tries again, within errors.retry.timeout");
+        self.metrics.troubles().failure = Some(Trouble::new(Error::retriable(&cause)));
         let is_new = self.retry_trace().as_ref() != Some(&trace);
         *self.setback() = Some(Setback { trace, retried_at: Instant::now() + delay, is_outage: true });
         if is_new {
@@ -258,6 +261,7 @@ impl JobContext {
     pub(super) fn on_progress(&self) {
         let has_recovered = self.abandoned().is_empty() && self.setback().take().is_some();
         if has_recovered {
+            self.metrics.troubles().failure = None;
             self.refresh_trace();
         }
     }
@@ -295,7 +299,10 @@ impl JobContext {
             }
             self.metrics.failures.add(1);
             *self.stall() = None;
-            let Some(next) = restarts.after(error.kind(), started.elapsed()) else {
+            let next = restarts.after(error.kind(), started.elapsed()).map(|next| next.max(error.rest()));
+            let failure = Trouble { is_given_up: next.is_none(), ..Trouble::new(error.clone()) };
+            *self.metrics.troubles() = Troubles { failure: Some(failure), ..Troubles::default() };
+            let Some(next) = next else {
                 tracing::error!(cause, "job_failed");
                 return self.report_with(State::Failed, Some(format!("{cause}\n{}; restart it manually", super::GIVEN_UP)));
             };
@@ -334,7 +341,7 @@ impl JobContext {
         });
         // A blocking call, such as a read from standard input, must not hold up the restart.
         runtime.shutdown_background();
-        result.map_err(|error| Error::new(error.kind(), setup.config.redact(&error.to_string())))
+        result.map_err(|error| error.redacted(&setup.config))
     }
 
     async fn run(&self, setup: &Setup) -> Result<()> {

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use milena_connect_api::support::PartitionState;
 use milena_http::prometheus::{label, write_family, write_sample};
 
+use super::troubles::Troubles;
 use super::{Health, Shared};
+use crate::SinkOffsets;
 use crate::storage::Job;
 use crate::storage::statuses::State;
 
@@ -30,6 +32,8 @@ pub(crate) struct Metrics {
     pub(super) rebalances: Metric,
     /// Jobs whose last commit may have failed. It is not exported, because it matters when the worker ends.
     pub(super) failed_stops: Metric,
+    /// In `milena copy`, the Unix time as of which all tables are current. It is 0 and not exported while that is unknown.
+    copy_current_at: Metric,
     /// An entry lasts as long as its job is assigned to this worker.
     jobs: Mutex<BTreeMap<Job, Weak<JobMetrics>>>,
 }
@@ -49,8 +53,9 @@ pub(super) struct JobMetrics {
     pub(super) lag: Metric,
     /// 1 while a sink has partitions, and its lag is known to be 0 in each.
     pub(super) is_at_end: Metric,
-    /// 1 while a sink has committed all that it has taken, or a source has no record in an open transaction.
-    pub(super) is_committed: Metric,
+    /// For a sink, the offsets before which it has flushed every record.
+    applied: Mutex<SinkOffsets>,
+    troubles: Mutex<Troubles>,
     partitions: Mutex<Vec<PartitionState>>,
 }
 
@@ -74,27 +79,33 @@ impl Metrics {
         self.running().iter().any(|(_, job)| job.reported.value("table_writes_failing") == Some(1))
     }
 
-    /// Sums up a worker that runs one capture connector and its sink.
-    #[cfg(feature = "copy")]
-    pub(crate) fn copy_progress(&self, sink: &str) -> crate::copy::Progress {
-        let mut progress = crate::copy::Progress::default();
-        let mut applied_topics = 0;
-        for (job, metrics) in self.running().into_iter().filter(|(job, _)| job.task.is_some()) {
-            progress.outdated.extend(metrics.reported.outdated_tables());
-            if job.connector != sink {
-                progress.tables = metrics.reported.value("capture_tables");
+    /// The failures of all jobs, each with its connector's name.
+    #[cfg(feature = "iceberg")]
+    pub(crate) fn troubles(&self) -> Vec<(String, super::troubles::Trouble)> {
+        let of_job = |(job, metrics): (Job, Arc<JobMetrics>)| {
+            let troubles = metrics.troubles().clone();
+            troubles.into_list().into_iter().map(move |trouble| (job.connector.clone(), trouble))
+        };
+        self.running().into_iter().flat_map(of_job).collect()
+    }
 
-                progress.delay_ms = metrics.reported.value("capture_lag_milliseconds").unwrap_or_default();
-                progress.sent = metrics.records_written.get();
-                progress.is_sent = metrics.is_committed.get() == 1;
-            } else if metrics.is_at_end.get() == 1 && metrics.is_committed.get() == 1 {
-                applied_topics += metrics.partitions.lock().unwrap_or_else(PoisonError::into_inner).len();
-            } else {
-                progress.backlog += metrics.lag.get();
-            }
+    /// What the tasks of `connector` have done so far.
+    #[cfg(feature = "copy")]
+    pub(crate) fn work_of(&self, connector: &str) -> crate::copy::Work {
+        let mut work = crate::copy::Work::default();
+        for (_, metrics) in self.running().into_iter().filter(|(job, _)| job.connector == connector && job.task.is_some()) {
+            work.checkpoint = metrics.reported.checkpoint();
+            // A sink names a table before it passes the records that it could not write.
+            work.applied.extend(metrics.applied.lock().unwrap_or_else(PoisonError::into_inner).clone());
+            work.outdated.extend(metrics.reported.outdated_tables());
+            work.written += metrics.records_written.get();
         }
-        progress.applied_topics = applied_topics;
-        progress
+        work
+    }
+
+    #[cfg(feature = "copy")]
+    pub(crate) fn set_copy_current_at(&self, time_ms: i64) {
+        self.copy_current_at.set(u64::try_from(time_ms / 1000).unwrap_or(0));
     }
 
     pub(super) fn register(&self, job: &Job) -> Arc<JobMetrics> {
@@ -111,6 +122,14 @@ impl Metrics {
 }
 
 impl JobMetrics {
+    pub(super) fn troubles(&self) -> MutexGuard<'_, Troubles> {
+        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_applied(&self, applied: SinkOffsets) {
+        *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = applied;
+    }
+
     pub(super) fn set_partitions(&self, partitions: Vec<PartitionState>) {
         *self.partitions.lock().unwrap_or_else(PoisonError::into_inner) = partitions;
     }
@@ -175,6 +194,13 @@ fn collect(shared: &Shared, mut family: impl FnMut(&str, &str, Vec<(String, u64)
     let single = |value| vec![(String::new(), value)];
     family("rebalances_total", "Assignments that the worker has received.", single(shared.metrics.rebalances.get()));
     family("connectors", "Connectors of the whole group.", single(shared.configs.read(|state| state.connectors.len() as u64)));
+    if let time @ 1.. = shared.metrics.copy_current_at.get() {
+        family(
+            "copy_up_to_date_timestamp_seconds",
+            "The target has every change that the source had committed by this time.",
+            single(time),
+        );
+    }
     let statuses = shared.local.borrow().clone();
     let states = statuses
         .iter()

@@ -31,9 +31,10 @@ pub(crate) mod setup;
 mod sink_task;
 mod source_metrics;
 mod source_task;
-mod stamp;
+pub(crate) mod stamp;
 pub(crate) mod supervisor;
 mod topic_creation;
+pub(crate) mod troubles;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -50,7 +51,7 @@ use crate::storage::statuses::{State, Status, StatusState};
 use crate::storage::{Job, Log};
 
 /// In the status of a job or partition that is not retried any more.
-pub(crate) const GIVEN_UP: &str = "errors.restart.max.attempts is used up";
+const GIVEN_UP: &str = "errors.restart.max.attempts is used up";
 
 /// The version of the worker and of its plugins.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");

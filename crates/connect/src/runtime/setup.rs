@@ -138,7 +138,7 @@ impl Setup {
 
     /// Where a source's offsets are stored. A transaction cannot span clusters, so a transactional connector that writes to another
     /// cluster keeps its offsets there.
-    pub(super) async fn offset_store(&self, shared: &Shared) -> Result<OffsetStore> {
+    pub(crate) async fn offset_store(&self, shared: &Shared) -> Result<OffsetStore> {
         let (settings, mut clients) = (&shared.settings, self.clients(shared, |defaults| defaults)?);
         let address = clients.producer.get("bootstrap.servers").unwrap_or_default().to_owned();
         let elsewhere = address != settings.brokers && Some(address.as_str()) != settings.config.get("bootstrap.servers");

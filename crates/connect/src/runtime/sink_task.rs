@@ -210,7 +210,8 @@ impl<'a> SinkTask<'a> {
         self.context.metrics.lag.set(lag.unsigned_abs());
         let is_at_end = !assignment.is_empty() && assignment.iter().all(|partition| self.consumer.current_lag(partition) == Some(0));
         self.context.metrics.is_at_end.set(u64::from(is_at_end));
-        self.context.metrics.is_committed.set(u64::from(self.consumed == self.committed));
+        self.context.metrics.set_applied(self.applied());
+        self.context.metrics.troubles().halts = self.halts.troubles();
         // Between two assignments, the task has no partitions.
         self.context.abandoned().retain(|partition, _| assignment.is_empty() || assignment.contains(partition));
         if is_at_end && self.consumed == self.committed {
@@ -225,6 +226,15 @@ impl<'a> SinkTask<'a> {
             self.context.report_partitions(assignment.iter().map(|partition| self.halts.state(partition)).collect());
         }
         Ok(())
+    }
+
+    /// The offsets before which the sink has flushed every record. A position also passes markers and aborted records.
+    fn applied(&self) -> SinkOffsets {
+        let mut applied = self.durable.clone();
+        let positions =
+            self.consumer.positions().into_iter().filter(|(partition, _)| self.consumed.get(partition) == self.durable.get(partition));
+        applied.extend(positions.map(|(partition, position)| (partition, position.offset)));
+        applied
     }
 
     async fn on_rebalance(&mut self, rebalance: &Rebalance) -> Result<()> {

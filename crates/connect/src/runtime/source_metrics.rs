@@ -21,6 +21,11 @@ impl Reported {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|metrics| metrics.outdated_tables()).unwrap_or_default()
     }
 
+    #[cfg(feature = "copy")]
+    pub(super) fn checkpoint(&self) -> Option<milena_connect_api::support::Checkpoint> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.checkpoint()
+    }
+
     pub(super) fn set(&self, metrics: Option<Arc<dyn SourceMetrics>>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = metrics;
     }

@@ -173,9 +173,6 @@ impl<'a> SourceTask<'a> {
             }
             let Some(batch) = context.unless_stopped(self.poll()).await else { return Ok(()) };
             let SourceBatch { records, offsets, commit, incomplete, .. } = batch?;
-            if !records.is_empty() {
-                context.metrics.is_committed.set(0);
-            }
             if !records.is_empty() || !offsets.is_empty() {
                 self.send(records, offsets).await?;
                 self.incomplete = incomplete && self.in_transaction;
@@ -325,7 +322,6 @@ impl<'a> SourceTask<'a> {
                 Err(error) if self.isolates => return self.roll_back(error).await,
                 committed => committed?,
             }
-            self.context.metrics.is_committed.set(1);
             self.in_transaction = false;
             self.acknowledge(0).await?;
         } else {

@@ -59,6 +59,20 @@ impl Stamp {
     }
 }
 
+/// What a sink of `group` would be told about `partition`, whose offset is `committed`.
+#[cfg(feature = "copy")]
+pub(crate) fn assignment(group: &str, partition: TopicPartition, committed: &GroupOffset) -> milena_connect_api::support::Assignment {
+    let topic = Stamp::parse(&committed.metadata).and_then(|stamp| stamp.topic);
+    milena_connect_api::support::Assignment {
+        partition,
+        topic_id: topic.map(|(_, id)| id),
+        cluster: topic.map_or(0, |(cluster, _)| cluster),
+        group: group.to_owned(),
+        committed: Some(committed.offset),
+        note: Stamp::note(&committed.metadata).map(str::to_owned),
+    }
+}
+
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.topic.map(|(cluster, id)| format!(" topic={cluster:x}/{id}")).unwrap_or_default();

@@ -1,17 +1,29 @@
 //! What `milena copy` does: it runs, verifies, removes or prints a copy.
 
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use milena_connect::copy::{Comparison, Plan, Running, Verdict, topics_to_discard};
+use milena_connect::copy::{Comparison, Discards, Ending, Finding, Plan, Running, Verdict, wall_clock_ms};
 use milena_connect::{Error, Json, json};
 
 use super::Arguments;
 use super::options::{SOURCE_PASSWORD, Setup, TARGET_PASSWORD};
-use super::progress::{Reporter, counted};
+use super::progress::{Reporter, counted, up_to_date};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// With `--to-end`, how long a problem may last. An outage gets the time of a restart, and another failure that of its first retries.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Why a worker has ended without an error.
+enum Stop {
+    Signal,
+    /// The target has lost rows of these topics.
+    Loss(Vec<String>),
+    /// With `--to-end`.
+    Reached,
+}
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let filter = arguments.log.start()?;
@@ -37,30 +49,38 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 fn keep_current(setup: &Setup, arguments: &Arguments) -> anyhow::Result<()> {
+    let goal_ms = arguments.to_end.then(wall_clock_ms);
     let mut lost = Vec::new();
     loop {
-        lost = run_until_loss(setup, arguments, lost)?;
-        if lost.is_empty() {
-            return Ok(());
+        match run_worker(setup, arguments, lost, goal_ms)? {
+            Stop::Signal if arguments.to_end => anyhow::bail!("the copy was stopped before it had reached the end"),
+            Stop::Signal => return Ok(()),
+            Stop::Reached => break,
+            Stop::Loss(topics) => lost = topics,
         }
-        say("A table was dropped in the target. It is copied again if the source has it.");
+        say("A table was dropped in the target, or restored from a backup. It is copied again if the source has it.");
     }
+    if setup.databases.has_slot() {
+        say(&format!(
+            "The replication slot {} remains, and keeps the source's log until you resume the copy or --remove it.",
+            setup.plan.name
+        ));
+    }
+    Ok(())
 }
 
-/// Returns the topics of the tables that were dropped in the target, or none after a signal. `discarded` are those of the previous call.
-fn run_until_loss(setup: &Setup, arguments: &Arguments, mut discarded: Vec<String>) -> anyhow::Result<Vec<String>> {
+/// `lost` are the topics that have ended the previous call.
+fn run_worker(setup: &Setup, arguments: &Arguments, lost: Vec<String>, goal_ms: Option<i64>) -> anyhow::Result<Stop> {
     let Setup { plan, databases, route, directory } = setup;
-    let is_first = discarded.is_empty();
+    let is_first = lost.is_empty();
     let start = async {
         let notes = if is_first { databases.check().await? } else { Vec::new() };
-
         if let Some(directory) = directory.as_ref().filter(|directory| !directory.is_dir()) {
             std::fs::create_dir(directory).map_err(|error| Error::file(directory, error))?;
         }
-        let tables = plan.survey(databases).await?;
-        discarded.extend(topics_to_discard(&tables, if is_first { &arguments.again } else { &[] })?);
+        let discards = Discards { patterns: if is_first { arguments.again.clone() } else { Vec::new() }, topics: lost };
         let listener = arguments.metrics_listener.as_ref().map(|address| format!("http://{address}"));
-        let running = plan.clone().start(tables, discarded, listener).await?;
+        let running = plan.clone().start(databases, discards, listener).await?;
         if is_first {
             say(&format!("Copying {route} under the name {}. Ctrl-C stops it, and the same command resumes.", plan.name));
             say("It copies rows and primary keys, but no other indexes, constraints, defaults, sequences or views.");
@@ -68,24 +88,44 @@ fn run_until_loss(setup: &Setup, arguments: &Arguments, mut discarded: Vec<Strin
         notes.iter().for_each(|note| say(note));
         Ok(running)
     };
-    let mut lost = Vec::new();
-    let watch = async |running: &Running| {
-        let mut reporter = Reporter::default();
-        loop {
-            if let Ok(error) = tokio::time::timeout(PROGRESS_INTERVAL, running.failure()).await {
-                let flags = "--source-option sets an option of capture for all tables, and --exclude leaves a table out.";
-                return Err(Error::failed(format_args!("{error}\n{flags}")));
-            }
-            let progress = running.progress().await;
-            lost = Box::pin(running.lost_topics(&progress, databases)).await.unwrap_or_default();
-            if !lost.is_empty() {
-                return Ok(());
-            }
-            reporter.lines(progress).iter().for_each(|line| say(line));
-        }
-    };
+    let mut stop = Stop::Signal;
+    let watch = async |running: &Running| Box::pin(report(running, setup, goal_ms)).await.map(|reason| stop = reason);
     crate::connect::worker::serve(Box::pin(start), watch, Running::stop)?;
-    Ok(lost)
+    Ok(stop)
+}
+
+/// Prints the progress until the worker has to stop.
+async fn report(running: &Running, setup: &Setup, goal_ms: Option<i64>) -> milena_connect::Result<Stop> {
+    let mut watch = running.watch(&setup.databases)?;
+    let mut reporter = Reporter::new(setup.databases.has_slot());
+    let mut blocked_since = None;
+    let started = Instant::now();
+    loop {
+        if let Ok(error) = tokio::time::timeout(PROGRESS_INTERVAL, running.failure()).await {
+            let flags = "--source-option sets an option of capture for all tables, and --exclude leaves a table out.";
+            return Err(Error::failed(format_args!("{error}\n{flags}")));
+        }
+        let status = match watch.measure().await {
+            Finding::Lost(topics) => return Ok(Stop::Loss(topics)),
+            Finding::Status(status) => status,
+        };
+        match goal_ms.map_or(Ending::Pending, |goal_ms| status.ending(goal_ms)) {
+            Ending::Reached => {
+                say(&up_to_date(&status));
+                return Ok(Stop::Reached);
+            }
+            Ending::Pending => blocked_since = None,
+            Ending::Blocked { tables, is_outage } => {
+                let limit = if is_outage { OUTAGE_TIMEOUT } else { FAILURE_TIMEOUT };
+                if blocked_since.get_or_insert_with(Instant::now).elapsed() >= limit {
+                    let names = if tables.is_empty() { "all tables".to_owned() } else { tables.join(", ") };
+                    return Err(Error::failed(format_args!("the problems above need an operator; not up to date: {}", escaped(&names))));
+                }
+            }
+        }
+        // With a goal, "Up to date" is the last line.
+        reporter.lines(&status, started.elapsed(), goal_ms.is_some()).iter().for_each(|line| say(line));
+    }
 }
 
 async fn verify(setup: &Setup) -> anyhow::Result<()> {
@@ -123,8 +163,12 @@ fn configuration(plan: &Plan) -> Json {
     json!(bodies)
 }
 
-/// Names and values must not reach the terminal as control sequences. A closed output must not stop the copy.
+/// A closed output must not stop the copy.
 fn say(line: &str) {
-    let escaped = line.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() });
-    let _ = writeln!(std::io::stdout(), "{}", String::from_iter(escaped));
+    let _ = writeln!(std::io::stdout(), "{}", escaped(line));
+}
+
+/// Names and values must not reach the terminal as control sequences.
+fn escaped(text: &str) -> String {
+    text.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }

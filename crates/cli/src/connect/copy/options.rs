@@ -1,6 +1,7 @@
 //! The options of the worker and of the two connectors that `milena copy` runs.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use milena_connect::Properties;
@@ -14,6 +15,7 @@ pub(super) const TARGET_PASSWORD: &str = "MILENA_TARGET_PASSWORD";
 /// The largest change, with its old row and its schema.
 const MAX_RECORD_BYTES: &str = "67108864";
 const SEGMENT_BYTES: &str = "134217728";
+const COMMIT_INTERVAL: &str = "iceberg.control.commit.interval-ms";
 
 const BOTH: [(&str, &str); 4] = [
     ("key.converter", "JsonConverter"),
@@ -85,7 +87,7 @@ impl Setup {
         capture.extend(properties(&[&BOTH[..], &CAPTURE, if arguments.print_config { &[] } else { &EMBEDDED_CAPTURE }].concat()));
         capture.insert("name".to_owned(), format!("{name}-source"));
         // A copy of a copy would otherwise overwrite its own ledger.
-        let excluded = [&arguments.exclude[..], &["milena_copies".to_owned()]].concat();
+        let excluded = [&arguments.exclude[..], &["milena_copies".to_owned(), "milena_stage_[0-9a-f]+(_old)?".to_owned()]].concat();
         match arguments.tables.is_empty() {
             true => capture.insert("table.exclude.list".to_owned(), qualified(&excluded).join(",")),
             false => capture.insert("table.include.list".to_owned(), qualified(&arguments.tables).join(",")),
@@ -100,7 +102,8 @@ impl Setup {
 
         let databases = Databases::new(source, target.database, capture.clone())?;
         let worker = worker(&name, arguments.brokers.client()?);
-        Ok(Self { plan: Plan { name, worker, capture, sink }, databases, route, directory: target.directory })
+        let commit_interval = Duration::from_millis(sink.get(COMMIT_INTERVAL).and_then(|millis| millis.parse().ok()).unwrap_or(0));
+        Ok(Self { plan: Plan { name, worker, capture, sink, commit_interval }, databases, route, directory: target.directory })
     }
 }
 
@@ -121,8 +124,8 @@ impl Target {
         };
         let directory = if text.contains("://") { None } else { Some(std::path::absolute(text)?) };
         let shown = directory.as_ref().map_or_else(|| text.to_owned(), |path| path.display().to_string());
-        let interval = (arguments.interval.unwrap_or(60) * 1000).to_string();
-        let own = [("iceberg.catalog.type", kind), (option, &shown), ("iceberg.control.commit.interval-ms", &interval)];
+        let interval = (arguments.interval.unwrap_or(if arguments.to_end { 5 } else { 60 }) * 1000).to_string();
+        let own = [("iceberg.catalog.type", kind), (option, &shown), (COMMIT_INTERVAL, &interval)];
         Ok(Self { options: properties(&[&ICEBERG[..], &own].concat()), shown, database: None, directory })
     }
 }
@@ -170,6 +173,7 @@ fn overlay(options: &mut Properties, pairs: &[String]) -> anyhow::Result<()> {
             "topics.regex",
             "repair.enabled",
             "repair.request",
+            "topic.names.unique",
             "faithful.copy",
             "collection.name.format",
             "table.name.format",

@@ -19,6 +19,7 @@ impl<P: Position> Output<P> {
     pub(crate) async fn begin_table(&mut self, table: &Table, origin: &Origin) -> Result<bool> {
         self.claim_topic(table)?;
         if self.is_interrupted {
+            self.replaced = Some(table.name.clone());
             return self.truncate(table, origin.clone()).await.map(|()| true);
         }
         if self.progress().has_finished(&table.name) || !self.settings.is_in_snapshot(&table.name) {
@@ -97,7 +98,7 @@ impl<P: Position> Output<P> {
     pub(crate) fn end_table(&mut self, table: &Table) {
         self.count_table();
         if self.is_interrupted {
-            return self.on_completed(&table.name);
+            return self.replaced.take().iter().for_each(|table| self.on_completed(table));
         }
         self.settings.copies().on_completed(&table.name);
         let rows = self.copied_rows.take();

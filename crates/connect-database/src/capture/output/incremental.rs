@@ -36,6 +36,9 @@ pub(crate) trait Queries<P>: Send {
     /// The captured tables that exist now.
     async fn tables(&mut self) -> Result<Vec<TableName>>;
 
+    /// A position after every transaction whose commit has been acknowledged. The stream reaches it without any further write.
+    async fn end_of_commits(&mut self) -> Result<P>;
+
     /// Reads at most `limit` rows after `request.cursor`, and stops early after about `MAX_BATCH_BYTES`.
     ///
     /// The read must see every change that was passed to the `Output` so far; `None` defers it until that holds. An error that is not
@@ -145,18 +148,28 @@ impl<P: Position> Output<P> {
             self.close(window).await?;
         } else if let Some(request) = self.agenda.requests.front().cloned() {
             let started = Instant::now();
+            if request.truncates {
+                self.settings.copies().on_reading(&request.table);
+            }
             if request.is_whole() && request.cursor.is_none() && !request.truncates {
                 self.settings.copies().on_begun(&request.table, false);
             }
             // The rows that precede a truncation are not sent.
-            let limit = if request.is_sample || request.truncates && self.settings.repairs { 1 } else { self.settings.chunk_rows };
-            match queries.read_chunk(&request, limit).await {
+            let is_brief = request.is_sample || request.truncates && request.trial.is_none() && self.settings.repairs;
+            let limit = if is_brief { 1 } else { self.settings.chunk_rows };
+            match queries.read_chunk(request.trial.as_deref().unwrap_or(&request), limit).await {
+                Ok(Some(chunk)) if self.settings.repairs && self.gives_up_on(&request, &chunk) => {}
+                Ok(Some(chunk)) if request.trial.is_some() => {
+                    let next = |cursor| Request { cursor: Some(cursor), ordering: Some(chunk.ordering), ..Request::new(request.table) };
+                    self.agenda.requests[0].trial = chunk.cursor.map(next).map(Box::new);
+                    self.chunk_at = Instant::now() + started.elapsed();
+                }
                 Ok(Some(chunk)) => self.open(chunk)?,
                 // The stream gets at least as much time as the attempt took.
                 Ok(None) => self.chunk_at = Instant::now() + started.elapsed().max(RETRY_DELAY),
                 Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
                 Err(error) => {
-                    self.on_failed(&request.table, &error);
+                    self.on_failed(&request.table, &error, false);
                     self.settings.copies().suspect(&request.table);
                     self.agenda.requests.pop_front();
                 }
@@ -165,6 +178,18 @@ impl<P: Position> Output<P> {
         self.committed = None;
         self.settings.metrics.incremental_tables_remaining.set(self.agenda.requests.len() as u64);
         Ok(())
+    }
+
+    /// Ends the snapshot of `request` if `chunk` has a row that can be neither read nor skipped.
+    fn gives_up_on(&mut self, request: &Request, chunk: &Chunk<P>) -> bool {
+        let mut unreadable = chunk.rows.iter().filter_map(|row| row.as_ref().err());
+        let Some(error) = unreadable.find_map(|row| self.check_skippable(&row.id, &row.error).err()) else { return false };
+        if request.is_sample {
+            self.settings.copies().outdate(&request.table, "it has a new column", true);
+        }
+        self.on_failed(&request.table, &error, true);
+        self.agenda.requests.pop_front();
+        true
     }
 
     fn open(&mut self, chunk: Chunk<P>) -> Result<()> {
@@ -177,7 +202,7 @@ impl<P: Position> Output<P> {
                     indexes.insert(identity(&table, &row), rows.len());
                     rows.push(Some(row));
                 }
-                Err(Unreadable { id, error }) => self.reject(&id, error)?,
+                Err(Unreadable { id, error }) => self.skip(&id, error)?,
             }
         }
         self.window = Some(Window { table, rows, indexes, cursor, ordering, end_of_log, origin });

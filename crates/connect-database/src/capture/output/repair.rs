@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_connect_api::support::RepairMark;
 use milena_connect_api::{Error, ErrorKind, Record, Result, Value};
 use tokio::time::Instant;
 
@@ -14,6 +15,7 @@ use crate::capture::Position;
 use crate::capture::outline::Fit;
 use crate::capture::signal::Request;
 use crate::capture::table::{Row, Table, TableName};
+use crate::faithful::ATOMIC;
 
 const PLANNING_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -30,10 +32,13 @@ impl<P: Position> Output<P> {
         let published = std::mem::take(&mut self.settings.copies().published);
         self.agenda.requests.extend(published.into_iter().map(Request::new));
         if self.settings.repairs {
+            self.probe().await?;
             self.list_tables().await?;
             self.compare_suspects().await?;
             self.request_due().await?;
+            self.offer_checkpoint();
         }
+        self.abort_abandoned();
         // The stream gets at least as much time as this took.
         self.plan_at = Instant::now() + started.elapsed().max(PLANNING_INTERVAL);
         self.is_interrupted = !self.settings.copies().keyless.is_empty();
@@ -69,15 +74,17 @@ impl<P: Position> Output<P> {
     }
 
     async fn request_due(&mut self) -> Result<()> {
-        let due = self.settings.copies().due(Instant::now());
+        let due = self.settings.copies().due();
         for name in due {
             if self.agenda.requests.iter().any(|request| request.table == name) {
                 continue;
             }
-            // A restart or a signal may have ended its snapshot.
-            self.settings.copies().outdate(&name, "its snapshot was interrupted", true);
+            let needs_trial = self.settings.copies().on_due(&name);
+            let trial = needs_trial.then(|| Box::new(Request::new(name.clone())));
             match self.describe(&name).await? {
-                Some(table) if table.outline.has_key => self.agenda.requests.push_back(Request { truncates: true, ..Request::new(name) }),
+                Some(table) if table.outline.has_key => {
+                    self.agenda.requests.push_back(Request { truncates: true, trial, ..Request::new(name) })
+                }
                 Some(_) => drop(self.settings.copies().keyless.insert(name)),
                 None => {}
             }
@@ -94,7 +101,7 @@ impl<P: Position> Output<P> {
             Err(error) => {
                 let mut copies = self.settings.copies();
                 copies.outdate(name, "it cannot be read", true);
-                copies.on_failed(name, error.to_string());
+                copies.on_failed(name, error.to_string(), false);
                 Ok(None)
             }
         }
@@ -109,13 +116,18 @@ impl<P: Position> Output<P> {
     pub(super) async fn truncate(&mut self, table: &Table, origin: Origin) -> Result<()> {
         if self.settings.repairs {
             // A restart must not repeat changes with the former columns after the new definition.
-            self.settings.copies().outdate(&table.name, "a new copy was requested", true);
+            self.settings.copies().on_truncating(table);
             self.commit().await?;
             self.settings.copies().on_columns_sent(table);
         }
         let value = table.envelope("t", [None, None], self.source.build(self.incremental_mark(), origin)?, Value::Null)?;
-        self.push_rows([Record::new(table.topic.clone(), value)], 0);
+        let mut record = Record::new(table.topic.clone(), value);
         self.settings.copies().on_begun(&table.name, true);
+        if self.settings.repairs && self.settings.config.flag(ATOMIC.name) && self.settings.copies().is_copying(&table.name) {
+            self.settings.copies().on_staged(&table.name);
+            record.headers.push(RepairMark::Begin.header());
+        }
+        self.push_rows([record], 0);
         Ok(())
     }
 
@@ -125,6 +137,9 @@ impl<P: Position> Output<P> {
 
     /// Adds a row of a table without a key. After a restart, the table starts over, so the offset has no progress.
     pub(super) fn replace_row(&mut self, table: &Table, row: Row, origin: &Origin) -> Result<()> {
+        if self.replaced.is_none() {
+            return Ok(());
+        }
         let key = table.key(&row)?;
         let bytes = row.iter().map(size).sum();
         let value = table.envelope("r", [None, Some(row)], self.source.build(self.incremental_mark(), origin.clone())?, Value::Null)?;
@@ -134,14 +149,29 @@ impl<P: Position> Output<P> {
     }
 
     pub(super) fn on_completed(&mut self, table: &TableName) {
-        self.settings.copies().on_completed(table);
+        let is_staged = self.settings.copies().on_completed(table);
+        if is_staged {
+            self.end_staging(table, RepairMark::Publish);
+        }
         self.commit_at = Instant::now();
         tracing::info!(target: LOG_TARGET, table = ?table.to_string(), "incremental_snapshot_completed");
     }
 
-    pub(in crate::capture) fn on_failed(&self, table: &TableName, error: &Error) {
+    /// `is_unreadable` tells that a row was the cause.
+    pub(in crate::capture) fn on_failed(&mut self, table: &TableName, error: &Error, is_unreadable: bool) {
         tracing::error!(target: LOG_TARGET, table = ?table.to_string(), error = ?error.to_string(), "incremental_snapshot_failed");
         self.settings.metrics.signals_failed.add(1);
-        self.settings.copies().on_failed(table, error.to_string());
+        let cause = if is_unreadable { format!("{}; correct that row in the source", error.problem()) } else { error.to_string() };
+        self.settings.copies().on_failed(table, cause, is_unreadable);
+        self.abort_abandoned();
+    }
+
+    fn abort_abandoned(&mut self) {
+        let abandoned = self.settings.copies().take_abandoned();
+        abandoned.iter().for_each(|table| self.end_staging(table, RepairMark::Abort));
+    }
+
+    fn end_staging(&mut self, table: &TableName, mark: RepairMark) {
+        self.push([mark.end_marker(self.settings.topic_of(table).into())], 0);
     }
 }

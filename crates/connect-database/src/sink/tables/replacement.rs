@@ -21,6 +21,7 @@ impl Tables {
         former: &Layout,
     ) -> Result<()> {
         self.known.remove(&columns.target);
+        self.indexed.remove(&columns.target);
         match replace(connection, settings, columns, former).await {
             Ok(name) => {
                 self.outdated.remove(&columns.target.unquoted());
@@ -102,7 +103,7 @@ pub(super) async fn create_schema(connection: &mut Connection, table: &Target) -
     Ok(())
 }
 
-async fn define(connection: &mut Connection, statement: &str) -> Result<()> {
+pub(super) async fn define(connection: &mut Connection, statement: &str) -> Result<()> {
     connection.define(statement).await?;
     tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
     Ok(())

@@ -69,7 +69,7 @@ impl SinkTask<'_> {
     /// Fails the task instead if no other partition is left to go on.
     pub(super) fn halt(&mut self, partition: &TopicPartition, offset: Option<i64>, error: Error) -> Result<()> {
         if self.consumer.assignment().iter().all(|other| other == partition || self.halts.barrier(other).is_some()) {
-            return Err(Error::new(error.kind(), with_remedy(partition, offset, &error)));
+            return Err(with_remedy(partition, offset, error));
         }
         self.halts.halt(partition, offset, &error, error.kind());
         Ok(self.consumer.pause(std::slice::from_ref(partition))?)

@@ -1,0 +1,54 @@
+//! Gives the copy of a table without a key an index. Without one, each of its updates and deletes would read all its rows.
+
+use milena_connect_api::support::stable_hash;
+use milena_connect_api::{ErrorKind, Result, Type};
+
+use super::Table;
+use super::replacement::define;
+use crate::capture::mapping::names;
+use crate::sink::LOG_TARGET;
+use crate::sink::connection::Connection;
+use crate::sink::operation::Cell;
+use crate::sink::sql::Dialect;
+
+const MAX_COLUMNS: usize = 8;
+
+impl Table {
+    /// `cells` are those of a row. A refusal only leaves the search slow.
+    pub(super) async fn create_search_index(&self, connection: &mut Connection, cells: &[Cell]) -> Result<()> {
+        let dialect = connection.dialect();
+        let table = dialect.table(&self.name)?;
+        let name = format!("milena_rows_{:016x}", stable_hash([self.name.unquoted().as_bytes()]));
+        let columns = |is_wanted: fn(&Cell) -> bool, limit: usize| {
+            let chosen = cells.iter().filter(|cell| is_wanted(cell)).filter_map(|cell| self.column(&cell.column)).take(limit);
+            chosen.map(|column| dialect.quote(&column.name)).collect::<Result<Vec<_>>>().map(|names| names.join(", "))
+        };
+        let small = columns(is_small, MAX_COLUMNS)?;
+        let text = columns(|cell| *cell.schema.kind() == Type::String && cell.schema.name().is_none(), 1)?;
+        let statement = match dialect {
+            Dialect::Postgres if !small.is_empty() => format!("CREATE INDEX IF NOT EXISTS {name} ON {table} ({small})"),
+            // Unlike a B-tree, it takes values of any length.
+            Dialect::Postgres if !text.is_empty() => format!("CREATE INDEX IF NOT EXISTS {name} ON {table} USING hash ({text})"),
+            Dialect::MySql if !small.is_empty() => {
+                if !connection.rows(&format!("SHOW INDEX FROM {table} WHERE Key_name = '{name}'")).await?.is_empty() {
+                    return Ok(());
+                }
+                format!("CREATE INDEX {name} ON {table} ({small})")
+            }
+            Dialect::Postgres | Dialect::MySql => return Ok(()),
+        };
+        match define(connection, &statement).await {
+            Err(error) if error.kind() != ErrorKind::Retriable => {
+                tracing::warn!(target: LOG_TARGET, table = %self.name, %error, "sink_index_not_created");
+                Ok(())
+            }
+            created => created,
+        }
+    }
+}
+
+/// Integers, dates, times and UUIDs.
+fn is_small(cell: &Cell) -> bool {
+    matches!(cell.schema.kind(), Type::Int16 | Type::Int32 | Type::Int64)
+        || matches!(cell.schema.name(), Some(names::UUID | names::ZONED_TIMESTAMP))
+}

@@ -1,0 +1,46 @@
+//! What `milena copy` checks of its tables beside the sink. It is not part of the API.
+
+use milena_connect_api::support::Assignment;
+use milena_connect_api::{Config, Properties, Result};
+
+use crate::catalog::{self, Catalog, Table, TableName, stage};
+use crate::offsets::{Offsets, Source};
+use crate::options::{self, Settings};
+
+/// The tables of a sink that routes by topic.
+pub struct Tables {
+    settings: Settings,
+    catalog: Box<dyn Catalog>,
+}
+
+impl Tables {
+    /// `options` are the sink's.
+    pub fn new(options: Properties) -> Result<Self> {
+        let settings = crate::settings(&Config::new(options, options::OPTIONS))?;
+        Ok(Self { catalog: catalog::open(&settings.catalog)?, settings })
+    }
+
+    /// Whether the catalog lacks the table of `route`.
+    pub async fn is_missing(&self, route: &str) -> Result<bool> {
+        let Some(name) = TableName::parse(&route.to_lowercase()) else { return Ok(false) };
+        Ok(self.catalog.load(&name).await?.is_none())
+    }
+
+    /// Whether the table of `route` lacks records that it had when the group's offset in `written` was committed.
+    pub async fn is_lost(&self, route: &str, written: Assignment) -> Result<bool> {
+        let Some(name) = TableName::parse(&route.to_lowercase()) else { return Ok(false) };
+        let source = Source::new(written, &self.settings);
+        // A repair can end between the reading of the table and that of its stage.
+        Ok(self.lacks_records(&name, &source).await? && self.lacks_records(&name, &source).await?)
+    }
+
+    async fn lacks_records(&self, name: &TableName, source: &Source) -> Result<bool> {
+        let Some(real) = self.catalog.load(name).await? else { return Ok(true) };
+        let Table { metadata, .. } = stage::load(&real).await?.unwrap_or(real);
+        // The sink replays what a rollback has removed, or fails with the remedy.
+        let offsets =
+            Offsets::of(&metadata, self.settings.replays_rollbacks).map_err(|error| error.context(format_args!("table {name}")))?;
+        let stored = offsets.get(source);
+        Ok(source.noted(name, Some(&metadata), stored).ok().is_none_or(|noted| stored < noted))
+    }
+}

@@ -1,0 +1,154 @@
+"""`milena copy` and capture take sources as they are: any names, PostgreSQL 18's generated columns, and shared publications."""
+
+import os
+import subprocess
+from collections.abc import Callable
+
+from capture import Pipeline
+from capture_changes import Postgres18
+from copy_command import Copy, allow_snapshots
+from copy_repairs import QUICK, assert_equal
+from databases import MySql, Postgres
+from servers import TIMEOUT_SECONDS, Site, stop, until
+from table_readers import Reader
+
+NAMES = ["用户", "订单", "Orders", "orders", "a.b", "a b"]
+
+
+def postgres_copied_names(site: Site) -> None:
+    database = Postgres(site)
+    for name in NAMES:
+        database.sql(f"""CREATE TABLE "{name}" (name text PRIMARY KEY); INSERT INTO "{name}" VALUES ('{name}')""")
+    bootstrap = site.broker()
+    lake = site.directory / "lake"
+    copies = [Copy(site, bootstrap, database, database, "sql"), Copy(site, bootstrap, database, lake, "lake")]
+    for flags in ([], ["--again", "订单"]):
+        for copy in copies:
+            done = copy.run("--to-end", *flags)
+            assert done.returncode == 0 and "6 tables." in done.stdout, done.stdout
+        assert copies[0].run("--verify").returncode == 0
+        reader = Reader(site, "pyiceberg")
+        assert sorted(row["name"] for table in lake.glob("public/*") for row in reader.rows(table)) == sorted(NAMES)
+    for variables, is_trusted in (({}, False), ({"PGSSLROOTCERT": str(database.ca)}, True)):
+        environment = os.environ | {"PGSSLMODE": "verify-full"} | variables
+        done = subprocess.run([*copies[0].command, "--to-end"], env=environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        assert (done.returncode == 0) == is_trusted and ("certificate" in done.stderr) != is_trusted, done.stderr
+
+
+def postgres18_generated_columns(site: Site) -> None:
+    database = Postgres18(site)
+    database.sql("""
+        CREATE TABLE posts (id int PRIMARY KEY, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
+        CREATE TABLE views (id int PRIMARY KEY, n int, twice int GENERATED ALWAYS AS (n * 2) VIRTUAL);
+        CREATE TABLE keys (n int, id int GENERATED ALWAYS AS (n * 2) STORED PRIMARY KEY); CREATE TABLE logs (n int);
+        ALTER TABLE posts REPLICA IDENTITY FULL; ALTER TABLE views REPLICA IDENTITY FULL;
+        INSERT INTO posts VALUES (1, 1); INSERT INTO views VALUES (1, 1); INSERT INTO keys VALUES (1); INSERT INTO logs VALUES (1)
+    """)
+    updates = "".join(f"UPDATE {table} SET n = n + 1;" for table in ("posts", "views", "keys", "logs"))
+    queries = [f"SELECT n FROM {table}" for table in ("posts", "views", "keys", "logs")]
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    copy.start()
+    copy.wait_for("Out of date: public.views.*REPLICA IDENTITY DEFAULT")
+    database.sql(f"{updates} ALTER TABLE logs ADD twice int GENERATED ALWAYS AS (n * 2) STORED; {updates}")
+    database.sql(f"ALTER TABLE views REPLICA IDENTITY DEFAULT; {updates}")
+    assert_equal(database, copy, *queries)
+    database.sql("ALTER TABLE logs ADD thrice int GENERATED ALWAYS AS (n * 3) VIRTUAL")
+    copy.wait_for("Out of date: public.logs.*generated column")
+    database.sql(f"{updates} ALTER TABLE logs DROP thrice")
+    assert_equal(database, copy, *queries)
+    stop(copy.process)
+    assert copy.run("--to-end", "--exclude", "posts").returncode == 0
+    assert database.sql("SELECT tablename FROM pg_publication_tables ORDER BY 1") == ["keys", "logs", "views"]
+
+
+class FoldingMySql(MySql):
+    def storage(self) -> list[str]:
+        return [*super().storage(), "--lower-case-table-names=1"]
+
+
+def mysql_folded_names(site: Site) -> None:
+    database = FoldingMySql(site)
+    tables = ["Carts", "Prices", "Left1", "Right1", "Plans"]
+    for number, table in enumerate(tables):
+        database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, price decimal(4, 2)); INSERT INTO {table} VALUES ({number}, 1.25)")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    copy.start()
+    copy.wait_until_current()
+    database.sql("""
+        TRUNCATE TABLE Carts; ALTER TABLE Source.Prices MODIFY price decimal(4, 1); ALTER TABLE Plans ADD free int DEFAULT 1;
+        RENAME TABLE Left1 TO Spare, Right1 TO Left1, Spare TO Right1
+    """)
+    assert_equal(database, copy, *(f"SELECT * FROM {table}" for table in tables))
+
+
+def mysql_copy_to_postgres(site: Site) -> None:
+    source = MySql(site, "mysql")
+    target = Postgres(site)
+    source.sql("""
+        CREATE TABLE shapes (id int PRIMARY KEY, flags bit(12), place point, route linestring, span time); CREATE TABLE notes (note text);
+        INSERT INTO shapes VALUES (1, b'101', POINT(1.5, -2), ST_GeomFromText('LINESTRING(0 0, 1 1)'), '10:00:00')
+    """)
+    copy = Copy(site, site.broker(), source, target, "sql", *QUICK)
+    assert "GRANT LOCK TABLES" in copy.run("--to-end").stdout
+    source.sql("GRANT LOCK TABLES ON source.* TO capture@'127.0.0.1'")
+    assert copy.run("--to-end").returncode == 0
+    verified = copy.run("--verify")
+    assert verified.returncode == 0, verified.stdout
+    for change in ("flags = B'000000000110'", "place = '(1.5,2)'", "route = '\\x00'"):
+        target.sql(f"UPDATE shapes SET {change}", "target")
+        assert change.split()[0] in copy.run("--verify").stdout.split("DIFFERENT")[1]
+    allow_snapshots(source)
+    source.sql("UPDATE shapes SET span = '25:30:00'; INSERT INTO notes VALUES ('a\\0')")
+    copy.start()
+    copy.wait_for("needs a column of the type interval")
+    copy.wait_for("cannot store the character NUL")
+    stop(copy.process)
+    target.sql("ALTER TABLE shapes ALTER span TYPE interval", "target")
+    source.sql("UPDATE notes SET note = 'a'")
+    assert copy.run("--to-end", "--again", "notes").returncode == 0
+    assert target.sql("SELECT span FROM shapes UNION ALL SELECT NULL FROM notes WHERE note = 'a'", "target") == ["25:30:00", ""]
+
+
+def postgres_shared_publication(site: Site) -> None:
+    """Three configurations that worked in release 0.5.0."""
+    database = Postgres(site)
+    pipeline = Pipeline(site, database, exactly_once=False)
+    database.sql("""
+        CREATE TABLE orders (id int PRIMARY KEY); CREATE SCHEMA hr; CREATE TABLE hr.staff (id int PRIMARY KEY); CREATE SCHEMA logs;
+        CREATE TABLE logs.events (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE logs.rest PARTITION OF logs.events DEFAULT;
+        INSERT INTO orders VALUES (1); INSERT INTO hr.staff VALUES (1); INSERT INTO logs.events VALUES (1)
+    """)
+    default_mode = {name: value for name, value in database.source_options().items() if name != "publication.autocreate.mode"}
+
+    def start(name: str, options: dict[str, str]) -> None:
+        pipeline.put(name, default_mode | {"topic.prefix": name, "slot.name": name} | options)
+
+    def wait_for_ids(topic: str, count: int) -> None:
+        until(topic, lambda: len({record["payload"]["after"]["id"] for record in pipeline.records(topic)}) == count)
+
+    start("shop", {"faithful.copy": "true", "schema.include.list": "public"})
+    wait_for_ids("shop.public.orders", 1)
+    start("hr", {"schema.include.list": "hr"})
+    start("logs", {"table.include.list": r"logs\..*", "publication.name": "logs"})
+    wait_for_ids("hr.hr.staff", 1)
+    wait_for_ids("logs.logs.rest", 1)
+    database.sql("INSERT INTO hr.staff VALUES (2); CREATE TABLE visits (id int); INSERT INTO visits VALUES (1), (2)")
+    wait_for_ids("hr.hr.staff", 2)
+    pipeline.wait_for_failure("shop", "public.visits")
+    assert [job.get("trace") for name in ("hr", "logs") for job in pipeline.rest.jobs(name)] == [None] * 4
+    stop(pipeline.worker)
+    database.sql("ALTER TABLE visits ADD PRIMARY KEY (id)")
+    pipeline.start_worker()
+    wait_for_ids("shop.public.visits", 2)
+
+
+CHECKS: dict[str, Callable[[Site], None]] = {
+    check.__name__: check
+    for check in (
+        postgres_copied_names,
+        postgres18_generated_columns,
+        mysql_folded_names,
+        mysql_copy_to_postgres,
+        postgres_shared_publication,
+    )
+}

@@ -140,11 +140,12 @@ def postgres_copy_manual(site: Site) -> None:
     run_until_current(preparation, "second.log")
     database.sql("INSERT INTO customers (email) VALUES ('c'); DELETE FROM customers WHERE id = 1; UPDATE a_orders SET state = 'paid'")
     database.sql("VACUUM FULL customers, carts")
+    database.sql("SELECT setval('a_orders_id_seq', 30, false)")
     done = subprocess.run([*shell, f"{preparation.split('pg_dump')[0]}{last}"], capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     assert database.sql("SELECT count(*) FROM pg_replication_slots") == ["0"]
     database.sql("INSERT INTO customers (email) VALUES ('d'); INSERT INTO a_orders (customer, price) VALUES (4, 10)", "target")
-    assert database.sql("SELECT * FROM a_orders ORDER BY id", "target") == ["2|2|paid|2.00|2.400", "3|4|new|10.00|12.000"]
+    assert database.sql("SELECT * FROM a_orders ORDER BY id", "target") == ["2|2|paid|2.00|2.400", "30|4|new|10.00|12.000"]
 
 
 CHECKS: dict[str, Callable[[Site], None]] = {

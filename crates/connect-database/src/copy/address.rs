@@ -101,6 +101,7 @@ impl Address {
                 ("publication.name", name),
                 ("publication.autocreate.mode", "filtered"),
                 ("publication.managed", "true"),
+                ("time.offsets.kept", "true"),
                 ("message.prefix.exclude.list", ".*"),
             ]),
             Dialect::MySql => properties(&[

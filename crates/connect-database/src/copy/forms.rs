@@ -58,7 +58,7 @@ impl SqlType<'_> {
         match (self.dialect, self.name, form) {
             (Dialect::Postgres, "bool", _) => format!("{quoted}::int"),
             (Dialect::Postgres, "money", _) => format!("{quoted}::numeric"),
-            (Dialect::Postgres, "timestamptz" | "timetz", _) => format!("{quoted} AT TIME ZONE 'UTC'"),
+            (Dialect::Postgres, "timestamptz", _) => format!("{quoted} AT TIME ZONE 'UTC'"),
             (Dialect::Postgres, "_numeric", Form::Native) => {
                 format!("regexp_replace({quoted}::text, E'(\\\\.\\\\d*[1-9])0+\\\\M|\\\\.0+\\\\M', E'\\\\1', 'g')")
             }

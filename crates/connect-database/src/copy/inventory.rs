@@ -57,6 +57,14 @@ pub(super) async fn tables(connection: &mut Connection) -> Result<Vec<Listed>> {
     Ok(rows.iter().map(listed).collect())
 }
 
+/// A summary of the IDs of PostgreSQL's large objects, which are not in its log. Empty if the database has none.
+pub(super) async fn large_objects(connection: &mut Connection) -> Result<Vec<String>> {
+    if connection.dialect() != Dialect::Postgres {
+        return Ok(Vec::new());
+    }
+    Ok(connection.rows("SELECT count(*), sum(oid::bigint) FROM pg_largeobject_metadata HAVING count(*) > 0").await?.concat())
+}
+
 /// Empty if the table does not exist. In MySQL, it is in the connection's database.
 pub(super) async fn columns(connection: &mut Connection, table: &Target) -> Result<Vec<Column>> {
     let query = match connection.dialect() {

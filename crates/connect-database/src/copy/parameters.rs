@@ -36,6 +36,8 @@ impl Parameters {
             ("pgbouncer", "true") => self.others.push("prepareThreshold=0".to_owned()),
             // They ask for what happens anyway: the URL has one host, and the handshake has its name.
             ("target_session_attrs", "any" | "read-write" | "primary") | ("schema", "public") | ("sslnegotiation" | "supa", _) => {}
+            // They configure an application's own pool.
+            ("connection_limit" | "pool_timeout" | "reconnect", _) | ("charset", "utf8mb4") => {}
             ("options", text) if text.starts_with("endpoint=") && !text.contains(' ') => {}
             (name, _) => {
                 self.has_driver_mode |= ["ssl", "usessl", "requiressl", "verifyservercertificate"].contains(&name);

@@ -30,6 +30,9 @@ impl Databases {
         if self.source.dialect() == Dialect::Postgres {
             notes.push("While the copy is stopped, its replication slot keeps the source's log. --remove drops the slot.".to_owned());
         }
+        if !inventory::large_objects(&mut source).await?.is_empty() {
+            notes.push("The source has large objects. They are not copied, only the IDs that refer to them.".to_owned());
+        }
         let mut generated = Vec::new();
         for table in &tables {
             let columns = inventory::columns(&mut source, &table.target()).await?;

@@ -94,6 +94,8 @@ impl Databases {
         pair.source.read_whole_tables();
         pair.copy.read_whole_tables();
         let mut others = Ledger::read(&mut pair.copy).await?.0;
+        let large_objects = inventory::large_objects(&mut pair.source).await?;
+        let lacks_large_objects = !large_objects.is_empty() && large_objects != inventory::large_objects(&mut pair.copy).await?;
         for table in self.tables(&mut pair.source).await? {
             others.remove(&self.copy_of(&table, &pair.copy).unquoted());
             let mut comparison = Comparison { table: table.name.to_string(), verdict: Verdict::Equal, rows: 0, details: Vec::new() };
@@ -105,6 +107,10 @@ impl Databases {
                 Err(error) if error.kind() == ErrorKind::Retriable => return Err(error.context(&table.name)),
                 Err(error) => comparison.add(Verdict::Unknown, format!("it cannot be read: {error}")),
                 Ok(()) => {}
+            }
+            if lacks_large_objects && inventory::columns(&mut pair.source, &table.target()).await?.iter().any(|it| it.type_name == "oid") {
+                let remedy = "copy them with pg_dump --data-only --blobs --exclude-table='*.*'";
+                comparison.add(Verdict::Unknown, format!("it may refer to large objects, and the target lacks the source's; {remedy}"));
             }
             report(comparison);
         }

@@ -31,6 +31,7 @@ pub(super) struct Types {
     money_scale: i32,
     /// The decimals of the database's `lc_monetary`. The session prints money with two, whatever the currency has.
     currency_scale: i32,
+    keeps_time_offsets: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -66,7 +67,7 @@ impl Types {
         let hstore = if config.is("hstore.handling.mode", "map") { Shape::HstoreMap } else { Shape::HstoreJson };
         let (money_scale, currency_scale) =
             if modes.is_legacy() { (2, 2) } else { (config.number("money.fraction.digits")?, currency_scale) };
-        Ok(Self { modes, hstore, money_scale, currency_scale })
+        Ok(Self { modes, hstore, money_scale, currency_scale, keeps_time_offsets: config.flag("time.offsets.kept") })
     }
 }
 
@@ -132,6 +133,7 @@ impl Codec {
             has_arrays: !WITHOUT_ARRAYS.contains(&name),
             syntax: match name {
                 "money" => Syntax::Money(types.currency_scale),
+                "timetz" if types.keeps_time_offsets => Syntax::Legacy,
                 _ if modes.is_legacy() => Syntax::Legacy,
                 _ => Syntax::Debezium,
             },

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 
 use super::column::Column;
 #[cfg(feature = "postgres")]
-use super::column::{Capacity, ColumnKind};
+use super::column::{Capacity, ColumnKind, Generation};
 use super::connection::{Connection, no_data_error};
 use super::naming::Target;
 #[cfg(feature = "mysql")]
@@ -25,7 +25,9 @@ const POSTGRES_COLUMNS: &str = "WITH RECURSIVE steps (number, name, declared, ty
     FROM steps JOIN pg_type ON oid = type WHERE typtype = 'd' OR typinput = 'array_in'::regproc) \
     SELECT DISTINCT ON (number) name, declared, typname::text, format_type(type, modifier), is_array, is_domain, \
     nullif(typrelid, 0)::regclass::text, (SELECT format_type(rngsubtype, NULL) FROM pg_range r \
-    WHERE typtype IN ('r', 'm') AND type::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')) \
+    WHERE typtype IN ('r', 'm') AND type::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')), \
+    (SELECT (to_jsonb(a) ->> 'attgenerated') <> '' FROM pg_attribute a WHERE attrelid = to_regclass($1) AND attnum = number) IS TRUE, \
+    (SELECT attidentity = 'a' FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum = number) \
     FROM steps JOIN pg_type ON oid = type ORDER BY number, depth DESC";
 const POSTGRES_IS_FILTERED: &str = "SELECT coalesce(row_security_active(to_regclass($1)), false)";
 const MYSQL_IS_VIEW: &str =
@@ -174,6 +176,11 @@ async fn postgres_columns(client: &tokio_postgres::Client, quoted: &str) -> Resu
             replaces_null: false,
             numbers_null: false,
             unit_bytes: None,
+            generation: match (row.get(8), row.get(9)) {
+                (true, _) => Generation::Computed,
+                (false, true) => Generation::Identity,
+                (false, false) => Generation::None,
+            },
         });
     }
     Ok(columns)

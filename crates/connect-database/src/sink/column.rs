@@ -18,6 +18,17 @@ pub(super) struct Column {
     pub(super) numbers_null: bool,
     /// For MySQL's `TEXT` types, whose length is in bytes: the fewest that a character takes.
     pub(super) unit_bytes: Option<usize>,
+    pub(super) generation: Generation,
+}
+
+/// Whether the database supplies the values of a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Generation {
+    None,
+    /// It is computed from other columns, so no statement may write it.
+    Computed,
+    /// PostgreSQL's `GENERATED ALWAYS AS IDENTITY`, which only an insert can override.
+    Identity,
 }
 
 /// The types for which a value may need another spelling.
@@ -250,7 +261,21 @@ impl Column {
         };
         let replaces_null = declared.starts_with("timestamp") && field("Null") == "NO";
         let numbers_null = field("Extra").contains("auto_increment");
-        Self { name: field("Field"), kind, declared, capacity, is_array: false, is_domain: false, replaces_null, numbers_null, unit_bytes }
+        // `DEFAULT_GENERATED` marks an ordinary column whose default is an expression.
+        let is_computed = field("Extra").split([' ', ',']).any(|word| word == "GENERATED");
+        let generation = if is_computed { Generation::Computed } else { Generation::None };
+        Self {
+            name: field("Field"),
+            kind,
+            declared,
+            capacity,
+            is_array: false,
+            is_domain: false,
+            replaces_null,
+            numbers_null,
+            unit_bytes,
+            generation,
+        }
     }
 }
 

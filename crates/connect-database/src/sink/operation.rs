@@ -67,6 +67,8 @@ pub(super) struct Operation {
     pub(super) may_collide: bool,
     /// Whether row security can hide its row.
     pub(super) is_filtered: bool,
+    /// The columns outside the key that an update may not set.
+    pub(super) identities: Vec<String>,
     /// Whether its table follows capture's definitions.
     pub(super) is_defined: bool,
     /// Whether any refusal of its table stops only its partition.
@@ -363,6 +365,7 @@ impl Operation {
             unavailable: Vec::new(),
             may_collide: false,
             is_filtered: false,
+            identities: Vec::new(),
             is_defined: false,
             stops_alone: false,
             receipt: None,

@@ -16,7 +16,7 @@ pub(super) use self::replacement::require_empty;
 pub(crate) use self::staging::{discard_stage, stage_of};
 use super::LOG_TARGET;
 use super::catalog::{Description, Keys, UniqueIndex};
-use super::column::{Capacity, Column};
+use super::column::{Capacity, Column, Generation};
 use super::connection::{Connection, no_data_error};
 use super::defaults::NewColumn;
 use super::naming::{Case, NameFormat, Target};
@@ -111,6 +111,9 @@ impl Tables {
         if operation.action == Action::Truncate {
             self.outdated.remove(&table.name.unquoted());
         }
+        if operation.is_defined && operation.action != Action::Remove {
+            table.leave_generated_columns(&mut operation);
+        }
         for cell in &mut operation.cells {
             table.respell(settings.zone, cell)?;
             if settings.widens_columns && !cell.may_change {
@@ -178,6 +181,17 @@ impl Table {
     /// Whether each column holds its value. A doubt only costs a new description.
     fn fits(&self, operation: &Operation) -> bool {
         operation.cells.iter().all(|cell| self.column(&cell.column).is_some_and(|column| column.holds(&cell.schema, &cell.value)))
+    }
+
+    /// A table with the source's own schema computes the same values.
+    fn leave_generated_columns(&self, operation: &mut Operation) {
+        if self.columns.iter().all(|column| column.generation == Generation::None) {
+            return;
+        }
+        let generated = |cell: &Cell, generation| self.column(&cell.column).filter(|it| it.generation == generation && !cell.in_key);
+        operation.cells.retain(|cell| generated(cell, Generation::Computed).is_none());
+        operation.identities =
+            operation.cells.iter().filter_map(|cell| Some(generated(cell, Generation::Identity)?.name.clone())).collect();
     }
 
     fn respell(&self, zone: Zone, cell: &mut Cell) -> Result<()> {

@@ -187,7 +187,8 @@ fn url_parameters_mean_what_they_do_to_their_drivers() {
     let refused = [
         ("jdbc:mysql?serverTimezone=Asia/Seoul", "db.timezone names the zone"),
         ("jdbc:mysql?sessionVariables=time_zone='-01:00'", "sets time_zone itself"),
-        ("jdbc:mysql?currentSchema=a", "parameter number 1"),
+        ("jdbc:mysql?currentSchema=a", "parameter \"currentSchema\""),
+        ("jdbc:mysql?password=a&b", "parameter number 2"),
         ("jdbc:postgresql?ssl=true", "needs sslrootcert"),
         ("jdbc:postgresql?sslcert=/client.pem", "needs sslcert, sslkey"),
     ];

@@ -137,9 +137,11 @@ fn parameters(vendor: Vendor, dialect: Dialect, config: &Config, query: &str) ->
         }
     }
     for (index, (name, value)) in form_urlencoded::parse(query.as_bytes()).enumerate() {
-        // The name could be the rest of a password with an ampersand.
         if !is_known(&name.to_ascii_lowercase()) {
-            return Err(Error::config(format_args!("its parameter number {} is not supported for this database; remove it", index + 1)));
+            // The name could be the rest of a password with an ampersand or a question mark.
+            let may_be_secret = query.contains('@') || query.to_ascii_lowercase().contains("password");
+            let which = if may_be_secret { format!("number {}", index + 1) } else { format!("{name:?}") };
+            return Err(Error::config(format_args!("its parameter {which} is not supported for this database; remove it")));
         }
         parameters.insert(name.to_ascii_lowercase(), value.into_owned());
     }

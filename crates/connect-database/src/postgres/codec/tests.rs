@@ -38,6 +38,7 @@ fn types(format: Format) -> Types {
         hstore: Shape::HstoreJson,
         money_scale: 2,
         currency_scale: 2,
+        keeps_time_offsets: false,
     }
 }
 

@@ -13,7 +13,7 @@ use super::staging::{retired_of, stage_of};
 use super::{Table, Tables};
 use crate::quoting;
 use crate::sink::LOG_TARGET;
-use crate::sink::column::Column;
+use crate::sink::column::{Column, Generation};
 use crate::sink::connection::Connection;
 use crate::sink::ledger::{Entry, Layout};
 use crate::sink::naming::Target;
@@ -28,6 +28,8 @@ struct Difference {
     retired: String,
     key: Vec<String>,
     values: Vec<String>,
+    /// Whether the user has added a column whose values the stage lacks.
+    has_own_columns: bool,
     dropped: Vec<String>,
     added: Vec<Typed>,
     retyped: Vec<Typed>,
@@ -139,8 +141,11 @@ impl Attachments {
             let constraints = "SELECT quote_ident(conname) FROM pg_constraint WHERE";
             return Ok(Self {
                 primary_key: first(format!("{constraints} contype = 'p' AND conrelid = {oid}")).await?,
-                cascade: first(format!("{constraints} confrelid = {oid} AND conrelid <> confrelid AND confdeltype NOT IN ('a', 'r')"))
-                    .await?,
+                cascade: first(format!(
+                    "{constraints} confrelid = {oid} AND conrelid <> confrelid AND confdeltype NOT IN ('a', 'r') \
+                     AND current_setting('session_replication_role') <> 'replica'"
+                ))
+                .await?,
                 fixture: None,
             });
         }
@@ -170,13 +175,16 @@ impl Difference {
         let has_new_key = !layout.key.keys().eq(former.key.keys());
         let former_key = former.key.keys().filter_map(|name| copy.column(name)).map(|column| dialect.quote(&column.name));
         let gone = former.names().filter_map(|name| copy.column(name)).filter(|old| !stage.columns.iter().any(|new| is_same(old, new)));
+        let is_written = |name: &&String| copy.column(name).is_none_or(|column| column.generation != Generation::Computed);
+        let is_copied = |column: &Column| former.names().chain(layout.names()).any(|name| name.eq_ignore_ascii_case(&column.name));
         let mut difference = Self {
             dialect,
+            has_own_columns: copy.columns.iter().any(|column| !is_copied(column) && column.generation != Generation::Computed),
             copy: dialect.table(&copy.name)?,
             stage: dialect.table(&stage.name)?,
             retired: dialect.table(&retired_of(table))?,
             key: layout.key.keys().map(quoted).collect::<Result<_>>()?,
-            values: layout.values.keys().map(quoted).collect::<Result<_>>()?,
+            values: layout.values.keys().filter(is_written).map(quoted).collect::<Result<_>>()?,
             dropped: gone.map(|column| dialect.quote(&column.name)).collect::<Result<_>>()?,
             added: Vec::new(),
             retyped: Vec::new(),
@@ -205,7 +213,9 @@ impl Difference {
             let merge = self.merge();
             attempts.push(self.altering_first(merge.clone()));
             attempts.push(self.altering_first(merge.into_iter().rev().collect()));
-        } else if keeps_key && obstacle.is_none() {
+        }
+        // No order of updates lets a unique value move between rows. Deleting a keyed row would lose the user's own columns.
+        if keeps_key && obstacle.is_none() && (self.key.is_empty() || !self.has_own_columns) {
             attempts.push(self.altering_first(vec![format!("DELETE FROM {}", self.copy), self.insertion("")]));
         }
         // The earlier values may not fit a new type or a new key.

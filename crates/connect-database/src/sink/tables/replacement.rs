@@ -40,10 +40,31 @@ impl Tables {
 /// Only the ledger shows that a table's rows are a copy.
 pub(in crate::sink) async fn require_empty(connection: &mut Connection, settings: &Settings, target: &Target) -> Result<()> {
     let table = Table::find(connection, settings, target).await?;
+    if !table.columns.is_empty() && connection.dialect() == Dialect::Postgres {
+        require_no_heirs(connection, &table.name).await?;
+    }
     if !table.columns.is_empty() && connection.has_rows(&table.name).await? {
         return Err(Error::data(format_args!("{} has rows that the copy would replace; empty, rename or drop that table", table.name)));
     }
     Ok(())
+}
+
+/// A delete from such a table would also delete the rows of its heirs, which are copies of other tables.
+async fn require_no_heirs(connection: &mut Connection, table: &Target) -> Result<()> {
+    let name = crate::quoting::postgres_literal(&Dialect::Postgres.table(table)?)?;
+    let query = format!(
+        "SELECT format('ALTER TABLE %s NO INHERIT %s', inhrelid::regclass, inhparent::regclass) FROM pg_inherits \
+         JOIN pg_class ON pg_class.oid = inhparent WHERE inhparent = to_regclass({name}) AND relkind = 'r' ORDER BY 1"
+    );
+    let statements = connection.rows(&query).await?.concat();
+    if statements.is_empty() {
+        return Ok(());
+    }
+    Err(Error::data(format_args!(
+        "other tables inherit from {table}, so its changes would reach their rows; run this in the target, and undo it with INHERIT \
+         after the copy is removed: {}",
+        statements.join("; ")
+    )))
 }
 
 async fn replace(connection: &mut Connection, settings: &Settings, columns: &Operation, former: &Layout) -> Result<Target> {

@@ -29,16 +29,15 @@ impl Protobuf {
         let (mut json, descriptor) = (Json::parse_data(text.as_bytes())?, self.message(indexes)?);
         numbers::prepare(&mut json, &descriptor)?;
         let text = json.to_string();
-        let name = descriptor.name().to_owned();
-        let message =
-            DynamicMessage::deserialize(descriptor, &mut serde_json::Deserializer::from_str(&text)).map_err(|error| {
-                match self.message_names() {
-                    names if names.len() > 1 => {
-                        Error::data(format_args!("as message {name}: {error}; the schema's messages are {}", names.join(", ")))
-                    }
-                    _ => Error::data(error),
+        let message = match DynamicMessage::deserialize(descriptor.clone(), &mut serde_json::Deserializer::from_str(&text)) {
+            Ok(message) => message,
+            Err(error) => any::from_json_with_unknown_types(&descriptor, json)?.ok_or_else(|| match self.message_names() {
+                names if names.len() > 1 => {
+                    Error::data(format_args!("as message {}: {error}; the schema's messages are {}", descriptor.name(), names.join(", ")))
                 }
-            })?;
+                _ => Error::data(error),
+            })?,
+        };
         let payload = numbers::encode(&message);
         self.validate(&payload, indexes).map(|()| payload)
     }

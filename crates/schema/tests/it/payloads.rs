@@ -116,6 +116,32 @@ fn an_any_of_an_unknown_type_is_printed_with_its_bytes() {
 }
 
 #[test]
+fn an_any_of_an_unknown_type_is_read_as_it_is_printed_wherever_it_is() {
+    let text = r#"syntax = "proto3"; package p; import "google/protobuf/any.proto"; import "google/protobuf/struct.proto";
+        message M { google.protobuf.Any one = 1; repeated google.protobuf.Any many = 2; map<string, google.protobuf.Any> named = 3;
+        map<string, string> labels = 4; google.protobuf.Struct free = 5; }"#;
+    let schema = parse(Format::Protobuf, text);
+    let message = |one: &serde_json::Value| {
+        let lookalike = serde_json::json!({ "@type": "x/shop.Paid", "value": "CAE=" });
+        serde_json::json!({ "one": one, "many": [one, one], "named": { "k": one }, "labels": lookalike, "free": lookalike })
+    };
+    let unknown = serde_json::json!({ "@type": "x/shop.Paid", "value": "CAE=" });
+    let mut in_known = message(&unknown);
+    in_known["@type"] = "x/p.M".into();
+    let in_any = serde_json::json!({ "@type": "x/google.protobuf.Any", "value": unknown });
+    let empty = serde_json::json!({ "@type": "x/shop.Empty", "value": "" });
+    let wrapper = serde_json::json!({ "@type": "x/google.protobuf.StringValue", "value": "CAE=" });
+    for any in [unknown, in_known, in_any, empty, wrapper] {
+        let sent = message(&any);
+        let payload = schema.encode_json(&sent.to_string(), &[]).unwrap();
+        assert!(!String::from_utf8_lossy(&payload).contains("unknown type"), "{any}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&schema.decode_json(&payload, &[]).unwrap()).unwrap(), sent);
+    }
+    let error = schema.encode_json(r#"{"one": {"@type": "x/shop.Paid", "cents": 1}}"#, &[]).unwrap_err();
+    assert!(error.to_string().contains("does not import"), "{error}");
+}
+
+#[test]
 fn dates_and_times_are_read_and_shown_as_text() {
     for (base, logical, number, text) in [
         ("int", "date", -1, "1969-12-31"),

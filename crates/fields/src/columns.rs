@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::Contents;
 use crate::parser::{Parser, token};
 use crate::path::{Path, Step};
+use crate::{Contents, Headers};
 
 const MAX_COLUMNS: usize = 32;
 
@@ -48,21 +48,33 @@ impl Column {
         &self.name
     }
 
+    /// [`Column::json_with_headers`] for a record without headers.
+    pub fn json(&self, contents: Contents<'_>) -> Option<String> {
+        self.json_with_headers(contents, &[])
+    }
+
     /// The field as compact JSON, or `None` if the record lacks it.
     ///
-    /// A path with `[*]` gives an array. A whole key or value that is not JSON gives a string.
-    pub fn json(&self, contents: Contents<'_>) -> Option<String> {
+    /// A path with `[*]` gives an array. A whole key, value or header that is not JSON gives a string, in hexadecimal unless it is UTF-8.
+    pub fn json_with_headers<'a>(&self, contents: Contents<'a>, headers: Headers<'a>) -> Option<String> {
         let path = self.path.as_ref()?;
-        let root = path.root(contents)?;
+        let root = path.root(contents, headers)?;
         let mut found = Vec::new();
         path.any(root, &mut |field| {
             found.push(compact(field));
             false
         });
         if found.is_empty() {
-            return path.steps.is_empty().then(|| Value::from(String::from_utf8_lossy(root)).to_string());
+            return path.steps.is_empty().then(|| Value::from(text_or_hex(root)).to_string());
         }
         if path.steps.contains(&Step::AnyElement) { Some(format!("[{}]", found.join(","))) } else { found.pop() }
+    }
+}
+
+fn text_or_hex(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok(text) => text.to_owned(),
+        Err(_) => bytes.iter().fold("0x".to_owned(), |digits, byte| digits + &format!("{byte:02x}")),
     }
 }
 
@@ -97,6 +109,30 @@ mod tests {
         let cells = Vec::from_iter(columns.iter().map(|column| column.json([Some(b"k"), Some(value)]).unwrap_or_default()));
         assert_eq!(cells, ["\"k\"", "", "9007199254740993.10", "null", r#"["A 1",[2]]"#, ""]);
         assert_eq!(columns[1].name(), "offset");
+    }
+
+    #[test]
+    fn filters_and_columns_read_the_last_header_of_a_name() {
+        let headers: Headers<'_> = &[
+            (b"a.b", Some(b"old")),
+            (b"a.b", Some(b"new")),
+            (b"n", Some(b"3")),
+            (b"x y", Some(br#"{"id":7}"#)),
+            (b"raw", Some(b"\xff\x01")),
+        ];
+        let columns = Column::parse_list("headers.a.b, headers['x y'].id, headers.raw, headers.none", &[]).unwrap();
+        let cells = Vec::from_iter(columns.iter().map(|column| column.json_with_headers([None, None], headers).unwrap_or_default()));
+        assert_eq!(cells, ["\"new\"", "7", "\"0xff01\"", ""]);
+        for (text, is_match) in [
+            ("headers.a.b == new and headers.n > 2 and headers.n == '3' and headers.none missing", true),
+            ("headers.a.b == old or headers.none exists or headers['x y'].id != 7", false),
+        ] {
+            let verdict = crate::FieldFilter::parse(text).unwrap().examine_with_headers([None, None], [None, None], headers);
+            assert_eq!(verdict == crate::Verdict::Match, is_match, "{text}");
+        }
+        for list in ["headers", "headers[0]", "headers.", "headers['a'"] {
+            assert!(Column::parse_list(list, &[]).is_err(), "{list}");
+        }
     }
 
     #[test]

@@ -5,9 +5,9 @@ use std::cmp::Ordering;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use serde_json::value::RawValue;
 
-use crate::Contents;
 use crate::parser::{Parser, token};
 use crate::path::Path;
+use crate::{Contents, Headers};
 
 const OPERATORS: &str = "==, !=, <, <=, >, >=, contains, exists or missing";
 
@@ -76,11 +76,16 @@ impl FieldFilter {
         self.0.iter().flatten().any(|condition| condition.test.has_number())
     }
 
-    /// A condition with a number reads `numeric`, and any other reads `shown`.
+    /// [`FieldFilter::examine_with_headers`] for a record without headers.
     pub fn examine(&self, shown: Contents<'_>, numeric: Contents<'_>) -> Verdict {
+        self.examine_with_headers(shown, numeric, &[])
+    }
+
+    /// A condition with a number reads `numeric`, and any other reads `shown`.
+    pub fn examine_with_headers<'a>(&self, shown: Contents<'a>, numeric: Contents<'a>, headers: Headers<'a>) -> Verdict {
         let mut verdict = Verdict::NoMatch;
         for conditions in &self.0 {
-            let mut verdicts = conditions.iter().map(|it| it.examine(if it.test.has_number() { numeric } else { shown }));
+            let mut verdicts = conditions.iter().map(|it| it.examine(if it.test.has_number() { numeric } else { shown }, headers));
             match verdicts.find(|verdict| *verdict != Verdict::Match) {
                 None => return Verdict::Match,
                 Some(Verdict::NotJson) => verdict = Verdict::NotJson,
@@ -130,8 +135,8 @@ impl Parser<'_> {
 }
 
 impl Condition {
-    fn examine(&self, contents: Contents<'_>) -> Verdict {
-        let content = self.path.root(contents);
+    fn examine<'a>(&self, contents: Contents<'a>, headers: Headers<'a>) -> Verdict {
+        let content = self.path.root(contents, headers);
         let is_whole = self.path.steps.is_empty();
         let mut is_string = false;
         let in_json = content.and_then(|bytes| {

@@ -1,4 +1,4 @@
-//! Filters records by the fields of their JSON keys and values, and extracts fields as columns. `milena consume` and the console share it.
+//! Filters records by their headers and JSON fields, and extracts fields as columns. `milena consume` and the console share it.
 //!
 //! Documents are traversed as text, so no tree is built, their depth has no limit, and numbers keep their digits. Unlike its two users,
 //! this crate is optimized for speed. Deliberately absent: clients and schemas. The caller decodes a record to JSON first.
@@ -15,3 +15,6 @@ pub use self::filter::{FieldFilter, Verdict};
 
 /// A key and a value.
 pub type Contents<'a> = [Option<&'a [u8]>; 2];
+
+/// The names and values of a record's headers, in their order.
+pub type Headers<'a> = &'a [(&'a [u8], Option<&'a [u8]>)];

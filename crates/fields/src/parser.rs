@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use crate::path::{Path, Step};
+use crate::path::{Path, Root, Step};
 
 /// Each step parses its part of the document again.
 pub(crate) const MAX_STEPS: usize = 16;
@@ -24,7 +24,12 @@ pub(crate) use token;
 
 impl<'a> Parser<'a> {
     pub(crate) fn path(&mut self) -> Result<Path, String> {
-        let root = self.expect(token!(r"^\s*(key|value)\b"), "a path that starts with `key` or `value`, such as value.status")?;
+        let expected = "a path that starts with `key`, `value` or `headers`, such as value.status";
+        let root = match self.expect(token!(r"^\s*(key|value|headers)\b"), expected)? {
+            "key" => Root::Key,
+            "value" => Root::Value,
+            _ => Root::Header(self.header_name()?),
+        };
         let mut steps = Vec::new();
         while let Some(step) = self.step()? {
             steps.push(step);
@@ -32,7 +37,18 @@ impl<'a> Parser<'a> {
         if steps.len() > MAX_STEPS {
             return Err(format!("a path may have at most {MAX_STEPS} steps"));
         }
-        Ok(Path { is_on_key: root == "key", steps })
+        Ok(Path { root, steps })
+    }
+
+    /// Many headers have dots in their names, so only a name in brackets can be followed by `.field`.
+    fn header_name(&mut self) -> Result<String, String> {
+        const EXPECTED: &str = "the name of a header, as in headers.trace-id or headers[\"any name\"]";
+        if let Some(name) = self.take(token!(r"^\.([\w$@.-]+)")) {
+            return Ok(name.to_owned());
+        }
+        self.expect(token!(r"^(\[)"), EXPECTED)?;
+        let name = self.quoted()?.ok_or_else(|| self.unexpected(EXPECTED))?;
+        self.expect(token!(r"^(\])"), "]").map(|_| name)
     }
 
     fn step(&mut self) -> Result<Option<Step>, String> {
@@ -63,10 +79,14 @@ impl<'a> Parser<'a> {
     }
 
     pub(crate) fn expect(&mut self, token: &Regex, expected: &str) -> Result<&'a str, String> {
+        self.take(token).ok_or_else(|| self.unexpected(expected))
+    }
+
+    fn unexpected(&self, expected: &str) -> String {
         let subject = self.subject;
-        self.take(token).ok_or_else(|| match self.rest.trim() {
+        match self.rest.trim() {
             "" => format!("the {subject} ends early: expected {expected}"),
             rest => format!("the {subject} is invalid at `{rest:.20}`: expected {expected}"),
-        })
+        }
     }
 }

@@ -5,12 +5,20 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::Contents;
+use crate::{Contents, Headers};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Path {
-    pub(crate) is_on_key: bool,
+    pub(crate) root: Root,
     pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Root {
+    Key,
+    Value,
+    /// The last header with this name.
+    Header(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,9 +29,13 @@ pub(crate) enum Step {
 }
 
 impl Path {
-    /// The key or the value.
-    pub(crate) fn root<'a>(&self, contents: Contents<'a>) -> Option<&'a [u8]> {
-        contents[usize::from(!self.is_on_key)]
+    /// The bytes in which the steps begin.
+    pub(crate) fn root<'a>(&self, [key, value]: Contents<'a>, headers: Headers<'a>) -> Option<&'a [u8]> {
+        match &self.root {
+            Root::Key => key,
+            Root::Value => value,
+            Root::Header(wanted) => headers.iter().rfind(|(name, _)| *name == wanted.as_bytes())?.1,
+        }
     }
 
     /// Calls `accepts` with the JSON text of each field until it returns true. `None` if `root` is not JSON.

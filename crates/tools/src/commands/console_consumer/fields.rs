@@ -48,7 +48,7 @@ fn json(column: &Column, record: &ConsumerRecord, contents: Contents<'_>) -> Opt
         "timestamp" => record.timestamp().into(),
         "time" if record.timestamp() < 0 => return None,
         "time" => DateTime::from_timestamp_millis(record.timestamp())?.to_rfc3339_opts(SecondsFormat::Millis, true).into(),
-        _ => return column.json(contents),
+        _ => return column.json_with_headers(contents, &Vec::from_iter(record.headers())),
     };
     Some(value.to_string())
 }

@@ -11,7 +11,7 @@ use milena_schema::{Definition, ErrorKind, Format, file};
 use super::discovery::{self, DEFAULT_URL};
 use super::imports::{Imports, Unregistered};
 use super::proto_file::ProtoFile;
-use super::{Address, Converted, Decoding, Encoding, Notation, URL, is_option};
+use super::{Address, Converted, Decoding, Encoding, KeptSchemas, Notation, SchemaNames, URL, is_option};
 use crate::connect::Settings;
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, usage};
@@ -22,12 +22,13 @@ const HINT_TIMEOUT: Duration = Duration::from_millis(500);
 const PARTS: [Part; 2] = [Part::Key, Part::Value];
 
 pub(crate) enum Decoder {
-    Registry(RegistryDecoder),
+    Registry(Box<RegistryDecoder>),
     File(Box<ProtoFile>),
 }
 
 pub(crate) struct RegistryDecoder {
     client: RegistryClient,
+    kept: KeptSchemas,
     /// For the key and for the value.
     decodes: [bool; 2],
     has_iso_times: bool,
@@ -121,7 +122,8 @@ impl Decoder {
         }
         let decodes = [super::Part::Key, super::Part::Value].map(|part| flags.decode.contains(&part));
         let client = client(&flags.address, settings, context).await?;
-        Ok(Some(Self::Registry(RegistryDecoder { client, decodes, has_iso_times: flags.iso_times })))
+        let kept = KeptSchemas::with_client(client.clone());
+        Ok(Some(Self::Registry(Box::new(RegistryDecoder { client, kept, decodes, has_iso_times: flags.iso_times }))))
     }
 
     /// The inner error is a fault of the record. The outer one is the registry's, so the record must not be skipped.
@@ -130,6 +132,17 @@ impl Decoder {
             Self::Registry(decoder) => decoder.decode(record, notation),
             Self::File(file) => Ok(file.decode(record)),
         }
+    }
+
+    /// For a record that [`Decoder::decode`] has decoded.
+    pub(crate) fn schema_names(&self, record: &ConsumerRecord) -> Result<SchemaNames> {
+        let mut names = SchemaNames::default();
+        let Self::Registry(decoder) = self else { return Ok(names) };
+        for (index, bytes) in [record.key(), record.value()].into_iter().enumerate().filter(|(index, _)| decoder.decodes[*index]) {
+            let name = bytes.map(|bytes| decoder.kept.name(record, PARTS[index], bytes)).transpose().map_err(failure)?;
+            names[index] = Some(name.unwrap_or_default());
+        }
+        Ok(names)
     }
 
     /// Names a field that decoding leaves out. A registry has the writer's own schema.
@@ -178,7 +191,8 @@ impl Encoder {
             return Ok(Some(Self::File(Box::new(file))));
         }
         if flags.key_schema.is_none() && flags.value_schema.is_none() {
-            return if flags.address.registry.is_some() { usage("--registry requires --value-schema or --key-schema") } else { Ok(None) };
+            let is_unused = flags.address.registry.is_some() && !flags.keep_schemas;
+            return if is_unused { usage("--registry requires --value-schema, --key-schema or --keep-schemas") } else { Ok(None) };
         }
         let client = client(&flags.address, settings, context).await?;
         let mut codec = |part: Part, schema: &Option<String>, message: &Option<String>| -> Result<Option<SchemaCodec>> {

@@ -1,8 +1,9 @@
 //! Replaces `codecs` in a build without the feature `schemas`.
 
 use milena_client::{ConsumerRecord, ProducerRecord};
+use serde_json::Value;
 
-use super::{Converted, Decoding, Encoding, Notation};
+use super::{Converted, Decoding, Encoding, Notation, Part, Reencoded, SchemaNames};
 use crate::connect::Settings;
 use crate::context::Context;
 use crate::failure::{Result, usage};
@@ -13,6 +14,9 @@ pub(crate) enum Decoder {}
 /// Has no values in this build.
 pub(crate) enum Encoder {}
 
+/// Has no values in this build.
+pub(crate) enum KeptSchemas {}
+
 fn refuse_if<T>(is_requested: bool) -> Result<Option<T>> {
     if is_requested { usage("this build lacks the Cargo feature `registry`, which schemas need") } else { Ok(None) }
 }
@@ -20,6 +24,10 @@ fn refuse_if<T>(is_requested: bool) -> Result<Option<T>> {
 impl Decoder {
     pub(crate) async fn new(flags: &Decoding, _: &Settings, _: &mut Context) -> Result<Option<Self>> {
         refuse_if(!flags.decode.is_empty() || flags.proto.is_some() || flags.address.registry.is_some())
+    }
+
+    pub(crate) fn schema_names(&self, _: &ConsumerRecord) -> Result<SchemaNames> {
+        match *self {}
     }
 
     pub(crate) fn unknown_field(&self, _: &ConsumerRecord) -> Option<String> {
@@ -38,6 +46,16 @@ impl Encoder {
     }
 
     pub(crate) fn encode(&self, _: &ProducerRecord<'_>) -> std::result::Result<Converted, String> {
+        match *self {}
+    }
+}
+
+impl KeptSchemas {
+    pub(crate) async fn new(flags: &Encoding, _: &Settings, _: &mut Context) -> Result<Option<Self>> {
+        refuse_if(flags.keep_schemas)
+    }
+
+    pub(crate) fn encode(&self, _: &str, _: Part, _: &Value, _: &[u8]) -> std::result::Result<Reencoded, String> {
         match *self {}
     }
 }

@@ -9,16 +9,24 @@ mod health;
 #[cfg(feature = "schemas")]
 pub(crate) mod imports;
 #[cfg(feature = "schemas")]
+mod kept;
+#[cfg(feature = "schemas")]
 mod proto_file;
 
 pub use milena_admin::health::RegistryHealth;
 
+#[cfg(not(feature = "schemas"))]
+pub(crate) use self::codecs::KeptSchemas;
 pub(crate) use self::codecs::{Decoder, Encoder, has_subject};
 #[cfg(feature = "schemas")]
 pub(crate) use self::codecs::{client, definition, failure};
+#[cfg(feature = "schemas")]
+pub(crate) use self::kept::KeptSchemas;
 
 /// The names of the headers that may hold the schema ID of a key and of a value.
 pub(crate) const ID_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
+/// The fields of a JSON line that name the schemas of a decoded key and value.
+pub(crate) const SCHEMA_FIELDS: [&str; 2] = ["key_schema", "value_schema"];
 
 #[cfg(feature = "schemas")]
 const URL: &str = "schema.registry.url";
@@ -35,6 +43,16 @@ pub async fn registry_health(admin: &milena_client::admin::Admin, options: Vec<(
 /// A new key and value. `None` leaves that part of the record as it is.
 pub(crate) type Converted = [Option<Vec<u8>>; 2];
 
+/// The values of [`SCHEMA_FIELDS`]. `None` is a part that was not decoded with a registry, and null is a null key or value.
+pub(crate) type SchemaNames = [Option<serde_json::Value>; 2];
+
+/// A key or value that has its schema ID again.
+pub(crate) struct Reencoded {
+    pub(crate) bytes: Vec<u8>,
+    /// The value of its header among [`ID_HEADERS`], unless `bytes` start with the ID.
+    pub(crate) id_header: Option<Vec<u8>>,
+}
+
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 pub(crate) struct Address {
@@ -44,7 +62,7 @@ pub(crate) struct Address {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Part {
+pub(crate) enum Part {
     Key,
     Value,
 }
@@ -89,6 +107,9 @@ pub(crate) enum Notation {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 pub(crate) struct Encoding {
+    /// With --input json, encode the lines of `consume --decode --output json` with the schemas that they name.
+    #[arg(long, conflicts_with_all = ["value_schema", "key_schema", "proto"])]
+    pub(crate) keep_schemas: bool,
     /// Encode each value from JSON with this schema: `latest` of the subject TOPIC-value, an ID, or an .avsc, .proto or .json file to register.
     #[arg(long, value_name = "SCHEMA", group = "value_encoding")]
     value_schema: Option<String>,

@@ -11,7 +11,7 @@ use super::fields::Fields;
 use super::template::Template;
 use crate::arguments::take_flag;
 use crate::failure::{Result, usage};
-use crate::schemas::{Converted, ID_HEADERS};
+use crate::schemas::{Converted, ID_HEADERS, SCHEMA_FIELDS, SchemaNames};
 
 type Formatted = std::result::Result<(), String>;
 
@@ -80,7 +80,7 @@ impl Formatter {
 
     /// Only a record of a share group has a `delivery_count`.
     pub(crate) fn format(&self, record: &ConsumerRecord, delivery_count: Option<u16>, out: &mut Vec<u8>) -> Formatted {
-        self.format_decoded(record, &Converted::default(), delivery_count, out)
+        self.format_decoded(record, &Converted::default(), SchemaNames::default(), delivery_count, out)
     }
 
     /// `decoded` replaces the record's key and value.
@@ -88,6 +88,7 @@ impl Formatter {
         &self,
         record: &ConsumerRecord,
         decoded: &Converted,
+        schemas: SchemaNames,
         delivery_count: Option<u16>,
         out: &mut Vec<u8>,
     ) -> Formatted {
@@ -116,6 +117,9 @@ impl Formatter {
                     document[name] = String::from_utf8_lossy(json).into();
                     // The header describes the encoded form, and would corrupt a copy that is encoded again.
                     document["headers"].as_array_mut().into_iter().for_each(|headers| headers.retain(|it| it["name"] != header));
+                }
+                for (field, name) in SCHEMA_FIELDS.into_iter().zip(schemas) {
+                    name.into_iter().for_each(|name| document[field] = name);
                 }
                 delivery_count.into_iter().for_each(|count| document["delivery_count"] = count.into());
                 put(out, format_args!("{document}\n"));

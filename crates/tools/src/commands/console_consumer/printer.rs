@@ -13,7 +13,7 @@ use super::{Arguments, follower};
 use crate::connect::Settings;
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result};
-use crate::schemas::{Converted, Decoder, Notation};
+use crate::schemas::{Converted, Decoder, Notation, SchemaNames};
 
 /// After this long without a record, the tool checks that the cluster is still there. The consumer itself retries silently.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -171,12 +171,18 @@ impl Printer<'_> {
         if let Some(filter) = &self.filter {
             let shown = decode(Notation::Text)?;
             let numeric = if filter.has_numbers() { decode(Notation::Numbers)? } else { Converted::default() };
-            let verdict = filter.examine(contents(record, &shown), contents(record, &numeric));
+            let verdict =
+                filter.examine_with_headers(contents(record, &shown), contents(record, &numeric), &Vec::from_iter(record.headers()));
             if verdict != Verdict::Match {
                 return Ok(verdict);
             }
         }
-        self.formatter.format_decoded(record, &decode(Notation::Output)?, None, line).map_err(Fault::Record)?;
+        let decoded = decode(Notation::Output)?;
+        let schemas = match (&self.formatter, &self.decoder) {
+            (Formatter::Json, Some(decoder)) => decoder.schema_names(record).map_err(Fault::Registry)?,
+            _ => SchemaNames::default(),
+        };
+        self.formatter.format_decoded(record, &decoded, schemas, None, line).map_err(Fault::Record)?;
         Ok(Verdict::Match)
     }
 

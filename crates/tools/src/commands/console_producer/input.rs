@@ -103,6 +103,9 @@ impl Input {
         if self.key.is_some() && reader.get("parse.key").is_some_and(|parsed| parsed.trim().eq_ignore_ascii_case("true")) {
             return usage("--key cannot be used with parse.key=true");
         }
+        if self.encoding.keep_schemas && self.format != Format::Json {
+            return usage("--keep-schemas requires --input json");
+        }
         if self.keep_partitions && self.format != Format::Json { usage("--keep-partitions requires --input json") } else { Ok(()) }
     }
 

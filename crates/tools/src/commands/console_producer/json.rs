@@ -8,6 +8,8 @@ use milena_client::ProducerRecord;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::schemas::{ID_HEADERS, KeptSchemas, Part, SCHEMA_FIELDS, SchemaNames};
+
 const FIELDS: [&str; 5] = ["key", "value", "headers", "timestamp", "partition"];
 /// What the consumers and the web console add about a record and the place that it was read from.
 const IGNORED: [&str; 6] = ["topic", "offset", "timestamp_type", "delivery_count", "cause", "decoded"];
@@ -20,6 +22,7 @@ pub(super) struct JsonRecord {
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
     timestamp: Option<i64>,
+    schemas: SchemaNames,
     pub(super) partition: Option<i32>,
 }
 
@@ -29,13 +32,15 @@ pub(super) fn line_limit(record_bytes: usize) -> usize {
 }
 
 impl JsonRecord {
-    pub(super) fn parse(line: &[u8]) -> Result<Self, String> {
+    /// `is_from_file` selects the advice, because a file without `--input json` is one record.
+    pub(super) fn parse(line: &[u8], is_from_file: bool) -> Result<Self, String> {
         let document: Value = serde_json::from_slice(line).map_err(|error| {
             let problem = error.to_string().replace(" line 1 column", " column");
             format!("not valid JSON ({problem}); --input json expects one object on each line of standard input, or files of objects")
         })?;
         let Some(object) = document.as_object().filter(|object| object.contains_key("value")) else {
-            return Err("expected an object with the field \"value\"; to send each line as it is, omit --input json".to_owned());
+            let redirect = if is_from_file { " and redirect the file with < FILE" } else { "" };
+            return Err(format!("expected an object with the field \"value\"; to send each line as it is, omit --input json{redirect}"));
         };
         // The web console marks the records that a `read_committed` consumer does not get.
         if let Some(outcome @ ("aborted" | "unsettled")) = document["transaction"].as_str() {
@@ -43,7 +48,8 @@ impl JsonRecord {
                 "the record's transaction is {outcome}; remove the line, or its field \"transaction\" to produce it anyway"
             ));
         }
-        if let Some(unknown) = object.keys().find(|name| !FIELDS.contains(&name.as_str()) && !IGNORED.contains(&name.as_str())) {
+        let is_known = |name: &str| FIELDS.contains(&name) || SCHEMA_FIELDS.contains(&name) || IGNORED.contains(&name);
+        if let Some(unknown) = object.keys().find(|name| !is_known(name)) {
             return Err(format!("unknown field {unknown:?}; the fields are {}", FIELDS.join(", ")));
         }
         let headers = match &document["headers"] {
@@ -59,7 +65,24 @@ impl JsonRecord {
         };
         let key = content("key")?;
         let value = content("value")?;
-        Ok(Self { key, value, headers, timestamp: number(&document, "timestamp", ", in milliseconds since the epoch")?, partition })
+        let timestamp = number(&document, "timestamp", ", in milliseconds since the epoch")?;
+        Ok(Self { key, value, headers, timestamp, schemas: SCHEMA_FIELDS.map(|field| object.get(field).cloned()), partition })
+    }
+
+    /// Encodes each part that names a schema.
+    pub(super) fn with_schemas(mut self, kept: &KeptSchemas, topic: &str) -> Result<Self, String> {
+        if self.schemas.iter().all(Option::is_none) {
+            return Err(
+                "it names no schema; --keep-schemas needs the lines of `consume --decode --output json`, without --fields".to_owned()
+            );
+        }
+        for (index, (part, content)) in [(Part::Key, &mut self.key), (Part::Value, &mut self.value)].into_iter().enumerate() {
+            let (Some(name), Some(json)) = (&self.schemas[index], content) else { continue };
+            let encoded = kept.encode(topic, part, name, json)?;
+            *json = encoded.bytes;
+            self.headers.extend(encoded.id_header.map(|id| (ID_HEADERS[index].to_owned(), Some(id))));
+        }
+        Ok(self)
     }
 
     pub(super) fn record<'a>(&'a self, topic: &'a str) -> ProducerRecord<'a> {

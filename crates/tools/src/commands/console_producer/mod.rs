@@ -26,7 +26,7 @@ use crate::arguments::{pair, part_was, renamed};
 use crate::connect::{Connection, Settings, setup};
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, rejected, usage};
-use crate::schemas::Encoder;
+use crate::schemas::{Encoder, KeptSchemas};
 use crate::signals::Signals;
 use crate::{files, records};
 
@@ -155,8 +155,14 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let limit = settings.get("max.request.size").and_then(|size| size.parse().ok()).unwrap_or(DEFAULT_MAX_RECORD_BYTES);
     let limit = if input.format == Format::Json { json::line_limit(limit) } else { limit };
     let encoder = Encoder::new(&input.encoding, &arguments.topic, &settings, context).await?;
-    if (encoder.is_none() || input.encoding.has_proto_file()) && crate::schemas::has_subject(&arguments.topic, &settings, context).await {
-        let remedy = if encoder.is_none() { "add" } else { "replace --proto with" };
+    let kept = KeptSchemas::new(&input.encoding, &settings, context).await?;
+    let uses_registry = kept.is_some() || (encoder.is_some() && !input.encoding.has_proto_file());
+    if !uses_registry && crate::schemas::has_subject(&arguments.topic, &settings, context).await {
+        let remedy = match (&encoder, input.format) {
+            (Some(_), _) => "replace --proto with",
+            (None, Format::Json) => "add --keep-schemas for the lines of `consume --decode`, or else",
+            (None, _) => "add",
+        };
         context.warn(format!(
             "the topic {} has a schema, and these values are not encoded with it; {remedy} --value-schema latest",
             arguments.topic
@@ -172,6 +178,7 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
         format,
         input,
         encoder,
+        kept,
         sync: arguments.sync,
         pending: VecDeque::new(),
         lines: 0,
@@ -203,6 +210,7 @@ struct Sender {
     format: LineFormat,
     input: Input,
     encoder: Option<Encoder>,
+    kept: Option<KeptSchemas>,
     sync: bool,
     /// Unacknowledged records with their line numbers. The producer's buffer limits their number.
     pending: VecDeque<(u64, Delivery)>,
@@ -303,7 +311,7 @@ impl Sender {
                 return self.failure(self.lines, &format!("it is longer than max.request.size, {limit} bytes"), context);
             }
         };
-        let parsed = (self.input.format == Format::Json).then(|| JsonRecord::parse(text));
+        let parsed = (self.input.format == Format::Json).then(|| self.parse_json(text));
         let record = match &parsed {
             Some(Ok(json)) if self.input.keep_partitions => match json.partition {
                 Some(partition) => Ok(json.record(&self.topic).partition(partition)),
@@ -349,6 +357,14 @@ impl Sender {
                 Ok(())
             }
             Err(error) => self.settle(self.lines, Err(error), context),
+        }
+    }
+
+    fn parse_json(&self, text: &[u8]) -> std::result::Result<JsonRecord, String> {
+        let json = JsonRecord::parse(text, !self.input.files.is_empty())?;
+        match &self.kept {
+            Some(kept) => json.with_schemas(kept, &self.topic),
+            None => Ok(json),
         }
     }
 

@@ -23,6 +23,12 @@ use self::document::{Entry, Fault, Node};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 const LAYOUT: &str = r#"write [topics.orders] in TOML, or {"topics": {"orders": {}}} in JSON"#;
+/// The topic options of Kafka 3 that Kafka 4 has removed, and what to do about each.
+const REMOVED: [(&str, &str); 3] = [
+    ("message.downconversion.enable", "delete it"),
+    ("message.format.version", "delete it"),
+    ("message.timestamp.difference.max.ms", "use message.timestamp.before.max.ms and message.timestamp.after.max.ms"),
+];
 
 /// A topic that must exist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,13 +67,21 @@ impl DeclaredTopic {
         parse(&source, &milena_config::decode_text(&bytes).map_err(|error| refuse(error.to_string()))?)
     }
 
-    /// Reads `NAME[:PARTITIONS[:REPLICAS[:CLEANUP-POLICY]]]`, an entry of the variable `origin`.
+    /// Reads `NAME[:PARTITIONS[:REPLICAS[:CLEANUP-POLICY]]] [--config NAME=VALUE]...`, an entry of the variable `origin`.
     pub fn from_entry(origin: &str, entry: &str) -> Result<Self, DeclarationError> {
-        let mut fields = entry.splitn(4, ':').map(str::trim);
+        let refuse = |problem| DeclarationError { origin: format!("{origin}: `{entry}`"), problem };
+        let spaced = entry.replace('\t', " ");
+        let mut parts = spaced.split(" --config");
+        let mut fields = parts.next().unwrap_or_default().splitn(4, ':').map(str::trim);
         let mut topic = Self { name: fields.next().unwrap_or_default().to_owned(), origin: origin.to_owned(), ..Self::default() };
         for (key, value) in ["partitions", "replication.factor", "cleanup.policy"].into_iter().zip(fields).filter(|(_, it)| !it.is_empty())
         {
-            topic.set(key, value).map_err(|problem| DeclarationError { origin: format!("{origin}: `{entry}`"), problem })?;
+            topic.set(key, value).map_err(refuse)?;
+        }
+        for option in parts {
+            let pair = option.strip_prefix(['=', ' ']).and_then(|pair| pair.trim().split_once('='));
+            let (key, value) = pair.ok_or_else(|| refuse("expected NAME=VALUE after --config".to_owned()))?;
+            topic.set(key, value).map_err(refuse)?;
         }
         Ok(topic)
     }
@@ -136,7 +150,8 @@ fn topics_of(root: &[Entry], origin: &dyn Fn(usize) -> String) -> Result<Vec<Dec
 }
 
 fn is_start_of_key(start: &str) -> bool {
-    start == "replication" || milena_config::topic::rows().any(|row| row.name.strip_prefix(start).is_some_and(|rest| rest.starts_with('.')))
+    let mut names = milena_config::topic::rows().map(|row| row.name).chain(REMOVED.map(|(name, _)| name));
+    start == "replication" || names.any(|name| name.strip_prefix(start).is_some_and(|rest| rest.starts_with('.')))
 }
 
 fn count<T: TryFrom<u32>>(key: &str, value: &str) -> Result<T, String> {
@@ -147,6 +162,9 @@ fn count<T: TryFrom<u32>>(key: &str, value: &str) -> Result<T, String> {
 /// One text for all spellings of a value, such as `7d` and `604800000`, or `0.50` and `0.5`.
 fn normalized(name: &str, value: &str) -> Result<String, String> {
     let Some(row) = milena_config::topic::row(name) else {
+        if let Some((_, remedy)) = REMOVED.iter().find(|(removed, _)| *removed == name) {
+            return Err(format!("Kafka 4 has removed the option `{name}`; {remedy}"));
+        }
         return Err(match topic_config::check([(name, Some(value))], &Settings::default()).first() {
             Some(TopicConfigError::Unknown { nearest: Some(nearest), .. }) => format!("unknown option `{name}`; did you mean `{nearest}`?"),
             _ => format!("unknown key `{name}`; expected partitions, replication.factor or a topic option such as retention.ms"),

@@ -31,6 +31,8 @@ fn an_error_names_its_line_and_its_cause() {
         ("[topics.a]\npartitions = 0", "f:2: partitions=0"),
         ("[topics.a]\nreplicas = 3", "f:2: unknown key `replicas`; expected partitions, replication.factor"),
         ("[topics.a]\n\nretention.m = 1", "f:3: unknown option `retention.m`; did you mean `retention.ms`?"),
+        ("[topics.a]\nmessage.format.version = '3.0'", "f:2: Kafka 4 has removed the option `message.format.version`"),
+        ("[topics.a]\nmessage.timestamp.difference.max.ms = 1", "f:2: Kafka 4 has removed the option `message.timestamp.difference"),
         ("[topics.a]\nretention.ms = 'long'", "f:2: retention.ms=long"),
         ("[topics.a]\nretention.ms = 1\n'retention.ms' = 2", "f:3: retention.ms is set twice"),
         ("{\"topics\": {\n\"a\": {},\n\"a\": {}}}", "f:3: duplicate key `a`"),
@@ -41,6 +43,22 @@ fn an_error_names_its_line_and_its_cause() {
     ] {
         let error = parse("f", text).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn an_entry_of_the_variable_takes_options() {
+    let expected =
+        parse("V", "[topics.a--config]\npartitions = 3\nreplication.factor = 1\ncleanup.policy = 'compact'\nsegment.ms = 60000").unwrap();
+    for options in [
+        ":compact --config=segment.ms=60000",
+        ":compact  --config segment.ms=1m",
+        " --config segment.ms=1m --config cleanup.policy=compact",
+    ] {
+        assert_eq!([DeclaredTopic::from_entry("V:1", &format!("a--config:3:1{options}")).unwrap()], expected[..]);
+    }
+    for entry in ["a:3:1:compact --config", "a:3:1 --config segment.ms", "a:3:1 --configs a=b", "a:3:1 --config unknown=1"] {
+        assert!(DeclaredTopic::from_entry("V", entry).is_err(), "{entry}");
     }
 }
 

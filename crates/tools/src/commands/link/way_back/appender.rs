@@ -63,9 +63,12 @@ impl Appender {
     }
 
     /// The producer for a record of `bytes`, after the earlier records are flushed if it cannot join their batch.
-    async fn producer(&mut self, codec: Compression, bytes: usize, tally: &mut Tally) -> Result<&Producer> {
+    async fn producer(&mut self, own_codec: Compression, bytes: usize, tally: &mut Tally) -> Result<&Producer> {
+        let fits = self.unflushed_bytes + bytes + RECORD_OVERHEAD <= BATCH_BYTES;
+        let open = self.producers.last().filter(|_| !self.unflushed.is_empty()).map(|current| current.codec);
+        let codec = choose_codec(open, own_codec, fits);
         let is_current = self.producers.last().is_some_and(|current| current.codec == codec);
-        if !is_current || self.unflushed_bytes + bytes + RECORD_OVERHEAD > BATCH_BYTES {
+        if !is_current || !fits {
             self.flush(tally).await?;
         }
         if !is_current {
@@ -88,10 +91,7 @@ impl Appender {
         let copy = record.value().into_iter().fold(record.key().into_iter().fold(copy, ProducerRecord::key), ProducerRecord::value);
         let copy = headers.iter().fold(copy, |copy, (name, value)| copy.header(name, *value));
         let bytes = length(record.key()) + length(record.value()) + header_bytes;
-        // librdkafka leaves a batch uncompressed if that is smaller. It joins the open batch, because each change of codec costs a round trip.
-        let open = self.producers.last().filter(|_| !self.unflushed.is_empty() && record.compression() == Compression::None);
-        let codec = open.map_or(record.compression(), |current| current.codec);
-        let delivery = self.producer(codec, bytes, tally).await?.send(copy).await?;
+        let delivery = self.producer(record.compression(), bytes, tally).await?.send(copy).await?;
         self.unflushed.push(Sent { own_offset: Some(record.offset()), delivery });
         Ok(())
     }
@@ -101,5 +101,36 @@ impl Appender {
         let delivery = self.producer(Compression::None, key.len(), tally).await?.send(tombstone).await?;
         self.unflushed.push(Sent { own_offset: None, delivery });
         Ok(())
+    }
+}
+
+/// Each change of codec costs a round trip, so a record takes the codec of the `open` batch. A compressed record never becomes
+/// uncompressed, which could exceed the source's limit.
+fn choose_codec(open: Option<Compression>, own: Compression, fits: bool) -> Compression {
+    match open {
+        Some(open) if own == Compression::None || (fits && open != Compression::None) => open,
+        _ => own,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_mixture_of_codecs_changes_the_open_batch_at_most_once() {
+        let codecs = [Compression::None, Compression::Gzip, Compression::Lz4];
+        for mixture in 0..3_usize.pow(6) {
+            let mut open = None;
+            let mut changes = 0;
+            for own in (0..6).map(|place| codecs[mixture / 3_usize.pow(place) % 3]) {
+                let chosen = choose_codec(open, own, true);
+                assert!(own == Compression::None || chosen != Compression::None);
+                changes += usize::from(open.is_some_and(|open| open != chosen));
+                open = Some(chosen);
+            }
+            assert!(changes <= 1, "{mixture}");
+        }
+        assert_eq!(choose_codec(Some(Compression::Lz4), Compression::Gzip, false), Compression::Gzip);
     }
 }

@@ -181,6 +181,31 @@ def restored_applications(context: Context) -> None:
     site.tool(0, "cluster", "status")
 
 
+def restored_after_restart(context: Context) -> None:
+    """The node is lost after its first report, before it has visited its empty partitions."""
+    network = Loopback()
+    store = context.directory / "store"
+    store.mkdir()
+    lost = Site(context, "lost", network)
+    for topic, partitions in (("orders", 1), ("refunds", 20)):
+        lost.clients.create_topic(topic, partitions, 1, {"remote.storage.enable": "true", "min.insync.replicas": "1"})
+    subprocess.run([context.program.binary, "produce", "orders", "-b", lost.node.endpoint], input=b"order\n" * 50, check=True)
+    lost.tool(0, "group", "seek", "billing", "--to", "end", "--topics", "orders")
+    time.sleep(CLOCK_MARGIN_SECONDS + 1)
+    lost.tool(0, "cluster", "tier", "upload")
+    lost.node.kill()
+    reports = {path: path.read_bytes() for path in store.glob("**/reports/*")}
+    lost.node.options["remote.log.manager.task.interval.ms"] = "60000"
+    lost.node.start()
+    wait_for("a new report", lambda: any(path.read_bytes() != earlier for path, earlier in reports.items()))
+    lost.node.kill()
+
+    site = Site(context, "restored", network)
+    output = site.tool(0, "cluster", "restore", "--execute", "--fence-live-owner")
+    offsets = json.loads(site.tool(0, "group", "seek", "billing", "--to", "end", "--dry-run", "--output", "json"))
+    check([it["previous_offset"] for it in offsets] == [50], f"the group is at {offsets}: {output}")
+
+
 def bill(site: Site, count: int) -> None:
     """Copies `count` orders to invoices in one transaction."""
     consumer = Consumer(site.clients.options | {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
@@ -326,6 +351,7 @@ def restore_model(context: Context) -> None:
 
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "restored_applications": restored_applications,
+    "restored_after_restart": restored_after_restart,
     "restored_pipeline": restored_pipeline,
     "restore_model": restore_model,
 }

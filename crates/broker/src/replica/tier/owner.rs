@@ -54,6 +54,7 @@ pub(crate) struct Ownership {
     pub(super) reported_in: AtomicU64,
     pub(super) twin_in: AtomicU64,
     pub(super) watch: Mutex<OwnerWatch>,
+    pub(super) earlier_report: Mutex<super::reports::EarlierReport>,
 }
 
 #[derive(Debug)]

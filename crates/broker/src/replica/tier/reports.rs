@@ -1,15 +1,42 @@
 //! Writes this broker's report to the store, and reads those of the prefix's owners. `engine/tier/report` has the format.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_config::broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS;
+use milena_engine::journal::Key;
 use milena_engine::tier::names;
-use milena_engine::tier::report::{Liveness, Report, Reports};
+use milena_engine::tier::report::{Liveness, Report, ReportedPartition, Reports};
+use milena_engine::types::Monotonic;
 use milena_os::store::StoreError;
 
 use super::owner::Owner;
 use super::{Tier, TierError, lock};
+
+/// By then this broker or another one has visited each partition of the earlier report.
+const INHERITED_FOR_INTERVALS: u32 = 10;
+
+/// The recovery points that the broker reported before its start. A partition without records has its point nowhere else.
+#[derive(Debug, Default)]
+pub(crate) struct EarlierReport {
+    points: BTreeMap<Key, ReportedPartition>,
+    kept_until: Option<Monotonic>,
+}
+
+impl EarlierReport {
+    /// Adds the points that `partitions` lack. An earlier point holds as long as the store has what had been uploaded by then.
+    fn complete(&mut self, partitions: &mut BTreeMap<Key, ReportedPartition>) {
+        self.points.retain(|key, earlier| {
+            let current = partitions.entry(*key).or_insert(ReportedPartition { complete_at: None, ..*earlier });
+            let is_needed = current.complete_at.is_none() && !current.is_stuck && earlier.end <= current.end;
+            if is_needed {
+                current.complete_at = earlier.complete_at;
+            }
+            is_needed
+        });
+    }
+}
 
 impl Tier {
     /// The time between two rounds of visits, and between two reports.
@@ -18,11 +45,34 @@ impl Tier {
     }
 
     pub(crate) async fn write_report(&self, owner: Owner) -> Result<(), TierError> {
+        if self.ownership.reported_in.load(Ordering::Acquire) != owner.epoch {
+            let mut points = self.read_own_report(owner).await?.unwrap_or_default().partitions;
+            points.retain(|_, point| point.complete_at.is_some() && !point.is_stuck);
+            let kept_until = Some(self.node.monotonic() + self.interval().saturating_mul(INHERITED_FOR_INTERVALS));
+            *lock(&self.ownership.earlier_report) = EarlierReport { points, kept_until };
+        }
         let (time, metadata_offset) = (self.node.now().wall, self.node.image().offset());
-        let report = Report { time, interval: self.interval(), process: self.process, metadata_offset, ..self.status_report() };
+        let mut report = Report { time, interval: self.interval(), process: self.process, metadata_offset, ..self.status_report() };
+        self.add_earlier_points(&mut report);
         self.store.put(&names::report(owner.epoch, self.node.id()), report.to_bytes().into()).await?;
         self.ownership.reported_in.store(owner.epoch, Ordering::Release);
         Ok(())
+    }
+
+    fn add_earlier_points(&self, report: &mut Report) {
+        let image = self.node.image();
+        let mut earlier = lock(&self.ownership.earlier_report);
+        let is_recent = earlier.kept_until.is_some_and(|until| self.node.monotonic() < until);
+        earlier.points.retain(|key, _| is_recent && image.topic_or_held(key.topic).is_some());
+        earlier.complete(&mut report.partitions);
+    }
+
+    /// `None` if it is missing or corrupt.
+    async fn read_own_report(&self, owner: Owner) -> Result<Option<Report>, TierError> {
+        match self.store.get(&names::report(owner.epoch, self.node.id()), None).await {
+            Err(StoreError::NotFound(_)) => Ok(None),
+            read => Ok(Report::parse(&read?)),
+        }
     }
 
     /// A copy of a cluster's disks has its claim too. Fails for the rest of the owner epoch once such a copy has written a report.
@@ -31,10 +81,7 @@ impl Tier {
         if self.ownership.twin_in.load(Ordering::Acquire) == owner.epoch {
             return Err(TierError::Twin);
         }
-        let report = match self.store.get(&names::report(owner.epoch, self.node.id()), None).await {
-            Err(StoreError::NotFound(_)) => None,
-            read => Report::parse(&read?),
-        };
+        let report = self.read_own_report(owner).await?;
         let broker_epoch = self.node.cluster.broker_epoch().ok_or(TierError::Changed)?;
         if !report.is_some_and(|report| report.is_of_twin(self.process, broker_epoch, has_reported)) {
             return Ok(());

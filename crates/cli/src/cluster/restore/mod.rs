@@ -120,6 +120,10 @@ fn print_preview(preview: &Preview) {
              the topic's retention by then to keep them."
         );
     }
+    let unknown = positions::oldest(&preview.verification).filter(|oldest| oldest.point_ms.is_none());
+    if let Some(oldest) = unknown.filter(|_| positions::has_commits(&preview.verification)) {
+        println!("  The recovery point of {} is unknown, so every group will start again at its first record.", oldest.partition);
+    }
     store::print_owner(backup);
 }
 
@@ -135,7 +139,7 @@ async fn reconcile(
     let ranges = served.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it.log_start..it.log_end)).collect();
     let mut topics = StateTopics::find(client, restored).await.context("cannot read the restored compacted topics")?;
     let mut histories = positions::Histories::new();
-    if let Some(oldest) = positions::oldest(restored) {
+    if let Some(oldest) = positions::oldest(&restored.verification) {
         histories = positions::read(&topics, restored, oldest.point_ms.unwrap_or(0)).await.context("cannot read the groups' commits")?;
         if oldest.point_ms.is_none() && !histories.is_empty() {
             println!("The recovery point of {} is unknown, so every group starts again at its first record.", oldest.partition);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use milena_admin::storage::restore::{CLOCK_MARGIN_MS, Restored};
+use milena_admin::storage::verify::Verification;
 use milena_client::{CommittedOffset, ConsumerRecord, TopicPartition};
 use milena_protocol::records::consumer_offsets::offset_commit_key::OffsetCommitKey;
 use milena_protocol::records::consumer_offsets::offset_commit_value::OffsetCommitValue;
@@ -51,8 +52,13 @@ pub(super) struct Oldest {
     pub(super) point_ms: Option<i64>,
 }
 
-pub(super) fn oldest(restored: &Restored) -> Option<Oldest> {
-    let partitions = restored.verification.partitions.iter().filter(|((topic, _), _)| !HISTORIES.contains(&topic.as_str()));
+/// Whether the store has commits of any group.
+pub(super) fn has_commits(verification: &Verification) -> bool {
+    HISTORIES.iter().flat_map(|topic| verification.of_topic(topic)).any(|partition| partition.stored.last_upload_ms.is_some())
+}
+
+pub(super) fn oldest(verification: &Verification) -> Option<Oldest> {
+    let partitions = verification.partitions.iter().filter(|((topic, _), _)| !HISTORIES.contains(&topic.as_str()));
     // The manifest of a damaged partition still says where its uploads ended.
     let points = partitions.map(|((topic, index), it)| Oldest {
         partition: TopicPartition::new(topic.as_str(), *index),

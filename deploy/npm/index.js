@@ -17,12 +17,16 @@ const binaryPath = () => {
 };
 
 /** @param {import("./types").StartOptions} settings */
-function flagsFor({ topics, options = {}, nodes = 1, port = 0, registry, console, ...unknown }) {
+function flagsFor({ topics, options = {}, nodes = 1, port = 0, host, registry, registryPort, console, secure, ...unknown }) {
   const [misspelt] = Object.keys(unknown);
-  if (misspelt) throw new TypeError(`unknown setting ${misspelt}; expected topics, options, nodes, registry, console or port`);
+  const known = "topics, options, nodes, registry, registryPort, console, secure, host or port";
+  if (misspelt) throw new TypeError(`unknown setting ${misspelt}; expected ${known}`);
   const flags = [`--nodes=${nodes}`, `--port=${port}`, ...Object.entries(options).map(([name, value]) => `--override=${name}=${value}`)];
   if (registry) flags.push("--registry");
+  if (registryPort !== undefined) flags.push(`--registry-port=${registryPort}`);
   if (console) flags.push("--console");
+  if (secure) flags.push("--secure");
+  if (host !== undefined) flags.push(`--host=${host}`);
   if (typeof topics === "string") {
     flags.push(`--topics=${topics}`);
   } else if (topics) {
@@ -101,6 +105,7 @@ const start = async (settings = {}) => {
   return {
     bootstrapServers: ready.bootstrap_servers,
     brokers: ready.bootstrap_servers.split(","),
+    clientOptions: ready.client_options,
     schemaRegistryUrl: ready.schema_registry_url,
     consoleUrl: ready.console_url,
     crash: (node) => dev.call("crash", node),

@@ -12,6 +12,12 @@ export interface StartOptions {
   console?: boolean;
   /** The client port of node 1. By default the ports are free ones. */
   port?: number;
+  /** The address or name to listen on and to advertise, such as that of a container bridge. By default it is 127.0.0.1. */
+  host?: string;
+  /** Serves the registry on this port instead of a free one. */
+  registryPort?: number;
+  /** Requires TLS, a SASL login and ACLs. `clientOptions` then has a super user's login. */
+  secure?: boolean;
 }
 
 /** A running broker. Nodes are numbered from 1, and a fault without a node applies to all of them. */
@@ -20,6 +26,8 @@ export interface Broker extends AsyncDisposable {
   readonly bootstrapServers: string;
   /** The same as a list. */
   readonly brokers: string[];
+  /** The options with which a client connects, under librdkafka's names. */
+  readonly clientOptions: Readonly<Record<string, string>>;
   readonly schemaRegistryUrl: string | null;
   readonly consoleUrl: string | null;
   /** Kills the node, as `kill -9` does. */

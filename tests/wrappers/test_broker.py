@@ -118,3 +118,33 @@ def test_a_wrong_call_is_refused(kafka: Broker) -> None:
     kafka.stop()
     with pytest.raises(BrokerError, match="has been stopped"):
         kafka.crash()
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_secure_broker_admits_only_what_its_acls_allow(nodes: int) -> None:
+    with Broker(secure=True, nodes=nodes, topics=["orders"]) as kafka:
+        assert send(kafka, "tea", kafka.client_options) is None
+        login = " ".join(f"-X {name}={value}" for name, value in kafka.client_options.items() if name != "bootstrap.servers")
+        create = ["milena", "user", "create", "app", "--password-stdin", "-b", kafka.bootstrap_servers, *login.split()]
+        subprocess.run(create, input=b"secret\n", check=True, timeout=TIMEOUT)
+        app = kafka.client_options | {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "app", "sasl.password": "secret"}
+        assert send(kafka, "denied", app).code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+        assert send(kafka, "anonymous", {"message.timeout.ms": 1000}) is not None
+        tool(kafka, f"acls add --allow-principal User:app --producer --topic orders {login}")
+        kafka.crash_and_restart()
+        assert send(kafka, "milk", app) is None
+        assert tool(kafka, f"consume orders --from-beginning --to-end {login}") == ["tea", "milk"]
+
+
+def test_another_host_and_a_fixed_registry_port_survive_a_crash() -> None:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.2", 0))
+        port = probe.getsockname()[1]
+    with Broker(host="127.0.0.2", registry_port=port) as kafka:
+        kafka.crash_and_restart()
+        assert send(kafka, "tea") is None
+        assert [it.host for it in AdminClient(kafka.client_options).list_topics(timeout=TIMEOUT).brokers.values()] == ["127.0.0.2"]
+        assert kafka.schema_registry_url == f"http://127.0.0.2:{port}"
+        assert json.load(HTTP.open(f"{kafka.schema_registry_url}/subjects", timeout=TIMEOUT)) == []
+    with pytest.raises(BrokerError, match="one IPv4 address"):
+        Broker(host="0.0.0.0")

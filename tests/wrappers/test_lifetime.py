@@ -58,6 +58,13 @@ def test_killing_pytest(tmp_path: Path, count: int, kill: Callable[[int, int], N
     until(lambda: b"milena dev" not in subprocess.run(["ps", "-ww", "-o", "args", "-p", ",".join(processes)], capture_output=True).stdout)
 
 
+def test_a_forked_child_does_not_keep_the_broker_alive(tmp_path: Path) -> None:
+    program = "import os, sys, milena_kafka; kafka = milena_kafka.Broker(); os.kill(os.getpid(), 9) if os.fork() else sys.stdin.read()"
+    with subprocess.Popen(["python", "-c", program], stdin=subprocess.PIPE) as owner:
+        assert owner.wait(90) == -signal.SIGKILL
+        until(lambda: not brokers(tmp_path))
+
+
 @pytest.mark.parametrize("ending, code", [("", 0), ("process.kill(process.pid, 'SIGKILL')", -signal.SIGKILL)])
 def test_node_js_ending_without_a_stop(ending: str, code: int) -> None:
     assert subprocess.run(["node", "-e", f"require('milena-kafka').start().then(() => {{ {ending} }})"], timeout=90).returncode == code

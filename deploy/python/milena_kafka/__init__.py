@@ -45,9 +45,14 @@ class Broker:
         registry: bool = False,
         console: bool = False,
         port: int = 0,
+        host: str = "127.0.0.1",
+        registry_port: int | None = None,
+        secure: bool = False,
     ) -> None:
-        command = [binary_path(), "dev", "--faults", f"--nodes={nodes}", f"--port={port}"]
-        command += [flag for flag, is_set in (("--registry", registry), ("--console", console)) if is_set]
+        command = [binary_path(), "dev", "--faults", f"--nodes={nodes}", f"--port={port}", f"--host={host}", f"--owner={os.getpid()}"]
+        command += [flag for flag, is_set in (("--registry", registry), ("--console", console), ("--secure", secure)) if is_set]
+        if registry_port is not None:
+            command.append(f"--registry-port={registry_port}")
         command += [f"--override={name}={value}" for name, value in (options or {}).items()]
         if isinstance(topics, (str, os.PathLike)):
             command.append(f"--topics={os.fspath(topics)}")
@@ -62,6 +67,7 @@ class Broker:
         self._process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=self._log, bufsize=0, start_new_session=True)
         ready = self._read_reply()
         self.bootstrap_servers: str = ready["bootstrap_servers"]
+        self.client_options: dict[str, str] = ready["client_options"]
         self.schema_registry_url: str | None = ready["schema_registry_url"]
         self.console_url: str | None = ready["console_url"]
 

@@ -10,7 +10,7 @@ from . import Broker
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "kafka(topics, options, nodes, registry, console, port): configures the fixture `kafka`")
+    config.addinivalue_line("markers", "kafka(**settings): configures the fixture `kafka` with the arguments of Broker")
 
 
 @pytest.fixture

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use milena_broker::server::Server;
+use milena_client::ClientConfig;
+use milena_client::admin::Admin;
 use milena_config::{BrokerConfig, Warning};
 use milena_engine::metadata::Image;
 use milena_os::clock::Clock;
@@ -27,6 +29,9 @@ pub(crate) struct Disposable {
     /// The node is ready once it knows this many brokers.
     #[arg(long, hide = true, default_value_t = 1)]
     dev_brokers: usize,
+    /// The listener that needs no login, if the one for clients does.
+    #[arg(long, hide = true)]
+    dev_internal_address: Option<String>,
 }
 
 impl Disposable {
@@ -53,7 +58,11 @@ impl Disposable {
         until(server, |image| image.brokers().filter(|broker| image.is_live(broker.id)).count() >= self.dev_brokers).await;
         let missing = topics.missing(&server.broker().image());
         if !missing.is_empty() && config.node_id == 1 {
-            startup_topics::create(&startup_topics::connect(config, server)?, &missing).await?;
+            let admin = match &self.dev_internal_address {
+                Some(address) => Admin::new(ClientConfig::new(address.clone()))?,
+                None => startup_topics::connect(config, server)?,
+            };
+            startup_topics::create(&admin, &missing).await?;
         }
         until(server, |image| topics.missing(image).is_empty()).await;
         println!("ready");

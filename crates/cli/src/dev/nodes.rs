@@ -16,6 +16,7 @@ use tokio::net::TcpSocket;
 use tokio::net::unix::pipe;
 
 use super::proxy::{AcksToLose, Proxy};
+use super::security::Security;
 use super::{Arguments, options};
 use crate::cluster::local::{Description, voter_count};
 
@@ -25,6 +26,8 @@ pub(super) struct Nodes {
     /// Those with the IDs 1, 2, and so on.
     all: Vec<Node>,
     voter_count: usize,
+    /// The name under which clients reach them.
+    host: String,
     /// `None` with TLS, which the proxy cannot read.
     pub(super) acks_to_lose: Option<AcksToLose>,
     _ports: Ports,
@@ -36,6 +39,8 @@ pub(super) struct Node {
     /// Where clients connect. It differs from `listener` if the proxy is in between.
     advertised: SocketAddr,
     listener: SocketAddr,
+    /// Where the other nodes connect, if clients must log in.
+    internal: Option<SocketAddr>,
     registry: Option<SocketAddr>,
     acks_to_lose: AcksToLose,
     running: Option<Running>,
@@ -56,20 +61,25 @@ struct Ports(Vec<TcpSocket>);
 
 impl Nodes {
     /// Chooses the ports and the options, and starts nothing.
-    pub(super) fn new(arguments: &Arguments, directory: &Path) -> anyhow::Result<Self> {
+    pub(super) fn new(arguments: &Arguments, directory: &Path, security: Option<&Security>) -> anyhow::Result<Self> {
         let directory = directory.to_str().filter(|path| !path.contains(',')).context("set TMPDIR to a UTF-8 path without a comma")?;
         let (mut ports, mut all, acks_to_lose) = (Ports::default(), Vec::new(), AcksToLose::default());
+        let host = &arguments.host;
         for index in 0..arguments.nodes {
             let port = arguments.port.filter(|first| *first > 0).map_or(Some(0), |first| first.checked_add(index));
-            let advertised = ports.reserve(port.context("--port is too high")?)?;
-            let listener = if arguments.faults { ports.reserve(0)? } else { advertised };
-            let registry = arguments.registry.then(|| ports.reserve(0)).transpose()?;
+            let advertised = ports.reserve(host.address, port.context("--port is too high")?)?;
+            let listener = if arguments.faults { ports.reserve(Ipv4Addr::LOCALHOST, 0)? } else { advertised };
+            let internal = security.map(|_| ports.reserve(Ipv4Addr::LOCALHOST, 0)).transpose()?;
+            let has_registry = arguments.registry || arguments.registry_port.is_some();
+            let registry_port = arguments.registry_port.filter(|_| index == 0).unwrap_or(0);
+            let registry = has_registry.then(|| ports.reserve(host.address, registry_port)).transpose()?;
             let arguments = vec!["server".to_owned(), format!("--dev-directory={directory}")];
             all.push(Node {
                 id: all.len() + 1,
                 arguments,
                 advertised,
                 listener,
+                internal,
                 registry,
                 acks_to_lose: acks_to_lose.clone(),
                 running: None,
@@ -78,13 +88,18 @@ impl Nodes {
         let cluster = Description {
             cluster_id: crate::storage::random_uuid(&Os::real()),
             client_ports: all.iter().map(|node| node.listener.port()).collect(),
-            controller_ports: (0..voter_count(arguments.nodes)).map(|_| Ok(ports.reserve(0)?.port())).collect::<anyhow::Result<_>>()?,
+            controller_ports: (0..voter_count(arguments.nodes))
+                .map(|_| Ok(ports.reserve(Ipv4Addr::LOCALHOST, 0)?.port()))
+                .collect::<anyhow::Result<_>>()?,
         };
         for node in &mut all {
             let mut pairs: Vec<String> = cluster.properties(node.id).lines().map(str::to_owned).collect();
             pairs.extend(options::tuned(arguments.nodes.into()));
             pairs.push(format!("log.dirs={directory}/node-{}", node.id));
-            pairs.push(format!("advertised.listeners=PLAINTEXT://{}", node.advertised));
+            pairs.retain(|pair| !pair.starts_with("listeners="));
+            pairs.extend(node.listeners(&host.name, cluster.controller_ports.get(node.id - 1).copied()));
+            pairs.extend(security.into_iter().flat_map(Security::broker_options));
+            node.arguments.extend(node.internal.map(|address| format!("--dev-internal-address={address}")));
             pairs.extend(node.registry.map(|address| format!("registry.listener={address}")));
             node.arguments.push(format!("--dev-cluster-id={}", cluster.cluster_id));
             node.arguments.extend(pairs.iter().chain(&arguments.overrides).map(|pair| format!("--override={pair}")));
@@ -92,16 +107,18 @@ impl Nodes {
         if std::env::consts::OS != "linux" {
             ports.0.clear();
         }
-        let has_tls = arguments.overrides.iter().any(|pair| pair.starts_with("listener.security.protocol.map") && pair.contains("SSL"));
-        Ok(Self { all, voter_count: cluster.controller_ports.len(), acks_to_lose: (!has_tls).then_some(acks_to_lose), _ports: ports })
+        let is_tls_option = |pair: &String| pair.starts_with("listener.security.protocol.map") && pair.contains("SSL");
+        let has_tls = security.is_some() || arguments.overrides.iter().any(is_tls_option);
+        let acks_to_lose = (!has_tls).then_some(acks_to_lose);
+        Ok(Self { all, voter_count: cluster.controller_ports.len(), host: host.name.clone(), acks_to_lose, _ports: ports })
     }
 
     pub(super) fn bootstrap_servers(&self) -> String {
-        Vec::from_iter(self.all.iter().map(|node| node.advertised.to_string())).join(",")
+        Vec::from_iter(self.all.iter().map(|node| format!("{}:{}", self.host, node.advertised.port()))).join(",")
     }
 
     pub(super) fn registry_url(&self) -> Option<String> {
-        self.all[0].registry.map(|address| format!("http://{address}"))
+        self.all[0].registry.map(|address| format!("http://{}:{}", self.host, address.port()))
     }
 
     /// Returns when every node knows all brokers and all of `topics`.
@@ -155,11 +172,21 @@ enum Event {
 }
 
 impl Node {
+    /// The options `listeners` and `advertised.listeners`.
+    fn listeners(&self, host: &str, controller_port: Option<u16>) -> [String; 2] {
+        let protocol = if self.internal.is_some() { "SASL_SSL" } else { "PLAINTEXT" };
+        let internal = self.internal.map(|address| format!(",PLAINTEXT://{address}")).unwrap_or_default();
+        let controller = controller_port.map(|port| format!(",CONTROLLER://{}:{port}", Ipv4Addr::LOCALHOST)).unwrap_or_default();
+        [
+            format!("listeners={protocol}://{}{internal}{controller}", self.listener),
+            format!("advertised.listeners={protocol}://{host}:{}{internal}", self.advertised.port()),
+        ]
+    }
+
     pub(super) fn spawn(&mut self, flags: &[String]) -> anyhow::Result<()> {
         assert!(self.running.is_none(), "a node has one process");
         let is_proxied = self.advertised != self.listener;
-        let proxy =
-            is_proxied.then(|| Proxy::start(bind(self.advertised.port())?, self.listener, self.acks_to_lose.clone())).transpose()?;
+        let proxy = is_proxied.then(|| Proxy::start(bind(self.advertised)?, self.listener, self.acks_to_lose.clone())).transpose()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(&self.arguments).args(flags).env_clear();
         command.envs(std::env::vars_os().filter(|(name, _)| !options::is_foreign_variable(&name.to_string_lossy())));
@@ -209,17 +236,23 @@ impl Node {
 
 impl Ports {
     /// Port 0 selects a free one.
-    fn reserve(&mut self, port: u16) -> anyhow::Result<SocketAddr> {
-        let socket = bind(port)?;
+    fn reserve(&mut self, host: Ipv4Addr, port: u16) -> anyhow::Result<SocketAddr> {
+        let socket = bind((host, port).into())?;
         let address = socket.local_addr()?;
         self.0.push(socket);
         Ok(address)
     }
 }
 
-fn bind(port: u16) -> anyhow::Result<TcpSocket> {
+fn bind(address: SocketAddr) -> anyhow::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
-    socket.bind((Ipv4Addr::LOCALHOST, port).into()).with_context(|| format!("cannot use port {port}; omit --port for a free one"))?;
+    if let Err(error) = socket.bind(address) {
+        let problem = match error.kind() {
+            std::io::ErrorKind::AddrNotAvailable => format!("--host: {} is not an address of this machine", address.ip()),
+            _ => format!("cannot use port {}; omit --port or --registry-port for a free one", address.port()),
+        };
+        return Err(error).context(problem);
+    }
     Ok(socket)
 }

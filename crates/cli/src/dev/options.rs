@@ -46,7 +46,7 @@ pub(super) fn check(overrides: &[String]) -> anyhow::Result<()> {
     for name in overrides.iter().filter_map(|pair| pair.split('=').next()).map(str::trim) {
         ensure!(
             !RESERVED.contains(&name),
-            "`milena dev` sets {name} itself; use --port, --nodes, --registry or TMPDIR, or run `milena server`"
+            "`milena dev` sets {name} itself; use --host, --port, --nodes, --registry-port or TMPDIR, or run `milena server`"
         );
     }
     Ok(())

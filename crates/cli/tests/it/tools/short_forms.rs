@@ -228,6 +228,10 @@ fn plain_verbs_seek_trim_and_manage_users() {
     broker.tool("consume t -g g -e").succeeded();
     broker.tool("topic trim-prefix t -o 1 -p 7").failed(1, "has no partition 7");
     broker.tool("topic trim-prefix t -o 1").succeeded();
+    for outside in [0, 99] {
+        broker.tool(&format!("consume t -p 0 -o {outside} -X auto.offset.reset=none")).failed(1, "is outside t-0");
+    }
+    assert_eq!(broker.tool("consume t -p 0 -o 1 -n 1 -X auto.offset.reset=none").succeeded().stdout, "b\n");
     broker.tool("group seek g --to start").succeeded();
     assert_eq!(broker.tool("consume t -g g -e").succeeded().stdout, "b\nc\n");
 

@@ -77,6 +77,20 @@ impl Ends {
     }
 }
 
+/// Fails where [`assign`] would move to the nearest offset.
+pub(super) async fn require_offset(consumer: &Consumer, partitions: &[TopicPartition], offset: i64) -> Result<()> {
+    let ends = consumer.end_offsets(partitions).await?;
+    for (partition, first) in consumer.beginning_offsets(partitions).await? {
+        let end = ends.get(&partition).map_or(first, |end| first.max(*end));
+        if !(first..=end).contains(&offset) {
+            return crate::failure::rejected(format!(
+                "offset {offset} is outside {partition}, whose offsets are {first} to {end}, and auto.offset.reset is none"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Assigns `partitions` and seeks to `start`, or leaves the position to `auto.offset.reset`. Returns the ends that `start` refers to.
 pub(super) async fn assign(
     consumer: &mut Consumer,

@@ -260,7 +260,13 @@ async fn follow(
         partitions(arguments, settings).await?;
     }
     let start = arguments.offset.or(bounds.starts_at_end.then_some(Start::At(SeekTo::End)));
-    let mut follower = Follower::start(consumer, Selection::new(arguments, settings)?, start, context).await?;
+    let selection = Selection::new(arguments, settings)?;
+    if let Some(Start::At(SeekTo::Offset(offset))) = start
+        && settings.get(RESET).is_some_and(|reset| reset.eq_ignore_ascii_case("none"))
+    {
+        range::require_offset(consumer, &selection.find().await?.led, offset).await?;
+    }
+    let mut follower = Follower::start(consumer, selection, start, context).await?;
     if may_create(settings) {
         // The consumer asks the broker to create the topics of its assignment.
         let firsts = Vec::from_iter(arguments.topic.iter().map(|topic| TopicPartition::new(topic, arguments.partition.unwrap_or(0))));

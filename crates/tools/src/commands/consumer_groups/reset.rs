@@ -329,7 +329,14 @@ async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicCh
         [] => partitions_of_group(admin, group, &committed, target, context).await?,
         _ => chosen_partitions(admin, topics).await?,
     };
-    planned_offsets(group, offset_reset::plan(admin, &partitions, &committed, target).await, context)
+    let plan = offset_reset::plan(admin, &partitions, &committed, target).await;
+    // Such a number is more likely a date or a time, and moving to the end would skip every waiting record.
+    if let (Some("seek"), Target::Offset(offset), Ok(plan)) = (context.verb, target, &plan)
+        && let Some(end) = plan.values().map(|new| new.log_end).max().filter(|end| offset > *end)
+    {
+        return usage(format!("offset {offset} is beyond the end, which is {end}; use --to end, or a time such as 2025-03-01"));
+    }
+    planned_offsets(group, plan, context)
 }
 
 async fn committed_offsets(admin: &Admin, group: &str) -> Result<Offsets> {

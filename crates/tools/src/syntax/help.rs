@@ -81,9 +81,11 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
 
 /// The commands of `milena --help`, which must fit on one screen.
 #[rustfmt::skip]
-const EVERYDAY: [&str; 20] = [
-    "server", "dev", "cluster", "console", "topics", "apply", "produce", "consume", "groups", "schemas", "connectors", "table", "copy",
-    "link", "configs", "user", "acls", "doctor", "profile", "completions",
+const EVERYDAY: [(&str, &[&str]); 4] = [
+    ("Run a cluster", &["server", "dev", "cluster", "console"]),
+    ("Work with topics and records", &["topics", "apply", "produce", "consume", "groups", "schemas"]),
+    ("Move data between systems", &["connectors", "table", "copy", "link"]),
+    ("Configure and diagnose", &["configs", "user", "acls", "doctor", "profile", "completions"]),
 ];
 const EXAMPLES: &str = "Examples:\n  milena server\n  milena topics create orders -p 3\n  echo hello | milena produce orders\n  \
     milena consume orders --to-end\n\nRun 'milena COMMAND --help' for the options of a command";
@@ -91,11 +93,13 @@ const EXAMPLES: &str = "Examples:\n  milena server\n  milena topics create order
 /// Replaces the list of commands in the help of `root` with the everyday ones.
 pub(crate) fn everyday(root: Command) -> Command {
     let summary = |wanted: &str| GROUPS.iter().flat_map(|(_, commands)| *commands).find(|(name, _)| *name == wanted);
-    let rows: String = EVERYDAY.into_iter().filter_map(summary).map(|(name, summary)| format!("  {name:13}{summary}\n")).collect();
+    let mut rows = String::new();
+    for (heading, names) in EVERYDAY {
+        rows += &format!("{heading}:\n");
+        rows.extend(names.iter().copied().filter_map(summary).map(|(name, summary)| format!("  {name:13}{summary}\n")));
+    }
     let more = "and 'milena --help-all' for all commands";
-    root.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:\n{rows}\nOptions:\n{{options}}\n\n{EXAMPLES}, {more}.\n"
-    ))
+    root.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{rows}\nOptions:\n{{options}}\n\n{EXAMPLES}, {more}.\n"))
 }
 
 /// Replaces the flat list of commands in the help of `root`. A command without a group is listed last.

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
-import { click, dialog, expectRows, fill, inspect, page, see } from "../support/browser";
+import { click, dialog, expectRows, fill, fillOptions, inspect, page, see } from "../support/browser";
 import { Cluster, orders } from "../support/cluster";
 
 async function exported(button = "Export"): Promise<string> {
@@ -26,13 +26,13 @@ export function decoding(): void {
     await cluster.createTopic("sales", "--partitions 3");
     await cluster.produce("sales", [...orders(120), ["", "other", "not JSON"]]);
     await page.goto(`${cluster.url}/topics/sales`);
-    await fill({ "JSON fields": 'value.status == "paid" and value.id >= 100 and value.items[*].sku == "A-0"' });
+    await fill({ Filter: 'value.status == "paid" and value.id >= 100 and value.items[*].sku == "A-0"' });
     await click("Search");
     await expectRows("Records", [/order-102\s/]);
     await page.reload();
     await expectRows("Records", [/order-102\s/]);
     await inspect("records-fields");
-    await fill({ "JSON fields": "status == paid" });
+    await fill({ Filter: "status == paid" });
     await click("Search");
     await see("expected a path that starts with");
   });
@@ -48,13 +48,13 @@ export function decoding(): void {
     ];
     await cluster.tool("produce --topic counts --input json", [], records.map((record) => `${JSON.stringify(record)}\n`).join(""));
     await page.goto(`${cluster.url}/topics/counts?from=oldest`);
-    await fill({ "Key as": "64-bit integer" });
+    await fillOptions({ "Key as": "64-bit integer" });
     await expectRows("Records", [/\s9007199254740993\s/, /not decoded\s+short/]);
     await inspect("records-decoded");
     await click("Open offset 1 of partition 0");
     await see("expected a number of 8 bytes, found 5 bytes", dialog());
     await click("Close");
-    await fill({ "JSON fields": "key == 9007199254740993" });
+    await fill({ Filter: "key == 9007199254740993" });
     await click("Search");
     await expectRows("Records", 1);
     await page.goto(`${cluster.url}/topics/counts?value=hex&q=FF00fe`);

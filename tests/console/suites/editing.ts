@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { click, dialog, expectRows, fill, inspect, page, see } from "../support/browser";
+import { click, dialog, expectRows, fill, fillOptions, inspect, page, rows, see } from "../support/browser";
 import { Cluster, MARKUP } from "../support/cluster";
 
 export function editing(): void {
@@ -13,14 +13,59 @@ export function editing(): void {
     const signups = [`{"id":9007199254740993,"note":${JSON.stringify(MARKUP)}}`, '{"id":2,"tags":["a","b"]}'];
     await cluster.tool("produce signups", [], `${signups.map(event).join("")}not JSON\n`);
     await page.goto(`${cluster.url}/topics/signups?from=oldest`);
-    await fill({ Columns: "value.data.id, value.data.note, value.data.tags[*]" });
+    await fillOptions({ Columns: "value.data.id, value.data.note, value.data.tags[*]" });
     await click("Search");
     await page.reload();
     await expectRows("Records", [/9007199254740993\s+<img.*\s+–/, /2\s+–\s+\["a","b"\]/, /–\s+–\s+–/]);
     await inspect("records-columns");
-    await fill({ Columns: "id" });
+    await fillOptions({ Columns: "id" });
     await click("Search");
     await see("The list of fields is invalid at `id`");
+  });
+
+  it("filters by a header, and adds the clicked fields as columns that share the width", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("failures");
+    const long = "x".repeat(200);
+    const value = `{"first":"a${long}","a b":{"second":"b${long}"},"items":[{"third":"c${long}"}],"id":9007199254740993}\n`;
+    for (const cause of ["timeout", "invalid"]) await cluster.tool(`produce failures -k 7 -H error.cause=${cause}`, [], value);
+    await page.goto(`${cluster.url}/topics/failures`);
+    await fill({ Filter: "headers.error.cause == invalid" });
+    await click("Search");
+    await expectRows("Records", 1);
+    await page.setViewportSize({ width: 1440, height: 900 });
+    const first = await rows("Records").boundingBox();
+    assert(first && first.y + first.height / 2 < 450, `the first record is at ${first?.y}`);
+    for (const [index, name] of ['"first"', '"second"', '"third"', "error.cause"].entries()) {
+      await click("Open offset 1 of partition 0");
+      await dialog().getByRole("button", { name, exact: true }).click();
+      await page.locator("th.clipped").nth(index).waitFor();
+    }
+    await expectRows("Records", [/axx.*bxx.*\["cxx.*invalid/s]);
+    assert(await page.locator(".records .scroll").evaluate((it) => it.scrollWidth <= it.clientWidth), "the columns overflow");
+    await inspect("records-clicked-columns");
+  });
+
+  it("indents JSON, refuses it broken, and resends it to another topic", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("retries");
+    await page.goto(`${cluster.url}/topics/failures?record=0-1`);
+    await see("Edit and resend");
+    await click("Edit and resend");
+    const text = dialog().locator("textarea");
+    const indented = await text.inputValue();
+    assert.match(indented, /^\{\n {2}"first": /);
+    await fill({ Topic: "retries", Value: indented.slice(0, -1) });
+    await click("Resend");
+    await see("not valid JSON");
+    await inspect("record-resend-json");
+    await text.fill(indented.replace('"id"', '"number"'));
+    await click("Resend");
+    await see("Produced offset 0");
+    await cluster.expectOutput(
+      "consume retries --to-end --fields key,headers.error.cause,value",
+      /7\tinvalid\t.*,"number":9007199254740993\}/,
+    );
   });
 
   it("resends a record and deletes its key in its own partition, with its other bytes", async () => {
@@ -45,7 +90,7 @@ export function editing(): void {
       await see("Edit and resend");
       if (partition === 0) await inspect("record-actions");
       await click("Edit and resend");
-      const text = dialog().getByRole("textbox");
+      const text = dialog().getByLabel("Value", { exact: true }).and(page.locator("textarea"));
       await text.fill((await text.inputValue()).replace(from, to));
       if (partition === 0) await inspect("record-resend");
       await click("Resend");

@@ -96,6 +96,20 @@ export function groups(): void {
     second.kill();
   });
 
+  it("skips the record at which a group stands", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("refunds");
+    await cluster.tool("produce refunds", [], "good\npoison\nlater\n");
+    await cluster.tool("group seek refunder --to 1 --topics refunds:0");
+    await page.goto(`${cluster.url}/groups/refunder`);
+    await click("Skip this record of refunds-0");
+    await see("poison", dialog());
+    await inspect("group-skip");
+    await click("Skip");
+    await see("Skipped offset 1 of refunds-0");
+    await cluster.expectOutput("consumer-groups --describe --group refunder", /refunds\s+0\s+2\s/);
+  });
+
   it("names the open transaction that blocks a group", async () => {
     const cluster = await Cluster.get();
     await cluster.createTopic("ledger");

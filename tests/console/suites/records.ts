@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
-import { act, click, dialog, expectRows, fill, inspect, page, rows, see } from "../support/browser";
+import { act, click, dialog, expectRows, fill, fillOptions, inspect, page, rows, see } from "../support/browser";
 import { Cluster, MARKUP, orders } from "../support/cluster";
 import { eventually } from "../support/process";
 
@@ -43,12 +43,12 @@ export function records(): void {
       ["Headers", "t42x", [/order-42\s/]],
       ["Everything", "t43x", [/order-43\s/]],
     ] as const) {
-      await fill({ "Search for": text, "Search in": scope });
+      await fillOptions({ "Search for": text, "Search in": scope });
       await click("Search");
       await expectRows("Records", [...expected]);
       await see(expected.length === 0 ? "No records match" : "120 records read");
     }
-    await fill({ "Search for": "^order-11[89]$", "Regular expression": true });
+    await fillOptions({ "Search for": "^order-11[89]$", "Regular expression": true });
     await expectRows("Records", 2);
     await fill({ "Search for": "(" });
     await click("Search");

@@ -34,14 +34,14 @@ export function schemas(): void {
     await page.goto(`${url}/topics/orders`);
     await expectRows("Records", 2);
     await see('{"id":1}');
-    await fill({ "JSON fields": 'value.note == "urgent"' });
+    await fill({ Filter: 'value.note == "urgent"' });
     await page.keyboard.press("Enter");
     await expectRows("Records", [/"id":2/]);
 
     const cutOff = await startConsole(["-b", bootstrap, "--registry-url", "http://127.0.0.1:1"]);
     test.after(() => cutOff.command.kill());
     await page.goto(`${cutOff.url}/topics/orders`);
-    await fill({ "JSON fields": "value.id == 2" });
+    await fill({ Filter: "value.id == 2" });
     await page.keyboard.press("Enter");
     await see("2 records could not be decoded");
     await see("No match among the decoded records");
@@ -136,7 +136,7 @@ export function schemas(): void {
     assert.equal(consumed, '{"total":"99.50","at":0}\n{"total":"100.50","at":1715016600000}\n');
     const filters = ["value.total > 100", "value.total <= 100", "value.at > 2024-05-06T18:00:00+02:00", "value.at < 1000"];
     for (const [index, filter] of filters.entries()) {
-      await fill({ "JSON fields": filter });
+      await fill({ Filter: filter });
       await page.keyboard.press("Enter");
       await expectRows("Records", [index % 2 ? /99\.50/ : /100\.50/]);
     }

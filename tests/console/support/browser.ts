@@ -69,6 +69,13 @@ export async function fill(values: Record<string, string | boolean>): Promise<vo
   }
 }
 
+/** Like `fill`, for the search form's folded controls. */
+export async function fillOptions(values: Record<string, string | boolean>): Promise<void> {
+  const toggle = page.getByRole("button", { name: "Options", exact: true });
+  if ((await toggle.getAttribute("aria-expanded")) === "false") await toggle.click();
+  await fill(values);
+}
+
 /** Opens a dialog, fills it in and submits it. */
 export async function act(button: string, values: Record<string, string | boolean>, submit: string): Promise<void> {
   await dialog().waitFor({ state: "detached" });

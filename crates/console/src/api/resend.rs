@@ -1,4 +1,4 @@
-//! Sending a record again, with an edited value or as a tombstone. The partition, the key and the headers come from the stored record.
+//! Sending a record again, with an edited value or as a tombstone. The key and the headers come from the stored record.
 
 use std::sync::Arc;
 
@@ -23,6 +23,8 @@ use crate::{App, records};
 pub(super) struct Edit {
     /// `None` keeps the stored value.
     value: Option<Draft>,
+    /// `None` is the record's own topic.
+    topic: Option<String>,
 }
 
 /// `exact` is false if encoding the unedited text gives other bytes, as for Protobuf fields that the schema lacks.
@@ -48,7 +50,7 @@ pub(super) async fn resend(
         Some(draft) => Some(with_schemas(&session, record.clone(), move |record, schemas| draft.bytes(record, schemas)).await?),
         None => None,
     };
-    send(&session, &record, edited.as_deref().or(record.value())).await
+    send(&session, &record, edit.topic.as_deref().unwrap_or(record.topic()), edited.as_deref().or(record.value())).await
 }
 
 pub(super) async fn delete_key(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
@@ -57,13 +59,17 @@ pub(super) async fn delete_key(State(app): State<Arc<App>>, User(session): User,
     if record.key().is_none() {
         return Err(Failure::invalid("the record has no key"));
     }
-    send(&session, &record, None).await
+    send(&session, &record, record.topic(), None).await
 }
 
 /// The copy has the current time, because retention could delete one with the original's at once.
-async fn send(session: &Session, original: &ConsumerRecord, value: Option<&[u8]>) -> Reply {
-    user_topic(session, original.topic()).await?;
-    let mut record = ProducerRecord::new(original.topic()).partition(original.partition());
+async fn send(session: &Session, original: &ConsumerRecord, topic: &str, value: Option<&[u8]>) -> Reply {
+    user_topic(session, topic).await?;
+    let mut record = ProducerRecord::new(topic);
+    // In another topic, the key chooses the partition.
+    if topic == original.topic() {
+        record = record.partition(original.partition());
+    }
     record = original.key().into_iter().fold(record, ProducerRecord::key);
     record = value.into_iter().fold(record, ProducerRecord::value);
     for (name, value) in original.headers() {

@@ -1,5 +1,7 @@
 //! Explains why a group does not advance.
 
+use std::collections::BTreeSet;
+
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, TransactionFilter};
 use serde::Serialize;
@@ -35,13 +37,21 @@ pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
         causes.push(Cause { title: "Rebalancing", detail: detail.to_owned() });
     }
     causes.extend(transactions);
-    if let Some(stuck) =
-        named(group, |it| it.stuck_ms >= MIN_STUCK_MS && it.is_behind() && !it.lacks_commit()).filter(|_| causes.is_empty())
-    {
+    let left = left_topics(group);
+    let is_stuck = |it: &Position| it.stuck_ms >= MIN_STUCK_MS && it.is_behind() && !it.lacks_commit();
+    let stuck = group.partitions.iter().filter(|(partition, it)| is_stuck(it) && !left.contains(partition.topic()));
+    if let Some(stuck) = list(stuck.map(|(partition, _)| partition.to_string()).collect()).filter(|_| causes.is_empty()) {
         let hint =
             if group.is_share() { "Its oldest record may be delayed, or a member may hold it." } else { "Check the application's log." };
         let detail = format!("The group's offset in {stuck} has not moved for over a minute. {hint}");
         causes.push(Cause { title: "Not committing", detail });
+    }
+    if let Some(topics) = list(left.into_iter().map(str::to_owned).collect()) {
+        let detail = format!(
+            "No member reads {topics}, so the group's old offsets there count as lag. If that is intended, remove them with \
+             `milena group delete-offsets GROUP --topic TOPIC`."
+        );
+        causes.push(Cause { title: "Unread topic", detail });
     }
     // A healthy member that has started at the end has no commit either.
     if let Some(uncommitted) = named(group, |it| it.lacks_commit() && group.is_empty()) {
@@ -85,20 +95,45 @@ pub(crate) async fn open_transactions(admin: &Admin, group: &Group) -> Vec<Cause
     causes
 }
 
+/// The topics in which records wait, although the members of a stable group have only partitions of other topics.
+fn left_topics(group: &Group) -> BTreeSet<&str> {
+    let topics_with = |condition: fn(&Position) -> bool| -> BTreeSet<&str> {
+        group.partitions.iter().filter(|(_, position)| condition(position)).map(|(partition, _)| partition.topic()).collect()
+    };
+    let assigned = topics_with(|position| !position.owners.is_empty());
+    if group.state != "Stable" || group.is_share() || assigned.is_empty() {
+        return BTreeSet::new();
+    }
+    &topics_with(Position::is_behind) - &assigned
+}
+
 /// Lists the partitions for which `condition` holds, if there are any.
 fn named(group: &Group, condition: impl Fn(&Position) -> bool) -> Option<String> {
-    let matching: Vec<_> = group.partitions.iter().filter(|(_, position)| condition(position)).map(|(name, _)| name).collect();
-    let names = matching.iter().take(MAX_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    match matching.len() {
+    list(group.partitions.iter().filter(|(_, position)| condition(position)).map(|(name, _)| name.to_string()).collect())
+}
+
+fn list(names: Vec<String>) -> Option<String> {
+    match names.len() {
         0 => None,
-        1..=MAX_NAMED => Some(names),
-        count => Some(format!("{names} and {} more", count - MAX_NAMED)),
+        1..=MAX_NAMED => Some(names.join(", ")),
+        count => Some(format!("{} and {} more", names[..MAX_NAMED].join(", "), count - MAX_NAMED)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_that_the_group_has_left_is_no_stall_and_hides_none() {
+        let old = Position { committed: Some(1), lag: Some(3), stuck_ms: MIN_STUCK_MS, ..Position::default() };
+        for (lag, expected) in [(0, &["Unread topic"][..]), (3, &["Not committing", "Unread topic"])] {
+            let new = Position { lag: Some(lag), owners: vec!["app".to_owned()], ..old.clone() };
+            let partitions = [(TopicPartition::new("old", 0), old.clone()), (TopicPartition::new("new", 0), new)].into();
+            let group = Group { state: "Stable".to_owned(), partitions, ..Group::default() };
+            assert_eq!(causes(&group, Vec::new()).iter().map(|cause| cause.title).collect::<Vec<_>>(), expected);
+        }
+    }
 
     #[test]
     fn each_stall_has_its_cause() {

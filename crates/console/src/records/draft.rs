@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use milena_client::ConsumerRecord;
 use milena_schema::{Format, cost};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Result};
@@ -26,6 +27,8 @@ enum Form {
     /// Text whose lines end with CRLF, which a browser's text area turns into LF.
     Crlf,
     Base64,
+    /// An object or an array without a schema.
+    Json,
     /// JSON for the schema that the record names.
     Schema,
 }
@@ -47,7 +50,8 @@ impl Draft {
         if let Ok(stored) = str::from_utf8(bytes) {
             let text = stored.replace("\r\n", "\n");
             if is_editable(stored) {
-                return Self { form: Form::Text, text };
+                let is_json = text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+                return Self { form: if is_json { Form::Json } else { Form::Text }, text };
             } else if is_editable(&text) && text.replace('\n', "\r\n") == stored {
                 return Self { form: Form::Crlf, text };
             }
@@ -60,6 +64,10 @@ impl Draft {
         match self.form {
             Form::Text => Ok(self.text.clone().into_bytes()),
             Form::Crlf => Ok(self.text.replace('\n', "\r\n").into_bytes()),
+            Form::Json => match serde_json::from_str::<IgnoredAny>(&self.text) {
+                Ok(_) => Ok(milena_fields::compact(&self.text).into_bytes()),
+                Err(error) => Err(Failure::invalid(format_args!("the value is not valid JSON: {error}"))),
+            },
             Form::Base64 => BASE64_STANDARD
                 .decode(self.text.split_whitespace().collect::<String>())
                 .map_err(|error| Failure::invalid(format_args!("the value is not valid Base64: {error}"))),
@@ -91,5 +99,6 @@ mod tests {
         let values: [&[u8]; 6] = [b"a\n\tb", b"a\r\nb\r\n", b"a\r\nb\n", b"a\rb", b"\0", b"\xff"];
         let forms = values.map(|bytes| Draft::of_bytes(bytes).form);
         assert_eq!(forms, [Form::Text, Form::Crlf, Form::Base64, Form::Base64, Form::Base64, Form::Base64]);
+        assert_eq!([&b"{\"a\": 1}"[..], b"{broken", b"12"].map(|bytes| Draft::of_bytes(bytes).form), [Form::Json, Form::Text, Form::Text]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::http::StatusCode;
 use milena_client::ConsumerRecord;
-use milena_fields::{Contents, FieldFilter};
+use milena_fields::{Contents, FieldFilter, Verdict};
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
@@ -124,14 +124,15 @@ impl Filter {
 
     /// A condition with a number sees decimals and times as numbers, and any other sees them as they are shown.
     fn has_fields(&self, fields: &FieldFilter, record: &ConsumerRecord, shown: Contents<'_>) -> bool {
+        let headers = Vec::from_iter(record.headers());
         if !fields.has_numbers() {
-            return fields.matches(shown, shown);
+            return fields.examine_with_headers(shown, shown, &headers) == Verdict::Match;
         }
         let mut decoders = self.decoders;
         decoders.notation = Notation::Numbers;
         let decoded = decoders.decode(record, &self.schemas);
         let contents = decoded.each_ref().map(|part| part.as_ref().map(Decoded::content));
-        fields.matches(shown, contents.each_ref().map(Option::as_deref))
+        fields.examine_with_headers(shown, contents.each_ref().map(Option::as_deref), &headers) == Verdict::Match
     }
 }
 

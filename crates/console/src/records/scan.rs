@@ -274,7 +274,7 @@ impl Scan {
     fn summary(&self, record: &ConsumerRecord) -> Unmarked {
         let mut json = record_json(record, self.request.decoders, &self.filter.schemas, &SUMMARY);
         if !self.columns.is_empty() {
-            json["cells"] = cells_json(&self.request.decoders.decode(record, &self.filter.schemas), &self.columns);
+            json["cells"] = cells_json(record, &self.request.decoders.decode(record, &self.filter.schemas), &self.columns);
         }
         if self.request.committed_only { Unmarked::committed(json) } else { Unmarked::new(record, json) }
     }

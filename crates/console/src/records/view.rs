@@ -43,9 +43,10 @@ pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, schemas: 
 }
 
 /// The start of each column's text, or null if the record lacks the field.
-pub(super) fn cells_json(decoded: &[Option<Decoded<'_>>; 2], columns: &[Column]) -> Value {
+pub(super) fn cells_json(record: &ConsumerRecord, decoded: &[Option<Decoded<'_>>; 2], columns: &[Column]) -> Value {
     let contents = decoded.each_ref().map(|part| part.as_ref().map(Decoded::content));
-    let cell = |column: &Column| column.json(contents.each_ref().map(Option::as_deref)).map(plain_text);
+    let headers = Vec::from_iter(record.headers());
+    let cell = |column: &Column| column.json_with_headers(contents.each_ref().map(Option::as_deref), &headers).map(plain_text);
     columns.iter().map(|column| field(cell(column).as_deref().map(str::as_bytes), SUMMARY.field_bytes)).collect()
 }
 

@@ -20,7 +20,7 @@ import {
   Users,
   X,
 } from "lucide-preact";
-import type { ComponentChildren } from "preact";
+import { type ComponentChildren, Fragment } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, change, url, useApi } from "../api";
 import { sentence } from "../format";
@@ -31,22 +31,22 @@ import { Notice } from "./states";
 import { ThemeSwitch } from "./theme-switch";
 import { reportFailure, Toasts } from "./toasts";
 
-/** `g` followed by `key` opens the section. */
+/** `g` followed by `key` opens the section. A `heading` starts a group. */
 const SECTIONS = [
   { section: "", label: "Overview", key: "o", Icon: Gauge },
-  { section: "topics", label: "Topics", key: "t", Icon: Layers },
+  { section: "topics", label: "Topics", key: "t", Icon: Layers, heading: "Data" },
   { section: "groups", label: "Groups", key: "g", Icon: Users },
   { section: "transactions", label: "Transactions", key: "x", Icon: GitCommitHorizontal },
   { section: "dead-letters", label: "Dead letters", key: "d", Icon: MailWarning },
   { section: "schemas", label: "Schemas", key: "s", Icon: Braces },
   { section: "connectors", label: "Connectors", key: "c", Icon: Plug },
-  { section: "brokers", label: "Brokers", key: "b", Icon: Server },
+  { section: "deleted-topics", label: "Deleted", key: "e", Icon: Trash2 },
+  { section: "brokers", label: "Brokers", key: "b", Icon: Server, heading: "Cluster" },
   { section: "reassignments", label: "Reassignments", key: "r", Icon: ArrowLeftRight },
   { section: "links", label: "Links", key: "l", Icon: Link2 },
-  { section: "acls", label: "ACLs", key: "a", Icon: ShieldCheck },
+  { section: "acls", label: "ACLs", key: "a", Icon: ShieldCheck, heading: "Access" },
   { section: "users", label: "Users", key: "u", Icon: KeyRound },
   { section: "quotas", label: "Quotas", key: "q", Icon: SlidersHorizontal },
-  { section: "deleted-topics", label: "Deleted", key: "e", Icon: Trash2 },
   { section: "audit", label: "Audit log", key: "i", Icon: ScrollText },
 ];
 
@@ -72,17 +72,15 @@ export function Shell({ section, children }: { section: string; children: Compon
         </div>
         <nav aria-label="Sections">
           {SECTIONS.map((it) => (
-            <a
-              key={it.key}
-              href={local(`/${it.section}`)}
-              aria-current={it.section === section && "page"}
-              onClick={() => setMenuOpen(false)}
-            >
-              <it.Icon /> {it.label}
-              <span class="shortcut" aria-hidden="true">
-                g {it.key}
-              </span>
-            </a>
+            <Fragment key={it.key}>
+              {it.heading && <span class="heading">{it.heading}</span>}
+              <a href={local(`/${it.section}`)} aria-current={it.section === section && "page"} onClick={() => setMenuOpen(false)}>
+                <it.Icon /> {it.label}
+                <span class="shortcut" aria-hidden="true">
+                  g {it.key}
+                </span>
+              </a>
+            </Fragment>
           ))}
         </nav>
         <footer>

@@ -11,6 +11,8 @@ export interface Column<T> {
   cell: (row: T) => ComponentChildren;
   /** Any of `number` (right-aligned), `main` (takes the spare width), `optional` (hidden on narrow screens) and `buttons`. */
   class?: string;
+  /** A share of the table's width, such as `25%`. */
+  width?: string;
 }
 
 interface Props<T> {
@@ -28,7 +30,13 @@ export function Table<T>({ label, columns, rows, id }: Props<T>) {
           <thead>
             <tr>
               {columns.map((column) => (
-                <th key={column.title} scope="col" class={column.class}>
+                <th
+                  key={column.title}
+                  scope="col"
+                  class={column.class}
+                  style={{ width: column.width }}
+                  title={column.width && column.title}
+                >
                   <span>{column.title}</span>
                 </th>
               ))}
@@ -38,7 +46,7 @@ export function Table<T>({ label, columns, rows, id }: Props<T>) {
             {(Array.isArray(rows) ? rows : rows.items).map((row) => (
               <tr key={id(row)}>
                 {columns.map((column) => (
-                  <td key={column.title} class={column.class}>
+                  <td key={column.title} class={column.class} style={{ width: column.width }}>
                     {column.cell(row)}
                   </td>
                 ))}

@@ -1,10 +1,10 @@
-// Sends a record again to its own partition, with an edited value or as a tombstone.
+// Sends a record again, with an edited value or as a tombstone.
 
 import { useState } from "preact/hooks";
 import { change, url, useApi } from "../api";
 import { useCleanup } from "../cleanup";
 import { FormDialog } from "../components/dialog";
-import { Field, TextArea } from "../components/fields";
+import { Field, Input, TextArea } from "../components/fields";
 import { Loaded, Notice } from "../components/states";
 import { indentedText, Preview } from "../records/payload";
 import { type Payload, recordsChanged } from "../records/scan";
@@ -13,7 +13,7 @@ import { setQuery } from "../router";
 type Address = { name: string; partition: number; offset: number };
 
 interface Draft {
-  form: "text" | "crlf" | "base64" | "schema";
+  form: "text" | "crlf" | "base64" | "json" | "schema";
   text: string;
   /** Whether the text encodes to the stored bytes. */
   exact: boolean;
@@ -23,6 +23,7 @@ const HINTS = {
   text: undefined,
   crlf: "Its lines end with CRLF.",
   base64: "It is not plain text, so it is shown in Base64.",
+  json: "An edit must be valid JSON, and is sent without white space.",
   schema: "This JSON is encoded with the record's own schema.",
 };
 
@@ -36,15 +37,19 @@ async function produce(method: string, target: string, body?: unknown): Promise<
 export function Resend({ address }: { address: Address }) {
   const draft = useApi<Draft>(url("topic/draft", address), { poll: false });
   const [edited, setEdited] = useState<string>();
-  const original = draft.data?.form === "schema" ? indentedText(draft.data.text) : (draft.data?.text ?? "");
+  const [topic, setTopic] = useState(address.name);
+  const stored = draft.data?.text ?? "";
+  const original = draft.data?.form === "schema" || draft.data?.form === "json" ? indentedText(stored) : stored;
   const text = edited ?? original;
-  const resend = () => produce("POST", url("topic/resend", address), text === original ? {} : { value: { form: draft.data?.form, text } });
+  const value = text === original ? undefined : { form: draft.data?.form, text };
+  const resend = () => produce("POST", url("topic/resend", address), { topic: topic.trim(), value });
+  const place = topic.trim() === address.name ? `partition ${address.partition}` : "its key's partition in that topic";
   return (
     <FormDialog title="Edit and resend" class="wide" submit="Resend" disabled={!draft.data} onSubmit={resend}>
-      <p>
-        The new record goes to the end of partition {address.partition}, with the same key and headers. The original stays, and every group
-        reads both.
-      </p>
+      <p>The new record goes to the end of {place}, with the same key and headers. The original stays.</p>
+      <Field label="Topic">
+        <Input required value={topic} set={setTopic} />
+      </Field>
       <Loaded from={draft}>
         {({ form, exact }) => (
           <>
@@ -54,7 +59,7 @@ export function Resend({ address }: { address: Address }) {
               </Notice>
             )}
             <Field label="Value" hint={HINTS[form]}>
-              <TextArea rows={12} value={text} set={setEdited} />
+              <TextArea rows={Math.min(20, Math.max(8, original.split("\n").length))} value={text} set={setEdited} />
             </Field>
           </>
         )}

@@ -14,8 +14,10 @@ import { Stats } from "../components/stats";
 import { type Column, Table, usePaging } from "../components/table";
 import { chooseTab, Tabs } from "../components/tabs";
 import { ResetOffsets } from "../dialogs/reset-offsets";
+import { SkipRecord } from "../dialogs/skip-record";
 import { compact, count, duration, plural, UNKNOWN, upTo } from "../format";
 import { local, navigate, pathTo } from "../router";
+import { useSession } from "../session";
 import type { GroupSummary } from "../types";
 
 interface Position {
@@ -47,7 +49,7 @@ interface Details extends GroupSummary {
 }
 
 /** A group that makes progress can have these causes too. */
-const NOT_STALLS = ["No committed offset", "Missed records"];
+const NOT_STALLS = ["No committed offset", "Missed records", "Unread topic"];
 const TABS = ["partitions", "members", "configuration"] as const;
 const positionColumns = (isBound: (position: Position) => boolean): Column<Position>[] => [
   { title: "Topic", cell: (it) => <Name section="topics" name={it.topic} />, class: "main" },
@@ -154,10 +156,20 @@ function Body({ group, tab }: { group: Details; tab: (typeof TABS)[number] }) {
   );
 }
 
-function Positions({ positions, lagIsBound }: Details) {
+function Positions(group: Details) {
+  const { positions, lagIsBound } = group;
+  const { readOnly } = useSession();
   if (positions.total === 0) return <Empty icon={Inbox} title="No assigned partitions or committed offsets" />;
   const columns = positionColumns((it) => lagIsBound && it.committed === null && it.lag !== 0);
   if (positions.items.some((it) => it.missed > 0)) columns.push(MISSED_COLUMN);
+  const skip = ({ topic, partition, committed, lag }: Position) =>
+    committed !== null &&
+    Boolean(lag) && (
+      <Action label="Skip this record" subject={`of ${topic}-${partition}`} class="small">
+        <SkipRecord group={group} topic={topic} partition={partition} committed={committed} />
+      </Action>
+    );
+  if (!readOnly && group.kind !== "Share") columns.push({ title: "Actions", cell: skip, class: "buttons" });
   return <Table label="Partitions" columns={columns} rows={positions} id={(it) => `${it.topic}-${it.partition}`} />;
 }
 

@@ -49,7 +49,8 @@ function withFields(columns: Column<KafkaRecord>[], fields: string[]): Column<Ka
     (title, index): Column<KafkaRecord> => ({
       title,
       cell: ({ cells }) => (cells?.[index] ? <Preview payload={cells[index]} /> : UNKNOWN),
-      class: index === fields.length - 1 ? "key main" : "key",
+      class: "main clipped",
+      width: `${100 / fields.length}%`,
     }),
   );
   return [...columns.filter(({ title }) => title !== "Value" && title !== "Size"), ...chosen];
@@ -74,6 +75,7 @@ export function RecordBrowser({ topic, partitions, isWritable = false, columns =
     addEventListener("recordschange", restart);
     return () => removeEventListener("recordschange", restart);
   });
+  const addColumn = (path: string) => setQuery({ columns: [...new Set([...scan.columns, path])].join(", "), record: "" });
   const rows = isLive ? scan.records.toReversed() : scan.records;
   return (
     <div class="stack records">
@@ -118,6 +120,7 @@ export function RecordBrowser({ topic, partitions, isWritable = false, columns =
             offset={Number(opened[2])}
             decoders={request.decoders}
             isWritable={isWritable}
+            addColumn={addColumn}
           />
         </CloseContext.Provider>
       )}

@@ -12,13 +12,24 @@ import { DeleteKey, Resend } from "../dialogs/resend";
 import { bytes, count, timestamp, words } from "../format";
 import { useSession } from "../session";
 import { OutcomeNotice } from "./outcome";
-import { Content, Preview } from "./payload";
+import { Content, Preview, step } from "./payload";
 import type { Decoders, KafkaRecord, Payload } from "./scan";
 
 type Header = KafkaRecord["headers"][number];
 
-const HEADER_COLUMNS: Column<Header>[] = [
-  { title: "Name", cell: (it) => <Preview payload={it.name} />, class: "half" },
+const headerColumns = (addColumn: (path: string) => void): Column<Header>[] => [
+  {
+    title: "Name",
+    cell: ({ name }) =>
+      name.binary || name.shown < name.size ? (
+        <Preview payload={name} />
+      ) : (
+        <button type="button" class="link field-name" title="Show as a column" onClick={() => addColumn(`headers${step(name.text)}`)}>
+          <Preview payload={name} />
+        </button>
+      ),
+    class: "half",
+  },
   { title: "Value", cell: (it) => <Preview payload={it.value} />, class: "half" },
 ];
 
@@ -28,9 +39,10 @@ interface Props {
   offset: number;
   decoders: Decoders;
   isWritable: boolean;
+  addColumn: (path: string) => void;
 }
 
-export function RecordDetail({ topic, partition, offset, decoders, isWritable }: Props) {
+export function RecordDetail({ topic, partition, offset, decoders, isWritable, addColumn }: Props) {
   const { readOnly } = useSession();
   const address = { name: topic, partition, offset };
   const record = useApi<KafkaRecord>(url("topic/record", { ...address, ...decoders }), { poll: false });
@@ -60,8 +72,8 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable }:
                   )}
                 </div>
               )}
-              <Part part="key" payload={key} download={url("topic/download", { ...address, part: "key" })} />
-              <Part part="value" payload={value} download={url("topic/download", { ...address, part: "value" })} />
+              <Part part="key" payload={key} download={url("topic/download", { ...address, part: "key" })} addColumn={addColumn} />
+              <Part part="value" payload={value} download={url("topic/download", { ...address, part: "value" })} addColumn={addColumn} />
               <section class="part">
                 <header>
                   <h3>Headers</h3>
@@ -70,7 +82,9 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable }:
                     {headerCount === 0 ? "none" : count(headerCount)}
                   </span>
                 </header>
-                {headerCount > 0 && <Table label="Headers" columns={HEADER_COLUMNS} rows={headers} id={(it) => headers.indexOf(it)} />}
+                {headerCount > 0 && (
+                  <Table label="Headers" columns={headerColumns(addColumn)} rows={headers} id={(it) => headers.indexOf(it)} />
+                )}
               </section>
             </>
           )}
@@ -80,7 +94,14 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable }:
   );
 }
 
-function Part({ part, payload, download }: { part: string; payload: Payload | null; download: string }) {
+interface PartProps {
+  part: "key" | "value";
+  payload: Payload | null;
+  download: string;
+  addColumn: (path: string) => void;
+}
+
+function Part({ part, payload, download, addColumn }: PartProps) {
   const isWhole = payload?.shown === payload?.size;
   const copy = (text: string) => navigator.clipboard.writeText(text).then(() => report(`Copied the ${part}.`), reportFailure);
   return (
@@ -106,7 +127,7 @@ function Part({ part, payload, download }: { part: string; payload: Payload | nu
         )}
       </header>
       {payload?.problem && <Notice tone="warn">Not decoded: {payload.problem}.</Notice>}
-      {payload && payload.size > 0 && <Content payload={payload} />}
+      {payload && payload.size > 0 && <Content payload={payload} choose={(steps) => addColumn(part + steps)} />}
     </section>
   );
 }

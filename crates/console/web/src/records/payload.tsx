@@ -6,6 +6,8 @@ import type { Payload, SchemaName } from "./scan";
 
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 const MAX_INDENT = 20;
+/** The longest path that the server takes. */
+const MAX_STEPS = 16;
 export const SCHEMA_FORMATS = [
   ["AVRO", "Avro"],
   ["PROTOBUF", "Protobuf"],
@@ -25,14 +27,15 @@ export function Preview({ payload }: { payload: Payload | null }) {
   );
 }
 
-export function Content({ payload }: { payload: Payload }) {
+/** `choose` gets the steps to a field whose name is clicked, such as `.items[*].sku`. */
+export function Content({ payload, choose }: { payload: Payload; choose?: (steps: string) => void }) {
   return (
     <>
       {payload.schema && <p class="muted">Schema: {schemaLabel(payload.schema)}</p>}
       {payload.binary ? (
         <pre class="hex">{hexDump(payload.text)}</pre>
       ) : (
-        <pre>{isJson(payload.text) ? indented(payload.text) : payload.text}</pre>
+        <pre>{isJson(payload.text) ? indented(payload.text, choose) : payload.text}</pre>
       )}
     </>
   );
@@ -51,29 +54,46 @@ function isJson(text: string): boolean {
 }
 
 /** Works on the text, because parsing would round large numbers and drop repeated keys. */
-function layout<T>(json: string, literal: (token: string, kind: string, index: number) => T): (string | T)[] {
+function layout<T>(json: string, literal: (token: string, kind: string, index: number, steps: string[]) => T): (string | T)[] {
   const tokens = json.match(JSON_TOKEN) ?? [];
-  let depth = 0;
-  const newline = (change: number) => {
-    depth += change;
-    return `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
-  };
+  /** One for each open object or array. */
+  const steps: string[] = [];
+  const newline = () => `\n${"  ".repeat(Math.min(steps.length, MAX_INDENT))}`;
   return tokens.map((token, index) => {
-    if (token === "{" || token === "[") return token + newline(1);
-    if (token === "}" || token === "]") return newline(-1) + token;
-    if (token === ",") return token + newline(0);
+    if (token === "{" || token === "[") {
+      steps.push("[*]");
+      return token + newline();
+    }
+    if (token === "}" || token === "]") {
+      steps.pop();
+      return newline() + token;
+    }
+    if (token === ",") return token + newline();
     if (token === ":") return ": ";
     const kind = tokens[index + 1] === ":" ? "name" : token.startsWith('"') ? "string" : "literal";
-    return literal(token, kind, index);
+    if (kind === "name") steps[steps.length - 1] = step(JSON.parse(token));
+    return literal(token, kind, index, steps);
   });
 }
 
-function indented(json: string): ComponentChildren[] {
-  return layout(json, (token, kind, index) => (
-    <span key={index} class={`json-${kind}`}>
-      {token}
-    </span>
-  ));
+/** The step of a path to the field or header with this name. */
+export function step(name: string): string {
+  return /^[\w$@-]+$/.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`;
+}
+
+function indented(json: string, choose?: (steps: string) => void): ComponentChildren[] {
+  return layout(json, (token, kind, index, steps) => {
+    const path = kind === "name" && steps.length <= MAX_STEPS ? steps.join("") : "";
+    return choose && path ? (
+      <button key={index} type="button" class="link field-name" title="Show as a column" onClick={() => choose(path)}>
+        {token}
+      </button>
+    ) : (
+      <span key={index} class={`json-${kind}`}>
+        {token}
+      </span>
+    );
+  });
 }
 
 /** Indents JSON, and returns other text unchanged. */

@@ -1,6 +1,6 @@
 // The controls above the records. Their values are query parameters, so that a search can be bookmarked.
 
-import { Search } from "lucide-preact";
+import { Search, SlidersHorizontal } from "lucide-preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { Checkbox, Field, Input, Select } from "../components/fields";
 import { localInput } from "../format";
@@ -31,6 +31,8 @@ const DECODERS = [
   ["float64", "64-bit float"],
   ["uuid", "UUID (16 bytes)"],
 ] as const;
+/** The parameters of the folded controls that change which records are shown, or how. */
+const OPTIONS = ["in", "regex", "committed", "key", "value"];
 const HOUR_MS = 3_600_000;
 
 export function useScanRequest(): ScanRequest {
@@ -56,6 +58,8 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
   const [where, setWhere] = useState(query("where"));
   const [columns, setColumns] = useState(query("columns"));
   const [at, setAt] = useState(appliedAt);
+  const chosen = [...OPTIONS, "columns"].filter((name) => query(name) !== "").length;
+  const [isUnfolded, setUnfolded] = useState(OPTIONS.some((name) => query(name) !== ""));
   useLayoutEffect(() => setAt(appliedAt), [appliedAt]);
   useLayoutEffect(() => setText(query("q")), [query("q")]);
   useLayoutEffect(() => setWhere(query("where")), [query("where")]);
@@ -92,37 +96,44 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
           <Input type="search" placeholder={query("regex") ? "Regular expression" : "Text, in any case"} value={text} set={setText} />
         </Field>
       </div>
-      <Field label="Search in">
-        <Select value={query("in")} set={(scope) => apply({ in: scope })} options={SCOPES} />
-      </Field>
+      <div class="grow">
+        <Field label="Filter">
+          <Input placeholder='value.status == "paid" and headers.retries > 1' value={where} set={setWhere} />
+        </Field>
+      </div>
       <button type="submit">
         <Search /> Search
       </button>
-      <div class="break" />
-      <Field label="Key as">
-        <Select value={query("key")} set={(key) => apply({ key })} options={DECODERS} />
-      </Field>
-      <Field label="Value as">
-        <Select value={query("value")} set={(value) => apply({ value })} options={DECODERS} />
-      </Field>
-      <div class="grow">
-        <Field label="JSON fields">
-          <Input placeholder='value.status == "paid" and value.items[*].count > 1' value={where} set={setWhere} />
-        </Field>
-      </div>
-      <div class="grow">
-        <Field label="Columns">
-          <Input placeholder="value.status, value.customer.name" value={columns} set={setColumns} />
-        </Field>
-      </div>
-      <div class="options">
-        <Checkbox label="Regular expression" checked={query("regex") !== ""} set={(on) => apply({ regex: on ? "1" : "" })} />
-        <Checkbox
-          label="Hide open and aborted transactions"
-          checked={query("committed") !== ""}
-          set={(on) => apply({ committed: on ? "1" : "" })}
-        />
-      </div>
+      <button type="button" aria-label="Options" aria-expanded={isUnfolded} onClick={() => setUnfolded(!isUnfolded)}>
+        <SlidersHorizontal /> Options{chosen > 0 && ` (${chosen})`}
+      </button>
+      {isUnfolded && (
+        <>
+          <div class="break" />
+          <Field label="Search in">
+            <Select value={query("in")} set={(scope) => apply({ in: scope })} options={SCOPES} />
+          </Field>
+          <Field label="Key as">
+            <Select value={query("key")} set={(key) => apply({ key })} options={DECODERS} />
+          </Field>
+          <Field label="Value as">
+            <Select value={query("value")} set={(value) => apply({ value })} options={DECODERS} />
+          </Field>
+          <div class="grow">
+            <Field label="Columns">
+              <Input placeholder="value.status, value.customer.name, headers.trace-id" value={columns} set={setColumns} />
+            </Field>
+          </div>
+          <div class="options">
+            <Checkbox label="Regular expression" checked={query("regex") !== ""} set={(on) => apply({ regex: on ? "1" : "" })} />
+            <Checkbox
+              label="Hide open and aborted transactions"
+              checked={query("committed") !== ""}
+              set={(on) => apply({ committed: on ? "1" : "" })}
+            />
+          </div>
+        </>
+      )}
     </form>
   );
 }

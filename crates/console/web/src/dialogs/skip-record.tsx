@@ -1,0 +1,61 @@
+// Moves a group past the first record that waits in one partition.
+
+import { useState } from "preact/hooks";
+import { change, request, url } from "../api";
+import { FormDialog } from "../components/dialog";
+import { Failure, Loading, Notice } from "../components/states";
+import { Preview } from "../records/payload";
+import { isRunning, useScan } from "../records/scan";
+import type { GroupSummary } from "../types";
+
+interface Props {
+  group: GroupSummary;
+  topic: string;
+  partition: number;
+  committed: number;
+}
+
+export function SkipRecord({ group, topic, partition, committed }: Props) {
+  // The page goes on polling, and the user must confirm the record that is shown.
+  const [start] = useState(committed);
+  const { scan, restart } = useScan(topic, {
+    start: { offset: start },
+    partition,
+    search: { text: "", scope: "all", regex: false, fields: "" },
+    decoders: { key: "auto", value: "auto" },
+    committedOnly: false,
+    columns: "",
+  });
+  // The committed offset may hold a transaction's marker, or a record that is aborted or has been compacted away.
+  const record = scan.records.find((it) => it.transaction !== "aborted");
+  const hasMembers = group.memberCount === null ? group.state !== "Empty" : group.memberCount > 0;
+  const skip = async () => {
+    if (!record) return;
+    const plan = { topic, partition, to: { offset: record.offset + 1 } };
+    const rows = await request<{ current: number | null }[]>("POST", url("group/preview", { name: group.id }), plan);
+    if (rows[0]?.current !== start) throw new Error("the group has moved meanwhile; close this dialog and look again");
+    await change("PUT", url("group/offsets", { name: group.id }), rows);
+    return `Skipped offset ${record.offset} of ${topic}-${partition}.`;
+  };
+  return (
+    <FormDialog title="Skip this record?" submit="Skip" danger disabled={!record || hasMembers} onSubmit={skip}>
+      {hasMembers && <Notice tone="warn">The group has members. Stop its consumers first.</Notice>}
+      {record ? (
+        <>
+          <p>
+            The group will not read offset {record.offset} of {topic}-{partition}. The record stays in the topic.
+          </p>
+          <p class="wrap">
+            <Preview payload={record.value} />
+          </p>
+        </>
+      ) : scan.error ? (
+        <Failure error={scan.error} retry={restart} />
+      ) : isRunning(scan) ? (
+        <Loading />
+      ) : (
+        <p>No record was found there. Use Reset offsets to move the group further.</p>
+      )}
+    </FormDialog>
+  );
+}

@@ -45,7 +45,7 @@ class Copies:
 
 
 def start_and_interrupt(site: Site, database: Database) -> None:
-    database.sql(f"""
+    database.sql("""
         CREATE TABLE orders (id int PRIMARY KEY, item varchar(9)); INSERT INTO orders VALUES (1, 'tea'), (2, 'milk');
         CREATE TABLE notes (line int, note varchar(9)); INSERT INTO notes VALUES (1, 'a'), (1, 'a');
         CREATE TABLE größe (id int PRIMARY KEY); INSERT INTO größe VALUES (1);

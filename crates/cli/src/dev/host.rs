@@ -10,7 +10,6 @@ pub(super) struct Host {
 }
 
 impl Host {
-    #[expect(clippy::disallowed_methods, reason = "the nodes listen on a real address")]
     pub(super) fn parse(name: &str) -> Result<Self, String> {
         let found = (name, 0).to_socket_addrs().map_err(|error| format!("{error}; give an address or a name of this machine"))?;
         let mut addresses = found.filter_map(|it| if let IpAddr::V4(address) = it.ip() { Some(address) } else { None });

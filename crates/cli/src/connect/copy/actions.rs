@@ -1,11 +1,12 @@
 //! What `milena copy` does: it runs, verifies, removes or prints a copy.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use milena_connect::copy::{Comparison, Discards, Ending, Finding, Plan, Running, Verdict, wall_clock_ms};
 use milena_connect::{Error, Json, json};
+use milena_os::clock::Clock;
 
 use super::Arguments;
 use super::options::{SOURCE_PASSWORD, Setup, TARGET_PASSWORD};
@@ -99,7 +100,7 @@ async fn report(running: &Running, setup: &Setup, goal_ms: Option<i64>) -> milen
     let mut watch = running.watch(&setup.databases)?;
     let mut reporter = Reporter::new(setup.databases.has_slot());
     let mut blocked_since = None;
-    let started = Instant::now();
+    let started = Clock::Real.monotonic();
     loop {
         if let Ok(error) = tokio::time::timeout(PROGRESS_INTERVAL, running.failure()).await {
             let flags = "--source-option sets an option of capture for all tables, and --exclude leaves a table out.";
@@ -109,6 +110,7 @@ async fn report(running: &Running, setup: &Setup, goal_ms: Option<i64>) -> milen
             Finding::Lost(topics) => return Ok(Stop::Loss(topics)),
             Finding::Status(status) => status,
         };
+        let elapsed = Clock::Real.monotonic().saturating_sub(started);
         match goal_ms.map_or(Ending::Pending, |goal_ms| status.ending(goal_ms)) {
             Ending::Reached => {
                 say(&up_to_date(&status));
@@ -117,14 +119,14 @@ async fn report(running: &Running, setup: &Setup, goal_ms: Option<i64>) -> milen
             Ending::Pending => blocked_since = None,
             Ending::Blocked { tables, is_outage } => {
                 let limit = if is_outage { OUTAGE_TIMEOUT } else { FAILURE_TIMEOUT };
-                if blocked_since.get_or_insert_with(Instant::now).elapsed() >= limit {
+                if elapsed >= *blocked_since.get_or_insert(elapsed) + limit {
                     let names = if tables.is_empty() { "all tables".to_owned() } else { tables.join(", ") };
                     return Err(Error::failed(format_args!("the problems above need an operator; not up to date: {}", escaped(&names))));
                 }
             }
         }
         // With a goal, "Up to date" is the last line.
-        reporter.lines(&status, started.elapsed(), goal_ms.is_some()).iter().for_each(|line| say(line));
+        reporter.lines(&status, elapsed, goal_ms.is_some()).iter().for_each(|line| say(line));
     }
 }
 

@@ -12,7 +12,7 @@ fn a_filter_counts_matches_and_reports_what_is_not_json() {
     assert!(all.stderr.contains("offset 1 of t-0 is not JSON") && all.stderr.contains("6 messages: 3 matched, 1 not JSON"), "{all:?}");
     let next = || broker.tool("consume t -e -g g -n 1 --where value.n>1 --fields offset").succeeded().stdout;
     assert_eq!([next(), next(), next()], ["2\n", "4\n", ""]);
-    broker.tool("consume t --where n>1").failed(2, "starts with `key` or `value`");
+    broker.tool("consume t --where n>1").failed(2, "starts with `key`, `value` or `headers`");
     broker.tool("consume t absent -e").failed(1, "absent does not exist");
 }
 

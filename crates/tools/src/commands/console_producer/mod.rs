@@ -158,15 +158,7 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let kept = KeptSchemas::new(&input.encoding, &settings, context).await?;
     let uses_registry = kept.is_some() || (encoder.is_some() && !input.encoding.has_proto_file());
     if !uses_registry && crate::schemas::has_subject(&arguments.topic, &settings, context).await {
-        let remedy = match (&encoder, input.format) {
-            (Some(_), _) => "replace --proto with",
-            (None, Format::Json) => "add --keep-schemas for the lines of `consume --decode`, or else",
-            (None, _) => "add",
-        };
-        context.warn(format!(
-            "the topic {} has a schema, and these values are not encoded with it; {remedy} --value-schema latest",
-            arguments.topic
-        ));
+        context.warn(unused_schema_warning(&arguments.topic, &input));
     }
 
     // Asked before the first record, which may create the topic.
@@ -197,6 +189,15 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
         context.note(format!("Produced {} record{ending} to {}{created}.", sender.delivered, sender.topic));
     }
     result
+}
+
+fn unused_schema_warning(topic: &str, input: &Input) -> String {
+    let remedy = match input.format {
+        _ if input.encoding.has_proto_file() => "replace --proto with",
+        Format::Json => "add --keep-schemas for the lines of `consume --decode`, or else",
+        Format::Text | Format::Raw => "add",
+    };
+    format!("the topic {topic} has a schema, and these values are not encoded with it; {remedy} --value-schema latest")
 }
 
 async fn is_missing(topic: &str, settings: &Settings) -> bool {

@@ -1,17 +1,16 @@
-"""A real XFS or ext4 on a simulated cloud volume, which volume.c keeps in memory. A write that has completed is durable."""
+"""A real XFS or ext4 on a simulated disk in memory.
+
+volume.c has the latency and the limits of a cloud volume, for benchmarks. tearing_volume.c reorders writes, and its power can be cut.
+"""
 import contextlib
-import fcntl
 import os
-import struct
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
 import launch
-from support import Skipped, wait_for
+from support import Skipped, check, wait_for
 
-# Both file systems implement this request. With this flag, they stop without flushing their data or their log.
-FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 FORMAT = {"xfs": ["mkfs.xfs", "-q", "-K"], "ext4": ["mkfs.ext4", "-q", "-E", "nodiscard,assume_storage_prezeroed=1"]}
 
 
@@ -24,6 +23,8 @@ class Model:
     iops: int = 3000
     mib_per_second: int = 125
     file_system: str = "xfs"
+    # Only for a TearingVolume: a completed write is volatile until the file system flushes the disk's cache.
+    has_cache: bool = False
 
 
 def is_allowed() -> bool:
@@ -51,13 +52,16 @@ def device_counters(path: Path) -> Path:
 class Volume:
     """It stays mounted at `path` until `stack` closes."""
 
+    source = "volume.c"
+
     def __init__(self, stack: contextlib.ExitStack, path: Path, model: Model) -> None:
         if not (launch.is_isolated() and is_allowed()):
             raise Skipped("this process may not use FUSE and loop devices")
         self.path = path
         self.device = run("losetup", "--find", "--show", "--direct-io=on", self.serve(stack, model))
         stack.callback(run, "losetup", "--detach", self.device)
-        for name, value in {"write_cache": "write through", "max_sectors_kb": "256", "nomerges": "0"}.items():
+        write_cache = "write back" if model.has_cache else "write through"
+        for name, value in {"write_cache": write_cache, "max_sectors_kb": "256", "nomerges": "0"}.items():
             setting = Path("/sys/block", Path(self.device).name, "queue", name)
             stack.callback(setting.write_text, setting.read_text())
             setting.write_text(value)
@@ -66,16 +70,21 @@ class Volume:
         run("mount", "-o", "noatime", self.device, path)
         stack.callback(run, "umount", path)
 
+    def server_arguments(self, model: Model) -> list[int]:
+        return [model.gib, model.latency_us, model.iops, model.mib_per_second]
+
     def serve(self, stack: contextlib.ExitStack, model: Model) -> Path:
-        file, program = self.path.with_suffix(".disk"), self.path.with_name("volume-server")
+        file = self.path.with_suffix(".disk")
+        source = Path(__file__).with_name(self.source)
+        program = self.path.with_name(f"{source.stem}-server")
         if not program.exists():
-            run("cc", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *run("pkg-config", "--cflags", "--libs", "fuse3").split())
+            run("cc", "-O2", "-o", program, source, *run("pkg-config", "--cflags", "--libs", "fuse3").split())
         file.touch()
         # A real device does not wait for a processor.
         priority = ["chrt", "--fifo", "1"] if launch.succeeds("chrt", "--fifo", "1", "true") else []
-        limits = map(str, (model.gib, model.latency_us, model.iops, model.mib_per_second))
-        server = stack.enter_context(subprocess.Popen(["setpriv", "--pdeathsig=KILL", *priority, program, file, *limits]))
-        stack.callback(server.kill)
+        command = ["setpriv", "--pdeathsig=KILL", *priority, program, file, *map(str, self.server_arguments(model))]
+        self.server = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        stack.callback(self.server.kill)
         wait_for("the volume", lambda: file.stat().st_size > 0)
         stack.callback(run, "umount", "--lazy", file)
         return file
@@ -83,12 +92,39 @@ class Volume:
     def writes(self) -> int:
         return int(device_counters(self.path).read_text().split()[4])
 
-    def cut_power(self) -> None:
-        descriptor = os.open(self.path, os.O_RDONLY)
-        fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-        os.close(descriptor)
+
+class TearingVolume(Volume):
+    """A power failure has three stages: `cut_power`, `fail_requests` once the users have been sent SIGKILL, and `restore_power`."""
+
+    source = "tearing_volume.c"
+
+    def __init__(self, stack: contextlib.ExitStack, path: Path, model: Model) -> None:
+        super().__init__(stack, path, model)
+        self.latency_us = model.latency_us
+        self.command("l", self.latency_us)
+        # Unmounting would wait for ever for the requests that a cut holds.
+        stack.callback(self.command, "r")
+
+    def server_arguments(self, model: Model) -> list[int]:
+        return [model.gib, int(model.has_cache)]
+
+    def command(self, verb: str, number: int = 0) -> None:
+        print(verb, number, file=self.server.stdin, flush=True)
+        check(self.server.stdout.readline(), "the volume's server has ended")
+
+    def cut_power(self, sector_bytes: int) -> None:
+        """Keeps any sectors of the writes in flight, and completes no further request."""
+        self.command("c", sector_bytes)
+
+    def fail_requests(self) -> None:
+        self.command("e")
 
     def restore_power(self) -> None:
-        """The processes that used it must have ended."""
+        """The processes that used the volume must have ended."""
         wait_for("the file system to be unused", lambda: launch.succeeds("umount", self.path))
+        # The kernel's cached blocks may hold writes that the disk has lost. Writing them back fails, and they are dropped.
+        launch.succeeds("blockdev", "--flushbufs", self.device)
+        self.command("l", 0)
+        self.command("r")
         run("mount", "-o", "noatime", self.device, self.path)
+        self.command("l", self.latency_us)

@@ -1,27 +1,30 @@
 """Tests the write path's assumptions about the kernel, on a real XFS and ext4: what survives a power cut, and what a send costs."""
 import functools
 import itertools
-import signal
+import os
 import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
 
 import fixture
-from confluent_kafka import KafkaError, KafkaException, Message, Producer
-from nodes import Cluster, Milena
+import journal_files
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
+from nodes import Cluster, Milena, Node
 from support import TIMEOUT_SECONDS, Context, Failure, Skipped, check, wait_for
-from volume import Model, Volume
-from workload import SHORT_TIMEOUTS, Clients, NumberProducer, read_all
+from volume import Model, TearingVolume, Volume
+from workload import SHORT_TIMEOUTS, Clients, NumberProducer, read_all, value_of
 
 KEYS, SENDS = 600, 300
+TORN_CUTS_MAX = 30
 
 
 class Site:
     """A cluster whose nodes each have a volume."""
 
-    def __init__(self, context: Context, nodes: int, model: Model, options: dict[str, str]) -> None:
-        self.volumes = [Volume(context, context.directory / f"volume-{number}", model) for number in range(nodes)]
+    def __init__(self, context: Context, nodes: int, model: Model, options: dict[str, str], kind: type[Volume] = TearingVolume) -> None:
+        self.random = context.random
+        self.volumes = [kind(context, context.directory / f"volume-{number}", model) for number in range(nodes)]
         self.cluster = fixture.new_cluster(context)
         self.cluster.options |= options
         self.cluster.create_voters(nodes)
@@ -31,15 +34,19 @@ class Site:
         self.cluster.format_and_start()
 
     def cut_power(self) -> None:
+        """Leaves the nodes stopped, and their file systems mounted again."""
         nodes = self.cluster.running()
-        for node in nodes:
-            node.signal(signal.SIGSTOP)
         for volume in self.volumes:
-            volume.cut_power()
-        for node, volume in zip(nodes, self.volumes, strict=True):
-            node.kill()
-            volume.restore_power()
+            volume.cut_power(self.random.choice((512, 4096)))
         for node in nodes:
+            node.process.kill()
+        for node, volume in zip(nodes, self.volumes, strict=True):
+            volume.fail_requests()
+            node.wait_for_exit()
+            volume.restore_power()
+
+    def start(self) -> None:
+        for node in self.cluster.nodes.values():
             node.start()
 
 
@@ -150,19 +157,59 @@ class TopicChanges(Activity):
 
 def power_cuts(file_system: str, nodes: int, context: Context) -> None:
     options = {"log.cleaner.backoff.ms": "100", "transaction.state.log.num.partitions": "2"}
-    site = Site(context, nodes, Model(file_system=file_system), options)
+    site = Site(context, nodes, Model(file_system=file_system, has_cache=file_system == "ext4"), options)
     workload = fixture.start_workload(context, site.cluster, nodes)
     activities = [Table(workload, nodes), Transactions(workload, nodes), TopicChanges(workload)]
     for cut in range(context.arguments.rounds + 1):
         if cut:
             time.sleep(context.random.random())
             site.cut_power()
+            site.start()
         workload.producer.wait_for_progress()
         for activity in activities:
             activity.wait_for_progress()
     for activity in activities:
         activity.finish()
     workload.verify()
+
+
+def torn_journal(file_system: str, context: Context) -> None:
+    """Cuts the power until a whole journal frame lies beyond a missing one, which only the overlap field tells from damage."""
+    site = Site(context, 1, Model(file_system=file_system, latency_us=15_000), {})
+    node = site.cluster.nodes[1]
+    clients = context.enter_context(Clients(site.cluster, SHORT_TIMEOUTS))
+    clients.create_topic("numbers", 3, 1, {"retention.ms": "-1"})
+    producer = NumberProducer(clients, "numbers", 3, {"linger.ms": 0})
+    cuts = 0
+    overtakers: list[journal_files.Frame] = []
+    while not overtakers:
+        check(cuts < TORN_CUTS_MAX, f"none of {cuts} power cuts left a journal frame beyond a missing one")
+        producer.wait_for_progress()
+        time.sleep(0.3 + context.random.random() / 2)
+        site.cut_power()
+        cuts += 1
+        if overtakers := journal_files.overtakers(node.data):
+            if name := os.environ.get("KEEP_JOURNAL"):
+                journal_files.keep_sample(name, node.data, producer.acknowledged)
+            check_refusal_without_overlap(node, overtakers)
+        site.start()
+    print(f"  cut {cuts} left {len(overtakers)} frames beyond a missing one")
+    producer.wait_for_progress()
+    producer.finish()
+    check_numbers(clients, producer)
+
+
+def check_numbers(clients: Clients, producer: NumberProducer) -> None:
+    found = sorted((message.partition(), message.offset(), message.value()) for message in read_all(clients, "numbers", 3))
+    sent = [(index, number, value_of(index, number)) for index in range(3) for number in range(producer.sent)]
+    check(found == sent, f"{len(sent)} records were acknowledged, and {len(found)} are stored or some differ")
+
+
+def check_refusal_without_overlap(node: Node, overtakers: list[journal_files.Frame]) -> None:
+    """Shows that a recovery that ignored the overlap field would fail the scenario."""
+    with journal_files.without_overlap(overtakers):
+        node.start()
+        check(node.wait_for_exit() != 0 and "is damaged" in node.output(), f"the frames passed without their field:\n{node.log_tail()}")
 
 
 def page_cache_loses(file_system: str, context: Context) -> None:
@@ -180,7 +227,7 @@ def page_cache_loses(file_system: str, context: Context) -> None:
 
 
 def single_sends(file_system: str, context: Context) -> None:
-    site = Site(context, 1, Model(file_system=file_system), {})
+    site = Site(context, 1, Model(file_system=file_system), {}, Volume)
     clients = context.enter_context(Clients(site.cluster, SHORT_TIMEOUTS))
     clients.create_topic("single", 1, 1)
     producer, writes = Producer(clients.options | {"linger.ms": 0}), []
@@ -207,15 +254,77 @@ def journal_across_releases(context: Context) -> None:
         time.sleep(1)
         node.program = program
         site.cut_power()
+        site.start()
         producer.wait_for_progress()
         check("journal_replayed" in node.output(), f"{program.binary} replayed nothing")
     producer.finish()
     check(len(read_all(clients, "numbers", 3)) == 3 * producer.sent, "records are missing")
 
 
+def asynchronous_commits(context: Context) -> None:
+    """A consumer that commits after each record of a backlog keeps its group, although each write takes 4 ms."""
+    count = 50_000
+    site = Site(context, 1, Model(latency_us=4000), {"group.min.session.timeout.ms": "6000"}, Volume)
+    clients = context.enter_context(Clients(site.cluster, {}))
+    clients.create_topic("backlog", 1, 1)
+    producer = Producer(clients.options)
+    for _ in range(count):
+        producer.produce("backlog", bytes(100))
+    check(producer.flush(TIMEOUT_SECONDS) == 0, "the backlog was not acknowledged")
+    committed, problems = [], []
+
+    def on_commit(error: KafkaError | None, partitions: list[TopicPartition]) -> None:
+        (problems if error else committed).append(error or partitions[0].offset)
+
+    options = {"group.id": "backlog", "auto.offset.reset": "earliest", "enable.auto.commit": False, "on_commit": on_commit}
+    consumer = Consumer(clients.options | options)
+    consumer.subscribe(["backlog"], on_lost=lambda *_: problems.append("the consumer lost its group"))
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while len(committed) < count and not problems and time.monotonic() < deadline:
+        if record := consumer.poll(0.1):
+            consumer.commit(record, asynchronous=True)
+    check(not problems and committed == list(range(1, count + 1)), f"{len(committed)} commits were acknowledged; {problems[:1]}")
+    consumer.close()
+
+
+def compressed_journal(context: Context) -> None:
+    """A saturated volume makes the journal compress, and a power cut loses nothing. The previous release refuses such a journal."""
+    site = Site(context, 1, Model(latency_us=6000), {"milena.journal.bypass.bytes": str(1 << 30), "milena.journal.bytes": str(64 << 20)})
+    node = site.cluster.nodes[1]
+    clients = context.enter_context(Clients(site.cluster, SHORT_TIMEOUTS))
+    clients.create_topic("numbers", 3, 1, {"retention.ms": "-1"})
+    producer = NumberProducer(clients, "numbers", 3, {"linger.ms": 0}, interval=0.00005)
+
+    def first_compressed() -> list[int]:
+        """For each file with a compressed entry, the place of the first frame that has one."""
+        files = (journal_files.consecutive_frames(path) for path in journal_files.files(node.data))
+        places = ([place for place, frame in enumerate(frames) if journal_files.COMPRESSED in frame.kinds] for frames in files)
+        return [found[0] for found in places if found]
+
+    site.volumes[0].command("l", 200_000)
+    wait_for("a compressed entry", first_compressed)
+    site.cut_power()
+    if name := os.environ.get("KEEP_JOURNAL"):
+        journal_files.keep_sample(name, node.data, producer.acknowledged)
+    if old := context.arguments.old_milena:
+        check(first_compressed()[0] > 0, "the first compressed entry is not in the middle of a file")
+        node.program = Milena(old.resolve())
+        node.start()
+        check(node.wait_for_exit() != 0 and "cannot be read" in node.output(), f"the previous release has started:\n{node.log_tail()}")
+        node.program = context.program
+    site.start()
+    producer.finish()
+    if old:
+        node.stop()
+        node.program = Milena(old.resolve())
+        node.start()
+        site.cluster.wait_until_healthy()
+    check_numbers(clients, producer)
+
+
 def saturation(context: Context) -> None:
     """`doctor` names a volume at its limit, and stops once the same records are compressed."""
-    site = Site(context, 1, Model(mib_per_second=4), {})
+    site = Site(context, 1, Model(mib_per_second=4), {}, Volume)
     clients = context.enter_context(Clients(site.cluster, {}))
     clients.create_topic("bulk", 1, 1)
     for codec, is_saturated in (("none", True), ("lz4", False)):
@@ -233,8 +342,14 @@ def saturation(context: Context) -> None:
         producer.flush(TIMEOUT_SECONDS)
 
 
-SCENARIOS: dict[str, Callable[[Context], None]] = {"volume_releases": journal_across_releases, "volume_saturation": saturation}
+SCENARIOS: dict[str, Callable[[Context], None]] = {
+    "volume_releases": journal_across_releases,
+    "volume_saturation": saturation,
+    "volume_commits": asynchronous_commits,
+    "volume_compression": compressed_journal,
+}
 for kind, count in itertools.product(("xfs", "ext4"), (1, 3)):
     SCENARIOS[f"volume_cuts_{kind}_{count}"] = functools.partial(power_cuts, kind, count)
     SCENARIOS[f"volume_sends_{kind}"] = functools.partial(single_sends, kind)
     SCENARIOS[f"volume_page_cache_{kind}"] = functools.partial(page_cache_loses, kind)
+    SCENARIOS[f"volume_torn_{kind}"] = functools.partial(torn_journal, kind)

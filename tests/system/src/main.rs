@@ -8,8 +8,9 @@
 
 mod scenario;
 
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::{Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
@@ -68,8 +69,21 @@ fn main() -> ExitCode {
     })
 }
 
+/// A mount survives `umount` while another namespace has a copy of it, and the next `mount` then returns the file system from before the
+/// power cut. Mounts in a private namespace are never copied. Returns in the restarted process, or if the host allows no namespace.
+fn restart_in_mount_namespace() -> Result<()> {
+    const MARKER: &str = "SYSTEM_TEST_HAS_MOUNT_NAMESPACE";
+    let is_allowed = || Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|output| output.status.success());
+    if std::env::var_os(MARKER).is_some() || !is_allowed() {
+        return Ok(());
+    }
+    let error = Command::new("unshare").arg("--mount").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(MARKER, "1").exec();
+    Err(error).context("unshare")
+}
+
 fn run() -> Result<ExitCode> {
     let Asked { setting, names, excluded } = asked()?;
+    restart_in_mount_namespace()?;
     println!("# seed {}", setting.seed);
     let (mut passed, mut failed, mut skipped) = (0, 0, 0);
     for (name, scenario) in SCENARIOS {

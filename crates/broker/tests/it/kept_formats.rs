@@ -87,6 +87,30 @@ async fn what_this_build_leaves() {
     }
 }
 
+/// The scenario `volume_torn_xfs` of the cluster tests writes these samples, because only a real file system overlaps writes.
+#[tokio::test]
+async fn a_kept_journal_that_a_power_cut_tore_has_every_acknowledged_record() {
+    let names = Disk::Real.read_dir(&folder().join("journal")).unwrap();
+    let samples: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix(".tar.zst")).collect();
+    assert!(samples.contains(&"0.6.0"));
+    for sample in samples {
+        let read = |suffix: &str| Disk::Real.read(&folder().join(format!("journal/{sample}.{suffix}"))).unwrap();
+        let os = Os::in_memory();
+        write_all(&os.disk, &files(&read("tar.zst")));
+        let (server, mut client) = broker(&os, &OPTIONS).await;
+        for (index, acknowledged) in (0..).zip(String::from_utf8(read("txt")).unwrap().split_whitespace()) {
+            let stored = fetch(&mut client, "numbers", index, 0).await;
+            assert!(stored.len() >= acknowledged.parse().unwrap(), "{sample}: partition {index} has {} records", stored.len());
+            for (number, (offset, value)) in (0..).zip(stored) {
+                assert_eq!((offset, value), (number, format!("{:.<200}", format!("{index}:{number}:"))), "{sample}");
+            }
+        }
+        let repairs = server.broker().log_directories.repairs();
+        assert!(repairs.iter().any(|(met, _)| met == Repair::JournalReplayed), "{sample}: {repairs}");
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+}
+
 /// `KEEP_ACLS=NAME` writes this build's directory to `golden/formats/acls`.
 #[tokio::test]
 async fn a_kept_directory_has_its_acls() {

@@ -1,5 +1,6 @@
 //! A new cluster that is built from the object store alone.
 
+use milena_engine::tier::Manifest;
 use milena_os::disk::{Disk, OpenOptions};
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -389,7 +390,7 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
             file.write_all_at(0, &zstd::encode_all(tar(&all).as_slice(), 19).unwrap()).unwrap();
         });
     }
-    for (sample, keeps_disk) in ["first", "second", "0.5.0"].into_iter().flat_map(|sample| [(sample, true), (sample, false)]) {
+    for (sample, keeps_disk) in ["first", "second", "0.5.0", "0.6.0"].into_iter().flat_map(|sample| [(sample, true), (sample, false)]) {
         // With the seed that wrote the sample, the broker would get the same incarnation ID and keep its old registration.
         simulate(40, async move {
             let kept = files(&Disk::Real.read(&folder().join(format!("tier/{sample}.tar.zst"))).unwrap());
@@ -400,6 +401,8 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
                 (String::from_utf8(name).unwrap(), bytes[1..].to_vec().into())
             });
             cluster.network().store().with_objects(|all| *all = objects.collect());
+            let has_point = |object: &Bytes| Manifest::parse(0, object).is_some_and(|manifest| manifest.complete_at.is_some());
+            assert_eq!(contents(&cluster).values().any(has_point), sample == "0.6.0", "{sample}: the recovery point of a manifest");
             if keeps_disk {
                 cluster.remove(1, data);
                 write_all(&Disk::Sim(cluster.disk(1).clone()), &directory);

@@ -77,7 +77,8 @@ fn restart_in_mount_namespace() -> Result<()> {
     if std::env::var_os(MARKER).is_some() || !is_allowed() {
         return Ok(());
     }
-    let error = Command::new("unshare").arg("--mount").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(MARKER, "1").exec();
+    let error =
+        Command::new("unshare").arg("--mount").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(MARKER, "1").exec();
     Err(error).context("unshare")
 }
 

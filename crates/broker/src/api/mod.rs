@@ -80,7 +80,7 @@ pub mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
-mod offset_commit;
+pub(crate) mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 pub mod offset_for_leader_epoch;

@@ -10,6 +10,8 @@
 //! - Partitions fail alone: unknown topic or partition UNKNOWN_TOPIC_OR_PARTITION, unknown id UNKNOWN_TOPIC_ID, metadata longer than
 //!   offset.metadata.max.bytes OFFSET_METADATA_TOO_LARGE. An error of the group is each partition's.
 //! - A request is one batch: above max.message.bytes of `__consumer_offsets` it is UNKNOWN_SERVER_ERROR for each, as in Kafka.
+//! - The commits of one connection are decided in arrival order without waiting for each other, so a backlog shares its writes. Each is
+//!   answered once it is durable, and the last one wins.
 //!
 //! Versions
 //! - 2 to 4: a retention time. 5: the broker's alone. 6: leader epoch. 7: instance id (KIP-345). 8: flexible encoding. 9: unknown group
@@ -18,46 +20,144 @@
 //! Source: semantics rules 51, 52; observed 16.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
 use milena_engine::group::{CommitOffsets, CommitPartition, GroupId, InstanceId, MemberId, Reply, Request, TopicName};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
-use milena_protocol::ErrorCode;
+use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use milena_protocol::{DecodeError, EncodeError, ErrorCode};
 
 use super::access::{Operation, Resource};
-use crate::api::context::Context;
+use super::limits;
+use crate::api::context::{Context, RequestInfo};
+use crate::api::reply::{Output, ReplyHead};
 use crate::audit::sampler::{Happening, Sample};
+use crate::coordinator::Decided;
 use crate::runtime::refusal::Refusal;
 
+/// A larger request is handled alone, which bounds the memory of the commits that a connection has in flight.
+pub(crate) const PIPELINED_BYTES_MAX: usize = 16 * 1024;
+
+/// Serves a request that is not pipelined.
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let image = context.node.image();
-    // Every partition as it will be answered; those without an error yet are the ones that are asked for, in the same order.
-    let (mut topics, mut asked) = (Vec::new(), Asked::default());
-    let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
-    for topic in &request.topics {
-        topics.push(check_topic(context, group_denial, &image, topic, &mut asked));
+    let mut commit = Commit::decide(context, request);
+    std::future::poll_fn(|task| commit.poll(task)).await;
+    commit.into_response(context)
+}
+
+/// A pipelined request that waits in its connection's ring.
+#[derive(Debug)]
+pub(crate) struct PendingCommit {
+    pub(crate) reply: ReplyHead,
+    commit: Commit,
+    client_id: Box<[u8]>,
+    throttle_time_ms: i32,
+}
+
+/// Decides the request and appends its records, without waiting.
+pub(crate) fn begin(context: &Context<'_>, reply: ReplyHead, body: &[u8]) -> Result<Box<PendingCommit>, DecodeError> {
+    let request = OffsetCommitRequest::decode(&mut limits::cursor(context.node, body), reply.version)?;
+    let commit = Commit::decide(context, request);
+    Ok(Box::new(PendingCommit { reply, commit, client_id: context.client_id.into(), throttle_time_ms: context.throttle(0) }))
+}
+
+impl PendingCommit {
+    /// Whether the response can be made. If not, `waker` is woken when that changes.
+    pub(crate) fn is_ready(&mut self, waker: &Waker) -> bool {
+        self.commit.poll(&mut task::Context::from_waker(waker)).is_ready()
     }
-    if !asked.partitions.is_empty() {
-        let results = commit(context, &request, asked.partitions).await;
+
+    /// Writes the response, which must be ready. The client ID and the version of `connection` are ignored.
+    pub(crate) fn finish(self, connection: Context<'_>, output: &mut Output) -> Result<(), EncodeError> {
+        let ReplyHead { correlation_id, version, .. } = self.reply;
+        let request = RequestInfo { client_id: &self.client_id, version, ..connection.request };
+        let mut response = self.commit.into_response(&Context::new(request, connection.caller));
+        response.throttle_time_ms = self.throttle_time_ms;
+        let encoder = output.begin_frame(correlation_id, wire::response_header_version(ApiKey::OffsetCommit, version));
+        response.encode(encoder, version).inspect_err(|_| output.abandon_frame())?;
+        output.end_frame();
+        Ok(())
+    }
+}
+
+/// A request that is decided.
+#[derive(Debug)]
+struct Commit {
+    /// Every partition as it will be answered. Those without an error so far were passed to the group, in the same order.
+    topics: Vec<OffsetCommitResponseTopic>,
+    /// See [`Asked::places`].
+    places: Vec<usize>,
+    /// The group's ID, if the commit does not come from a member.
+    outside_of: Option<String>,
+    outcome: Outcome,
+}
+
+#[derive(Debug)]
+enum Outcome {
+    /// No partition was passed to the group.
+    Empty,
+    Waiting(Decided),
+    Known(Result<Reply, Refusal>),
+}
+
+impl Commit {
+    fn decide(context: &Context<'_>, request: OffsetCommitRequest) -> Self {
+        let image = context.node.image();
+        let mut asked = Asked::default();
+        let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
+        let topics = request.topics.iter().map(|topic| check_topic(context, group_denial, &image, topic, &mut asked)).collect();
+        let outcome = if asked.partitions.is_empty() {
+            Outcome::Empty
+        } else {
+            pass_to_group(context, &request, asked.partitions).map_or_else(|refusal| Outcome::Known(Err(refusal)), Outcome::Waiting)
+        };
+        let outside_of = (request.generation_id_or_member_epoch < 0).then_some(request.group_id);
+        Self { topics, places: asked.places, outside_of, outcome }
+    }
+
+    fn poll(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
+        if let Outcome::Waiting(decided) = &mut self.outcome {
+            let answer = task::ready!(Pin::new(decided).poll(task));
+            self.outcome = Outcome::Known(answer.map_err(Refusal::from));
+        }
+        Poll::Ready(())
+    }
+
+    fn into_response(self, context: &Context<'_>) -> OffsetCommitResponse {
+        let Self { mut topics, places, outside_of, outcome } = self;
+        let results = match outcome {
+            Outcome::Empty => Ok(Vec::new()),
+            Outcome::Waiting(_) => unreachable!("a commit is answered only once its outcome is known"),
+            Outcome::Known(reply) => reply.and_then(|reply| codes_of(context, reply)),
+        };
         let open = topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|partition| partition.error_code == 0);
         match results {
             Ok(codes) => {
-                let told = asked.places.into_iter().map(|place| codes.get(place).copied().unwrap_or_default());
+                let told = places.into_iter().map(|place| codes.get(place).copied().unwrap_or_default());
                 open.zip(told).for_each(|(partition, code)| partition.error_code = code);
             }
             Err(refusal) => open.for_each(|partition| partition.error_code = refusal.error.code()),
         }
+        if let Some(group) = outside_of {
+            audit_outside_commit(context, &group, &topics);
+        }
+        OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
     }
+}
+
+fn audit_outside_commit(context: &Context<'_>, group: &str, topics: &[OffsetCommitResponseTopic]) {
+    let image = context.node.image();
     let is_committed = |topic: &&OffsetCommitResponseTopic| topic.partitions.iter().any(|partition| partition.error_code == 0);
-    for topic in topics.iter().filter(|_| request.generation_id_or_member_epoch < 0).filter(is_committed) {
+    for topic in topics.iter().filter(is_committed) {
         let name = || image.topic_by_id(TopicId(topic.topic_id.0)).map_or_else(|| topic.name.clone(), |known| known.name.to_string());
-        let happening = || Happening::OutsideCommit { group: request.group_id.clone(), topic: name() };
+        let happening = || Happening::OutsideCommit { group: group.to_owned(), topic: name() };
         context.broker.audit.note(context.node, || Sample { actor: context.actor(), happening: happening() });
     }
-    OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
 /// What is asked of the machine: each partition once, of repeats the last; they are all answered as that one is.
@@ -130,8 +230,7 @@ fn has(topic: &Topic, index: PartitionIndex) -> bool {
     topic.partitions.contains_key(&index)
 }
 
-/// One code for each of `asked`.
-async fn commit(context: &Context<'_>, request: &OffsetCommitRequest, asked: Vec<CommitPartition>) -> Result<Vec<i16>, Refusal> {
+fn pass_to_group(context: &Context<'_>, request: &OffsetCommitRequest, asked: Vec<CommitPartition>) -> Result<Decided, Refusal> {
     let shard = context.broker.coordinator.shard(context.node, &request.group_id)?;
     let ask = |waiter: Waiter| {
         Request::CommitOffsets(CommitOffsets {
@@ -145,7 +244,12 @@ async fn commit(context: &Context<'_>, request: &OffsetCommitRequest, asked: Vec
             partitions: asked,
         })
     };
-    match shard.ask(context.replicas, ask).await? {
+    Ok(shard.decide(context.replicas, ask)?)
+}
+
+/// One code for each partition that was passed to the group.
+fn codes_of(context: &Context<'_>, reply: Reply) -> Result<Vec<i16>, Refusal> {
+    match reply {
         Reply::CommitOffsets(Ok(results)) => {
             let committed = results.iter().filter(|result| result.is_ok()).count();
             context.node.metrics.offset_commits.add(u64::try_from(committed).unwrap_or(0));

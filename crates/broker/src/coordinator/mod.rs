@@ -40,7 +40,7 @@ use milena_engine::transaction::TransactionShard;
 use milena_engine::types::PartitionIndex;
 use milena_protocol::hash::coordinator_partition;
 
-pub(crate) use shard::Shard;
+pub(crate) use shard::{Decided, Shard};
 
 use self::batcher::Batcher;
 use self::shards::Shards;

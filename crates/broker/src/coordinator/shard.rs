@@ -7,8 +7,10 @@
 mod offsets_in_transactions;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use milena_engine::group::GroupShard;
@@ -97,6 +99,18 @@ struct Active<M: Machine> {
 
 /// What a waiter gets: the machine's answer, or why nothing came of what it asked.
 type Answer<M> = Result<<M as Machine>::Reply, CoordinatorError>;
+
+/// The answer to a request that is decided. It arrives once the records that it rests on are committed.
+#[derive(Debug)]
+pub(crate) struct Decided<M: Machine = GroupShard>(oneshot::Receiver<Answer<M>>);
+
+impl<M: Machine> Future for Decided<M> {
+    type Output = Answer<M>;
+
+    fn poll(mut self: Pin<&mut Self>, task: &mut task::Context<'_>) -> Poll<Answer<M>> {
+        Pin::new(&mut self.0).poll(task).map(|answer| answer.unwrap_or(Err(CoordinatorError::NotCoordinator)))
+    }
+}
 
 #[derive(Debug)]
 struct Held<M: Machine> {
@@ -195,8 +209,12 @@ impl<M: Machine> Shard<M> {
     ///
     /// Errors: the shard is loading, or was lost while the answer was awaited, or what was decided cannot be recorded.
     pub(crate) async fn ask(&self, replicas: &Replicas, request: impl FnOnce(Waiter) -> M::Request) -> Result<M::Reply, CoordinatorError> {
-        let answer = self.begin(replicas, request)?;
-        answer.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
+        self.decide(replicas, request)?.await
+    }
+
+    /// The first half of [`Shard::ask`]. Requests are decided, and their records stored, in the order of the calls.
+    pub(crate) fn decide(&self, replicas: &Replicas, request: impl FnOnce(Waiter) -> M::Request) -> Result<Decided<M>, CoordinatorError> {
+        self.begin(replicas, request).map(Decided)
     }
 
     /// Looks at the machine; returns when what was seen is committed (B1).

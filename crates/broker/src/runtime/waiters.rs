@@ -4,6 +4,7 @@
 //! too many does no harm and none is lost: `Notify` keeps one permit.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Wake;
 
 use milena_engine::types::Waiter;
 use tokio::sync::Notify;
@@ -34,6 +35,13 @@ impl Signal {
     /// Moves the labels that were left since the last call to the end of `labels`.
     pub(crate) fn take_labels(&self, labels: &mut Vec<u32>) {
         labels.append(&mut self.labels.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+/// Lets a task that waits for its signal also wait for futures that it polls itself.
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.raise();
     }
 }
 

@@ -82,7 +82,7 @@ async fn who_is_sent_to_a_coordinator_finds_it_there() {
     server.shutdown(Duration::from_secs(10)).await;
 }
 
-fn joining(member: &str) -> JoinGroupRequest {
+pub(crate) fn joining(member: &str) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol { name: "range".to_owned(), metadata: "m".into(), ..JoinGroupRequestProtocol::default() };
     JoinGroupRequest {
         group_id: "g".to_owned(),
@@ -96,7 +96,7 @@ fn joining(member: &str) -> JoinGroupRequest {
 }
 
 /// Joins with the round for the id.
-async fn join(client: &mut Client) -> JoinGroupResponse {
+pub(crate) async fn join(client: &mut Client) -> JoinGroupResponse {
     let told = client.call_newest(&joining("")).await.expect("answered");
     assert_eq!(told.error_code, 79);
     assert!(told.member_id.starts_with("testkit-"), "{}", told.member_id);
@@ -120,7 +120,7 @@ fn syncing(member: &str, generation: i32, shares: &[(&str, &'static str)]) -> Sy
     }
 }
 
-async fn sync(client: &mut Client, member: &str, generation: i32, shares: &[(&str, &'static str)]) -> SyncGroupResponse {
+pub(crate) async fn sync(client: &mut Client, member: &str, generation: i32, shares: &[(&str, &'static str)]) -> SyncGroupResponse {
     client.call_newest(&syncing(member, generation, shares)).await.expect("answered")
 }
 

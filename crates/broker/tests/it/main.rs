@@ -31,6 +31,7 @@ mod log_dir_moves;
 mod log_life;
 mod membership;
 mod metrics;
+mod pipelined_commits;
 mod pipelining;
 mod power;
 mod power_safe;

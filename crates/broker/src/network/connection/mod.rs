@@ -1,9 +1,9 @@
 //! One client's connection: its own task reads frames, begins requests in arrival order and sends replies in that order.
 //!
-//! Produce and Fetch have two halves: `begin` does at once all that may happen under a lock, `finish` makes the reply when what it
-//! waits for has come; between the two a request stands in a bounded ring. Produce requests may follow one another into the ring,
-//! so that waiting for one's disk does not stop the next; any other request begins when the ring is empty. Every other API has a
-//! single `handle`, awaited here.
+//! Produce, Fetch and OffsetCommit have two halves: `begin` does at once all that may happen under a lock, and `finish` makes the reply when
+//! what it waits for has come. Between the two, a request stands in a bounded ring. Produce requests may follow one another into the ring,
+//! and so may offset commits, so that waiting for the disk does not stop the next. Any other request begins when the ring is empty. Every
+//! other API has a single `handle`, awaited here.
 //!
 //! Deliberately not here: what a request means (`api`), which connections are taken (`listener`).
 //!
@@ -24,6 +24,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use milena_engine::types::{Monotonic, Now};
@@ -40,7 +41,7 @@ use crate::api::access::{Operation, Resource};
 use crate::api::context::{Broker, Caller, Context, Facts, ListenerKind, Principal, RequestInfo};
 use crate::api::produce::NoReply;
 use crate::api::reply::{Output, ReplyHead};
-use crate::api::{self, fetch, produce};
+use crate::api::{self, fetch, offset_commit, produce};
 use crate::cluster::NodeContext;
 use crate::controller::is_quorum_request;
 use crate::replica::partition::turn::Turns;
@@ -48,7 +49,7 @@ use crate::runtime::shutdown::Stopping;
 use crate::runtime::transport::Transport;
 use crate::runtime::waiters::{Registration, Signal};
 
-/// Requests of one connection that may wait for their reply at once (Java clients send five).
+/// Requests of one connection that may wait for their reply at once (Java's producer sends five).
 const RING_MAX: usize = 64;
 
 /// How long a connection that ends by a fault, or with the broker, may take to hand over its last replies.
@@ -105,13 +106,16 @@ impl End {
 pub(crate) enum Pending {
     Produce(Box<produce::PendingProduce>),
     Fetch(Box<fetch::PendingFetch>),
+    Commit(Box<offset_commit::PendingCommit>),
 }
 
 impl Pending {
-    fn is_ready(&self, now: Monotonic) -> bool {
+    /// If it is not, `signal` is raised when that may have changed.
+    fn is_ready(&mut self, now: Monotonic, signal: &Arc<Signal>) -> bool {
         match self {
             Self::Produce(pending) => pending.is_ready(now),
             Self::Fetch(pending) => pending.is_ready(),
+            Self::Commit(pending) => pending.is_ready(&Waker::from(Arc::clone(signal))),
         }
     }
 
@@ -120,6 +124,7 @@ impl Pending {
         match self {
             Self::Produce(pending) => (ApiKey::Produce, pending.reply()),
             Self::Fetch(pending) => (ApiKey::Fetch, pending.reply()),
+            Self::Commit(pending) => (ApiKey::OffsetCommit, Some(pending.reply)),
         }
     }
 
@@ -127,6 +132,8 @@ impl Pending {
         match self {
             Self::Produce(pending) => Some(pending.deadline()),
             Self::Fetch(pending) => Some(pending.deadline()),
+            // The coordinator keeps its time.
+            Self::Commit(_) => Some(Monotonic(Duration::MAX)),
         }
     }
 }
@@ -345,7 +352,8 @@ impl Connection {
             let Head { key, version, correlation_id, body, .. } = head;
             let reply = ReplyHead { correlation_id, version, began: now.monotonic };
             let by = self.registration.waiter();
-            if key == ApiKey::Produce && !matches!(self.ring.back(), Some(Pending::Fetch(_))) {
+            let follows_own_kind = self.ring.back().is_none_or(|last| last.head().0 == key);
+            if key == ApiKey::Produce && follows_own_kind {
                 self.caller.begin_request(&self.broker, head.client_id);
                 let admin = head.client_id == produce::ADMIN_CLIENT;
                 if let Some(plan) = self.verifier.plan(&self.broker, &mut self.caller, &self.facts.peer, version, &frame[body..]) {
@@ -361,6 +369,12 @@ impl Connection {
                 self.produced = true;
                 self.produce_requests = self.produce_requests.filter(|_| !pending.is_misdescribed()).map(|begun| begun + 1);
                 self.ring.push_back(Pending::Produce(pending));
+            } else if key == ApiKey::OffsetCommit && follows_own_kind && frame.len() <= offset_commit::PIPELINED_BYTES_MAX {
+                self.caller.begin_request(&self.broker, head.client_id);
+                let request = RequestInfo { broker: &self.broker, facts: &self.facts, client_id: head.client_id, version };
+                let pending = offset_commit::begin(&Context::new(request, &self.caller), reply, &frame[body..]);
+                self.ring.push_back(Pending::Commit(pending.map_err(|error| End::Decode { key, version, error })?));
+                self.node.metrics.requests.count(key, version);
             } else if !self.ring.is_empty() {
                 self.receive.untake(&range);
                 break;
@@ -466,7 +480,7 @@ impl Connection {
         let started = self.caller.meters().start_timer(&self.node);
         let mut answered = false;
         while let Some(pending) = self.ring.front_mut() {
-            let ready = pending.is_ready(now);
+            let ready = pending.is_ready(now, &self.signal);
             match pending {
                 Pending::Fetch(fetch) if !ready => {
                     if self.receive.has_whole_frame() {
@@ -477,8 +491,8 @@ impl Connection {
                         break;
                     }
                 }
-                Pending::Produce(_) if !ready => break,
-                Pending::Produce(_) | Pending::Fetch(_) => {}
+                Pending::Produce(_) | Pending::Commit(_) if !ready => break,
+                Pending::Produce(_) | Pending::Fetch(_) | Pending::Commit(_) => {}
             }
             answered = true;
             self.last_heard = now;
@@ -497,6 +511,10 @@ impl Connection {
                     let connection = (self.registration.waiter(), &mut self.idle);
                     fetch::finish(&self.broker, &self.facts, pending, &mut scratch.fetch, &mut self.output, connection)
                         .map_err(NoReply::Encode)
+                }
+                Some(Pending::Commit(pending)) => {
+                    let connection = RequestInfo { broker: &self.broker, facts: &self.facts, client_id: &[], version: 0 };
+                    pending.finish(Context::new(connection, &self.caller), &mut self.output).map_err(NoReply::Encode)
                 }
                 None => break,
             };

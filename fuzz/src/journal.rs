@@ -41,17 +41,17 @@ fn check(bytes: &[u8]) {
     let mut at = HEAD;
     let mut again = vec![0; HEAD];
     let mut count = 0;
-    for entry in frame.entries() {
+    for entry in frame.encoded_entries() {
         let Ok(entry) = entry else { return };
         count += 1;
         assert_eq!(entry.at, at + ENTRY_HEAD, "entries stand one behind the other");
-        at = entry.at + entry.batches.len();
-        assert_eq!(bytes.get(entry.at..at), Some(entry.batches));
-        let size = u32::try_from(entry.batches.len()).expect("within a frame");
-        again.extend_from_slice(&frame::entry_head(entry.key, size));
-        again.extend_from_slice(entry.batches);
+        at = entry.at + entry.content.len();
+        assert_eq!(bytes.get(entry.at..at), Some(entry.content));
+        let size = u32::try_from(entry.content.len()).expect("within a frame");
+        again.extend_from_slice(&frame::encoded_entry_head(entry.key, entry.encoding, size));
+        again.extend_from_slice(entry.content);
         // What recovery looks at. A sealed frame may hold a batch without a sound header: replay refuses that.
-        for batch in batches(entry.batches).map_while(Result::ok) {
+        for batch in batches(entry.encoding.batches(entry.content, &mut Vec::new()).unwrap_or_default()).map_while(Result::ok) {
             assert!(batch.header().map_or(true, |header| header.last_offset() == batch.last_offset()));
         }
     }

@@ -264,6 +264,8 @@ metrics! {
     log_sync_time: Seconds = "milena_log_sync_seconds", kafka "kafka.log:type=LogFlushStats,name=LogFlushRateAndTimeMs";
     /// Bytes written to the journal, including padding.
     journal_bytes: Counter = "milena_journal_bytes_total";
+    /// Bytes that the journal has saved by compressing batches while its disk was the limit.
+    journal_saved_bytes: Counter = "milena_journal_saved_bytes_total";
     /// Bytes of `power-safe` partitions that bypassed the journal and were fsynced in their segments.
     journal_bypassed_bytes: Counter = "milena_journal_bypassed_bytes_total";
     /// How long a write of the journal took.

@@ -3,8 +3,10 @@
 //! ```text
 //! frame   0 magic u32 · 4 crc32c u32 of all that follows · 8 length u32 with this head · 12 entries u32
 //!        16 sequence u64 · 24 directory id (16) · 40 entries · overlap u8, unless it is 0 · padding up to a multiple of 4096
-//! entry   0 kind u8 · 1 topic id (16) · 17 partition i32 · 21 length u32 · 25 whole record batches
+//! entry   0 kind u8 · 1 topic id (16) · 17 partition i32 · 21 length u32 · 25 whole record batches (kind 1), or one compressed batch (kind 2)
 //! ```
+//!
+//! Releases before 0.7.0 refuse a journal with an entry of kind 2. They would take a new magic inside a file for a torn end.
 //!
 //! `overlap` counts the earlier frames that were still in flight. Releases before 0.6.0 ignore it.
 //!
@@ -17,6 +19,7 @@ use milena_protocol::batch::batches;
 use milena_protocol::batch::header::CRC_FROM as BATCH_CRC_FROM;
 use milena_protocol::hash::{JoinedCrc32c, crc32c};
 
+use super::compression;
 use crate::planted::Planted;
 use crate::types::{PartitionIndex, TopicId};
 
@@ -27,8 +30,25 @@ pub const ENTRY_HEAD: usize = 25;
 /// `MJ01`: the journal's first format.
 const MAGIC: u32 = u32::from_be_bytes(*b"MJ01");
 const CRC_FROM: usize = 8;
-/// Batches that were appended.
-const APPENDED: u8 = 1;
+
+/// How an entry stores its batches. The value is the entry's kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Encoding {
+    Plain = 1,
+    /// See `compression`.
+    Compressed = 2,
+}
+
+impl Encoding {
+    /// The batches of an entry with this `content`. They are in `buffer` if they were compressed.
+    pub fn batches<'a>(self, content: &'a [u8], buffer: &'a mut Vec<u8>) -> Result<&'a [u8], FrameError> {
+        match self {
+            Self::Plain => Ok(content),
+            Self::Compressed => compression::decompress(content, buffer),
+        }
+    }
+}
 
 /// Whose batches an entry holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,6 +113,7 @@ fn joined_checksum(frame: &[u8], entries: u32) -> Option<u32> {
     let mut joined = JoinedCrc32c::new(crc32c(frame.get(CRC_FROM..HEAD)?));
     // What is counted already ends here.
     let mut counted = HEAD;
+    // The checksum that a compressed batch names does not cover the stored bytes.
     for entry in (Frame { sequence: 0, entries, body: frame.get(HEAD..)? }).entries().map_while(Result::ok) {
         let mut at = entry.at;
         for batch in batches(entry.batches).map_while(Result::ok) {
@@ -114,9 +135,14 @@ fn joined_checksum(frame: &[u8], entries: u32) -> Option<u32> {
 
 /// The head of an entry with `length` bytes of batches.
 pub fn entry_head(key: Key, length: u32) -> [u8; ENTRY_HEAD] {
+    encoded_entry_head(key, Encoding::Plain, length)
+}
+
+/// The head of an entry with `length` bytes of content.
+pub fn encoded_entry_head(key: Key, encoding: Encoding, length: u32) -> [u8; ENTRY_HEAD] {
     let mut head = [0; ENTRY_HEAD];
     let [kind, rest @ ..] = &mut head;
-    *kind = APPENDED;
+    *kind = encoding as u8;
     let (topic, rest) = rest.split_at_mut(16);
     topic.copy_from_slice(&key.topic.0);
     let (partition, size) = rest.split_at_mut(4);
@@ -168,6 +194,17 @@ pub struct Entry<'a> {
     pub batches: &'a [u8],
 }
 
+/// An entry of any kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EncodedEntry<'a> {
+    pub key: Key,
+    /// Where `content` begins in the frame.
+    pub at: usize,
+    pub encoding: Encoding,
+    pub content: &'a [u8],
+}
+
 impl<'a> Frame<'a> {
     /// Reads the frame that `bytes` begin with; they hold at least as many as it announces.
     pub fn parse(bytes: &'a [u8], directory: [u8; 16]) -> Result<Self, FrameError> {
@@ -188,13 +225,19 @@ impl<'a> Frame<'a> {
 
     /// Every frame with a lower number than this was on stable storage when this frame's write began.
     pub fn durable_below(self) -> u64 {
-        let last = self.entries().map_while(Result::ok).last();
-        let end = last.map_or(0, |entry| entry.at.saturating_add(entry.batches.len()).saturating_sub(HEAD));
+        let last = self.encoded_entries().map_while(Result::ok).last();
+        let end = last.map_or(0, |entry| entry.at.saturating_add(entry.content.len()).saturating_sub(HEAD));
         self.sequence.saturating_sub(self.body.get(end).copied().map_or(0, u64::from))
     }
 
-    /// Its entries in order; an error ends them.
+    /// As [`Frame::encoded_entries`], without the compressed entries.
     pub fn entries(self) -> impl Iterator<Item = Result<Entry<'a>, FrameError>> {
+        let plain = self.encoded_entries().filter(|entry| !entry.is_ok_and(|entry| entry.encoding == Encoding::Compressed));
+        plain.map(|entry| entry.map(|EncodedEntry { key, at, content, .. }| Entry { key, at, batches: content }))
+    }
+
+    /// Its entries in order; an error ends them.
+    pub fn encoded_entries(self) -> impl Iterator<Item = Result<EncodedEntry<'a>, FrameError>> {
         let (mut left, mut rest, mut failed) = (self.entries, self.body, false);
         std::iter::from_fn(move || {
             left = left.checked_sub(1).filter(|_| !failed)?;
@@ -209,16 +252,14 @@ impl<'a> Frame<'a> {
     }
 }
 
-fn entry(bytes: &[u8], at: usize) -> Option<(Entry<'_>, &[u8])> {
+fn entry(bytes: &[u8], at: usize) -> Option<(EncodedEntry<'_>, &[u8])> {
     let (head, rest) = bytes.split_first_chunk::<ENTRY_HEAD>()?;
     let [kind, fields @ ..] = head;
-    if *kind != APPENDED {
-        return None;
-    }
+    let encoding = [Encoding::Plain, Encoding::Compressed].into_iter().find(|encoding| *encoding as u8 == *kind)?;
     let (topic, fields) = fields.split_first_chunk::<16>()?;
     let (partition, length) = fields.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length.first_chunk()?)).ok()?;
-    let (batches, behind) = rest.split_at_checked(length)?;
+    let (content, behind) = rest.split_at_checked(length)?;
     let key = Key { topic: TopicId(*topic), partition: PartitionIndex(i32::from_be_bytes(*partition)) };
-    Some((Entry { key, at: at.checked_add(ENTRY_HEAD)?, batches }, behind))
+    Some((EncodedEntry { key, at: at.checked_add(ENTRY_HEAD)?, encoding, content }, behind))
 }

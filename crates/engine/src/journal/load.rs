@@ -19,6 +19,10 @@ const JITTER: Duration = Duration::from_millis(2);
 /// An fsync writes the data, the file system's log and, on ext4, a commit record.
 const WRITES_PER_FSYNC: u32 = 3;
 const PERIOD: Duration = Duration::from_secs(30);
+/// The disk is the limit from this much [`Load::backlog`] on. A single slow write stays below it.
+const BACKLOG_FROM: Duration = Duration::from_millis(20);
+/// After a load has ended, the backlog falls below [`BACKLOG_FROM`] within a third of a second.
+const BACKLOG_MAX: Duration = Duration::from_millis(180);
 
 /// A journal write or a round of fsyncs that acknowledgements waited for.
 #[derive(Debug, Clone, Copy)]
@@ -40,12 +44,14 @@ pub struct Load {
     /// The saturated time in the period of `counted_to`, and in the one before it.
     current: Duration,
     previous: Duration,
+    /// The recent saturated time as of `counted_to`, less half of the time that has passed.
+    backlog: Duration,
 }
 
 impl Default for Load {
     fn default() -> Self {
         let (counted_to, current, previous) = Default::default();
-        Self { shortest_write: None, budget: BUDGET_MAX, was_delayed: false, counted_to, current, previous }
+        Self { shortest_write: None, budget: BUDGET_MAX, was_delayed: false, counted_to, current, previous, backlog: Duration::ZERO }
     }
 }
 
@@ -75,8 +81,19 @@ impl Load {
         if period_of(wait.ended) != period_of(self.counted_to) {
             (self.previous, self.current) = (self.in_last_period(wait.ended), Duration::ZERO);
         }
-        self.current += wait.ended - wait.began.max(self.counted_to);
+        let began = wait.began.max(self.counted_to);
+        self.current += wait.ended - began;
+        self.backlog = (self.backlog_at(began) + (wait.ended - began) / 2).min(BACKLOG_MAX);
         self.counted_to = wait.ended;
+    }
+
+    fn backlog_at(&self, now: Monotonic) -> Duration {
+        self.backlog.saturating_sub(now.0.saturating_sub(self.counted_to.0) / 2)
+    }
+
+    /// Whether records have lately waited for the disk's throughput for more than half of the time.
+    pub fn is_the_limit(&self, now: Monotonic) -> bool {
+        self.backlog_at(now) >= BACKLOG_FROM
     }
 
     fn in_last_period(&self, now: Monotonic) -> Duration {
@@ -126,6 +143,7 @@ mod tests {
             load.on_journal_write(wait(0, 1, 4));
             (0..70_000).step_by(every).for_each(|began| load.on_journal_write(wait(began, took, kib)));
             assert!((load.saturation(at(70_010)) - expected).abs() < 0.01, "{took} ms every {every} ms");
+            assert_eq!((load.is_the_limit(at(70_010)), load.is_the_limit(at(70_400))), (expected > 0.5, false));
             assert!(load.is_slow() && load.saturation(at(120_000)) < 0.01);
         }
     }

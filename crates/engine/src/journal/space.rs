@@ -42,6 +42,8 @@ struct File {
     number: u64,
     size: u64,
     used: u64,
+    /// Bytes that compression has saved in its frames. They count as used, so that the limit bounds the records that a recovery reads.
+    saved: u64,
     /// It holds, or has held, frames: it needs a marker when it is written again.
     was_written: bool,
     /// One past the last offset that the file holds of each partition.
@@ -54,8 +56,12 @@ impl File {
         if self.used == 0 && self.was_written { MARKER_BYTES } else { self.used }
     }
 
+    fn room(&self) -> u64 {
+        self.size.saturating_sub(self.next()).saturating_sub(self.saved)
+    }
+
     fn has_room(&self, length: u64) -> bool {
-        self.size.saturating_sub(self.next()) >= length
+        self.room() >= length
     }
 }
 
@@ -87,7 +93,7 @@ impl Space {
     /// A file that an earlier life has left, and what is to be kept of it.
     pub fn on_found(&mut self, number: u64, size: u64, ends: BTreeMap<Key, Offset>) {
         self.next_number = self.next_number.max(number.saturating_add(1));
-        self.full.push_back(File { number, size, used: size, was_written: true, ends });
+        self.full.push_back(File { number, size, used: size, saved: 0, was_written: true, ends });
     }
 
     /// Takes the place of a frame that is `length` bytes with its padding. `None`: the file is full and none is free.
@@ -159,7 +165,7 @@ impl Space {
     /// A file was made; it is free.
     pub fn on_added(&mut self, number: u64, size: u64) {
         self.next_number = self.next_number.max(number.saturating_add(1));
-        self.free.push(File { number, size, used: 0, was_written: false, ends: BTreeMap::new() });
+        self.free.push(File { number, size, used: 0, saved: 0, was_written: false, ends: BTreeMap::new() });
     }
 
     /// The disk has no room for a further file: what there is has to do until a checkpoint has ended.
@@ -172,6 +178,13 @@ impl Space {
         if let Some(file) = &mut self.current {
             let known = file.ends.entry(key).or_insert(end);
             *known = (*known).max(end);
+        }
+    }
+
+    /// Compression has made the frame that was placed last `bytes` shorter.
+    pub fn on_compressed(&mut self, bytes: u64) {
+        if let Some(file) = &mut self.current {
+            file.saved = file.saved.saturating_add(bytes);
         }
     }
 
@@ -191,7 +204,7 @@ impl Space {
         let (safe, kept): (Vec<File>, Vec<File>) =
             self.full.drain(..).partition(|file| file.ends.iter().all(|(key, end)| is_safe(*key, *end)));
         self.full = kept.into();
-        self.free.extend(safe.into_iter().map(|file| File { used: 0, ends: BTreeMap::new(), ..file }));
+        self.free.extend(safe.into_iter().map(|file| File { used: 0, saved: 0, ends: BTreeMap::new(), ..file }));
     }
 
     /// Whether a checkpoint should begin: more than a quarter of what may be used holds what is not known to be synced. The rest is for what comes
@@ -208,18 +221,18 @@ impl Space {
 
     /// Whether a file of `size` bytes should be made before it is needed: the one in use is half full, none is free, and there is room.
     pub fn wants_file(&self, size: u64) -> bool {
-        let half_full = self.current.as_ref().is_some_and(|file| file.used > file.size / 2);
+        let half_full = self.current.as_ref().is_some_and(|file| file.used.saturating_add(file.saved) > file.size / 2);
         half_full && self.free.is_empty() && !self.crowded && self.bytes().saturating_add(size) <= self.limit
     }
 
     /// Bytes that can be written before another file is needed.
     pub fn room(&self) -> u64 {
-        self.current.iter().chain(&self.free).map(|file| file.size.saturating_sub(file.next())).sum()
+        self.current.iter().chain(&self.free).map(File::room).sum()
     }
 
     /// Bytes that can follow the last frame in its file.
     pub fn room_in_current(&self) -> u64 {
-        self.current.as_ref().map_or(0, |file| file.size.saturating_sub(file.next()))
+        self.current.as_ref().map_or(0, File::room)
     }
 
     /// Bytes in files that are not free: what a start after a power loss would read.

@@ -205,3 +205,15 @@ proptest! {
 fn the_default_limit_fits_the_disk() {
     assert_eq!([64, 1024, 100_000].map(|mib| super::space::default_limit(512 << 20, mib << 20) >> 20), [8, 64, 512]);
 }
+
+#[test]
+fn a_file_holds_no_more_records_when_they_are_compressed() {
+    let mut space = Space::new(64 << 20);
+    space.on_added(0, 1 << 20);
+    let mut frames = 0;
+    while space.take(4096).is_some() {
+        space.on_compressed(3 * 4096);
+        frames += 1;
+    }
+    assert_eq!(frames, (1 << 20) / (4 * 4096));
+}

@@ -12,7 +12,7 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 
 use milena_engine::journal::fences::Fences;
-use milena_engine::journal::frame::{self, Announced, Frame, FrameError, HEAD};
+use milena_engine::journal::frame::{self, Announced, Encoding, Frame, FrameError, HEAD};
 use milena_engine::journal::overlap::WINDOW_BYTES;
 use milena_engine::journal::{Key, Space, aligned};
 use milena_engine::log::hole::Hole;
@@ -36,6 +36,7 @@ pub(super) struct Piece {
     file: u64,
     position: u64,
     length: u32,
+    encoding: Encoding,
 }
 
 /// What there is of each partition, in the order in which it was written.
@@ -174,7 +175,7 @@ pub(super) fn write_anew(disk: &Disk, directory: &Path, id: [u8; 16], found: &Fo
 fn copy_of(disk: &Disk, directory: &Path, id: [u8; 16], entries: &[(Key, Piece)], sequence: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; HEAD];
     for (key, piece) in entries {
-        bytes.extend(frame::entry_head(*key, piece.length));
+        bytes.extend(frame::encoded_entry_head(*key, piece.encoding, piece.length));
         let begin = bytes.len();
         bytes.resize(begin + piece.length as usize, 0);
         disk.open(&path_of(directory, piece.file), OpenOptions::READ)?.read_exact_at(piece.position, &mut bytes[begin..])?;
@@ -243,15 +244,18 @@ impl Walk {
             self.next = Some(self.position + aligned(u64::from(length)));
             return Ok(false);
         };
-        for entry in frame.entries() {
+        let mut decompressed = Vec::new();
+        for entry in frame.encoded_entries() {
             let entry = entry.map_err(invalid)?;
             let piece = Piece {
                 sequence,
                 file: self.number,
                 position: self.position + entry.at as u64,
-                length: u32::try_from(entry.batches.len()).map_err(invalid)?,
+                length: u32::try_from(entry.content.len()).map_err(invalid)?,
+                encoding: entry.encoding,
             };
-            let last = batches(entry.batches).last().transpose().map_err(invalid)?;
+            let stored = entry.encoding.batches(entry.content, &mut decompressed).map_err(invalid)?;
+            let last = batches(stored).last().transpose().map_err(invalid)?;
             if let Some(last) = last.filter(|_| fences.admits(entry.key, sequence)) {
                 let end = Offset(last.last_offset() + 1);
                 let known = self.ends.entry(entry.key).or_insert(end);
@@ -324,6 +328,7 @@ pub(super) fn replay(
     let mut open: Option<(u64, File)> = None;
     let (mut bytes, mut effects) = (Vec::new(), Effects::default());
     let (mut found, mut replayed) = (Replayed::default(), 0_u64);
+    let mut decompressed = Vec::new();
     for piece in pieces {
         let file = match &open {
             Some((number, file)) if *number == piece.file => file,
@@ -331,7 +336,7 @@ pub(super) fn replay(
         };
         bytes.resize(piece.length as usize, 0);
         file.read_exact_at(piece.position, &mut bytes)?;
-        for batch in batches(&bytes) {
+        for batch in batches(piece.encoding.batches(&bytes, &mut decompressed).map_err(invalid)?) {
             let batch = batch.map_err(invalid)?;
             batch.header().map_err(invalid)?;
             found.safe = found.safe.max(Offset(batch.last_offset() + 1));

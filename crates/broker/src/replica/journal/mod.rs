@@ -11,6 +11,7 @@
 //!   [`FRAME_MAX`]: many connections stage far more together than one does.
 //! - When a quarter of the journal is full, the partitions in it are synced in the background and their files are written again. Only if that
 //!   is too slow the thread does it itself, and everybody waits.
+//! - While the disk is the limit, batches are compressed before they are staged (`compressing`).
 //! - A busy partition bypasses the journal and is fsynced by a second thread (`bypass`).
 //! - A file is made, zeroed and synced before it is needed, slowly: a write into it then changes no metadata of the file system.
 //! - A write that fails takes the directory offline, or the broker down where there is no other; nothing is tried again, because nobody knows
@@ -26,10 +27,12 @@
 //! Invariants: J1 to J4 of `engine/journal`.
 
 mod bypass;
+mod compressing;
 mod fence;
 mod found;
 #[cfg(test)]
 mod overlap_model;
+mod staging;
 mod sync_threads;
 #[cfg(test)]
 mod tests;
@@ -45,14 +48,14 @@ use milena_config::broker::JOURNAL_BYPASS_BYTES;
 use milena_engine::journal::fences::Fences;
 use milena_engine::journal::load::Load;
 use milena_engine::journal::writeback::Writeback;
-use milena_engine::journal::{ALIGN, Key, Space, aligned, frame};
+use milena_engine::journal::{ALIGN, Key, Space, aligned};
 use milena_engine::log::Log;
 use milena_engine::log::recover::Findings;
 use milena_engine::repairs::Repairs;
 use milena_engine::types::{Now, Offset, Waiter};
 use milena_os::Os;
 use milena_os::clock::Clock;
-use milena_os::disk::{AlignedBuffer, Disk, OpenOptions};
+use milena_os::disk::{Disk, OpenOptions};
 use milena_os::event::Event;
 use milena_os::thread::{Repeated, Worker, pause};
 use tokio::sync::Notify;
@@ -61,10 +64,11 @@ use crate::log::PartitionFiles;
 use crate::replica::Replicas;
 use crate::replica::partition::syncing::sync_all_written;
 use crate::replica::partition::{OutOfService, Partition};
-use crate::runtime::admission::{Admission, Charge};
+use crate::runtime::admission::Admission;
 use crate::runtime::io_tracker::Calls;
 use bypass::Bypass;
 use found::{Found, Replayed};
+use staging::{Staged, Staging, Touched};
 use writing::{EndsInFailure, Writer};
 
 /// Bytes that may wait for the write under way before sockets are no longer read.
@@ -77,123 +81,6 @@ const KEEP_CAPACITY: usize = FRAME_MAX + ALIGN;
 const ZEROS: usize = 256 * 1024;
 /// For so many times as long as a piece has taken the disk is left to others, if nobody waits for the file.
 const PAUSES: u32 = 3;
-
-/// What is to be written next.
-#[derive(Debug)]
-struct Staged {
-    /// Room for the frame's head, then entries.
-    buffer: AlignedBuffer,
-    entries: u32,
-    touched: Vec<Touched>,
-    /// For the entries.
-    charge: Option<Charge>,
-}
-
-#[derive(Debug)]
-struct Touched {
-    partition: Arc<Partition>,
-    key: Key,
-    /// One past the last offset.
-    end: Offset,
-    bytes: usize,
-}
-
-impl Staged {
-    fn new() -> Self {
-        Self { buffer: AlignedBuffer::with_capacity(ALIGN), entries: 0, touched: Vec::new(), charge: None }
-    }
-
-    /// Adds an entry: `length` bytes of batches, up to `end`.
-    fn push<'a>(&mut self, partition: &Arc<Partition>, end: Offset, length: usize, batches: impl Iterator<Item = &'a [u8]>) {
-        let key = Key { topic: partition.topic_id, partition: partition.index };
-        if self.buffer.is_empty() {
-            self.buffer.extend_from_slice(&[0; frame::HEAD]);
-        }
-        let head = frame::entry_head(key, u32::try_from(length).expect("a batch, or less than a frame"));
-        self.buffer.extend_from_slice(&head);
-        batches.for_each(|batch| self.buffer.extend_from_slice(batch));
-        self.entries += 1;
-        match self.touched.last_mut() {
-            Some(last) if Arc::ptr_eq(&last.partition, partition) => (last.end, last.bytes) = (end, last.bytes + length),
-            Some(_) | None => self.touched.push(Touched { partition: Arc::clone(partition), key, end, bytes: length }),
-        }
-    }
-
-    fn charge(&mut self, bytes: usize, admission: Option<&Arc<Admission>>) {
-        match (&mut self.charge, admission) {
-            (Some(charge), _) => charge.enter_more(bytes),
-            (none @ None, Some(admission)) => *none = Some(admission.enter(bytes)),
-            (None, None) => {}
-        }
-    }
-
-    fn clear(&mut self) {
-        if self.buffer.capacity() > KEEP_CAPACITY {
-            self.buffer = AlignedBuffer::with_capacity(ALIGN);
-        }
-        self.buffer.clear();
-        self.entries = 0;
-        self.touched.clear();
-        self.charge = None;
-    }
-}
-
-#[derive(Debug)]
-struct Staging {
-    staged: Staged,
-    /// Frames before it that are full.
-    full: VecDeque<Staged>,
-    /// Somebody writes, and looks again before he ends.
-    writing: bool,
-    failed: bool,
-    /// The number of the frame that `next` returns next.
-    next_frame: u64,
-}
-
-impl Staging {
-    /// Begins another frame where `length` bytes more would be too much for this one.
-    fn make_room(&mut self, length: usize) {
-        if self.staged.entries > 0 && self.staged.buffer.len() + frame::ENTRY_HEAD + length > FRAME_MAX {
-            self.full.push_back(std::mem::replace(&mut self.staged, Staged::new()));
-        }
-    }
-
-    /// Takes what is to be written next; `spare` stands in for it.
-    fn next(&mut self, spare: &mut Vec<Staged>) -> Option<Staged> {
-        let full = self.full.pop_front();
-        self.next_frame += u64::from(full.is_some() || self.staged.entries > 0);
-        if full.is_some() || self.staged.entries == 0 {
-            return full;
-        }
-        Some(std::mem::replace(&mut self.staged, spare.pop().unwrap_or_else(Staged::new)))
-    }
-
-    /// Whether there is a next frame, and it takes at most `room` bytes with its overlap field.
-    fn next_fits(&self, room: usize) -> bool {
-        !self.is_empty() && (self.full.front().unwrap_or(&self.staged).buffer.len() + 1).next_multiple_of(ALIGN) <= room
-    }
-
-    fn is_empty(&self) -> bool {
-        self.full.is_empty() && self.staged.entries == 0
-    }
-
-    fn is_below_limit(&self) -> bool {
-        self.full.is_empty() && self.staged.buffer.len() <= STAGED_MAX
-    }
-}
-
-/// The first of `batches`, as many as one entry takes: how many, their bytes, the end of the last. `None`: there is none.
-fn entry_of<'a>(batches: impl Iterator<Item = (Offset, &'a [u8])>) -> Option<(usize, usize, Offset)> {
-    let mut entry = None;
-    for (end, batch) in batches {
-        let (count, length) = entry.map_or((0, 0), |(count, length, _)| (count, length));
-        if count > 0 && frame::HEAD + frame::ENTRY_HEAD + length + batch.len() > FRAME_MAX {
-            break;
-        }
-        entry = Some((count + 1, length + batch.len(), end));
-    }
-    entry
-}
 
 /// See the head of this file.
 #[derive(Debug)]
@@ -211,6 +98,8 @@ pub struct Journal {
     /// The load from which a partition bypasses the journal.
     bypass_bytes: AtomicUsize,
     load: Mutex<Load>,
+    /// The disk was the limit at the last write.
+    compresses: AtomicBool,
     /// What the worker is handed: [`Journal::write_staged`].
     write_staged: OnceLock<Repeated>,
     staging: Mutex<Staging>,
@@ -274,6 +163,7 @@ impl Journal {
             writeback: Mutex::default(),
             bypass_bytes: AtomicUsize::new(usize::MAX),
             load: Mutex::default(),
+            compresses: AtomicBool::new(false),
             write_staged: OnceLock::new(),
             staging: Mutex::new(Staging {
                 staged: Staged::new(),
@@ -392,27 +282,18 @@ impl Journal {
         }
     }
 
-    /// Stages batches of `partition` that are in its segment, each with its end. In offset order: the caller holds the append turn (J2). Who has
-    /// staged all that he has calls [`Journal::write_due`].
-    pub(crate) fn submit<'a>(self: &Arc<Self>, partition: &Arc<Partition>, batches: impl Iterator<Item = (Offset, &'a [u8])> + Clone) {
-        {
-            let mut staging = lock(&self.staging);
-            // Checked under the lock: an append that was in flight when its replica was removed must not land behind the fence.
-            if staging.failed || partition.out_of_service() == Some(OutOfService::Deleted) {
-                return;
-            }
-            let mut rest = batches;
-            // Mostly one entry has all of them.
-            while let Some((count, length, end)) = entry_of(rest.clone()) {
-                staging.make_room(length);
-                staging.staged.charge(length, self.admission.get());
-                staging.staged.push(partition, end, length, rest.by_ref().take(count).map(|(_, batch)| batch));
-            }
-            if !staging.is_below_limit() {
-                self.over.store(true, Ordering::Release);
-            }
-            self.due.store(true, Ordering::Release);
+    /// Calls `push`, unless nothing of `partition` may be written any more.
+    fn stage(&self, partition: &Partition, push: impl FnOnce(&mut Staging)) {
+        let mut staging = lock(&self.staging);
+        // Checked under the lock: an append that was in flight when its replica was removed must not land behind the fence.
+        if staging.failed || partition.out_of_service() == Some(OutOfService::Deleted) {
+            return;
         }
+        push(&mut staging);
+        if !staging.is_below_limit() {
+            self.over.store(true, Ordering::Release);
+        }
+        self.due.store(true, Ordering::Release);
     }
 
     /// Whether it is written past the page cache; not known before the first write.

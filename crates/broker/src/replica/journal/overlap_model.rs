@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use milena_engine::journal::frame;
 use milena_engine::journal::overlap::Overlap;
 use milena_engine::types::{Monotonic, PartitionIndex, TopicId};
 use milena_os::entropy::Entropy;

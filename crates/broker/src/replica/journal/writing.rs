@@ -359,12 +359,17 @@ impl Journal {
             for touched in &staged.touched {
                 space.on_written(touched.key, touched.end);
             }
+            space.on_compressed(staged.saved as u64);
         }
         if let Some(replicas) = self.replicas() {
             replicas.node.metrics.journal_bytes.add(staged.buffer.len() as u64);
             let ended = self.now();
             replicas.node.metrics.journal_write_time.observe(ended - began);
-            self.load().on_journal_write(Wait { began, ended, bytes: staged.buffer.len() + writer.overlap.bytes() });
+            replicas.node.metrics.journal_saved_bytes.add(staged.saved as u64);
+            let saved_in_flight: usize = writer.begun.iter().map(|begun| begun.frame.staged.saved).sum();
+            let mut load = self.load();
+            load.on_journal_write(Wait { began, ended, bytes: staged.plain_len() + writer.overlap.bytes() + saved_in_flight });
+            self.compresses.store(load.is_the_limit(ended), Ordering::Relaxed);
         }
         self.request_write_back(&staged.touched);
         lock(&self.durable).append(&mut staged.touched);

@@ -50,6 +50,7 @@ impl Partition {
             journal.submit(self, routing.retained());
         }
         routing.drop_retained();
+        drop(routing);
         journal.submit(self, batches);
         0
     }

@@ -53,6 +53,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::{ArcSwap, Guard};
 use milena_config::TopicConfig;
 use milena_config::topic_config;
+use milena_engine::journal::compression::Attempts;
 use milena_engine::journal::route::Route;
 use milena_engine::log::transactions::TransactionError;
 use milena_engine::log::verified::Verified;
@@ -109,6 +110,8 @@ pub struct Partition {
     durable_end: AtomicI64,
     /// Whether appends go to the journal.
     routing: Mutex<Route>,
+    /// Only the holder of the append turn uses it.
+    pub(super) compression_attempts: Mutex<Attempts>,
     /// 0: in service; else the number of an `OutOfService`.
     out_of_service: AtomicU8,
     /// Where the last compaction ended; -1: there was none.
@@ -370,6 +373,7 @@ impl Partition {
             log_start: AtomicI64::new(start.get()),
             durable_end: AtomicI64::new(end.get()),
             routing: Mutex::default(),
+            compression_attempts: Mutex::default(),
             out_of_service: AtomicU8::new(0),
             cleaned_to: AtomicI64::new(cleaned_to.unwrap_or(Offset::NONE).get()),
             checkpointed: AtomicI64::new(checkpointed.get()),

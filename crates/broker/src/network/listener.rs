@@ -331,6 +331,9 @@ pub(super) fn report_end(broker: &Broker, peer: SocketAddr, end: &End) {
         let happening = || Happening::LoginFailed { reason: reason.to_string() };
         let principal = if let AuthenticationError::OfUser { principal, .. } = reason { principal.as_str() } else { "" };
         broker.audit.note(node, || Sample { actor: Actor::new(principal, Some(peer.ip())), happening: happening() });
+    } else if let End::NoMemory { .. } | End::SlowUpload { .. } = end {
+        node.metrics.request_memory_disconnects.increment();
+        tracing::warn!(%peer, reason = %end, "request_memory_disconnected");
     } else if end.is_clients_fault() {
         node.metrics.connections_failed.increment();
         tracing::info!(%peer, reason = %end, "connection_closed");

@@ -1,110 +1,230 @@
-//! Who may hold memory for a request in flight.
+//! Accounts for the memory of requests in flight.
 //!
-//! Bytes that are held already, and cannot be given up, are *entered* whatever is left: the balance may fall below zero. Who needs more asks to
-//! *exchange* his charge for a larger one, and waits while there is nothing left. Those who wait hold together what each of them needs; so one exchange
-//! is granted whatever is left, as long as no other is out: who got it goes on, ends, and leaves room for the next.
+//! A large request needs a [`Grant`] before it is read, by the rules of `engine/admission`. Produce requests have one queue, and all other APIs
+//! another with a reserve of its own, so that heartbeats, joins and fetches never wait behind producers.
 //!
-//! Source: DESIGN §3 (admission).
+//! Bytes that are held already and cannot be given up, such as those that wait for the disk, are *entered* as a [`Charge`] whatever is left.
+//! They count against the budget of the producers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_engine::admission::{Mark, Queue, Ticket};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// Memory for requests in flight: an exchange is granted while the balance is positive or no other is out, so one request of any allowed size
-/// always gets through.
+use super::waiters::Signal;
+
+/// The other APIs have this fraction of the producers' budget in addition.
+const RESERVE_DIVISOR: usize = 4;
+
+/// The queue that a request waits in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    Produce,
+    Other,
+}
+
+/// The memory for requests in flight.
 #[derive(Debug)]
 pub struct Admission {
-    total: i64,
-    balance: AtomicI64,
-    /// Charges that were exchanged and are not given back yet.
-    exchanged: AtomicUsize,
+    total: usize,
+    entered: AtomicUsize,
+    produce: Lane,
+    other: Lane,
     freed: Notify,
+}
+
+/// A queue, with copies of the figures that every read needs.
+#[derive(Debug)]
+struct Lane {
+    state: Mutex<LaneState>,
+    granted_bytes: AtomicUsize,
+    has_waiters: AtomicBool,
+}
+
+#[derive(Debug)]
+struct LaneState {
+    queue: Queue,
+    /// Of the waiters.
+    signals: BTreeMap<Ticket, Arc<Signal>>,
+}
+
+impl Lane {
+    fn new(budget: usize) -> Self {
+        let state = Mutex::new(LaneState { queue: Queue::new(budget), signals: BTreeMap::new() });
+        Self { state, granted_bytes: AtomicUsize::new(0), has_waiters: AtomicBool::new(false) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LaneState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn granted_bytes(&self) -> usize {
+        self.granted_bytes.load(Ordering::Relaxed)
+    }
+
+    fn has_waiters(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst)
+    }
 }
 
 impl Admission {
     pub fn new(bytes: usize) -> Self {
-        let total = i64::try_from(bytes).unwrap_or(i64::MAX);
-        Self { total, balance: AtomicI64::new(total), exchanged: AtomicUsize::new(0), freed: Notify::new() }
+        let other = Lane::new(bytes / RESERVE_DIVISOR);
+        Self { total: bytes, entered: AtomicUsize::new(0), produce: Lane::new(bytes), other, freed: Notify::new() }
     }
 
     /// Bytes that requests in flight hold.
     pub fn held(&self) -> i64 {
-        self.total.saturating_sub(self.balance.load(Ordering::Relaxed))
+        i64::try_from(self.entered() + self.produce.granted_bytes() + self.other.granted_bytes()).unwrap_or(i64::MAX)
     }
 
-    /// Bytes that they may hold together.
+    /// The budget of produce requests.
     pub fn total(&self) -> i64 {
-        self.total
+        i64::try_from(self.total).unwrap_or(i64::MAX)
     }
 
-    /// Ready once somebody has given memory back since the call.
+    /// Ready once entered bytes that had used up the budget were given back since the call.
     pub fn freed(&self) -> Notified<'_> {
         self.freed.notified()
     }
 
-    /// Whether nothing more is granted for now.
+    /// Whether the entered bytes alone fill the budget.
     pub(crate) fn is_used_up(&self) -> bool {
-        self.balance.load(Ordering::Acquire) <= 0
+        self.entered() >= self.total
     }
 
-    /// Counts bytes that are held already, whatever the balance.
+    /// Whether a further request might have to wait. A connection then reads no more than the head of a request that has no grant.
+    pub(crate) fn is_tight(&self) -> bool {
+        let is_half_used = self.entered() + self.produce.granted_bytes() >= self.total / 2
+            || self.other.granted_bytes() >= self.total / RESERVE_DIVISOR / 2;
+        is_half_used || self.produce.has_waiters() || self.other.has_waiters()
+    }
+
+    /// Counts bytes that are held already, whatever is left.
     pub(crate) fn enter(self: &Arc<Self>, bytes: usize) -> Charge {
-        let mut charge = Charge { admission: Arc::clone(self), bytes: 0, is_exchanged: false };
+        let mut charge = Charge { admission: Arc::clone(self), bytes: 0 };
         charge.enter_more(bytes);
         charge
     }
+
+    /// Asks for the memory of a whole request.
+    pub(crate) fn ask(self: &Arc<Self>, class: Class, bytes: usize) -> Grant {
+        let mut state = self.lane(class).lock();
+        let ticket = state.queue.on_arrived(bytes);
+        self.advance(class, &mut state);
+        let signal = (!state.queue.is_granted(ticket)).then(|| Arc::clone(state.signals.entry(ticket).or_default()));
+        Grant { admission: Arc::clone(self), class, ticket, signal }
+    }
+
+    fn entered(&self) -> usize {
+        self.entered.load(Ordering::SeqCst)
+    }
+
+    fn lane(&self, class: Class) -> &Lane {
+        match class {
+            Class::Produce => &self.produce,
+            Class::Other => &self.other,
+        }
+    }
+
+    /// Grants what fits, and wakes its connections.
+    fn advance(&self, class: Class, state: &mut LaneState) {
+        let lane = self.lane(class);
+        // Set before the entered bytes are read, so that a charge that ends meanwhile either counts here or advances the queue itself.
+        lane.has_waiters.store(state.queue.has_waiters(), Ordering::SeqCst);
+        let held = if class == Class::Produce { self.entered() } else { 0 };
+        while let Some(ticket) = state.queue.next_grant(held) {
+            state.signals.remove(&ticket).inspect(|signal| signal.raise());
+        }
+        lane.has_waiters.store(state.queue.has_waiters(), Ordering::SeqCst);
+        lane.granted_bytes.store(state.queue.granted_bytes(), Ordering::Relaxed);
+    }
 }
 
-/// A part of the memory for requests in flight, given back when dropped.
+/// Entered bytes, which are given back when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Charge {
     admission: Arc<Admission>,
-    bytes: i64,
-    is_exchanged: bool,
+    bytes: usize,
 }
 
 impl Charge {
     /// Counts more bytes that are held already.
     pub(crate) fn enter_more(&mut self, bytes: usize) {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        self.admission.balance.fetch_sub(bytes, Ordering::AcqRel);
-        self.bytes = self.bytes.saturating_add(bytes);
-    }
-
-    /// Becomes a charge of `bytes`, granted as if this one had been given back before; `false`: it stays as it is, and [`Admission::freed`] tells
-    /// when to ask again. In one step, so that many that wait for more do not wake each other for nothing.
-    pub(crate) fn exchange(&mut self, bytes: usize) -> bool {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        let (held, mine) = (self.bytes, usize::from(self.is_exchanged));
-        let Admission { balance, exchanged, .. } = &*self.admission;
-        let granted = balance.fetch_update(Ordering::AcqRel, Ordering::Acquire, |balance| {
-            let without = balance.saturating_add(held);
-            (without > 0).then(|| without.saturating_sub(bytes))
-        });
-        if granted.is_ok() {
-            exchanged.fetch_add(1 - mine, Ordering::AcqRel);
-        } else if exchanged.compare_exchange(mine, 1, Ordering::AcqRel, Ordering::Acquire).is_ok() {
-            balance.fetch_sub(bytes.saturating_sub(held), Ordering::AcqRel);
-        } else {
-            return false;
-        }
-        (self.bytes, self.is_exchanged) = (bytes, true);
-        true
+        self.admission.entered.fetch_add(bytes, Ordering::SeqCst);
+        self.bytes += bytes;
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        // Before anybody is woken, who is to find it so.
-        if self.is_exchanged {
-            self.admission.exchanged.fetch_sub(1, Ordering::AcqRel);
+        let admission = &self.admission;
+        if admission.entered.fetch_sub(self.bytes, Ordering::SeqCst) >= admission.total {
+            admission.freed.notify_waiters();
         }
-        let before = self.admission.balance.fetch_add(self.bytes, Ordering::AcqRel);
-        if before <= 0 {
-            self.admission.freed.notify_waiters();
+        if admission.produce.has_waiters() {
+            admission.advance(Class::Produce, &mut admission.produce.lock());
         }
+    }
+}
+
+/// A request's place in its queue, and then its memory. Dropping it gives up either.
+#[derive(Debug)]
+pub(crate) struct Grant {
+    admission: Arc<Admission>,
+    class: Class,
+    ticket: Ticket,
+    /// `None` once the owner knows that the request is granted.
+    signal: Option<Arc<Signal>>,
+}
+
+impl Grant {
+    /// Whether the request was still waiting when [`Grant::refresh`] was last called.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.signal.is_some()
+    }
+
+    pub(crate) fn refresh(&mut self) {
+        if self.is_waiting() && self.with_queue(|queue| queue.is_granted(self.ticket)) {
+            self.signal = None;
+        }
+    }
+
+    /// Returns once the request is granted. Cancel-safe, provided that [`Grant::refresh`] follows.
+    pub(crate) async fn granted(&self) {
+        if let Some(signal) = &self.signal {
+            signal.raised().await;
+        }
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        self.with_queue(Queue::mark)
+    }
+
+    /// See [`Queue::stands_still_since`].
+    pub(crate) fn queue_stands_still(&self, since: Mark) -> bool {
+        self.with_queue(|queue| queue.stands_still_since(since))
+    }
+
+    /// See [`Queue::is_held_up_by`].
+    pub(crate) fn holds_up_queue(&self, received: usize, since: Mark) -> bool {
+        self.with_queue(|queue| queue.is_held_up_by(self.ticket, received, since))
+    }
+
+    fn with_queue<T>(&self, read: impl FnOnce(&Queue) -> T) -> T {
+        read(&self.admission.lane(self.class).lock().queue)
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        let mut state = self.admission.lane(self.class).lock();
+        state.signals.remove(&self.ticket);
+        state.queue.on_ended(self.ticket);
+        self.admission.advance(self.class, &mut state);
     }
 }
 
@@ -126,27 +246,18 @@ mod tests {
         assert_eq!(admission.held(), 0);
     }
 
-    #[test]
-    fn an_exchange_is_granted_as_if_the_old_charge_were_gone() {
+    #[tokio::test]
+    async fn entered_bytes_hold_back_only_producers_and_only_until_they_are_given_back() {
         let admission = Arc::new(Admission::new(100));
-        let mut first = admission.enter(60);
-        let second = admission.enter(60);
-        assert!(first.exchange(500), "without it 40 are left");
-        let mut third = admission.enter(10);
-        assert!(!third.exchange(11));
-        assert_eq!(admission.held(), 570, "a refused one stays");
-        drop((first, second, third));
-        assert_eq!(admission.held(), 0);
-    }
-
-    #[test]
-    fn of_many_that_wait_for_each_other_one_goes_on() {
-        let admission = Arc::new(Admission::new(100));
-        let mut waiting: Vec<Charge> = (0..5).map(|_| admission.enter(60)).collect();
-        while let Some(mut next) = waiting.pop() {
-            assert!(next.exchange(500), "{} others hold what it needs", waiting.len());
-            assert!(waiting.iter_mut().all(|other| !other.exchange(500)), "until it is done");
-        }
-        assert_eq!(admission.held(), 0);
+        let charge = admission.enter(100);
+        let [first, mut second] = [(); 2].map(|()| admission.ask(Class::Produce, 20));
+        let others = [(); 2].map(|()| admission.ask(Class::Other, 20));
+        assert!(!first.is_waiting() && second.is_waiting() && !others.iter().any(Grant::is_waiting));
+        drop(charge);
+        second.granted().await;
+        second.refresh();
+        assert!(!second.is_waiting());
+        drop((first, second, others));
+        assert!(admission.held() == 0 && !admission.is_tight());
     }
 }

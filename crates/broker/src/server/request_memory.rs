@@ -9,7 +9,7 @@ use crate::runtime::memory_limit;
 const FALLBACK: usize = 256 << 20;
 
 /// An explicit setting is used as it is; the default shrinks to fit `cgroup_limit`. The result may be less than the largest
-/// request, because admission always lets one request through.
+/// request, because the largest grant does not count against it.
 pub(super) fn bytes(config: &BrokerConfig, cgroup_limit: Option<u64>) -> usize {
     let is_explicit = config.settings.is_given(REQUEST_MEMORY_BYTES) || config.settings.get(QUEUED_MAX_REQUEST_BYTES) > 0;
     let bytes = memory_limit::fit(config.connections.request_memory_bytes, is_explicit, cgroup_limit);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use milena_engine::types::{Offset, PartitionIndex};
 use milena_os::Os;
 use milena_os::disk::Disk;
-use milena_os::net::Net;
 use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::produce_request::ProduceRequest;
@@ -96,63 +95,6 @@ async fn client_has_written(client: &mut Client, topic: &str) {
     for _ in 0..20 {
         client.call(&produce(topic, b"x"), 9).await.expect("answered");
     }
-}
-
-/// Memory for one request of the largest size.
-const LITTLE_MEMORY: [(&str, &str); 2] = [("milena.request.memory.bytes", "1048576"), ("socket.request.max.bytes", "1048576")];
-
-/// The first `length` bytes of a request of the largest size.
-fn part_of_large(length: usize) -> Vec<u8> {
-    let mut part = vec![0; length];
-    part[..4].copy_from_slice(&1_048_576_i32.to_be_bytes());
-    part
-}
-
-#[tokio::test(start_paused = true)]
-async fn half_requests_that_wait_for_each_other_all_end() {
-    let os = Os::simulated(5);
-    let (server, first) = broker(&os, &LITTLE_MEMORY).await;
-    let mut clients = vec![first];
-    for _ in 0..7 {
-        clients.push(connect(&server, &os).await);
-    }
-    for client in &clients {
-        client.send_bytes(&part_of_large(150_000)).await.expect("sent");
-    }
-    os.clock.sleep(Duration::from_secs(1)).await;
-    assert!(server.broker().admission.held() > 2 * server.broker().admission.total(), "each holds a part");
-    drop(clients);
-    os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!(server.broker().admission.held(), 0);
-    server.shutdown(Duration::from_secs(10)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn who_waits_for_memory_is_answered_in_time_and_not_kept_for_ever() {
-    let os = Os { net: Net::memory(0), ..Os::simulated(5) };
-    let (server, mut first) = broker(&os, &LITTLE_MEMORY).await;
-    create(&mut first, "empty", 1, &[]).await;
-    first.send_bytes(&part_of_large(150_000)).await.expect("sent");
-    let mut second = connect(&server, &os).await;
-    let began = os.clock.now().1;
-    // One read brings both, so that the large one is under way while the fetch waits.
-    second.send(&FetchRequest { max_wait_ms: 500, ..requests::fetch("empty", 0, 1000) }, 12).await.expect("sent");
-    second.send_bytes(&part_of_large(200_000)).await.expect("sent");
-    second.receive::<FetchRequest>(12).await.expect("answered");
-    assert_eq!(os.clock.now().1 - began, Duration::from_millis(500));
-    // The first goes on, slowly.
-    let slowly = async {
-        loop {
-            os.clock.sleep(Duration::from_secs(5)).await;
-            first.send_bytes(&[0]).await.expect("sent");
-        }
-    };
-    tokio::select! {
-        biased;
-        closed = second.closed() => closed.expect("nothing but the end"),
-        () = slowly => {}
-    }
-    server.shutdown(Duration::from_secs(10)).await;
 }
 
 #[tokio::test]

@@ -43,6 +43,7 @@ mod quotas;
 mod repair;
 mod replication;
 mod request_limits;
+mod request_memory;
 mod share_groups;
 mod stalls;
 mod streams_groups;

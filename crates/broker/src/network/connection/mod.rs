@@ -19,6 +19,7 @@ pub mod receive;
 mod sasl;
 mod scope;
 mod scratch;
+mod waiting;
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,7 +36,7 @@ use milena_protocol::{DecodeError, EncodeError};
 
 use self::head::{Head, HeadError};
 pub use self::login::AuthenticationError;
-use self::receive::{FrameError, Receive, Room};
+use self::receive::{FrameError, Receive};
 pub(crate) use self::scope::Scope;
 use crate::api::access::{Operation, Resource};
 use crate::api::context::{Broker, Caller, Context, Facts, ListenerKind, Principal, RequestInfo};
@@ -54,9 +55,6 @@ const RING_MAX: usize = 64;
 
 /// How long a connection that ends by a fault, or with the broker, may take to hand over its last replies.
 const LAST_WORDS_MAX: Duration = Duration::from_secs(1);
-/// How long a request that is half here waits for memory. By then its client has given it up (`request.timeout.ms`), which shows only behind bytes
-/// for which there is no room.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(30);
 /// Reply bytes that may be made before they are sent: pipelined requests share a write, and a client that does not read holds little.
 const OUTPUT_MAX: usize = 64 * 1024;
 
@@ -71,8 +69,10 @@ pub enum End {
     Idle,
     #[error("a request of {frame} bytes held memory and received no data for {limit:?}")]
     Stalled { frame: usize, limit: Duration },
-    #[error("a request of {frame} bytes could not get memory within {limit:?}")]
+    #[error("a request of {frame} bytes waited for memory, and no request got any for {limit:?}")]
     NoMemory { frame: usize, limit: Duration },
+    #[error("a request of {frame} bytes received only {received} in {period:?}, while other requests waited for its memory")]
+    SlowUpload { frame: usize, received: usize, period: Duration },
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
@@ -179,6 +179,8 @@ pub(crate) struct Connection {
     just_read: Option<Now>,
     /// For the deadlines of `wait`.
     alarm: Alarm,
+    /// Of the large request that is being read, or that waits for memory.
+    period: Option<waiting::Period>,
 }
 
 impl Connection {
@@ -216,6 +218,7 @@ impl Connection {
             last_heard,
             just_read: None,
             alarm,
+            period: None,
         }
     }
 
@@ -530,129 +533,6 @@ impl Connection {
 
     fn may_begin_more(&self) -> bool {
         self.ring.is_empty() && self.receive.has_whole_frame()
-    }
-
-    /// Waits for bytes, for what the first pending request waits for, or for a deadline.
-    async fn wait(&mut self) -> Result<(), End> {
-        if self.produced && !self.broker.replicas.log_directories.have_room() {
-            return self.wait_for_journals().await;
-        }
-        // The signal is raised after that, too.
-        if self.scope.stopping(&self.node).has_begun() {
-            return Err(End::Stopping);
-        }
-        // A throttled client takes no more request memory.
-        let may_read = self.may_read() && (self.receive.is_charged() || !self.caller.meters().is_muted());
-        let deadline = self.next_deadline();
-        let read = tokio::select! {
-            biased;
-            () = self.signal.raised() => false,
-            ready = self.stream.readable(), if may_read => { ready?; true }
-            () = self.alarm.reached(deadline) => {
-                self.check_deadlines()?;
-                false
-            }
-        };
-        if read { self.read().await } else { Ok(()) }
-    }
-
-    /// A journal that cannot follow is waited for by not reading from who produces: the client's own bounds then hold it back. Nobody is taken
-    /// for silent meanwhile.
-    async fn wait_for_journals(&mut self) -> Result<(), End> {
-        self.node.metrics.journal_waits.increment();
-        let deadline = self.ring.front().and_then(Pending::deadline).map_or(Duration::MAX, |deadline| deadline.0);
-        tokio::select! {
-            biased;
-            _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
-            () = self.signal.raised(), if !self.ring.is_empty() => {}
-            () = self.broker.replicas.log_directories.room() => self.last_heard = self.node.now().monotonic,
-            () = self.node.os.clock.sleep_until(deadline) => {}
-        }
-        Ok(())
-    }
-
-    /// Whether more is taken from the client. Who waits for an answer while the memory for requests in flight is used up brings no more, or
-    /// what queues at a partition whose file does not take its bytes would grow with every read; what is half here goes on, for it is paid for.
-    fn may_read(&self) -> bool {
-        let has_room = self.ring.is_empty() || self.receive.is_charged() || !self.node.admission.is_used_up();
-        self.ring.len() < RING_MAX && has_room && !self.receive.has_whole_frame()
-    }
-
-    async fn read(&mut self) -> Result<(), End> {
-        self.produced = false;
-        match self.receive.room()? {
-            Room::Bytes(room) => match self.stream.try_read(room) {
-                Ok(0) => return Err(End::ClosedByClient),
-                Ok(count) => {
-                    self.receive.filled(count);
-                    let now = self.node.now();
-                    (self.last_heard, self.just_read) = (now.monotonic, Some(now));
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.receive.rest(),
-                Err(error) => return Err(error.into()),
-            },
-            Room::None => self.wait_for_memory().await?,
-        }
-        Ok(())
-    }
-
-    /// Waits until there is memory for the frame under way, or until the first pending request may be answered.
-    async fn wait_for_memory(&mut self) -> Result<(), End> {
-        self.node.metrics.request_memory_waits.increment();
-        let admission = Arc::clone(self.scope.admission(&self.node));
-        let give_up = self.node.now().monotonic + MEMORY_PATIENCE;
-        let answer = self.ring.front().and_then(Pending::deadline).filter(|answer| *answer < give_up);
-        loop {
-            // Taken before memory is asked for: what is given back in between is not missed.
-            let freed = admission.freed();
-            if self.receive.room()? != Room::None {
-                return Ok(());
-            }
-            tokio::select! {
-                biased;
-                _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
-                () = self.signal.raised(), if !self.ring.is_empty() => return Ok(()),
-                () = freed => {}
-                () = self.node.os.clock.sleep_until(answer.unwrap_or(give_up).0) => break,
-            }
-        }
-        match answer {
-            Some(_) => Ok(()),
-            None => Err(End::NoMemory { frame: self.receive.frame_under_way(), limit: MEMORY_PATIENCE }),
-        }
-    }
-
-    /// How long the client may be silent; `None`: for ever.
-    fn patience(&self) -> Option<Duration> {
-        let limits = &self.node.config.connections;
-        if self.receive.is_charged() { Some(limits.request_stall_timeout) } else { limits.max_idle }
-    }
-
-    /// When to look at the clock again, whatever happens.
-    fn next_deadline(&self) -> Duration {
-        let silence = self.patience().map_or(Duration::MAX, |limit| (self.last_heard + limit).0);
-        match self.ring.front().and_then(Pending::deadline) {
-            // A client that waits for an answer is not idle, but what it holds half sent must go on.
-            Some(deadline) if self.is_stalling() => deadline.0.min(silence),
-            Some(deadline) => deadline.0,
-            None => silence,
-        }
-    }
-
-    /// Memory is charged for a frame that the client has still to send, and we listen.
-    fn is_stalling(&self) -> bool {
-        self.receive.is_charged() && !self.receive.has_whole_frame() && self.ring.len() < RING_MAX
-    }
-
-    fn check_deadlines(&self) -> Result<(), End> {
-        let silent = self.node.now().monotonic - self.last_heard;
-        match self.patience() {
-            Some(limit) if (self.ring.is_empty() || self.is_stalling()) && silent >= limit => {
-                let frame = self.receive.frame_under_way();
-                Err(if self.receive.is_charged() { End::Stalled { frame, limit } } else { End::Idle })
-            }
-            _ => Ok(()),
-        }
     }
 
     /// The client is gone: what waits for it is taken out of the partitions and the session cache.

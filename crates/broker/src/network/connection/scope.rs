@@ -44,7 +44,7 @@ impl Scope {
         }
     }
 
-    pub(super) fn admission<'a>(&'a self, node: &'a NodeContext) -> &'a Arc<Admission> {
+    fn admission<'a>(&'a self, node: &'a NodeContext) -> &'a Arc<Admission> {
         match self {
             Self::Broker => &node.admission,
             Self::Controller(scope) => &scope.admission,

@@ -62,7 +62,7 @@ pub fn index_files(input: &[u8]) {
 ///
 /// Input: a byte, of which the lowest bit asks for a right head; then the file, without that head if so.
 pub fn resume_points(input: &[u8]) {
-    let bytes = own_file(input, resume::to_bytes(&ResumePoints::new()));
+    let bytes = resume_file(input);
     let Ok(points) = resume::parse(&bytes) else { return };
     assert_eq!(resume::parse(&resume::to_bytes(&points)).as_ref(), Ok(&points));
     let (sound, files) = recover(sound_segments().collect(), 0, 0, None, None);
@@ -378,4 +378,15 @@ fn slice<'a>(files: &'a Files, name: &str, position: u64, length: usize) -> &'a 
     let bytes = files.get(name).map_or(&[][..], Vec::as_slice);
     let from = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
     &bytes[from..from.saturating_add(length).min(bytes.len())]
+}
+
+/// An input of even length becomes a file of version 0. Any other becomes the only block of the current version.
+fn resume_file(input: &[u8]) -> Vec<u8> {
+    let empty = resume::to_bytes(&ResumePoints::new());
+    let (magic, version) = (&empty[..8], &empty[8..10]);
+    if input.len().is_multiple_of(2) {
+        return own_file(input, [magic, &[0; 10]].concat());
+    }
+    let length = u32::try_from(input.len()).expect("inputs are small");
+    [magic, version, &length.to_be_bytes(), &crc32c(input).to_be_bytes(), input].concat()
 }

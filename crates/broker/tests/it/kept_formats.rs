@@ -202,7 +202,7 @@ async fn what_does_not_fit_is_refused_or_passed_over() {
     let changes: [Change; 11] = [
         ("closed logs of a newer format", CLOSED, |file| file[9] = 2, None),
         ("closed logs with a flipped bit", CLOSED, |file| file[40] ^= 1, None),
-        ("points of a newer format", POINTS, |file| file[9] = 1, None),
+        ("points of a newer format", POINTS, |file| file[9] = 2, None),
         ("points with a flipped bit", POINTS, |file| file[40] ^= 1, None),
         ("half of the points", POINTS, |file| file.truncate(file.len() / 2), None),
         ("no points", POINTS, Vec::clear, None),

@@ -111,7 +111,7 @@ impl ClosedLog {
             return None;
         }
         epochs.truncate_from_start(start);
-        let resumed = last_batch.and_then(|at| ResumePoint::new(end, segments.back()?.clone(), last_index, at, &producers));
+        let resumed = last_batch.and_then(|at| Some(ResumePoint::new(end, segments.back()?.clone(), last_index, at, &producers)));
         let mut log = Log::assemble(options, segments, epochs, producers, start, end);
         log.aborted = aborted;
         if let Some(point) = &resumed {

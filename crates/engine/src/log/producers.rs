@@ -18,13 +18,12 @@
 
 mod handovers;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use milena_protocol::batch::control::{ControlType, EndTxnMarker};
 use milena_protocol::batch::header::{BatchHeader, HEADER_SIZE, sequence_after};
 use milena_protocol::batch::{RawBatch, RecordIter};
 use milena_protocol::hash::crc32c;
 use milena_protocol::wire::Cursor;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use self::handovers::Handovers;
 use crate::planted::Planted;
@@ -243,18 +242,40 @@ impl Marker {
     }
 }
 
-/// All producers of one log, and the offset up to which their state counts.
+/// All producers of one log, and the offset up to which their state counts. A clone shares its entries with the original, so it is cheap
+/// under a partition's lock however many producers there are.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Producers {
-    known: BTreeMap<ProducerId, Producer>,
+    known: RedBlackTreeMapSync<ProducerId, Producer>,
     /// The open transactions by first offset, so that a fetch finds the oldest without visiting every producer.
-    open: BTreeSet<(Offset, ProducerId)>,
+    open: RedBlackTreeSetSync<(Offset, ProducerId)>,
+}
+
+/// The producer `id` of `known`. If it is new, it starts in `epoch`.
+fn entered(known: &mut RedBlackTreeMapSync<ProducerId, Producer>, id: ProducerId, epoch: ProducerEpoch) -> &mut Producer {
+    if !known.contains_key(&id) {
+        known.insert_mut(id, Producer::new(epoch));
+    }
+    let producer = known.get_mut(&id).expect("it was just inserted");
+    producer.enter(epoch);
+    producer
 }
 
 impl Producers {
-    fn of(known: BTreeMap<ProducerId, Producer>) -> Self {
-        let open = known.iter().filter_map(|(id, producer)| Some((producer.transaction?, *id))).collect();
-        Self { known, open }
+    fn insert(&mut self, id: ProducerId, producer: Producer) {
+        self.remove(id);
+        if let Some(first_offset) = producer.transaction {
+            self.open.insert_mut((first_offset, id));
+        }
+        self.known.insert_mut(id, producer);
+    }
+
+    fn remove(&mut self, id: ProducerId) {
+        let Some(producer) = self.known.get(&id) else { return };
+        if let Some(first_offset) = producer.transaction {
+            self.open.remove_mut(&(first_offset, id));
+        }
+        self.known.remove_mut(&id);
     }
 
     pub fn get(&self, producer: ProducerId) -> Option<&Producer> {
@@ -267,7 +288,7 @@ impl Producers {
     }
 
     pub fn len(&self) -> usize {
-        self.known.len()
+        self.known.size()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -312,8 +333,7 @@ impl Producers {
             return;
         }
         let epoch = ProducerEpoch(header.producer_epoch);
-        let producer = self.known.entry(ProducerId(header.producer_id)).or_insert_with(|| Producer::new(epoch));
-        producer.enter(epoch);
+        let producer = entered(&mut self.known, ProducerId(header.producer_id), epoch);
         producer.last_timestamp = Timestamp(header.max_timestamp);
         let batch = BatchFacts {
             last_sequence: Sequence(header.last_sequence()),
@@ -327,7 +347,7 @@ impl Producers {
         if header.is_transactional() && producer.transaction.is_none() {
             producer.transaction = Some(Offset(header.base_offset));
             producer.opened = now;
-            self.open.insert((Offset(header.base_offset), ProducerId(header.producer_id)));
+            self.open.insert_mut((Offset(header.base_offset), ProducerId(header.producer_id)));
         }
     }
 
@@ -350,12 +370,11 @@ impl Producers {
     pub fn note_marker(&mut self, header: &BatchHeader, marker: Marker) -> Option<AbortedTransaction> {
         let id = ProducerId(header.producer_id);
         let epoch = ProducerEpoch(header.producer_epoch);
-        let producer = self.known.entry(id).or_insert_with(|| Producer::new(epoch));
-        producer.enter(epoch);
+        let producer = entered(&mut self.known, id, epoch);
         producer.coordinator_epoch = marker.coordinator_epoch;
         producer.last_timestamp = Timestamp(header.max_timestamp);
         let first_offset = producer.transaction.take()?;
-        self.open.remove(&(first_offset, id));
+        self.open.remove_mut(&(first_offset, id));
         if marker.committed {
             return None;
         }
@@ -376,15 +395,17 @@ impl Producers {
     /// Forgets producers that wrote nothing for `idle_ms` and have no open transaction.
     pub fn expire(&mut self, now: Timestamp, idle_ms: i64) {
         let oldest = now.get().saturating_sub(idle_ms);
-        self.known.retain(|_, producer| producer.transaction.is_some() || producer.last_timestamp.get() > oldest);
+        let is_idle = |producer: &Producer| producer.transaction.is_none() && producer.last_timestamp.get() <= oldest;
+        let idle: Vec<ProducerId> = self.iter().filter(|(_, producer)| is_idle(producer)).map(|(id, _)| id).collect();
+        idle.into_iter().for_each(|id| self.remove(id));
     }
 
     /// The bytes of a snapshot file.
     pub fn to_snapshot(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(SNAPSHOT_HEADER.saturating_add(self.known.len().saturating_mul(SNAPSHOT_ENTRY)));
+        let mut bytes = Vec::with_capacity(SNAPSHOT_HEADER.saturating_add(self.known.size().saturating_mul(SNAPSHOT_ENTRY)));
         bytes.extend(SNAPSHOT_VERSION.to_be_bytes());
         bytes.extend([0; 4]);
-        bytes.extend(i32::try_from(self.known.len()).unwrap_or(i32::MAX).to_be_bytes());
+        bytes.extend(i32::try_from(self.known.size()).unwrap_or(i32::MAX).to_be_bytes());
         for (id, producer) in &self.known {
             let none = BatchFacts {
                 last_sequence: Sequence::NONE,
@@ -427,38 +448,52 @@ impl Producers {
         if count.checked_mul(SNAPSHOT_ENTRY)? > bytes.len().checked_sub(SNAPSHOT_HEADER)? {
             return None;
         }
-        let mut known = BTreeMap::new();
+        let mut producers = Self::default();
         for _ in 0..count {
             let (id, producer) = entry(&mut fields);
-            known.insert(id, producer);
+            producers.insert(id, producer);
         }
         fields.check().ok()?;
         while fields.left() > 0 {
-            let producer = known.get_mut(&ProducerId(fields.i64()))?;
+            let producer = producers.known.get_mut(&ProducerId(fields.i64()))?;
             let newest = producer.last_batch()?;
             producer.remembered = 0;
             producer.take_batches(&mut fields)?;
             producer.remember(newest);
         }
-        Some(Self::of(known))
+        Some(producers)
     }
 
-    /// Everything that is known, remembered batches too, as resume points hold it.
+    /// Everything that is known, remembered batches too, as closed logs hold it.
     pub(super) fn put(&self, bytes: &mut Vec<u8>) {
-        bytes.extend(u32::try_from(self.known.len()).unwrap_or(u32::MAX).to_be_bytes());
-        for (id, producer) in &self.known {
-            bytes.extend(id.get().to_be_bytes());
-            bytes.extend(producer.epoch.get().to_be_bytes());
-            bytes.extend(producer.coordinator_epoch.to_be_bytes());
-            bytes.extend(producer.last_timestamp.get().to_be_bytes());
-            bytes.extend(producer.transaction.unwrap_or(Offset::NONE).get().to_be_bytes());
-            put_batches(producer.batches(), bytes);
-        }
+        put_producers(&self.iter().collect::<Vec<_>>(), bytes);
     }
 
     /// Reads what [`Producers::put`] wrote; `None`: it is cut short, or cannot be.
     pub(super) fn take(fields: &mut Cursor<'_>) -> Option<Self> {
-        let mut known = BTreeMap::new();
+        Self::default().with_taken(fields)
+    }
+
+    /// The producers that differ from `earlier` as in [`Producers::put`], then a count and the IDs of those that are gone.
+    pub(super) fn put_changes(&self, earlier: &Self, bytes: &mut Vec<u8>) {
+        let changed: Vec<_> = self.iter().filter(|(id, producer)| earlier.get(*id) != Some(producer)).collect();
+        put_producers(&changed, bytes);
+        let gone: Vec<&ProducerId> = earlier.known.keys().filter(|id| !self.known.contains_key(id)).collect();
+        bytes.extend(u32::try_from(gone.len()).unwrap_or(u32::MAX).to_be_bytes());
+        bytes.extend(gone.into_iter().flat_map(|id| id.get().to_be_bytes()));
+    }
+
+    /// Applies what [`Producers::put_changes`] wrote; `None`: it is cut short, or cannot be.
+    pub(super) fn with_changes(self, fields: &mut Cursor<'_>) -> Option<Self> {
+        let mut producers = self.with_taken(fields)?;
+        for _ in 0..fields.u32() {
+            producers.remove(ProducerId(fields.i64()));
+            fields.check().ok()?;
+        }
+        fields.check().is_ok().then_some(producers)
+    }
+
+    fn with_taken(mut self, fields: &mut Cursor<'_>) -> Option<Self> {
         for _ in 0..fields.u32() {
             let id = ProducerId(fields.i64());
             let mut producer = Producer::new(ProducerEpoch(fields.i16()));
@@ -466,20 +501,32 @@ impl Producers {
             producer.last_timestamp = Timestamp(fields.i64());
             producer.transaction = Some(Offset(fields.i64())).filter(|first| *first >= Offset(0));
             producer.take_batches(fields)?;
-            known.insert(id, producer);
+            self.insert(id, producer);
         }
-        fields.check().is_ok().then(|| Self::of(known))
+        fields.check().is_ok().then_some(self)
     }
 
     /// L6.
     pub fn check_invariants(&self) {
         let open = self.known.iter().filter_map(|(id, producer)| Some((producer.transaction?, *id)));
-        assert_eq!(self.open, open.collect(), "the index of open transactions matches the producers");
+        assert_eq!(self.open, open.collect::<RedBlackTreeSetSync<_>>(), "the index of open transactions matches the producers");
         for (id, producer) in &self.known {
             for (before, after) in producer.batches().iter().zip(producer.batches().iter().skip(1)) {
                 assert!(before.last_offset < after.base_offset(), "L6: producer {id}, {before:?} before {after:?}");
             }
         }
+    }
+}
+
+fn put_producers(producers: &[(ProducerId, &Producer)], bytes: &mut Vec<u8>) {
+    bytes.extend(u32::try_from(producers.len()).unwrap_or(u32::MAX).to_be_bytes());
+    for (id, producer) in producers {
+        bytes.extend(id.get().to_be_bytes());
+        bytes.extend(producer.epoch.get().to_be_bytes());
+        bytes.extend(producer.coordinator_epoch.to_be_bytes());
+        bytes.extend(producer.last_timestamp.get().to_be_bytes());
+        bytes.extend(producer.transaction.unwrap_or(Offset::NONE).get().to_be_bytes());
+        put_batches(producer.batches(), bytes);
     }
 }
 

@@ -1,25 +1,21 @@
 //! Where recovery may go on inside a segment, instead of reading it from its beginning: the log as it was at a moment when nothing of it
 //! was on its way, and everything below was synced afterwards.
 //!
-//! ```text
-//! milena-resume-points (`own_file`), of each partition:   offset 8, the segment as it was (`segment`) with the last entry of its index,
-//!                                                         position of the last batch 4, producers
-//! ```
-//!
-//! One file a log directory, ours alone: a clean stop takes it away, because the next life may be Kafka's. Who reads it may do without: what
+//! One `file` a log directory, ours alone: a clean stop takes it away, because the next life may be Kafka's. Who reads it may do without: what
 //! it says is held against the folder (`recover`), and whatever does not fit costs a longer recovery.
 //!
 //! Not in it: aborted transactions, so that a segment that has some is read whole.
 
 #![deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+mod file;
+
 use std::sync::Arc;
 
-use milena_protocol::wire::Cursor;
-
+pub use self::file::{Update, Written, parse, to_bytes};
 use super::Log;
 use super::index::IndexEntry;
-use super::own_file::{self, ByPartition, OwnFileError};
+use super::own_file::ByPartition;
 use super::producers::Producers;
 use super::read::RecentBatch;
 use super::segment::Segment;
@@ -27,10 +23,6 @@ use crate::types::Offset;
 
 /// Name of the file in the log directory.
 pub const RESUME_POINTS: &str = "milena-resume-points";
-
-const FILE: own_file::Kind = own_file::Kind { magic: *b"milena-r", version: 0 };
-/// A partition with more producers is read from the beginning of its segment: the file would become large.
-const PRODUCERS_MAX: usize = 256;
 
 /// See the head of this file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +54,7 @@ impl Log {
         if !(quiet && follows && index_known) {
             return None;
         }
-        ResumePoint::new(self.end, active.clone(), last_index, last.position, &self.producers)
+        Some(ResumePoint::new(self.end, active.clone(), last_index, last.position, &self.producers))
     }
 
     /// Where `point` is at the log end, what it knows of the last batch and the last index entry need not be found out again.
@@ -80,43 +72,9 @@ impl Log {
     }
 }
 
-/// The content of the file.
-pub fn to_bytes(points: &ResumePoints) -> Vec<u8> {
-    FILE.to_bytes(points, |point, bytes| point.put(bytes))
-}
-
-/// Reads the content of the file. Memory is bounded by its length.
-pub fn parse(bytes: &[u8]) -> Result<ResumePoints, OwnFileError> {
-    FILE.parse(bytes, |fields| ResumePoint::take(fields).map(Arc::new))
-}
-
 impl ResumePoint {
-    /// `None`: there are too many producers. They are not copied then: a partition's lock may be held.
-    pub(super) fn new(
-        offset: Offset,
-        segment: Segment,
-        last_index: Option<IndexEntry>,
-        last_batch: u32,
-        producers: &Producers,
-    ) -> Option<Self> {
-        (producers.len() <= PRODUCERS_MAX).then(|| Self { offset, segment, last_index, last_batch, producers: producers.clone() })
-    }
-
-    fn put(&self, bytes: &mut Vec<u8>) {
-        bytes.extend(self.offset.get().to_be_bytes());
-        self.segment.put(self.last_index, bytes);
-        bytes.extend(self.last_batch.to_be_bytes());
-        self.producers.put(bytes);
-    }
-
-    /// `None`: it is cut short, or cannot be.
-    fn take(fields: &mut Cursor<'_>) -> Option<Self> {
-        let offset = Offset(fields.i64());
-        let (segment, last_index) = Segment::take(fields)?;
-        let last_batch = fields.u32();
-        let producers = Producers::take(fields)?;
-        let sound = offset > segment.base && last_batch < segment.size;
-        (sound && fields.check().is_ok()).then_some(Self { offset, segment, last_index, last_batch, producers })
+    pub(super) fn new(offset: Offset, segment: Segment, last_index: Option<IndexEntry>, last_batch: u32, producers: &Producers) -> Self {
+        Self { offset, segment, last_index, last_batch, producers: producers.clone() }
     }
 }
 
@@ -125,6 +83,7 @@ impl ResumePoint {
 mod tests {
     use super::*;
     use crate::log::LogOptions;
+    use crate::log::own_file::OwnFileError;
     use crate::log::tests::{Partition, batch, idempotent};
     use crate::types::{PartitionIndex, TopicId};
 
@@ -297,7 +256,7 @@ mod tests {
             assert!(parse(&wrong).is_err(), "byte {at}");
         }
         let mut newer = bytes;
-        newer[9] = 1;
-        assert_eq!(parse(&newer), Err(OwnFileError::Version { found: 1, known: 0 }));
+        newer[9] = 2;
+        assert_eq!(parse(&newer), Err(OwnFileError::Version { found: 2, known: 1 }));
     }
 }

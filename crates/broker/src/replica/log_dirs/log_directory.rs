@@ -49,6 +49,7 @@ use super::future::{Assigned, Found, Name};
 use super::marks::MarkFiles;
 use super::offline::{CheckpointTurn, DirectoryFailed};
 use super::restoring::Restoring;
+use super::resume_file::ResumeFile;
 use crate::log::closing::{Left, TOGETHER_FROM, make_durable as make_left_durable, stamp_of};
 use crate::log::names::{PARTITION_METADATA, partition_of, topic_of};
 use crate::log::recovery::{Marks, recover_expecting};
@@ -110,7 +111,8 @@ pub(super) struct Directory {
     /// What this process last wrote to the checkpoint of log starts.
     listed_log_starts: Mutex<Option<Offsets>>,
     resume_points: ResumePoints,
-    /// Of those, how many were not so.
+    resume_file: ResumeFile,
+    /// How many of the resume points were contradicted.
     contradicted: AtomicU32,
     /// Partitions that are not opened yet, and need not be looked into if they look like this.
     closed: Mutex<ClosedLogs>,
@@ -152,7 +154,7 @@ impl Directory {
         })?;
         // What a clean stop left needs no recovery, and who has written here since would not know of them.
         let resume_points = if clean {
-            remove_resume_points(disk, &path)?;
+            ResumeFile::default().remove(disk, &path)?;
             ResumePoints::new()
         } else {
             read_own(disk, &path.join(RESUME_POINTS), resume::parse)?
@@ -201,9 +203,9 @@ impl Directory {
         if self.contradicted.fetch_add(1, Ordering::Relaxed) < CONTRADICTED_MAX {
             let mut points = read_own(disk, &self.path.join(RESUME_POINTS), resume::parse)?;
             points.remove(key);
-            return disk.write_atomically(&self.path.join(RESUME_POINTS), &resume::to_bytes(&points));
+            return self.resume_file.replace(disk, &self.path, &points);
         }
-        remove_resume_points(disk, &self.path)?;
+        self.resume_file.remove(disk, &self.path)?;
         disk.sync_dir(&self.path)
     }
 
@@ -220,6 +222,7 @@ impl Directory {
             log_starts: Offsets::new(),
             high_watermarks: Mutex::default(),
             resume_points: ResumePoints::new(),
+            resume_file: ResumeFile::default(),
             contradicted: AtomicU32::new(0),
             closed: Mutex::default(),
             marks: MarkFiles::default(),
@@ -801,10 +804,12 @@ impl LogDirectories {
     }
 
     fn write_in(&self, directory: &Directory, standings: &[Standing], name: &str) -> io::Result<()> {
+        if name == RESUME_POINTS {
+            return self.write_resume_points(directory, standings);
+        }
         let Directory { path: directory, recovery_points, cleaned, log_starts, listed_high_watermarks, listed_log_starts, .. } = directory;
         let nothing = Offsets::new();
         let before = match name {
-            RESUME_POINTS => return self.write_resume_points(directory, standings),
             RECOVERY_POINTS => recovery_points,
             CLEANED => cleaned,
             LOG_STARTS => log_starts,
@@ -830,17 +835,14 @@ impl LogDirectories {
         self.disk.write_atomically(&directory.join(name), text.as_bytes())
     }
 
-    /// Nothing is written where there have been none: page-cache durability has few.
-    fn write_resume_points(&self, directory: &Path, standings: &[Standing]) -> io::Result<()> {
+    fn write_resume_points(&self, directory: &Directory, standings: &[Standing]) -> io::Result<()> {
         let point = |standing: &Standing| standing.resume.as_ref().map(|(topic, point)| ((*topic, standing.index), Arc::clone(point)));
-        let points: ResumePoints = standings.iter().filter_map(point).collect();
-        let path = directory.join(RESUME_POINTS);
-        if points.is_empty() && !self.disk.exists(&path)? { Ok(()) } else { self.disk.write_atomically(&path, &resume::to_bytes(&points)) }
+        directory.resume_file.write(&self.disk, &directory.path, standings.iter().filter_map(point).collect())
     }
 
     /// The stop is clean: recovery has nothing to do, and Kafka may be the next to write here.
     pub(crate) fn remove_resume_points(&self) -> io::Result<()> {
-        self.online().try_for_each(|directory| remove_resume_points(&self.disk, &directory.path))
+        self.online().try_for_each(|directory| directory.resume_file.remove(&self.disk, &directory.path))
     }
 
     /// Writes what the next start need not look up, after everything else that a clean stop leaves. `closed`: what it is to know of the partitions in the
@@ -987,13 +989,6 @@ fn read_offsets(disk: &Disk, path: &Path) -> io::Result<Parsed> {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Ok(Offsets::new())),
         Err(error) => Err(error),
-    }
-}
-
-fn remove_resume_points(disk: &Disk, directory: &Path) -> io::Result<()> {
-    match disk.remove_file(&directory.join(RESUME_POINTS)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
     }
 }
 

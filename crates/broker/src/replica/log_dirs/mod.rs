@@ -6,6 +6,7 @@ pub(crate) mod log_directory;
 mod marks;
 pub mod offline;
 mod restoring;
+mod resume_file;
 pub(crate) mod strays;
 
 pub use log_directory::{LogDirectories, Opened, Standing};

@@ -173,7 +173,7 @@ mod tests {
         server.shutdown(Duration::from_secs(10)).await;
     }
 
-    /// With so many producers there is no resume point, however long somebody waits.
+    /// The number of producers does not prevent a resume point.
     #[tokio::test]
     async fn only_what_is_on_its_way_is_waited_for() {
         let (server, partition) = with_orders(&Os::in_memory(), &[]).await;
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!((waits, plan.is_some()), (TRIES, true));
         turns.perform(&[], &broker.replicas);
         let plan = partition.plan_sync(|| waits += 1).expect("something is written");
-        assert_eq!((waits, plan.resume), (TRIES, None));
+        assert_eq!((waits, plan.resume.map(|point| point.offset)), (TRIES, Some(Offset(258))));
         server.shutdown(Duration::from_secs(10)).await;
     }
 

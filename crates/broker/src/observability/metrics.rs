@@ -133,6 +133,8 @@ metrics! {
     partitions: Gauge = "milena_partitions", kafka "kafka.server:type=ReplicaManager,name=PartitionCount";
     /// Partitions that this broker leads.
     partitions_led: Gauge = "milena_partitions_led", kafka "kafka.server:type=ReplicaManager,name=LeaderCount";
+    /// Idempotent and transactional producers that this broker remembers, counted once for each partition that they have written to.
+    producer_ids: Gauge = "milena_producer_ids", kafka "kafka.server:type=ReplicaManager,name=ProducerIdCount";
     /// Partitions here that are offline until the broker is restarted.
     partitions_failed: Gauge = "milena_partitions_failed", kafka "kafka.server:type=ReplicaManager,name=OfflineReplicaCount";
     /// Partitions led here whose ISR lacks a replica, not counting replicas that a reassignment is adding.

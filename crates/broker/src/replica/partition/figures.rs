@@ -17,6 +17,7 @@ pub(crate) struct Figures {
     /// Of its segments.
     pub(crate) bytes: u64,
     pub(crate) segments: usize,
+    pub(crate) producers: usize,
     pub(crate) start: Offset,
     pub(crate) end: Offset,
     /// Since the start.
@@ -54,6 +55,7 @@ impl Partition {
             folder,
             bytes: log.size(),
             segments: log.segments().len(),
+            producers: log.producers().len(),
             start: state.first_offset(),
             end: log.end(),
             appended: state.appended,

@@ -19,6 +19,7 @@ struct Totals {
     partitions: usize,
     failed: usize,
     moving: usize,
+    producers: usize,
     waiting: usize,
     left_alone: usize,
     left_alone_bytes: u64,
@@ -78,6 +79,7 @@ pub(super) fn look(maintenance: &Maintenance, limits: &Limits, directories: &mut
     super::replication::look(&maintenance.replicas);
     metrics.partitions_failed.set_count(totals.failed);
     metrics.partitions_moving.set_count(totals.moving);
+    metrics.producer_ids.set_count(totals.producers);
     metrics.cleaner_waiting.set_count(totals.waiting);
     metrics.cleaner_threads.set_count(cleaner.threads);
     metrics.cleaner_in_work.set_count(cleaner.in_work.len());
@@ -118,6 +120,7 @@ impl Totals {
         self.partitions += 1;
         self.failed += usize::from(failed);
         self.moving += usize::from(partition.is_moving());
+        self.producers += figures.producers;
         self.waiting += usize::from(due && !in_work && !left_alone);
         self.left_alone += usize::from(left_alone);
         self.left_alone_bytes += if left_alone { figures.bytes } else { 0 };

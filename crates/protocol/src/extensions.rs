@@ -79,6 +79,7 @@ fields! {
     METADATA_OFFSET: "Envelope response", 10_000, "0.1.0", "The metadata offset that includes a forwarded change";
     FORWARDED: "AddRaftVoter and RemoveRaftVoter", 10_000, "0.4.0", "A mark that a broker has audited the change and passes it on";
     HELD_TIME: "Fetch response to a follower", 10_000, "0.3.0", "How long the leader held the request";
+    INTERRUPTIBLE: "Fetch response to a follower", 10_001, "0.7.0", "A mark that the leader answers a waiting fetch when another request follows it";
     CONTINUATION: "Fetch response to a follower, per partition", 10_000, "0.3.0", "The end of purged tombstones, or the start of the local log";
     PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "0.3.0", "The offset from which pipelined records were read";
     COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "0.4.0", "The end of the leader's compaction";

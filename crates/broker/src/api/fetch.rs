@@ -227,9 +227,10 @@ impl PendingFetch {
         if self.cold { Monotonic(Duration::MAX) } else { self.download_deadline.unwrap_or(self.deadline) }
     }
 
-    /// The client has sent its next request. A pipelined fetch then stops waiting, because that request carries acknowledgements.
+    /// The client has sent its next request. The fetch of a Milena follower then stops waiting, because that request carries
+    /// acknowledgements or makes way for a new partition.
     pub(crate) fn on_next_request(&mut self) {
-        if self.is_pipelined() {
+        if self.follower.is_some_and(|follower| follower.mode.is_some()) {
             self.deadline = Monotonic::default();
         }
     }
@@ -772,7 +773,7 @@ pub(crate) fn finish(
     *idle = pending.idle.take();
     let knows_pipelining = pending.follower.is_some_and(|follower| follower.mode.is_some());
     scratch.response.unknown_tagged_fields =
-        if knows_pipelining { pipeline::held_field(broker.node.monotonic() - reply.began) } else { Vec::new() };
+        if knows_pipelining { pipeline::response_fields(broker.node.monotonic() - reply.began) } else { Vec::new() };
     if reply.version < 6 {
         look_elsewhere(&mut scratch.response);
     }

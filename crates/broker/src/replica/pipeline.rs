@@ -28,9 +28,15 @@ impl FetchMode {
     }
 }
 
-/// The response's field for how long the leader held the request. Its presence shows that the leader supports pipelining.
-pub(crate) fn held_field(held: Duration) -> Vec<RawTaggedField> {
-    vec![extensions::HELD_TIME.with(u64::try_from(held.as_micros()).unwrap_or(u64::MAX).to_be_bytes().to_vec())]
+/// The fields of a response. The time for which the leader held the request also shows that the leader supports pipelining.
+pub(crate) fn response_fields(held: Duration) -> Vec<RawTaggedField> {
+    let micros = u64::try_from(held.as_micros()).unwrap_or(u64::MAX);
+    vec![extensions::HELD_TIME.with(micros.to_be_bytes().to_vec()), extensions::INTERRUPTIBLE.with(Vec::new())]
+}
+
+/// Whether the leader answers a waiting fetch in either mode when the next request arrives.
+pub(crate) fn is_interruptible(fields: &[RawTaggedField]) -> bool {
+    extensions::INTERRUPTIBLE.find(fields).is_some()
 }
 
 pub(crate) fn held_in(fields: &[RawTaggedField]) -> Option<Duration> {

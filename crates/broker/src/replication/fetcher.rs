@@ -7,6 +7,9 @@
 //! - If the round trip is long or its disk is slow, it pipelines (`engine/replica/pipeline`): the leader continues after what it has sent,
 //!   and a request follows each write. Over a long distance, requests also follow at a fixed pace while records arrive.
 //!
+//! A new partition joins the open session. So that it does not wait for a parked fetch, the fetcher sends another request behind that one,
+//! which makes the leader answer it. With a leader before release 0.7.0, the fetcher reconnects instead.
+//!
 //! Budget per response: one buffer, one CRC per batch, one write per partition and one journal frame.
 
 use std::collections::VecDeque;
@@ -19,6 +22,7 @@ use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_config::broker_config::ReplicationConfig;
 use milena_engine::replica::pipeline::{REQUESTS_PER_ROUND_TRIP, RoundTrip};
 use milena_engine::types::{BrokerId, Monotonic};
+use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -31,7 +35,7 @@ use super::slots::{Next, Slots, error_name};
 use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
-use crate::replica::pipeline::{FetchMode, held_in};
+use crate::replica::pipeline::{FetchMode, held_in, is_interruptible};
 use crate::runtime::peer::{Peer, PeerError, Pipelined};
 use crate::runtime::waiters::{Registration, Signal};
 
@@ -61,6 +65,14 @@ pub(super) struct Fetcher {
     mode: FetchMode,
     /// The leader's cursors are ahead of the logs. A request in lock step resets them.
     has_discarded: bool,
+    /// A partition was added since the last request.
+    has_added: bool,
+    /// An ApiVersions request follows the fetch in flight, and its response has not been read.
+    has_interrupted: bool,
+    /// As the leader's last response said.
+    is_interruptible: bool,
+    /// A request is being prepared or written. Cancelling that leaves the session and the connection in an unknown state.
+    is_sending: bool,
     /// Some append is not acknowledged yet.
     owes_acknowledgement: bool,
     /// Until then, more records are likely.
@@ -107,6 +119,10 @@ impl Fetcher {
             sent: 0,
             mode: FetchMode::LockStep,
             has_discarded: false,
+            has_added: false,
+            has_interrupted: false,
+            is_interruptible: false,
+            is_sending: false,
             owes_acknowledgement: false,
             busy_until: Monotonic::default(),
             heard_at: Monotonic::default(),
@@ -122,17 +138,11 @@ impl Fetcher {
     /// Runs until `added` is closed.
     pub(super) async fn run(mut self, mut added: UnboundedReceiver<Arc<Partition>>) {
         loop {
-            // A new partition cancels the fetches in flight, which could otherwise delay a failover by `replica.fetch.wait.max.ms`.
             tokio::select! {
                 biased;
                 partition = added.recv() => {
                     let Some(partition) = partition else { return };
-                    self.slots.add(partition);
-                    while let Ok(partition) = added.try_recv() {
-                        self.slots.add(partition);
-                    }
-                    self.backoff = Backoff::default();
-                    self.reset();
+                    self.on_added(partition);
                 }
                 stepped = self.step() => {
                     if let Err(error) = stepped {
@@ -144,26 +154,64 @@ impl Fetcher {
         }
     }
 
+    /// Sees to it that a parked fetch does not delay the partition, and with it a failover, by `replica.fetch.wait.max.ms`.
+    fn on_added(&mut self, partition: Arc<Partition>) {
+        let is_new = self.slots.add(partition);
+        self.backoff = Backoff::default();
+        self.has_added = true;
+        let can_interrupt = self.is_interruptible && self.connection.as_ref().is_some_and(|connection| !connection.needs_login());
+        if !is_new || self.is_sending || !(self.in_flight.is_empty() || can_interrupt) {
+            self.reset();
+        }
+    }
+
     /// Abandons the requests in flight. The next one opens a session.
     fn reset(&mut self) {
-        if !self.in_flight.is_empty() {
+        if !self.in_flight.is_empty() || self.has_interrupted {
             self.in_flight.clear();
             self.connection = None;
         }
+        self.has_interrupted = false;
+        self.is_sending = false;
         self.session.reset();
         self.mode = FetchMode::LockStep;
     }
 
-    /// Handles a response or sends a request. Cancel-safe, provided that [`Fetcher::reset`] follows.
+    /// Handles a response or sends a request. Cancel-safe, provided that [`Fetcher::reset`] follows if `is_sending` is set.
     async fn step(&mut self) -> Result<(), FetchError> {
         if self.in_flight.is_empty() {
+            self.skip_interruption().await?;
             let continues = self.choose_mode().await;
             return self.send(continues).await;
+        }
+        if self.has_added && self.mode == FetchMode::LockStep && !self.has_interrupted {
+            return self.interrupt().await;
         }
         match self.receive().await? {
             Some((response, frame)) => self.on_response(&response, &frame),
             None => self.send(true).await,
         }
+    }
+
+    /// Makes the leader answer the fetch in flight. A second fetch would do that too, but in lock step it would get the same records again.
+    async fn interrupt(&mut self) -> Result<(), FetchError> {
+        let connection = self.connection.as_mut().expect("a request is in flight");
+        let request = ApiVersionsRequest::default();
+        let timeout = self.config.socket_timeout;
+        self.is_sending = true;
+        self.replicas.node.os.clock.timeout(timeout, connection.send(&request, 0)).await.ok_or(PeerError::TimedOut(timeout))??;
+        self.is_sending = false;
+        self.has_interrupted = true;
+        Ok(())
+    }
+
+    async fn skip_interruption(&mut self) -> Result<(), FetchError> {
+        let Some(connection) = self.connection.as_mut().filter(|_| self.has_interrupted) else { return Ok(()) };
+        let timeout = self.patience.timeout(self.replicas.node.monotonic()).min(self.config.socket_timeout);
+        let received = self.replicas.node.os.clock.timeout(timeout, connection.receive::<ApiVersionsRequest>()).await;
+        received.ok_or(PeerError::TimedOut(timeout))??;
+        self.has_interrupted = false;
+        Ok(())
     }
 
     /// Waits until the next request is due. Returns whether the leader will continue after its last response.
@@ -174,23 +222,25 @@ impl Fetcher {
         }
         let has_slow_disk = self.replicas.log_directories.journals().any(|journal| journal.load().is_slow());
         let gains = self.round_trip.is_worth_pipelining() || (has_slow_disk && self.round_trip.is_known());
-        let pipelines = !std::mem::take(&mut self.has_discarded) && self.session.is_open() && gains;
-        let previous = std::mem::replace(&mut self.mode, if pipelines { FetchMode::Pipelined } else { FetchMode::LockStep });
-        if pipelines && previous == FetchMode::Pipelined {
-            return true;
-        }
+        let pipelines = !self.has_discarded && self.session.is_open() && gains;
+        let continues = pipelines && self.mode == FetchMode::Pipelined;
         let deadline = self.replicas.node.monotonic() + FLUSH_WAIT;
-        while self.slots.is_flushing() {
+        while !continues && self.slots.is_flushing() {
             if clock.timeout_at(deadline.0, self.signal.raised()).await.is_none() {
                 self.slots.forget_flushes();
             }
         }
-        false
+        // Only after the waits, which a new partition may cancel.
+        self.has_discarded = false;
+        self.mode = if pipelines { FetchMode::Pipelined } else { FetchMode::LockStep };
+        continues
     }
 
     async fn send(&mut self, continues: bool) -> Result<(), FetchError> {
         let clock = self.replicas.node.os.clock.clone();
         self.sent += 1;
+        self.has_added = false;
+        self.is_sending = true;
         self.session.begin_after(&mut self.request, self.in_flight.len());
         let prepared = self.slots.prepare(&mut self.session, &mut self.request, Next { number: self.sent, continues });
         self.owes_acknowledgement = prepared.owes_acknowledgement;
@@ -224,6 +274,7 @@ impl Fetcher {
             () = clock.sleep(wait + timeout) => return Err(PeerError::TimedOut(wait + timeout).into()),
         }
         self.connection = Some(connection);
+        self.is_sending = false;
         self.in_flight.push_back(InFlight { number: self.sent, sent_at, timeout: wait + timeout });
         Ok(())
     }
@@ -256,7 +307,7 @@ impl Fetcher {
         let may_send = self.mode == FetchMode::Pipelined && self.in_flight.len() < IN_FLIGHT_MAX && !connection.needs_login();
         let is_busy = self.owes_acknowledgement || now < self.busy_until;
         let due = Some(latest.sent_at + self.round_trip.pace()).filter(|_| may_send && is_busy);
-        if due.is_some_and(|due| due <= now) {
+        if due.is_some_and(|due| due <= now) || (may_send && self.has_added) {
             return Ok(None);
         }
         // Sparse records are acknowledged at once. Under load, that would use up the window in bursts.
@@ -280,6 +331,7 @@ impl Fetcher {
         if response.error_code != 0 {
             return Err(FetchError::Refused(response.error_code));
         }
+        self.is_interruptible = is_interruptible(&response.unknown_tagged_fields);
         match held_in(&response.unknown_tagged_fields) {
             Some(held) => self.round_trip.on_response(self.heard_at - request.sent_at, held),
             None => self.round_trip = RoundTrip::default(),

@@ -123,15 +123,18 @@ impl Slots {
         self.slots.is_empty()
     }
 
-    /// The caller resets the session.
-    pub(super) fn add(&mut self, partition: Arc<Partition>) {
-        let key = Key { topic: partition.topic_id, partition: partition.index };
+    /// The next request includes `partition`. Returns `false` if it replaces a slot, in which case the caller resets the session: the
+    /// leader would not repeat what it has told the former slot.
+    pub(super) fn add(&mut self, partition: Arc<Partition>) -> bool {
         // A partition that was queued before its truncation may arrive after its replacement.
-        if !partition.is_out_of_service() {
-            let (appended_to, backoff) = (Offset::NONE, Backoff::default());
-            self.slots
-                .insert(key, Slot { partition, leader_epoch: None, sent: None, sent_in: 0, appended_to, is_throttled: false, backoff });
+        if partition.is_out_of_service() {
+            return true;
         }
+        let key = Key { topic: partition.topic_id, partition: partition.index };
+        let backoff = Backoff::default();
+        let slot = Slot { partition, leader_epoch: None, sent: None, sent_in: 0, appended_to: Offset::NONE, is_throttled: false, backoff };
+        self.active.insert(key);
+        self.slots.insert(key, slot).is_none()
     }
 
     /// Whether an append is not durable yet.

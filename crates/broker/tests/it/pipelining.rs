@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use milena_engine::types::PartitionIndex;
 use milena_testkit::{TestCluster, batches, requests, simulate};
 use tokio::task::JoinSet;
 
@@ -125,4 +126,45 @@ fn discarded_responses_leave_no_gap() {
         cluster.wait_for_isr(TOPIC, 0, &ALL).await;
         assert_stored(&cluster, &ALL, &acknowledged).await;
     });
+}
+
+/// Without latency the followers fetch in lock step, and with it they pipeline.
+#[test]
+fn a_new_partition_joins_the_open_fetch_session() {
+    for (seed, fsync) in [(1, Duration::ZERO), (2, FSYNC)] {
+        simulate(seed, async move {
+            let options = [("replica.fetch.wait.max.ms", "5000"), ("replica.fetch.backoff.ms", "50")];
+            let cluster = TestCluster::builder().combined(3).options(&options).disk_latency(fsync..=fsync).start().await;
+            cluster.create_topic(TOPIC, 3, 3, &[]).await;
+            let mut clients = Vec::new();
+            for node in ALL {
+                clients.push(cluster.client(node).await);
+            }
+            let mut write_to = async |topic: &str| {
+                let leader =
+                    cluster.inspect(1, |server| server.broker().image().topic(topic).unwrap().partitions[&PartitionIndex(0)].leader);
+                let client = &mut clients[usize::try_from(leader.unwrap().unwrap().get()).unwrap() - 1];
+                let response = client.call(&requests::produce(topic, batches::of_values(0, &[b"first"])), 12).await.unwrap();
+                assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+            };
+            write_to(TOPIC).await;
+            cluster.os().clock.sleep(Duration::from_secs(12)).await;
+            let accepted = || ALL.map(|node| cluster.inspect(node, |server| server.broker().metrics.connections_accepted.get()).unwrap());
+            let mut admin = cluster.client(1).await;
+            cluster.os().clock.sleep(ms(100)).await;
+            let before = accepted();
+            for number in 0..6 {
+                let topic = format!("new-{number}");
+                let mut create = requests::create_topic(&topic, 1, &[]);
+                create.topics[0].replication_factor = 3;
+                assert_eq!(admin.call(&create, 7).await.unwrap().topics[0].error_code, 0);
+                cluster.os().clock.sleep(ms(300)).await;
+                let began = cluster.os().clock.monotonic();
+                write_to(&topic).await;
+                let took = cluster.os().clock.monotonic() - began;
+                assert!(took < ms(500), "the first write to {topic} took {took:?}");
+            }
+            assert_eq!(accepted(), before, "no follower has reconnected");
+        });
+    }
 }

@@ -86,8 +86,8 @@ const MAYBE_HANGING: u32 = 2;
 const SETTLED: Duration = Duration::from_secs(1);
 /// A start that is not over so long after a signal is ended.
 const NEARLY_DONE: Duration = Duration::from_secs(3);
-/// More would only wait for each other; fewer than two, and one slow disk stops everything.
-const WORKERS: std::ops::RangeInclusive<usize> = 2..=8;
+/// With more, the serial stages of a log directory are the limit. With fewer than two, one slow disk stops everything.
+const WORKERS: std::ops::RangeInclusive<usize> = 2..=32;
 
 /// Returns once the broker has stopped in order; every failure before or after is told as an error.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {

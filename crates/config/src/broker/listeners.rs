@@ -19,7 +19,8 @@ options! { LISTENERS_ROWS:
     CONTROLLER_LISTENER_NAMES: list "controller.listener.names" = required, UniqueNotEmpty, High, ReadOnly, Works;
     /// Threads that read and write sockets in Kafka.
     NUM_NETWORK_THREADS: int "num.network.threads" = "3", AtLeast(1), High, ClusterWide, Never(THREADS);
-    /// Threads on which all requests are served.
+    /// Threads on which all requests are served. If the option is not set, the broker ignores the default and starts one thread for each
+    /// core that the process may use, from 2 to 32.
     NUM_IO_THREADS: int "num.io.threads" = "8", AtLeast(1), High, ClusterWide, Works;
     /// Threads for background work in Kafka.
     BACKGROUND_THREADS: int "background.threads" = "10", AtLeast(1), High, ClusterWide, Never(THREADS);

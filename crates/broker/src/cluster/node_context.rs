@@ -10,6 +10,7 @@ use milena_os::Os;
 use super::Cluster;
 use crate::observability::metrics::Metrics;
 use crate::runtime::admission::Admission;
+use crate::runtime::letter_case;
 use crate::runtime::options::Options;
 use crate::runtime::shutdown::Stopping;
 
@@ -28,11 +29,14 @@ pub struct NodeContext {
     pub stopping: Stopping,
     /// This node's identity, the committed metadata and the connection to the controller.
     pub cluster: Cluster,
+    /// See `runtime/letter_case`.
+    pub(crate) ignores_letter_case: bool,
 }
 
 impl NodeContext {
     pub(crate) fn new(config: Arc<BrokerConfig>, os: Os, cluster: Cluster, admission: Admission) -> Self {
         Self {
+            ignores_letter_case: letter_case::is_ignored(&os.disk, &config),
             options: Options::new(Arc::clone(&config)),
             config,
             os,

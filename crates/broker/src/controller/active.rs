@@ -146,7 +146,11 @@ impl Pending {
 impl<'a> Term<'a> {
     fn new(quorum: &'a Quorum, options: &Options, term: u64) -> Self {
         let applied = quorum.applied.borrow().clone();
-        let (metadata, log_end) = (Metadata::new(applied.image, options.clone()), end_of(applied.log_id));
+        let log_end = end_of(applied.log_id);
+        let mut metadata = Metadata::new(applied.image, options.clone());
+        if quorum.ignores_letter_case {
+            metadata.ignore_letter_case();
+        }
         Self { quorum, term, metadata, log_end, uncommitted: VecDeque::new(), unconfirmed: vec![], confirming: vec![] }
     }
 

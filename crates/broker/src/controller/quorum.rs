@@ -58,6 +58,8 @@ pub(super) struct Quorum {
     pub(super) config: Arc<BrokerConfig>,
     pub(super) options: RaftConfig,
     pub(super) is_controller: bool,
+    /// See `runtime/letter_case`.
+    pub(super) ignores_letter_case: bool,
     pub(super) raft: Raft<Types, Machine>,
     pub(super) store: Store,
     pub(super) applied: watch::Receiver<Applied>,
@@ -140,6 +142,7 @@ impl Quorum {
         let stopping = watch::Sender::new(false);
         let (rival, port, leader_changes) = (watch::Sender::new(None), OnceLock::new(), AtomicU64::new(0));
         Ok(Self {
+            ignores_letter_case: crate::runtime::letter_case::is_ignored(&os.disk, &config),
             origin,
             config,
             options,

@@ -21,7 +21,7 @@ use milena_engine::types::{BrokerId, Offset, PartitionIndex, TopicId};
 use crate::cluster::NodeContext;
 use crate::maintenance::Maintenance;
 use crate::maintenance::held_segments::{self, ToHold};
-use crate::maintenance::mover;
+use crate::maintenance::{mover, shared_directories};
 use crate::replica::Replicas;
 use crate::replica::log_dirs::Opened;
 use crate::replica::log_dirs::checking::Replication;
@@ -244,6 +244,9 @@ fn host<'a>(maintenance: &Maintenance, image: &Image, phase: Phase, topics: &[&'
         .node
         .os
         .in_parallel("log-recovery", asked.max(OPENED_AT_ONCE), &wanted, |(coming, (index, registered))| {
+            if shared_directories::is_refused(&maintenance.replicas, image, coming.topic, **index) {
+                return Ok(None);
+            }
             find_or_open(&maintenance.replicas, coming, phase, **index, registered)
         })
         .into_iter();

@@ -10,6 +10,7 @@ pub mod retention;
 pub(crate) mod scrub;
 mod second_clock;
 mod second_opinion;
+mod shared_directories;
 pub(crate) mod strays;
 pub(crate) mod tiering;
 

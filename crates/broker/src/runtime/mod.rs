@@ -7,6 +7,7 @@ pub(crate) mod dirty_flag;
 pub mod image;
 pub(crate) mod interval;
 pub(crate) mod io_tracker;
+pub(crate) mod letter_case;
 pub(crate) mod memory_limit;
 pub mod options;
 pub(crate) mod peer;

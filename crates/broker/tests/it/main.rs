@@ -26,6 +26,7 @@ mod groups;
 mod idle_partitions;
 mod kafka_4_4;
 mod kept_formats;
+mod letter_case;
 mod links;
 mod log_dir_moves;
 mod log_life;

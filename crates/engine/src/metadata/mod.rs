@@ -260,6 +260,8 @@ pub struct Metadata {
     /// The brokers that reported all their log directories as cordoned.
     cordoned: BTreeSet<BrokerId>,
     voters: VoterFeatures,
+    /// See [`Metadata::ignore_letter_case`].
+    ignores_letter_case: bool,
 }
 
 impl Metadata {
@@ -276,7 +278,13 @@ impl Metadata {
             schedule: Default::default(),
             cordoned: BTreeSet::new(),
             voters: VoterFeatures::new(),
+            ignores_letter_case: false,
         }
+    }
+
+    /// Reports that the file system takes names that differ only in case for one. No two new topics then get such directory names.
+    pub fn ignore_letter_case(&mut self) {
+        self.ignores_letter_case = true;
     }
 
     /// Everything replayed so far, committed or not.

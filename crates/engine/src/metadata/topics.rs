@@ -9,8 +9,9 @@ use milena_config::settings::Settings;
 use milena_config::topic_config::{self, TopicConfigError};
 
 use crate::metadata::configs::MAX_TEXT;
+use crate::metadata::labels::{TopicLabel, second_directory_name};
 use crate::metadata::placement::{PlacementError, Wanted, place};
-use crate::metadata::record::{DirectoryId, PartitionRegistration};
+use crate::metadata::record::{DirectoryId, OwnRecord, PartitionRegistration};
 use crate::metadata::{AUDIT_TOPIC, ConfigResource, Image, Metadata, Record, Reply, Topic};
 use crate::types::{BrokerId, PartitionIndex, Timestamp, TopicId};
 
@@ -99,6 +100,8 @@ pub enum CreateTopicError {
     AuditLog,
     #[error("the name collides with topic `{other}`: names that differ in `.` and `_` only look alike in metrics")]
     Collides { other: String },
+    #[error("`{name}` and topic `{other}` would share their directories, because the broker's file system ignores letter case")]
+    SharesDirectory { name: String, other: String },
     #[error("topic `{name}` exists")]
     Exists { name: String },
     #[error("the request names the topic more than once")]
@@ -250,6 +253,7 @@ impl Metadata {
         }
         let factor = placed.first().map_or(0, Vec::len);
         let mut records = vec![Record::Topic { name: ask.name.clone(), topic_id: ask.topic_id }];
+        records.extend(self.own_directory(image, ask)?);
         records.extend(configs);
         let overrides = ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect();
         super::tiering::check_change(&ask.name, &Default::default(), &overrides)?;
@@ -259,6 +263,21 @@ impl Metadata {
         }
         let replication_factor = i16::try_from(factor).unwrap_or(i16::MAX);
         Ok((CreatedTopic { topic_id: ask.topic_id, num_partitions, replication_factor }, records))
+    }
+
+    /// Where letter case is ignored: refuses a name whose directories a live topic of that name has. If they belong to a topic that was
+    /// deleted under that name, returns the record that gives the new topic other directories.
+    fn own_directory(&self, image: &Image, ask: &CreateTopic) -> Result<Option<Record>, CreateTopicError> {
+        if !self.ignores_letter_case {
+            return Ok(None);
+        }
+        let Some(other) = image.topics_with_held().find(|other| other.directory.eq_ignore_ascii_case(&ask.name)) else { return Ok(None) };
+        if !other.was_ever_held() {
+            return Err(CreateTopicError::SharesDirectory { name: ask.name.clone(), other: other.name.to_string() });
+        }
+        let directory = second_directory_name(&ask.name, ask.topic_id);
+        let label = TopicLabel { topic_id: ask.topic_id.0, name: ask.name.clone(), directory, former: Vec::new(), held_until_ms: None };
+        Ok(Some(Record::Own(OwnRecord::TopicLabel(label))))
     }
 
     fn place(&self, image: &Image, ask: &CreateTopic, start: u64, left: i64) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {

@@ -22,7 +22,9 @@ impl From<TopicNameError> for Refusal {
 impl From<CreateTopicError> for Refusal {
     fn from(error: CreateTopicError) -> Self {
         let code = match &error {
-            CreateTopicError::Name(_) | CreateTopicError::Collides { .. } => ErrorCode::InvalidTopicException,
+            CreateTopicError::Name(_) | CreateTopicError::Collides { .. } | CreateTopicError::SharesDirectory { .. } => {
+                ErrorCode::InvalidTopicException
+            }
             CreateTopicError::AuditLog => ErrorCode::PolicyViolation,
             CreateTopicError::MetadataLog => ErrorCode::TopicAuthorizationFailed,
             CreateTopicError::Exists { .. } => ErrorCode::TopicAlreadyExists,

@@ -424,6 +424,11 @@ impl LogDirectories {
         self.directories.iter().map(|directory| directory.path.as_path())
     }
 
+    /// The IDs in the directories with this name. One that cannot be read is left out, and fails when it is opened.
+    pub(crate) fn topics_stored_as(&self, name: &str, index: PartitionIndex) -> Vec<TopicId> {
+        self.online().filter_map(|directory| self.metadata_of(&directory.path.join(format!("{name}-{index}"))).ok()?).collect()
+    }
+
     /// Opens a partition's folder, recovering it, or makes it.
     ///
     /// A folder that belongs to another topic of the same name (deleted while this broker was away) is renamed, not deleted.

@@ -1,10 +1,13 @@
 //! Runs the group state machine (`engine/group`) in the coordinator runtime.
 
+use std::sync::LazyLock;
+
 use milena_engine::group::records::{Encoded, Record, Written};
 use milena_engine::group::{Decision, DroppedTopic, GroupId, GroupShard, Reply, Request, Watched};
 use milena_engine::types::{Monotonic, Now, ProducerId, Timestamp, TopicId, Waiter};
 use milena_protocol::batch::Codec;
 use milena_protocol::{DecodeError, EncodeError, Encoder};
+use milena_support::Limiter;
 
 use super::machine::{EventNames, Machine};
 use super::{OFFSETS_TOPIC, Shard, options};
@@ -114,6 +117,16 @@ impl Machine for GroupShard {
         self.take_back(now, decision)
     }
 
+    fn report_too_large(node: &NodeContext, records: &[Record]) {
+        // The members try again at once.
+        static WARNINGS: LazyLock<Limiter<60>> = LazyLock::new(Limiter::default);
+        let Some(group) = records.first().map(group_of) else { return };
+        if WARNINGS.admit_at(node.monotonic().0, group.as_str()).is_some() {
+            let hint = "raise max.message.bytes of the topic __consumer_offsets";
+            tracing::warn!(group = group.as_str(), hint, "group_record_too_large");
+        }
+    }
+
     fn encode(record: &Record, out: &mut Encoder) -> Result<Encoded, EncodeError> {
         record.encode(out)
     }
@@ -128,5 +141,16 @@ impl Machine for GroupShard {
 
     fn replay_end_of_transaction(&mut self, producer: ProducerId, committed: bool) {
         self.replay_end_of_transaction(producer, committed);
+    }
+}
+
+fn group_of(record: &Record) -> &GroupId {
+    match record {
+        Record::Offset { group, .. }
+        | Record::Group { group, .. }
+        | Record::Consumer { group, .. }
+        | Record::Other { group, .. }
+        | Record::Share { group, .. }
+        | Record::Streams { group, .. } => group,
     }
 }

@@ -56,6 +56,9 @@ pub(crate) trait Machine: Debug + Send + Sized + 'static {
     /// Undoes the soft state of a decision that could not be appended, and returns the waiters that fail with it.
     fn take_back(&mut self, now: Now, decision: Self::Decision) -> Vec<Waiter>;
 
+    /// Logs that `records` exceed the size of a batch, if an operator can do something about it.
+    fn report_too_large(_node: &NodeContext, _records: &[Self::Record]) {}
+
     fn encode(record: &Self::Record, out: &mut Encoder) -> Result<Encoded, EncodeError>;
     /// `None` for a record type that this release does not know.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, DecodeError>;

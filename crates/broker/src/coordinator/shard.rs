@@ -493,6 +493,9 @@ impl<M: Machine> Shard<M> {
         {
             let Some(why) = refused.of_the_decision_alone() else { return Err(refused) };
             tracing::debug!(topic = %self.partition.topic, partition = self.partition.index.get(), %refused, "{}", M::EVENTS.decision_refused);
+            if matches!(refused, Refused::TooLarge { .. }) {
+                M::report_too_large(&replicas.node, records);
+            }
             for waiter in active.machine.take_back(now, decision) {
                 // Who asked may have gone away.
                 let _ = active.waiting.remove(&waiter).map(|sender| sender.send(Err(why)));

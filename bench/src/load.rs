@@ -18,7 +18,7 @@ use rustix::event::{Timespec, epoll};
 use crate::floor;
 
 /// Produce, the last version before topics had ids: what most clients in use speak.
-const PRODUCE: (i16, i16) = (0, 8);
+pub(crate) const PRODUCE: (i16, i16) = (0, 8);
 
 /// Copies of a frame that one write can send; what is usually owed at once.
 const COPIES: usize = 5;
@@ -98,7 +98,7 @@ impl Target {
     }
 
     /// How many whole answers there are, and how many bytes they take. A refusal is an error.
-    fn answers(&self, bytes: &[u8]) -> Result<(usize, usize)> {
+    pub(crate) fn answers(&self, bytes: &[u8]) -> Result<(usize, usize)> {
         let Self::Broker { topic, .. } = self else {
             let count = bytes.len() / floor::ANSWER;
             return Ok((count, count * floor::ANSWER));

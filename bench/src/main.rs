@@ -5,6 +5,7 @@
 //!                  [WORKLOAD...]
 //!     milena-bench floor append|durable|bare|read PORT DIRECTORY THREADS
 //!     milena-bench produce|steady|end-to-end|replica|delay ...      (for `tests/system/cluster/bench`; see `cluster`)
+//!     milena-bench application ...                                  (for `tests/system/cluster/everyday`; see `application`)
 //!
 //! With `--power-safe` both answer what is on stable storage; with `--bare-floor` the floor's answer would not outlive a power cut, because its
 //! journal is written over what no segment holds safely. `--against` measures a broker that somebody has started on this machine as a third in
@@ -14,12 +15,12 @@
 //! Broker and floor are measured in turn in one session (A B, B A, A B …), because the same case drifts by a fifth within
 //! twenty minutes: only the ratio of a pair carries over to another day or machine. Every table is printed with its pairs.
 //!
-//! Without a workload all are measured but `claims`, which wants another broker, and `million`, which wants a client.
+//! Without a workload all are measured but `million`, which needs a client.
 //!
 //! Not here: allocations per request (a test of the broker).
 
+mod application;
 mod calls;
-mod claims;
 mod cluster;
 mod cold;
 mod compaction;
@@ -100,7 +101,7 @@ impl Plan {
 
 const USAGE: &str = "usage: milena-bench --milena FILE [--pairs N] [--seconds S] [--warm-up S] [--split] [--calls] [--power-safe [--bare-floor]] \
                      [--floor-threads N] [--set NAME=VALUE]... [--against HOST:PORT [--topic-option NAME=VALUE]...] [--gib N] [--mib N] [--client FILE] [disk] [w1] [w1-1k] [w2] [w2-lz4] \
-                     [w2-zstd] [rate] [w4] [w11] [w12] [rebalance] [crowded] [compaction] [cold] [claims] [million]";
+                     [w2-zstd] [rate] [w4] [w11] [w12] [rebalance] [crowded] [compaction] [cold] [million]";
 
 fn main() -> ExitCode {
     match run() {
@@ -118,6 +119,9 @@ fn run() -> Result<()> {
         && first == "floor"
     {
         return floor::serve(kind.parse()?, port.parse()?, directory.as_ref(), threads.parse()?);
+    }
+    if let Some(arguments) = words.strip_prefix(&["application".to_owned()]) {
+        return application::run(arguments);
     }
     if cluster::run(&words)? {
         return Ok(());

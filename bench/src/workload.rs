@@ -11,7 +11,6 @@ use milena_system::server::{Server, free_address, properties};
 use milena_system::wire::Connection;
 
 use crate::Plan;
-use crate::claims::claims;
 use crate::cold::cold;
 use crate::compaction::compaction;
 use crate::crowded::crowded;
@@ -36,7 +35,7 @@ pub(crate) enum Workload {
     Named(fn(&Plan) -> Result<()>),
 }
 
-pub(crate) const ALL: [(&str, Workload); 16] = [
+pub(crate) const ALL: [(&str, Workload); 15] = [
     ("disk", Workload::Course(disk)),
     ("w1", Workload::Load(small_records)),
     ("w1-1k", Workload::Load(single_records)),
@@ -51,7 +50,6 @@ pub(crate) const ALL: [(&str, Workload); 16] = [
     ("crowded", Workload::Course(crowded)),
     ("compaction", Workload::Course(compaction)),
     ("cold", Workload::Course(cold)),
-    ("claims", Workload::Named(claims)),
     ("million", Workload::Named(million)),
 ];
 

@@ -12,10 +12,11 @@ import org.apache.kafka.common.serialization.*;
 
 /**
  * What applications do every day, with Java's clients and 1 KiB records of JSON. `everyday` writes one line for each run:
- * WORKLOAD SECONDS REPLICAS PID,... DEVICE_COUNTERS OPTION=VALUE,... This program responds with the fields of a Result.
+ * WORKLOAD SECONDS REPLICAS PID,... DEVICE_COUNTERS OPTION=VALUE,... [TOPIC_OPTION=VALUE]
+ * This program responds with the fields of a Result.
  */
 public class Everyday {
-    record Broker(short replicas, String[] pids, Path deviceCounters, String options) {}
+    record Broker(short replicas, String[] pids, Path deviceCounters, String options, Map<String, String> topicOptions) {}
     record Result(double rate, double p50, double p99, double cpu, double diskWrites, double diskBytes) {}
     interface Step { void run(long n) throws Exception; }
 
@@ -43,7 +44,7 @@ public class Everyday {
     KafkaProducer<byte[], byte[]> producer(String... pairs) { return new KafkaProducer<>(options(pairs), new ByteArraySerializer(), new ByteArraySerializer()); }
 
     void create(int partitions) throws Exception {
-        admin.createTopics(List.of(new NewTopic(topic, partitions, broker.replicas))).all().get();
+        admin.createTopics(List.of(new NewTopic(topic, partitions, broker.replicas).configs(broker.topicOptions))).all().get();
         try (var producer = producer()) {
             List<Future<?>> sent = new ArrayList<>();
             for (int p = 0; p < partitions; p++) sent.add(producer.send(new ProducerRecord<>(topic, p, null, VALUES[0])));
@@ -113,12 +114,65 @@ public class Everyday {
         }
     }
 
+    /** Default producers with keys, each on a thread of its own and at full speed. */
+    Result fleet(int partitions, int count) throws Exception {
+        create(partitions);
+        List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
+        for (int n = 0; n < count; n++) producers.add(producer());
+        for (var producer : producers) producer.send(new ProducerRecord<>(topic, VALUES[0])).get();
+        AtomicLong acknowledged = new AtomicLong();
+        List<FutureTask<Long>> threads = new ArrayList<>();
+        before = counters();
+        for (var producer : producers) threads.add(new FutureTask<>(() -> {
+            long sent = 0;
+            for (; running(); sent++) {
+                long at = sent % 7 == 0 ? System.nanoTime() : 0;
+                producer.send(new ProducerRecord<>(topic, Long.toString(sent).getBytes(), VALUES[(int) (sent % VALUES.length)]), (metadata, error) -> {
+                    if (error == null) acknowledged.incrementAndGet();
+                    if (at != 0) waits.add(System.nanoTime() - at);
+                });
+            }
+            producer.close();
+            return sent;
+        }));
+        threads.forEach(thread -> new Thread(thread).start());
+        long sent = 0;
+        for (var thread : threads) sent += thread.get();
+        if (acknowledged.get() != sent) throw new IllegalStateException((sent - acknowledged.get()) + " records failed");
+        return finish(sent);
+    }
+
+    /** One consumer that commits without waiting, with up to 100 commits in flight. */
+    Result asynchronousCommits() throws Exception {
+        create(1);
+        var partition = new TopicPartition(topic, 0);
+        try (var consumer = new KafkaConsumer<>(options("group.id=" + topic, "enable.auto.commit=false"), new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.assign(List.of(partition));
+            consumer.commitSync(Map.of(partition, new OffsetAndMetadata(1)));
+            before = counters();
+            for (long sent = 0; running() || waits.size() < sent; ) {
+                if (!running() || sent - waits.size() >= 100) {
+                    consumer.poll(Duration.ofMillis(1));
+                    continue;
+                }
+                long at = System.nanoTime();
+                consumer.commitAsync(Map.of(partition, new OffsetAndMetadata(++sent)), (offsets, error) -> {
+                    if (error != null) throw new IllegalStateException(error);
+                    waits.add(System.nanoTime() - at);
+                });
+            }
+            return finish(waits.size());
+        }
+    }
+
     Result run(String workload) throws Exception {
         String[] word = workload.split("-");
         var first = new TopicPartition(topic, 0);
         switch (word[0]) {
             case "full", "tls": return stream(Integer.parseInt(word[1]), 0);
             case "batch": return stream(Integer.parseInt(word[1]), 0, "batch.size=" + 1024 * Integer.parseInt(word[2]));
+            case "fleet": return fleet(Integer.parseInt(word[1]), Integer.parseInt(word[2]));
+            case "async": return asynchronousCommits();
             case "steady": return stream(Integer.parseInt(word[1]), Integer.parseInt(word[2]));
             case "lz4", "zstd", "gzip", "snappy": return stream(6, 0, "compression.type=" + word[0]);
             case "consume":
@@ -197,7 +251,8 @@ public class Everyday {
         for (var lines = new Scanner(System.in); lines.hasNextLine(); ) {
             String[] field = lines.nextLine().split(" ");
             seconds = Integer.parseInt(field[1]);
-            Result r = measure(new Broker(Short.parseShort(field[2]), field[3].split(","), Path.of(field[4]), field[5]), field[0]);
+            Map<String, String> topicOptions = field.length > 6 ? Map.of(field[6].split("=")[0], field[6].split("=")[1]) : Map.of();
+            Result r = measure(new Broker(Short.parseShort(field[2]), field[3].split(","), Path.of(field[4]), field[5], topicOptions), field[0]);
             System.out.printf("%f %f %f %f %f %f%n", r.rate, r.p50, r.p99, r.cpu, r.diskWrites, r.diskBytes);
         }
     }

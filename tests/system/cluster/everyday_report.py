@@ -1,10 +1,19 @@
 """The table and the chart of `everyday`."""
 import statistics
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from html import escape
 
-HEADER = "| Workload | Broker | Per second | p50, ms | p99, ms | CPU, µs each | Disk writes/s | Disk MB/s |\n| --- | --- |" + " ---: |" * 6
+COLUMNS = ("Per second", "p50, ms", "p99, ms", "First second's p99", "CPU, µs each", "Client's CPU", "Disk writes/s", "Disk MB/s")
+HEADER = f"| Workload | Broker | {' | '.join(COLUMNS)} |\n| --- | --- |" + " ---: |" * len(COLUMNS)
+WITHOUT_FSYNC, WITH_FSYNC = "Milena without fsync", "Kafka with fsync"
 TITLES = {
+    "many-small": "Small batches",
+    "many-busy": "6 busy partitions",
+    "many-tiny": "100-byte records",
+    "many-wide": "288 partitions",
+    "many-wide-random": "The same, random",
+    "fleet-48-4": "4 Java producers",
+    "async": "Async commits",
     "full-6": "Default producer",
     "batch-6-256": "256 KiB batches",
     "lz4": "With lz4",
@@ -29,6 +38,9 @@ class Run:
     cpu_us: float
     disk_writes: float
     disk_megabytes: float
+    # Only the generator reports these.
+    client_cpu_us: float | None = None
+    p99_by_second: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -38,19 +50,41 @@ class Row:
     broker: str
     runs: list[Run]
 
-    def median(self) -> Run:
-        return Run(*map(statistics.median, zip(*map(astuple, self.runs), strict=True)))
+    def median(self, figure: str) -> float:
+        return statistics.median(getattr(run, figure) for run in self.runs)
 
     def __str__(self) -> str:
-        run, rates = self.median(), [run.rate for run in self.runs]
+        rates = [run.rate for run in self.runs]
         spread = f" ({min(rates):,.0f}–{max(rates):,.0f})" if len(rates) > 1 else ""
-        latency = "|" if self.workload in ("consume", "queue") else f"{run.p50_ms:.1f} | {run.p99_ms:.1f}"
-        costs = f"{run.cpu_us:,.1f} | {run.disk_writes:,.0f} | {run.disk_megabytes:.0f}"
-        return f"| `{self.workload}` | {self.broker} | {run.rate:,.0f}{spread} | {latency} | {costs} |"
+        is_generated = self.runs[0].client_cpu_us is not None
+        has_latency = self.workload not in ("consume", "queue")
+        cells = [
+            f"{self.median('rate'):,.0f}{spread}",
+            f"{self.median('p50_ms'):.1f}" if has_latency else "",
+            f"{self.median('p99_ms'):.1f}" if has_latency else "",
+            f"{statistics.median(run.p99_by_second[0] for run in self.runs):.1f}" if is_generated else "",
+            f"{self.median('cpu_us'):,.1f}",
+            f"{self.median('client_cpu_us'):,.1f}" if is_generated else "",
+            f"{self.median('disk_writes'):,.0f}",
+            f"{self.median('disk_megabytes'):.0f}",
+        ]
+        return f"| `{self.workload}` | {self.broker} | {' | '.join(cells)} |"
+
+
+def ratios(rows: list[Row]) -> str:
+    """Milena's rate divided by Kafka's."""
+    lines = ["| Workload | As shipped | Neither fsyncs | Both fsync |", "| --- | ---: | ---: | ---: |"]
+    for workload in dict.fromkeys(row.workload for row in rows):
+        rates = {row.broker: row.median("rate") for row in rows if row.workload == workload}
+        pairs = (("Milena", "Kafka"), (WITHOUT_FSYNC, "Kafka"), ("Milena", WITH_FSYNC))
+        cells = (f"{rates[ours] / rates[theirs]:.2f}" if ours in rates and theirs in rates else "" for ours, theirs in pairs)
+        lines.append(f"| `{workload}` | {' | '.join(cells)} |")
+    return "\n".join(lines)
 
 
 def chart(rows: list[Row]) -> str:
-    """Each workload has its own scale, which both disks share."""
+    """The brokers as shipped. Each workload has its own scale, which both disks share. A fixed rate would show nothing."""
+    rows = [row for row in rows if row.broker not in (WITHOUT_FSYNC, WITH_FSYNC) and "steady" not in row.workload]
     disks, workloads, brokers = (list(dict.fromkeys(getattr(row, name) for row in rows)) for name in ("disk", "workload", "broker"))
     pitch = (len(brokers) + 0.7) * BAR_HEIGHT
 
@@ -61,8 +95,8 @@ def chart(rows: list[Row]) -> str:
     shapes += [text(LABEL_WIDTH + index * PANEL_WIDTH, TOP - 12, disk, "bold") for index, disk in enumerate(disks)]
     shapes += [text(10, TOP + index * pitch + 20, workload) for index, workload in enumerate(workloads)]
     for row in rows:
-        rate = row.median().rate
-        length = BAR_WIDTH * rate / max(other.median().rate for other in rows if other.workload == row.workload)
+        rate = row.median("rate")
+        length = BAR_WIDTH * rate / max(other.median("rate") for other in rows if other.workload == row.workload)
         x = LABEL_WIDTH + disks.index(row.disk) * PANEL_WIDTH
         y = TOP + workloads.index(row.workload) * pitch + brokers.index(row.broker) * BAR_HEIGHT
         colour = COLOURS.get(row.broker, "#0b62a4")

@@ -1,18 +1,27 @@
-"""Starts the clusters of `everyday`, and drives Everyday.java against them."""
+"""Starts the clusters of `everyday`, and runs its workloads against them."""
 import argparse
 import contextlib
+import os
 import subprocess
 import tempfile
+import time
+from dataclasses import dataclass, field
 from pathlib import Path
 
+import everyday_generator
 import launch
 import perf_tools
 from comparison import peak_resident_mib
-from everyday_report import HEADER, Row, Run
+from everyday_report import HEADER, WITH_FSYNC, WITHOUT_FSYNC, Row, Run, ratios
 from network import Loopback
-from nodes import Cluster, Program
+from nodes import Cluster, Milena, Program
 from support import check, wait_for
 from volume import Model, Volume, device_counters
+from workload import Clients
+
+# The workloads whose producers run at full speed.
+FULL_SPEED = ("many-small", "many-busy", "many-tiny", "many-wide", "fleet", "full", "tls", "batch", "lz4", "zstd")
+FIRST_RUN_SECONDS = 10
 
 
 class Site:
@@ -31,37 +40,95 @@ class Site:
         for node in self.cluster.nodes.values():
             del node.options["inter.broker.listener.name"]
         stack.enter_context(self.cluster).format_and_start()
+        self.clients = stack.enter_context(Clients(self.cluster, {}))
+        self.generator = arguments.generator
 
-    def run(self, java: subprocess.Popen[str], workload: str, seconds: int) -> Run:
+    def run(self, java: subprocess.Popen[str], workload: str, seconds: int, topic_options: dict[str, str]) -> Run:
+        if everyday_generator.shape_of(workload):
+            result = everyday_generator.run(self.generator, self.clients, workload, seconds, topic_options)
+        else:
+            result = self.run_java(java, workload, seconds, topic_options)
+        nodes = self.cluster.running()
+        wait_for("the deletion of the topic", lambda: not any(any(node.data.glob("everyday*")) for node in nodes), 180)
+        subprocess.run(["sync", "--file-system", *(node.data for node in nodes)], check=True)
+        return result
+
+    def run_java(self, java: subprocess.Popen[str], workload: str, seconds: int, topic_options: dict[str, str]) -> Run:
         nodes = self.cluster.running()
         options = [f"bootstrap.servers={nodes[0].endpoint}"]
         if workload.startswith("tls"):
             options = [f"bootstrap.servers={self.tls_endpoint}", *(self.cluster.directory / "client.properties").read_text().split()]
         pids = ",".join(str(node.process.pid) for node in nodes)
-        print(workload, seconds, len(nodes), pids, device_counters(nodes[0].data), ",".join(options), file=java.stdin, flush=True)
+        words = [workload, seconds, len(nodes), pids, device_counters(nodes[0].data), ",".join(options)]
+        print(*words, *map("=".join, topic_options.items()), file=java.stdin, flush=True)
         line = java.stdout.readline()
         check(line, f"{workload} failed; its error is above")
-        wait_for("the deletion of the topic", lambda: not any(any(node.data.glob("everyday*")) for node in nodes))
-        subprocess.run(["sync", "--file-system", *(node.data for node in nodes)], check=True)
         return Run(*map(float, line.split()))
+
+    def warm_up(self, java: subprocess.Popen[str], workload: str, arguments: argparse.Namespace) -> None:
+        """Runs the workload until neither its rate nor its CPU time has improved by 5% in two runs."""
+        runs: list[Run] = []
+        stagnant = 0
+        while stagnant < 2 and len(runs) * arguments.seconds < arguments.warm_up:
+            run = self.run(java, workload, arguments.seconds, {})
+            is_faster = all(run.rate > 1.05 * earlier.rate for earlier in runs)
+            is_cheaper = all(run.cpu_us < 0.95 * earlier.cpu_us for earlier in runs)
+            stagnant = 0 if is_faster or is_cheaper else stagnant + 1
+            runs.append(run)
+
+    def disk_rate(self) -> float:
+        """The megabytes per second that one writer stores with an fsync after every 4 MiB."""
+        block = os.urandom(4 << 20)
+        with tempfile.TemporaryFile(dir=self.cluster.nodes[1].data.parent, buffering=0) as file:
+            began = time.monotonic()
+            while time.monotonic() - began < 3:
+                file.write(block)
+                os.fdatasync(file.fileno())
+            return file.tell() / 1e6 / (time.monotonic() - began)
+
+
+@dataclass(frozen=True)
+class Contender:
+    site: Site
+    row: Row
+    topic_options: dict[str, str] = field(default_factory=dict)
+
+
+def measure_workload(disk: str, workload: str, java: subprocess.Popen[str], sites: dict[str, Site], arguments: argparse.Namespace) -> list[Row]:
+    # The last site is Kafka's, if it runs. Milena needs no warm-up, but Java's clients do.
+    if "Kafka" in sites or not everyday_generator.shape_of(workload):
+        list(sites.values())[-1].warm_up(java, workload, arguments)
+    is_compared = "Kafka" in sites and workload.startswith(FULL_SPEED)
+    shipped = [Contender(site, Row(disk, workload, name, [])) for name, site in sites.items()]
+    others = []
+    if is_compared and "Milena" in sites and not arguments.as_shipped:
+        others.append(Contender(sites["Milena"], Row(disk, workload, WITHOUT_FSYNC, []), {"durability": "page-cache"}))
+        others.append(Contender(sites["Kafka"], Row(disk, workload, WITH_FSYNC, []), {"flush.messages": "1"}))
+    # In a short run, the page cache takes all that a broker acknowledges without an fsync.
+    is_long = is_compared and disk != "local"
+    for contender in (shipped if is_long else shipped * arguments.rounds) + others:
+        seconds = arguments.volume_seconds if is_long and contender.row.broker != WITH_FSYNC else arguments.seconds
+        contender.row.runs.append(contender.site.run(java, workload, seconds, contender.topic_options))
+    return [contender.row for contender in shipped + others]
 
 
 def measure_on(disk: str, java: subprocess.Popen[str], programs: dict[str, Program], arguments: argparse.Namespace) -> list[Row]:
     rows = []
     with contextlib.ExitStack() as stack:
         sites = {name: Site(stack, program, disk, arguments) for name, program in programs.items()}
-        print(f"\nDisk: {disk}. Nodes: {arguments.nodes}.\n\n{HEADER}")
+        print(f"\nDisk: {disk}, which stores {next(iter(sites.values())).disk_rate():.0f} MB/s. Nodes: {arguments.nodes}.\n")
+        for name, site in sites.items():
+            first = arguments.workloads[0]
+            if isinstance(site.cluster.program, Milena) and everyday_generator.shape_of(first):
+                by_second = ", ".join(f"{p99:.0f}" for p99 in site.run(java, first, FIRST_RUN_SECONDS, {}).p99_by_second)
+                print(f"On a new {name}, the p99 of each second of `{first}` is {by_second} ms.\n")
+        print(HEADER)
         for workload in arguments.workloads:
-            # The last site is Kafka's, if it runs. Milena needs no warm-up, but the client does.
-            if arguments.warm_up:
-                list(sites.values())[-1].run(java, workload, arguments.warm_up)
-            new = [Row(disk, workload, name, []) for name in sites]
-            # In a short run, the page cache takes all that Kafka acknowledges.
-            is_long = disk != "local" and "Kafka" in sites and workload.startswith(("full", "tls", "batch", "lz4", "zstd"))
-            for row in new if is_long else new * arguments.rounds:
-                row.runs.append(sites[row.broker].run(java, workload, arguments.volume_seconds if is_long else arguments.seconds))
+            new = measure_workload(disk, workload, java, sites, arguments)
             print(*new, sep="\n")
             rows += new
+        if {"Milena", "Kafka"} <= set(sites):
+            print(f"\n{ratios(rows)}")
         for name, site in sites.items():
             print(f"\nPeak memory of {name}: {max(peak_resident_mib(node) for node in site.cluster.running()):,.0f} MiB.")
     return rows

@@ -16,6 +16,7 @@ import held
 import history
 import lag
 import operations
+import overload
 import queues
 import quiet
 import releases
@@ -224,6 +225,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **history.SCENARIOS,
     **lag.SCENARIOS,
     **operations.SCENARIOS,
+    **overload.SCENARIOS,
     **quiet.SCENARIOS,
     **releases.SCENARIOS,
     **restarts.SCENARIOS,

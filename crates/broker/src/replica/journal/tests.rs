@@ -5,7 +5,9 @@ use std::time::Duration;
 use milena_engine::log::Effects;
 
 use milena_engine::journal::fences::Fences;
+use milena_engine::journal::frame;
 
+use super::staging::entry_of;
 use super::*;
 use crate::replica::partition::committed::Uncommitted;
 use crate::replica::partition::tests::{append, first, start, with_orders};

@@ -10,6 +10,7 @@ use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waite
 use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
 
+use super::doubts::{self, Doubt};
 use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::store::Bootstrap;
 use super::types::{Ballot, Facts, broker_id, end_of, epoch_of, offset_of, term_of};
@@ -165,11 +166,17 @@ impl<'a> Term<'a> {
             self.quorum.within(DRAIN_TIMEOUT, committed).await;
         }
         self.on_applied();
-        // A dropped answer means "unknown", but a reply without records has certainly changed nothing.
+        let mut doubts = Vec::new();
         for pending in self.uncommitted.into_iter().chain(self.unconfirmed).chain(self.confirming) {
-            if let (false, Some((answer, _))) = (pending.has_records, pending.answer) {
-                let _ = answer.send(Err(ControllerError::NotController));
+            match pending.answer {
+                Some((answer, reply)) if pending.has_records => doubts.push(Doubt { index: pending.log_end - 1, answer, reply }),
+                // A reply without records has certainly changed nothing.
+                Some((answer, _)) => drop(answer.send(Err(ControllerError::NotController))),
+                None => {}
             }
+        }
+        if matches!(end, End::Resigned(_)) && !doubts.is_empty() {
+            doubts::settle(self.quorum, self.term, doubts);
         }
         end
     }

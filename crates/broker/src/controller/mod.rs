@@ -23,6 +23,7 @@ mod clones;
 pub(crate) mod decoy_key;
 mod describe;
 mod discovery;
+mod doubts;
 mod election;
 mod entry;
 mod founding;

@@ -177,6 +177,11 @@ impl Store {
         self.shared.state().contains(log_id)
     }
 
+    /// The term of the entry at `index`; `None` if the log does not have that entry.
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        self.shared.state().term_at(index)
+    }
+
     pub(super) fn files(&self) -> &LogReader {
         &self.shared.reader
     }
@@ -259,8 +264,11 @@ impl State {
     }
 
     fn contains(&self, log_id: LogId) -> bool {
-        let term = self.terms.range(..=log_id.index).next_back().map(|(_, term)| *term);
-        self.log.purged == Some(log_id) || self.range().contains(&log_id.index) && term == Some(term_of(&log_id))
+        self.log.purged == Some(log_id) || self.term_at(log_id.index) == Some(term_of(&log_id))
+    }
+
+    fn term_at(&self, index: u64) -> Option<u64> {
+        self.terms.range(..=index).next_back().map(|(_, term)| *term).filter(|_| self.range().contains(&index))
     }
 
     fn is_short(&self) -> bool {

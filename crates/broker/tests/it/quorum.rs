@@ -84,14 +84,18 @@ pub(crate) fn others(cluster: &TestCluster, id: i32) -> Vec<i32> {
     cluster.ids().into_iter().filter(|other| *other != id).collect()
 }
 
-/// Sets or removes a quota for the client `name` at controller `id`, and returns whether that was acknowledged.
-async fn alter(cluster: &TestCluster, id: i32, name: &str, remove: bool) -> bool {
+fn quota(name: &str, remove: bool) -> AlterClientQuotasRequest {
     let entry = EntryData {
         entity: vec![EntityData { entity_type: "client-id".to_owned(), entity_name: Some(name.to_owned()), ..Default::default() }],
         ops: vec![OpData { key: "producer_byte_rate".to_owned(), value: 1.0, remove, ..Default::default() }],
         ..Default::default()
     };
-    let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+    AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }
+}
+
+/// Sets or removes a quota for the client `name` at controller `id`, and returns whether that was acknowledged.
+async fn alter(cluster: &TestCluster, id: i32, name: &str, remove: bool) -> bool {
+    let request = quota(name, remove);
     let call = async { connect(cluster, id).await?.call(&request, 1).await.ok() };
     timeout(Duration::from_secs(5), call).await.ok().flatten().is_some_and(|response| response.entries[0].error_code == 0)
 }
@@ -205,6 +209,32 @@ fn an_isolated_leader_resigns_and_discards_what_it_could_not_commit() {
         assert_eq!(converged(&cluster, &[1, 2, 3]).await, ["after", "before"]);
         assert_eq!(wait_for_voters(&cluster, &[1, 2, 3]).await.leader_epoch, new.leader_epoch);
     });
+}
+
+#[test]
+fn a_request_to_a_leader_that_loses_its_lease_is_answered_as_the_log_has_it() {
+    let mut outcomes = std::collections::BTreeSet::new();
+    for seed in 1..=6 {
+        outcomes.insert(simulate(seed, async {
+            let mut cluster = controllers(3, &[]).await;
+            let old = wait_for_voters(&cluster, &[1, 2, 3]).await.leader_id;
+            let mut client = connect(&cluster, old).await.unwrap();
+            // With every link down, the entry survives. With only the leader cut off, the next leader replaces the entry.
+            let followers = others(&cluster, old);
+            cluster.partition(&[old]);
+            if seed % 2 == 0 {
+                cluster.block(followers[0], followers[1]);
+            }
+            let asked = tokio::spawn(async move { client.call(&quota("doubtful", false), 1).await.unwrap().entries[0].error_code });
+            cluster.os().clock.sleep(Duration::from_secs(4)).await;
+            cluster.heal();
+            let code = ErrorCode::from_i16(asked.await.unwrap()).unwrap();
+            let is_stored = !converged(&cluster, &[1, 2, 3]).await.is_empty();
+            assert_eq!(code, if is_stored { ErrorCode::None } else { ErrorCode::NotController }, "seed {seed}");
+            is_stored
+        }));
+    }
+    assert_eq!(outcomes.len(), 2, "both outcomes occur");
 }
 
 #[test]

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use milena_client::ErrorCode;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermissionType, AclResourceType, Admin};
+use milena_gateway::Certificate;
 use milena_http::server::PeerCertificate;
 use tokio::sync::Mutex;
 
 use crate::access::{Authority, Session};
-use crate::certificate::Certificate;
 use crate::failure::{Code, Result};
 
 /// A changed ACL takes effect after at most this time.

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use milena_gateway::LoginError;
 use milena_schema::ErrorKind;
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
@@ -66,6 +67,17 @@ impl From<milena_schema::Error> for Failure {
     fn from(error: milena_schema::Error) -> Self {
         let code = if error.kind() == ErrorKind::TooLarge { Code::TooLarge } else { Code::InvalidSchema };
         code.because(format_args!("Invalid schema: {error}"))
+    }
+}
+
+impl From<LoginError> for Failure {
+    fn from(error: LoginError) -> Self {
+        let code = match error {
+            LoginError::Refused(_) => Code::Unauthenticated,
+            LoginError::TooManyAttempts => Code::TooManyRequests,
+            LoginError::Unavailable(_) => Code::Store,
+        };
+        code.because(error)
     }
 }
 

@@ -11,15 +11,13 @@
 //!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
 //! - R5: a new schema never gets the GUID of another one (`rules/guids`).
 //!
-//! Reading order: `record`, `state`, `rules`, `store`, `api`, `login`, `certificate_login`, `access`, `validation`.
+//! Reading order: `record`, `state`, `rules`, `store`, `api`, `certificate_login`, `access`, `validation`.
 
 mod access;
 mod api;
-mod certificate;
 mod certificate_login;
 mod failure;
 mod health;
-mod login;
 mod metrics;
 mod parsed;
 mod record;
@@ -35,11 +33,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
+use milena_gateway::{Caller, CallerConnection, Certificate, Logins};
+use milena_security::ConfigError;
 use tokio::sync::Semaphore;
 
-use self::certificate::Certificate;
+use self::access::{Authority, Session};
 use self::certificate_login::CertificateLogins;
-use self::login::Logins;
 use self::metrics::Metrics;
 use self::parsed::{ParsedCache, Purpose};
 use self::settings::Settings;
@@ -75,7 +74,7 @@ struct App {
     parsed: ParsedCache,
     default_level: rules::Level,
     /// Without either kind of login, everyone may do everything.
-    logins: Option<Logins>,
+    logins: Option<Logins<Session>>,
     certificate_logins: Option<CertificateLogins>,
     certificate: Option<Certificate>,
     metrics: Metrics,
@@ -131,7 +130,7 @@ impl Registry {
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
         let audit = milena_admin::audit::Reporter::new(store.admin(), "registry", false);
-        let logins = settings.login.map(|login| Logins::new(login, bootstrap_servers, &settings.topic));
+        let logins = settings.login.map(|login| logins(login, bootstrap_servers, &settings.topic));
         let certificate_logins = match settings.certificate_login.zip(settings.tls.clone()) {
             Some((login, listener)) => {
                 Some(CertificateLogins::new(listener, Admin::new(settings.client)?, login.super_users, &settings.topic))
@@ -155,11 +154,25 @@ impl Registry {
         Ok((Validator::new(Arc::clone(&app)), async move {
             let watching = async {
                 if let Some(certificate) = app.certificate.clone() {
-                    certificate.watch().await;
+                    certificate.watch(log_reload).await;
                 }
             };
             tokio::join!(Box::pin(app.store.run(readers)), api::serve(socket, Arc::clone(&app)), watching);
         }))
+    }
+}
+
+fn logins(mut connection: CallerConnection, bootstrap_servers: &str, registry_topic: &str) -> Logins<Session> {
+    connection.client = connection.client.connection_only();
+    let topic = Arc::<str>::from(registry_topic);
+    let open = move |caller: Caller| Session::new(caller.identity.name().to_owned(), Authority::Cluster(caller.admin), Arc::clone(&topic));
+    Logins::new(connection, bootstrap_servers, open, |user, error| tracing::info!(?user, ?error, "registry_login_failed"))
+}
+
+fn log_reload(outcome: Result<(), ConfigError>) {
+    match outcome {
+        Ok(()) => tracing::info!("registry_certificate_reloaded"),
+        Err(error) => tracing::warn!(%error, "registry_certificate_reload_failed"),
     }
 }
 

@@ -7,11 +7,10 @@ use milena_client::ClientConfig;
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_security::sasl::{Hash, Mechanism};
-use milena_security::{Options, jaas};
+use milena_gateway::{CallerConnection, Certificate, Security};
+use milena_security::Options;
 
 use crate::StartError;
-use crate::certificate::Certificate;
 use crate::rules::Level;
 
 const AUTHENTICATION: &str = "registry.authentication";
@@ -20,28 +19,17 @@ const TOPIC: &str = "registry.topic";
 const REPLICATION_FACTOR: &str = "registry.topic.replication.factor";
 const SUPER_USERS: &str = "registry.super.users";
 const OPTIONS: [&str; 6] = ["registry.listener", AUTHENTICATION, SUPER_USERS, LEVEL, TOPIC, REPLICATION_FACTOR];
-/// These belong to the registry's own identity, and must not reach a user's client.
-const CREDENTIALS: [&str; 6] =
-    ["sasl.jaas.config", "sasl.username", "sasl.password", "sasl.mechanism", "sasl.mechanisms", jaas::FILE_OPTION];
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Settings {
     pub(crate) client: ClientConfig,
-    pub(crate) login: Option<Login>,
+    pub(crate) login: Option<CallerConnection>,
     pub(crate) certificate_login: Option<CertificateLogin>,
     pub(crate) tls: Option<Certificate>,
     pub(crate) topic: String,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) default_level: Level,
-}
-
-/// How users log in to the cluster.
-pub(crate) struct Login {
-    /// Without credentials.
-    pub(crate) client: ClientConfig,
-    /// Those with which a password is tried, in order.
-    pub(crate) mechanisms: Vec<Mechanism>,
 }
 
 pub(crate) struct CertificateLogin {
@@ -82,7 +70,7 @@ impl Settings {
         let factor =
             |text: &str| text.parse().ok().filter(|factor| *factor > 0).ok_or_else(|| invalid(REPLICATION_FACTOR, "expected 1 or more"));
         let settings = Self {
-            client: client(connection.iter())?,
+            client: connection.iter().try_fold(default_client(), |client, (name, value)| client.set(name, value))?,
             login: login(passwords, &connection)?,
             certificate_login,
             tls: tls.map_err(|error| invalid("registry.ssl.*", error))?,
@@ -100,9 +88,8 @@ impl Settings {
     }
 }
 
-fn client<'a>(mut properties: impl Iterator<Item = (&'a str, &'a str)>) -> milena_client::Result<ClientConfig> {
-    let defaults = ClientConfig::default().client_id("milena-registry").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT);
-    properties.try_fold(defaults, |client, (name, value)| client.set(name, value))
+fn default_client() -> ClientConfig {
+    ClientConfig::default().client_id("milena-registry").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT)
 }
 
 fn certificate_login(is_enabled: bool, super_users: Option<&str>, tls: &Options) -> Result<Option<CertificateLogin>, StartError> {
@@ -124,16 +111,15 @@ fn certificate_login(is_enabled: bool, super_users: Option<&str>, tls: &Options)
     }
 }
 
-fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option<Login>, StartError> {
-    let protocol = connection.get("security.protocol").unwrap_or_default().trim().to_ascii_uppercase();
-    let (has_sasl, has_certificate) = (protocol.starts_with("SASL_"), connection.iter().any(|(name, _)| name.starts_with("ssl.key")));
+fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option<CallerConnection>, StartError> {
+    let security = Security::of(connection);
     match authentication {
         Some("none") => return Ok(None),
-        Some("basic") | None if has_sasl => {}
+        Some("basic") | None if security == Security::Sasl => {}
         Some("basic") => {
             return Err(invalid(AUTHENTICATION, "basic needs a connection to the cluster with SASL, which checks the passwords"));
         }
-        None if has_certificate => {
+        None if security == Security::Certificate => {
             return Err(invalid(
                 AUTHENTICATION,
                 "without SASL, everyone would act with the registry's certificate; set it to certificate, or to none to allow that",
@@ -144,15 +130,7 @@ fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option
             return Err(invalid(AUTHENTICATION, format_args!("`{other}` is not basic, certificate, both with a comma, or none")));
         }
     }
-    let name = connection.get("sasl.mechanism").or(connection.get("sasl.mechanisms")).unwrap_or("GSSAPI").trim().to_ascii_uppercase();
-    let scram = [Mechanism::Scram(Hash::Sha512), Mechanism::Scram(Hash::Sha256)];
-    // PLAIN reveals the password to the network, so a registry that uses SCRAM does not try it.
-    let mechanisms = match name.parse() {
-        Ok(own @ (Mechanism::Plain | Mechanism::Scram(_))) => [own].into_iter().chain(scram.into_iter().filter(|it| *it != own)).collect(),
-        Ok(Mechanism::OAuthBearer) | Err(_) => scram.into_iter().chain([Mechanism::Plain]).collect(),
-    };
-    let is_own = |name: &str| CREDENTIALS.contains(&name) || name.starts_with("sasl.oauthbearer.");
-    Ok(Some(Login { client: client(connection.iter().filter(|(name, _)| !is_own(name)))?.connection_only(), mechanisms }))
+    Ok(Some(CallerConnection::new(default_client(), connection)?))
 }
 
 fn invalid(option: &str, reason: impl Display) -> StartError {

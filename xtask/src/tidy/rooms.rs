@@ -35,9 +35,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("milena-schema", &["milena-security", "milena-http", "milena-config"]),
+    ("milena-gateway", &["milena-client", "milena-security", "milena-http", "milena-config"]),
     (
         "milena-registry",
-        &["milena-schema", "milena-admin", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-config"],
+        &["milena-gateway", "milena-schema", "milena-admin", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-config"],
     ),
     ("milena-admin", &["milena-client", "milena-protocol"]),
     (

@@ -104,8 +104,8 @@ async fn authenticate(app: &App, parts: &Parts) -> Result<Option<Arc<Session>>> 
     let authorization = text(parts, header::AUTHORIZATION);
     let certificate = parts.extensions.get::<PeerCertificate>();
     match (&app.logins, &app.certificate_logins) {
-        (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => logins.authenticate(authorization).await.map(Some),
-        (Some(logins), None) => logins.authenticate(authorization).await.map(Some),
+        (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => Ok(Some(logins.authenticate(authorization).await?)),
+        (Some(logins), None) => Ok(Some(logins.authenticate(authorization).await?)),
         (_, Some(logins)) => {
             let peer = parts.extensions.get::<SocketAddr>().expect("the server adds the peer's address");
             logins.authenticate(certificate, peer.ip()).await.map(Some)

@@ -13,7 +13,7 @@ use milena_security::{ConfigError, Options, read_file};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(crate) struct Certificate {
+pub struct Certificate {
     options: Options,
     current: Arc<ArcSwap<ServerTls>>,
     files: Files,
@@ -23,46 +23,40 @@ pub(crate) struct Certificate {
 type Files = Vec<(PathBuf, Option<Vec<u8>>)>;
 
 impl Certificate {
-    pub(crate) fn load(options: Options) -> Result<Self, ConfigError> {
+    pub fn load(options: Options) -> Result<Self, ConfigError> {
         let (loaded, files) = load(&options);
         Ok(Self { options, current: Arc::new(ArcSwap::from_pointee(loaded?)), files })
     }
 
-    pub(crate) fn config(&self) -> Tls {
+    pub fn config(&self) -> Tls {
         self.current.load().config()
     }
 
     /// Applies `ssl.principal.mapping.rules` to a client's verified certificate.
-    pub(crate) fn user_of(&self, certificate: &[u8]) -> Result<String, UnmappedSubject> {
+    pub fn user_of(&self, certificate: &[u8]) -> Result<String, UnmappedSubject> {
         self.current.load().user_of_certificate(certificate)
     }
 
     /// In seconds since 1970.
-    pub(crate) fn expires_at(&self) -> i64 {
+    pub fn expires_at(&self) -> i64 {
         self.current.load().expires_at()
     }
 
-    /// Never returns. While the files are invalid, the previous configuration stays.
-    pub(crate) async fn watch(mut self) {
+    /// Never returns. While the files are invalid, the previous configuration stays. `report` gets the outcome of each reload.
+    pub async fn watch(mut self, report: fn(Result<(), ConfigError>)) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let checked = self.clone();
-            self.files = tokio::task::spawn_blocking(move || checked.reload()).await.unwrap_or(self.files);
+            self.files = tokio::task::spawn_blocking(move || checked.reload(report)).await.unwrap_or(self.files);
         }
     }
 
-    fn reload(self) -> Files {
+    fn reload(self, report: fn(Result<(), ConfigError>)) -> Files {
         if self.files.iter().all(|(path, bytes)| read_file(path).ok() == *bytes) {
             return self.files;
         }
         let (loaded, files) = load(&self.options);
-        match loaded {
-            Ok(loaded) => {
-                self.current.store(Arc::new(loaded));
-                tracing::info!("registry_certificate_reloaded");
-            }
-            Err(error) => tracing::warn!(%error, "registry_certificate_reload_failed"),
-        }
+        report(loaded.map(|loaded| self.current.store(Arc::new(loaded))));
         files
     }
 }

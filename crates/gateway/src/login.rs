@@ -1,24 +1,19 @@
-//! Logins. The cluster decides them: the registry connects with the user's password or token.
+//! Logins. The cluster decides them: the service connects with the user's password or token.
 //!
 //! Failures must not delay valid logins. So requests with the same credentials share one attempt and its outcome, a user who has
 //! logged in before does not queue behind unknown credentials, and guessing is slowed for each user name alone.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use milena_client::ErrorKind;
 use milena_client::admin::Admin;
+use milena_client::{ClientConfig, ErrorKind};
 use milena_security::sasl::Mechanism;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{sleep_until, timeout};
 
-use crate::access::{Authority, Session};
-use crate::failure::{Code, Failure, Result};
-use crate::lock;
-use crate::settings::Login;
+use crate::{CallerConnection, Credentials, Identity};
 
 /// A changed password or ACL takes effect after at most this time.
 const SESSION_LIFETIME: Duration = Duration::from_secs(30);
@@ -34,11 +29,37 @@ const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 const GUESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_GUESS_WAIT: Duration = Duration::from_secs(3);
 
-pub(crate) struct Logins {
-    login: Login,
-    registry_topic: Arc<str>,
+type Result<T> = std::result::Result<T, LoginError>;
+
+/// Why a caller is not logged in.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum LoginError {
+    #[error("{0}")]
+    Refused(&'static str),
+    #[error("Too many login attempts; try again in a moment")]
+    TooManyAttempts,
+    #[error("The cluster cannot check the login: {0}")]
+    Unavailable(milena_client::Error),
+}
+
+/// A caller whose credentials the cluster has accepted.
+#[non_exhaustive]
+pub struct Caller {
+    pub credentials: Credentials,
+    pub identity: Identity,
+    /// Logs in with the credentials.
+    pub client: ClientConfig,
+    /// Has logged in with them.
+    pub admin: Admin,
+}
+
+/// The logins of one service, which keeps a session of the type `S` for each.
+pub struct Logins<S> {
+    connection: CallerConnection,
+    open: Box<dyn Fn(Caller) -> S + Send + Sync>,
+    report_failure: fn(user: &str, error: &str),
     /// The keys are hashed with a random seed before they are compared.
-    attempts: Mutex<HashMap<Credentials, Arc<Attempt>>>,
+    attempts: Mutex<HashMap<Credentials, Arc<Attempt<S>>>>,
     /// The mechanism with which credentials last worked.
     proven: Mutex<HashMap<Credentials, Mechanism>>,
     /// By user name.
@@ -47,20 +68,22 @@ pub(crate) struct Logins {
     first_logins: Semaphore,
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
-enum Credentials {
-    Password { user: String, password: String },
-    Token(String),
-}
-
 /// The outcome, and when the cluster gave it.
-type Attempt = OnceCell<(Result<Arc<Session>>, Instant)>;
+type Attempt<S> = OnceCell<(Result<Arc<S>>, Instant)>;
 
-impl Logins {
-    pub(crate) fn new(login: Login, bootstrap_servers: &str, registry_topic: &str) -> Self {
+impl<S> Logins<S> {
+    /// `open` makes the session after each successful login. `report_failure` logs credentials that the cluster has refused.
+    pub fn new(
+        mut connection: CallerConnection,
+        bootstrap_servers: &str,
+        open: impl Fn(Caller) -> S + Send + Sync + 'static,
+        report_failure: fn(user: &str, error: &str),
+    ) -> Self {
+        connection.client = connection.client.bootstrap_servers(bootstrap_servers);
         Self {
-            login: Login { client: login.client.bootstrap_servers(bootstrap_servers), ..login },
-            registry_topic: registry_topic.into(),
+            connection,
+            open: Box::new(open),
+            report_failure,
             attempts: Mutex::default(),
             proven: Mutex::default(),
             next_guesses: Mutex::default(),
@@ -70,59 +93,63 @@ impl Logins {
     }
 
     /// `authorization` is the value of that header.
-    pub(crate) async fn authenticate(&self, authorization: Option<&str>) -> Result<Arc<Session>> {
+    pub async fn authenticate(&self, authorization: Option<&str>) -> Result<Arc<S>> {
         let missing = "Send the user name and password of a cluster user with HTTP basic authentication, or a bearer token";
-        let credentials = authorization.and_then(Credentials::parse).ok_or_else(|| Code::Unauthenticated.because(missing))?;
+        let credentials = authorization.and_then(Credentials::parse).ok_or(LoginError::Refused(missing))?;
         let attempt = self.attempt(&credentials);
         attempt.get_or_init(async || (self.log_in(&credentials).await, Instant::now())).await.0.clone()
     }
 
     /// The attempt that is in progress or still valid, or else a new one.
-    fn attempt(&self, credentials: &Credentials) -> Arc<Attempt> {
-        let is_current = |attempt: &Arc<Attempt>| match attempt.get() {
+    fn attempt(&self, credentials: &Credentials) -> Arc<Attempt<S>> {
+        let is_current = |attempt: &Arc<Attempt<S>>| match attempt.get() {
             None => Arc::strong_count(attempt) > 1,
             Some((Ok(_), at)) => at.elapsed() < SESSION_LIFETIME,
-            Some((Err(failure), at)) => failure.code == Code::Unauthenticated && at.elapsed() < REFUSAL_LIFETIME,
+            Some((Err(failure), at)) => matches!(failure, LoginError::Refused(_)) && at.elapsed() < REFUSAL_LIFETIME,
         };
         let mut attempts = lock(&self.attempts);
         if let Some(attempt) = attempts.get(credentials).filter(|attempt| is_current(attempt)) {
             return Arc::clone(attempt);
         }
         attempts.retain(|_, attempt| is_current(attempt));
-        let (attempt, sessions) = (Arc::<Attempt>::default(), attempts.values().filter(|it| matches!(it.get(), Some((Ok(_), _)))).count());
+        let attempt = Arc::<Attempt<S>>::default();
+        let sessions = attempts.values().filter(|it| matches!(it.get(), Some((Ok(_), _)))).count();
         if sessions < MAX_SESSIONS && attempts.len() < MAX_SESSIONS + MAX_REMEMBERED {
             attempts.insert(credentials.clone(), Arc::clone(&attempt));
         }
         attempt
     }
 
-    async fn log_in(&self, credentials: &Credentials) -> Result<Arc<Session>> {
-        let (user, proven) = (credentials.user(), lock(&self.proven).get(credentials).copied());
+    async fn log_in(&self, credentials: &Credentials) -> Result<Arc<S>> {
+        let identity = credentials.identity();
+        let proven = lock(&self.proven).get(credentials).copied();
         let mechanisms = match (credentials, proven) {
             (_, Some(mechanism)) => vec![mechanism],
             (Credentials::Token(_), None) => vec![Mechanism::OAuthBearer],
             (Credentials::Password { .. }, None) => {
-                sleep_until(self.next_guess(&user)?.into()).await;
-                self.login.mechanisms.clone()
+                sleep_until(self.next_guess(identity.name())?.into()).await;
+                self.connection.mechanisms.clone()
             }
         };
         let slots = if proven.is_some() { &self.renewals } else { &self.first_logins };
-        let _permit = timeout(LOGIN_QUEUE_TIMEOUT, slots.acquire()).await.map_err(|_| too_many_attempts())?;
+        let _permit = timeout(LOGIN_QUEUE_TIMEOUT, slots.acquire()).await.map_err(|_| LoginError::TooManyAttempts)?;
         let mut first_error = None;
         for mechanism in mechanisms {
-            let admin = self.admin(credentials, mechanism).map_err(|_| Code::Unauthenticated.because("The credentials are malformed"))?;
+            let malformed = |_| LoginError::Refused("The credentials are malformed");
+            let client = self.client(credentials, mechanism).map_err(malformed)?;
+            let admin = Admin::new(client.clone()).map_err(malformed)?;
             match admin.describe_cluster().await {
                 Ok(_) => {
                     self.remember(credentials, mechanism);
-                    return Ok(Arc::new(Session::new(user, Authority::Cluster(admin), Arc::clone(&self.registry_topic))));
+                    return Ok(Arc::new((self.open)(Caller { credentials: credentials.clone(), identity, client, admin })));
                 }
                 Err(error) if error.kind() == ErrorKind::Authentication => first_error = first_error.or(Some(error.to_string())),
-                Err(error) => return Err(Code::Store.because(format_args!("The cluster cannot check the login: {error}"))),
+                Err(error) => return Err(LoginError::Unavailable(error)),
             }
         }
         lock(&self.proven).remove(credentials);
-        tracing::info!(?user, error = ?first_error.unwrap_or_default(), "registry_login_failed");
-        Err(Code::Unauthenticated.because(match credentials {
+        (self.report_failure)(identity.name(), &first_error.unwrap_or_default());
+        Err(LoginError::Refused(match credentials {
             Credentials::Password { .. } => "The user name or password is wrong",
             Credentials::Token(_) => "The cluster refused the token, or its listener lacks OAUTHBEARER",
         }))
@@ -134,7 +161,7 @@ impl Logins {
         next_guesses.retain(|_, at| *at > now);
         let at = next_guesses.get(user).copied().unwrap_or(now);
         if at > now + MAX_GUESS_WAIT {
-            return Err(too_many_attempts());
+            return Err(LoginError::TooManyAttempts);
         }
         next_guesses.insert(user.to_owned(), at + GUESS_INTERVAL);
         Ok(at)
@@ -149,43 +176,19 @@ impl Logins {
     }
 
     /// Uses a JAAS entry, because `sasl.password` would be trimmed.
-    fn admin(&self, credentials: &Credentials, mechanism: Mechanism) -> milena_client::Result<Admin> {
+    fn client(&self, credentials: &Credentials, mechanism: Mechanism) -> milena_client::Result<ClientConfig> {
         let options = match credentials {
             Credentials::Password { user, password } => format!("username={} password={}", quoted(user), quoted(password)),
             Credentials::Token(token) => format!("accessToken={}", quoted(token)),
         };
         let entry = format!("{} required {options};", mechanism.login_module());
-        Admin::new(self.login.client.clone().set("sasl.mechanism", mechanism.name())?.set("sasl.jaas.config", entry)?)
+        self.connection.client.clone().set("sasl.mechanism", mechanism.name())?.set("sasl.jaas.config", entry)
     }
 }
 
-impl Credentials {
-    fn parse(authorization: &str) -> Option<Self> {
-        let (scheme, text) = authorization.split_once(' ')?;
-        if scheme.eq_ignore_ascii_case("bearer") {
-            // Without a token, the client would fetch the registry's own.
-            return Some(text.trim()).filter(|token| !token.is_empty()).map(|token| Self::Token(token.to_owned()));
-        }
-        let decoded = String::from_utf8(BASE64_STANDARD.decode(text.trim()).ok()?).ok()?;
-        let (user, password) = decoded.split_once(':').filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-        Some(Self::Password { user: user.to_owned(), password: password.to_owned() })
-    }
-
-    /// For messages only. The cluster derives the principal itself.
-    fn user(&self) -> String {
-        let subject = |token: &str| {
-            let claims: serde_json::Value = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
-            Some(claims["sub"].as_str()?.to_owned())
-        };
-        match self {
-            Self::Password { user, .. } => user.clone(),
-            Self::Token(token) => subject(token).unwrap_or_else(|| "with this token".to_owned()),
-        }
-    }
-}
-
-fn too_many_attempts() -> Failure {
-    Code::TooManyRequests.because("Too many login attempts; try again in a moment")
+/// The guarded values are caches, which stay usable after a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn quoted(text: &str) -> String {

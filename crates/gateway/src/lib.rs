@@ -1,0 +1,14 @@
+//! What the HTTP services in front of a cluster share: the schema registry and the HTTP proxy.
+//!
+//! The cluster decides each login ([`Logins`]), and the listener's certificate follows its files ([`Certificate`]). This crate does not
+//! log. Each service passes a function that logs under its own event names.
+
+mod certificate;
+mod connection;
+mod credentials;
+mod login;
+
+pub use self::certificate::Certificate;
+pub use self::connection::{CallerConnection, Security};
+pub use self::credentials::{Credentials, Identity};
+pub use self::login::{Caller, LoginError, Logins};

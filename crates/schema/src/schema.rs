@@ -215,6 +215,21 @@ impl Schema {
         self.decode_in(JsonStyle::Numeric, payload, indexes)
     }
 
+    /// As [`Schema::decode_json`], with the JSON encoding of Avro's specification. For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    pub fn decode_standard_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
+        self.decode_in(JsonStyle::Standard, payload, indexes)
+    }
+
+    /// The inverse of [`Schema::decode_standard_json`]. For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    pub fn encode_standard_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
+        match &self.0 {
+            Parsed::Avro(avro) => avro.encode_standard_json(&Json::parse_data(text.as_bytes())?),
+            Parsed::Protobuf(_) | Parsed::Json(_) => self.encode_json(text, indexes),
+        }
+    }
+
     pub(crate) fn decode_in(&self, style: JsonStyle, payload: &[u8], indexes: &[usize]) -> Result<String> {
         match &self.0 {
             Parsed::Avro(avro) => Ok(avro.to_json(avro.root(), &avro.decode(payload)?, style)?.to_string()),

@@ -28,11 +28,19 @@ struct Reader<'a> {
     steps: usize,
     /// Whether records keep the values of their fields. A few nested defaults expand to millions, which a check does not need.
     keeps_fields: bool,
+    /// Whether Avro's JSON encoding wins where a text has two readings: a union's wrapper, and a decimal's bytes.
+    prefers_standard: bool,
 }
 
 impl Avro {
     pub(crate) fn encode_json(&self, json: &Json) -> Result<Vec<u8>> {
         let (datum, mut out) = (Reader::new(self).value(self.root, json, Dialect::Record, 0)?, Vec::new());
+        self.encode(&datum, &mut out).map(|()| out)
+    }
+
+    pub(crate) fn encode_standard_json(&self, json: &Json) -> Result<Vec<u8>> {
+        let datum = Reader { prefers_standard: true, ..Reader::new(self) }.value(self.root, json, Dialect::Record, 0)?;
+        let mut out = Vec::new();
         self.encode(&datum, &mut out).map(|()| out)
     }
 
@@ -63,7 +71,7 @@ impl Avro {
 
 impl<'a> Reader<'a> {
     fn new(avro: &'a Avro) -> Self {
-        Self { avro, steps: 0, keeps_fields: true }
+        Self { avro, steps: 0, keeps_fields: true, prefers_standard: false }
     }
 
     fn value(&mut self, id: Id, json: &Json, dialect: Dialect, depth: usize) -> Result<Datum> {
@@ -85,6 +93,10 @@ impl<'a> Reader<'a> {
                     Ok((key.clone(), self.value(*values, json, dialect, depth + 1).map_err(|error| error.within(key))?))
                 };
                 members.iter().map(read).collect::<Result<_>>().map(Datum::Map)
+            }
+            (Kind::Bytes | Kind::Fixed { .. }, Json::String(_)) if self.prefers_standard && dialect == Dialect::Record => {
+                let fits = |bytes: &Vec<u8>| !matches!(node.kind, Kind::Fixed { size, .. } if size != bytes.len());
+                bytes(json).filter(fits).map(Datum::Bytes).ok_or_else(|| mismatch(&expectation(node), json))
             }
             _ => scalar(node, json, dialect).ok_or_else(|| mismatch(&expectation(node), json)),
         }
@@ -108,7 +120,7 @@ impl<'a> Reader<'a> {
         };
         let bare = (0..3).flat_map(|rank| (0..branches.len()).filter(move |index| rounds(index) == rank)).map(|index| (index, json));
         // A nullable value is decoded without a wrapper, so that form must win where both fit.
-        let (first, last) = if avro.is_plain_union(branches) { (None, wrapped) } else { (wrapped, None) };
+        let (first, last) = if avro.is_plain_union(branches) && !self.prefers_standard { (None, wrapped) } else { (wrapped, None) };
         let as_variant = match json.members() {
             [(name, inner)] if dialect == Dialect::Record && wrapped.is_none() => {
                 let mut named = (0..branches.len()).filter(|index| avro.node(branches[*index]).kind.is_called(name));

@@ -20,6 +20,8 @@ pub(crate) enum JsonStyle {
     Numeric,
     /// For serde. Bytes are arrays of numbers, and no union wraps its value.
     Serde,
+    /// The JSON encoding of Avro's specification. Every union wraps a value that is not null, and a decimal is its bytes.
+    Standard,
 }
 
 struct Writer<'a> {
@@ -65,7 +67,8 @@ impl Writer<'_> {
                 Json::Object(members.collect::<Result<_>>()?)
             }
             (Kind::Union(branches), Datum::Union(index, datum)) => match self.value(branches[*index], datum)? {
-                json if json == Json::Null || self.style == JsonStyle::Serde || self.avro.is_plain_union(branches) => json,
+                json if json == Json::Null || self.style == JsonStyle::Serde => json,
+                json if self.style != JsonStyle::Standard && self.avro.is_plain_union(branches) => json,
                 json => Json::Object(vec![(self.name(self.avro.node(branches[*index]).kind.branch_name())?, json)]),
             },
             (kind, _) => return Err(Error::data(format_args!("the value is not a {}", kind.branch_name()))),
@@ -87,7 +90,7 @@ impl Writer<'_> {
     }
 
     fn bytes(&mut self, node: &Node, bytes: &[u8]) -> Result<Json> {
-        Ok(match node.decimal() {
+        Ok(match node.decimal().filter(|_| self.style != JsonStyle::Standard) {
             Some((precision, _)) if bytes.len() > precision.max(64) => return Err(Error::data("the decimal exceeds its precision")),
             Some((_, scale)) => {
                 self.charge(scale)?;

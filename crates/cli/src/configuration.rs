@@ -59,7 +59,7 @@ fn is_for_another_reader(variable: &str) -> bool {
 }
 
 /// The client properties in `file`, with placeholders resolved and JVM flags applied, and the values that providers supplied.
-#[cfg(any(feature = "console", feature = "registry"))]
+#[cfg(any(feature = "console", feature = "http-proxy", feature = "registry"))]
 pub(crate) fn read_client_file(file: Option<&Path>) -> anyhow::Result<(std::collections::BTreeMap<String, String>, Secrets)> {
     use milena_config::properties::Properties;
     use milena_config::providers;

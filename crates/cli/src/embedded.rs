@@ -1,6 +1,9 @@
-//! How the console and the schema registry inside a broker's process reach that broker.
+//! How the console, the schema registry and the HTTP proxy inside a broker's process reach that broker.
 
-#![cfg_attr(not(all(feature = "console", feature = "registry")), allow(dead_code, reason = "each feature uses a part"))]
+#![cfg_attr(
+    not(all(feature = "console", feature = "http-proxy", feature = "registry")),
+    allow(dead_code, reason = "each feature uses a part")
+)]
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -38,6 +41,23 @@ pub(crate) fn properties_for(config: &BrokerConfig) -> anyhow::Result<Properties
         }
     }
     Ok(properties)
+}
+
+/// As [`properties_for`], with only the first of the listener's SASL mechanisms.
+pub(crate) fn service_properties_for(config: &BrokerConfig) -> anyhow::Result<Properties> {
+    let mut properties = properties_for(config)?;
+    if let Some(first) = properties.get("sasl.mechanism").and_then(|enabled| enabled.split(',').next()).map(str::to_owned) {
+        properties.set("sasl.mechanism", first);
+    }
+    Ok(properties)
+}
+
+/// Fails unless the value of `option` has the form of a listener's address.
+pub(crate) fn check_listener(option: &str, properties: &Properties) -> anyhow::Result<()> {
+    let listen = properties.get(option).unwrap_or_default();
+    let is_valid = listen.rsplit_once(':').is_some_and(|(host, port)| port.parse::<u16>().is_ok() && !host.contains('/'));
+    anyhow::ensure!(is_valid, "{option}={listen}: expected HOST:PORT");
+    Ok(())
 }
 
 /// The address at which a broker's own console or registry reaches it. `bound` has the addresses of the broker listeners.

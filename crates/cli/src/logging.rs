@@ -31,7 +31,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    #[cfg(any(feature = "connect", feature = "console", feature = "registry"))]
+    #[cfg(any(feature = "connect", feature = "console", feature = "http-proxy", feature = "registry"))]
     pub(crate) fn start(&self) -> anyhow::Result<Reload> {
         start_with_format(self.log_format == "json", EnvFilter::new(&self.log_level))
     }

@@ -20,6 +20,7 @@ mod console;
 mod deployment;
 mod dev;
 mod embedded;
+mod http_proxy;
 mod journal;
 mod log_queue;
 mod logging;
@@ -56,6 +57,7 @@ enum Command {
     Cluster(cluster::Arguments),
     Console(console::Arguments),
     Registry(registry::Arguments),
+    HttpProxy(http_proxy::Arguments),
     ConnectStandalone(connect::Standalone),
     ConnectDistributed(connect::Distributed),
     ConnectMirrorMaker(connect::Mirror),
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
         Command::Registry(arguments) => registry::run(&arguments),
+        Command::HttpProxy(arguments) => http_proxy::run(&arguments),
         Command::ConnectStandalone(arguments) => connect::standalone(&arguments),
         Command::ConnectDistributed(arguments) => connect::distributed(&arguments),
         Command::ConnectMirrorMaker(arguments) => connect::mirror(&arguments),
@@ -101,7 +104,7 @@ fn main() -> ExitCode {
 }
 
 /// The error of a command or flag that this build omits.
-#[cfg(not(all(feature = "console", feature = "iceberg", feature = "mirror", feature = "registry")))]
+#[cfg(not(all(feature = "console", feature = "http-proxy", feature = "iceberg", feature = "mirror", feature = "registry")))]
 fn missing_feature(feature: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "this build lacks the Cargo feature `{feature}`; build milena with `--features {feature}`, or with its default features"

@@ -29,7 +29,7 @@ use crate::log_queue::QUEUE;
 use crate::logging::Reload;
 use crate::startup_topics::StartupTopics;
 use crate::systemd::{self, misconfigured};
-use crate::{configuration, console, embedded, registry};
+use crate::{configuration, console, embedded, http_proxy, registry};
 
 /// Start a broker.
 ///
@@ -61,6 +61,9 @@ pub(crate) struct Arguments {
     /// Also serve the schema registry: on registry.listener, by default on 127.0.0.1:8081, or on port 8081 of the container.
     #[arg(long)]
     registry: bool,
+    /// Also serve the HTTP proxy: on http.proxy.listener, by default on 127.0.0.1:8082, or on port 8082 of the container.
+    #[arg(long)]
+    http_proxy: bool,
     /// Create the missing topics of this TOML or JSON file; see `milena apply --help`.
     #[arg(long, value_name = "FILE")]
     topics: Option<PathBuf>,
@@ -72,6 +75,7 @@ pub(crate) struct Arguments {
 struct Extras<'a> {
     console: Option<console::Pending>,
     registry: Option<registry::Pending>,
+    http_proxy: Option<http_proxy::Pending>,
     topics: StartupTopics,
     disposable: &'a Disposable,
 }
@@ -104,9 +108,11 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         risks.iter().for_each(|risk| eprintln!("milena: {risk}"));
         return check(arguments, &config, &console_options, &warnings, &notices).map_err(|error| deployment::explain(error, &config));
     }
-    // A taken port may become free, so only the options of the registry and the console count as a configuration error.
+    // A taken port may become free, so only the options of the embedded services count as a configuration error.
     registry::check(&config).map_err(misconfigured)?;
+    http_proxy::check(&config).map_err(misconfigured)?;
     let registry = registry::bind(&config)?;
+    let http_proxy = http_proxy::bind(&config, local_url(registry.as_ref()))?;
     let is_invalid = || arguments.console.check(|| console_defaults(&config, None, &console_options)).is_err();
     let flags = if is_published(&config) { arguments.console.exposed() } else { arguments.console.clone() };
     let console = flags.bind(|| console_defaults(&config, registry.as_ref(), &console_options));
@@ -137,7 +143,8 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
             runtime.block_on(server::check(&config, &Os::real())).map_err(failed_check)?;
             crate::storage::format_standalone(&config, &credentials)?;
         }
-        runtime.block_on(serve(config.clone(), logging, Extras { console, registry, topics, disposable: &arguments.disposable }))
+        let extras = Extras { console, registry, http_proxy, topics, disposable: &arguments.disposable };
+        runtime.block_on(serve(config.clone(), logging, extras))
     };
     let done = start().map_err(|error| deployment::explain(error, &config));
     runtime.shutdown_timeout(config.shutdown_timeout);
@@ -150,16 +157,20 @@ fn is_published(config: &BrokerConfig) -> bool {
 }
 
 /// A registry with TLS is left out, because its certificate is unlikely to name the loopback address.
+fn local_url(registry: Option<&registry::Pending>) -> Option<String> {
+    registry.map(registry::Pending::url).filter(|url| url.starts_with("http:"))
+}
+
 fn console_defaults(config: &BrokerConfig, registry: Option<&registry::Pending>, options: &Properties) -> anyhow::Result<Properties> {
     let mut properties = embedded::properties_for(config)?;
-    if let Some(url) = registry.map(registry::Pending::url).filter(|url| url.starts_with("http:")) {
+    if let Some(url) = local_url(registry) {
         properties.set("console.registry.url", url);
     }
     options.iter().for_each(|(name, value)| properties.set(name, value));
     Ok(properties)
 }
 
-/// Loads the options, and adds those that `--port` and `--registry` stand for.
+/// Loads the options, and adds those that `--port`, `--registry` and `--http-proxy` stand for.
 fn configure(arguments: &Arguments) -> anyhow::Result<(Merged, Vec<Notice>)> {
     let mut environment: Vec<_> = process::environment().collect();
     let found = || image::find_file().inspect(|file| image::prefer_variables(file, &mut environment));
@@ -172,9 +183,14 @@ fn configure(arguments: &Arguments) -> anyhow::Result<(Merged, Vec<Notice>)> {
         let bytes = file.as_ref().and_then(|file| Disk::Real.read(file).ok());
         added = options_for_port(config, port, &Input::new(bytes.as_deref(), &arguments.overrides, &environment))?;
     }
+    let host = if is_published(config) { "" } else { "127.0.0.1" };
     if arguments.registry && !milena_config::registry::is_enabled(&config.settings) {
         anyhow::ensure!(embedded::is_broker(config), "--registry needs a broker listener, and this node is only a controller");
-        added.push(format!("registry.listener={}:8081", if is_published(config) { "" } else { "127.0.0.1" }));
+        added.push(format!("registry.listener={host}:8081"));
+    }
+    if arguments.http_proxy && !milena_config::http_proxy::is_enabled(&config.settings) {
+        anyhow::ensure!(embedded::is_broker(config), "--http-proxy needs a broker listener, and this node is only a controller");
+        added.push(format!("http.proxy.listener={host}:{}", http_proxy::DEFAULT_PORT));
     }
     if added.is_empty() { Ok(loaded) } else { load(&[&arguments.overrides[..], &added].concat()) }
 }
@@ -231,6 +247,7 @@ fn check(
     let checked = || {
         arguments.console.check(|| console_defaults(config, None, console_options))?;
         registry::check(config)?;
+        http_proxy::check(config)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
         runtime.block_on(server::check(config, &os)).context("cannot start")?;
         anyhow::Ok(adoption::preview(&os, config).transpose()?)
@@ -296,7 +313,7 @@ fn workers(config: &BrokerConfig) -> usize {
 }
 
 async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> anyhow::Result<()> {
-    let Extras { console, registry, topics, disposable } = extras;
+    let Extras { console, registry, http_proxy, topics, disposable } = extras;
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     let phase = healthcheck::serve();
     // Without a handler, SIGHUP ends the process, and systemd takes that for a clean exit. A paused node of `milena dev` gets it when
@@ -314,6 +331,7 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     server.broker().loggers.connect(logging);
     let registry = registry.and_then(|registry| start_registry(registry, &config, &server));
     let console = console.and_then(|console| start_console(console, &config, &server));
+    let http_proxy = http_proxy.and_then(|proxy| start_http_proxy(proxy, &config, &server));
     if disposable.is_enabled() {
         Box::pin(disposable.report_ready(&config, &server, &topics)).await?;
     }
@@ -323,8 +341,11 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     // Testcontainers and scripts for Kafka wait for one of these phrases.
     let as_in_kafka = format!("Transitioning from RECOVERY to RUNNING. Kafka Server started. [KafkaServer id={}] started", config.node_id);
     tracing::info!(as_in_kafka, "server_ready");
-    let has_reader = config.settings.get(LOG_FORMAT) != "json" && (deployment::is_image() || console.is_some() || registry.is_some());
-    let addresses = (has_reader && !disposable.is_enabled()).then(|| where_to_connect(&config, &server, console, registry));
+    let proxy_url = http_proxy.as_ref().map(|proxy| proxy.url().to_owned());
+    let services = [("Console:", console), ("Schema registry:", registry), ("HTTP proxy:", proxy_url)];
+    let has_services = services.iter().any(|(_, url)| url.is_some());
+    let has_reader = config.settings.get(LOG_FORMAT) != "json" && (deployment::is_image() || has_services);
+    let addresses = (has_reader && !disposable.is_enabled()).then(|| where_to_connect(&config, &server, services));
     // A test may end within a second.
     tokio::spawn(settle(if disposable.is_enabled() { Duration::ZERO } else { SETTLED }, addresses));
     let failure = tokio::select! {
@@ -342,6 +363,10 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     end_after(patience, 1, move || tell_given_up(patience)).context("cannot start a thread")?;
     // On a thread of its own, because every other one may wait for a disk.
     drop(run_apart("second-signal", &Clock::Real, end_at_once(signals)).context("cannot start a thread")?);
+    // The proxy's consumers leave their groups while the broker still answers.
+    if let Some(proxy) = http_proxy.filter(|_| !failed) {
+        proxy.stop().await;
+    }
     let stopped = server.shutdown(deadline).await;
     match (failure, stopped) {
         (Some(why), _) => bail!("stopped: {why}"),
@@ -387,8 +412,14 @@ fn start_registry(registry: registry::Pending, config: &BrokerConfig, server: &S
     Some(url)
 }
 
-/// One line for each service of the node.
-fn where_to_connect(config: &BrokerConfig, server: &Server, console: Option<String>, registry: Option<String>) -> String {
+/// After a failure, the broker keeps running.
+fn start_http_proxy(proxy: http_proxy::Pending, config: &BrokerConfig, server: &Server) -> Option<http_proxy::Running> {
+    let started = proxy.start(&embedded::bootstrap_for(config, server.addresses()).unwrap_or_default());
+    started.inspect_err(|error| tracing::error!(error = format!("{error:#}"), "http_proxy_start_failed")).ok()
+}
+
+/// One line for each service of the node. `services` has titles and URLs.
+fn where_to_connect(config: &BrokerConfig, server: &Server, services: [(&str, Option<String>); 3]) -> String {
     let listeners = config.listeners.iter().filter(|listener| !listener.controller).zip(server.addresses());
     let addresses: Vec<String> = listeners
         .map(|(listener, bound)| match listener.advertised.clone().filter(|advertised| !advertised.host.is_empty()) {
@@ -399,7 +430,7 @@ fn where_to_connect(config: &BrokerConfig, server: &Server, console: Option<Stri
         .collect();
     let line = |title: &str, address: Option<String>| address.map(|address| format!("{title:<17}{address}\n")).unwrap_or_default();
     let kafka = (!addresses.is_empty()).then(|| addresses.join(", "));
-    [line("Kafka clients:", kafka), line("Console:", console), line("Schema registry:", registry)].concat()
+    line("Kafka clients:", kafka) + &services.map(|(title, url)| line(title, url)).concat()
 }
 
 /// Ends the process soon after the next signal. A start has nothing to close, and what it recovers it may read for minutes: to end it is as safe as a kill. One

@@ -1,5 +1,5 @@
-//! `--profile` and `-X` of the commands that serve: `console` and `registry`. A service ignores the selected profile and the environment,
-//! so that what it serves does not change with a user's shell.
+//! `--profile` and `-X` of the commands that serve: `console`, `registry` and `http-proxy`. A service ignores the selected profile and the
+//! environment, so that what it serves does not change with a user's shell.
 
 use std::collections::BTreeMap;
 

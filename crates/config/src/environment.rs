@@ -44,6 +44,7 @@ pub(crate) fn is_option(name: &str) -> bool {
         || dynamic::listener_rest(name).is_some_and(|option| option.ends_with(security::JAAS_FILE))
         || security::is_known(name)
         || crate::registry::has_prefix(name)
+        || crate::http_proxy::has_prefix(name)
         || security::is_default_trust_store(name)
         || providers::is_declaration(name)
         || [SUPER_USERS, ALLOW_EVERYONE].contains(&name)

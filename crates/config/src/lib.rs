@@ -26,6 +26,7 @@ mod encoding;
 mod environment;
 pub mod group;
 pub mod group_config;
+pub mod http_proxy;
 pub mod jvm;
 pub mod listener;
 pub mod listener_limits;

@@ -47,11 +47,14 @@ impl CallerConnection {
         let scram = [Mechanism::Scram(Hash::Sha512), Mechanism::Scram(Hash::Sha256)];
         // PLAIN reveals the password to the network, so a service that uses SCRAM does not try it.
         let mechanisms = match name.parse() {
-            Ok(own @ (Mechanism::Plain | Mechanism::Scram(_))) => [own].into_iter().chain(scram.into_iter().filter(|it| *it != own)).collect(),
+            Ok(own @ (Mechanism::Plain | Mechanism::Scram(_))) => {
+                [own].into_iter().chain(scram.into_iter().filter(|it| *it != own)).collect()
+            }
             Ok(Mechanism::OAuthBearer) | Err(_) => scram.into_iter().chain([Mechanism::Plain]).collect(),
         };
         let is_own = |name: &str| CREDENTIALS.contains(&name) || name.starts_with("sasl.oauthbearer.");
-        let client = connection.iter().filter(|(name, _)| !is_own(name)).try_fold(defaults, |client, (name, value)| client.set(name, value))?;
+        let client =
+            connection.iter().filter(|(name, _)| !is_own(name)).try_fold(defaults, |client, (name, value)| client.set(name, value))?;
         Ok(Self { client, mechanisms })
     }
 }

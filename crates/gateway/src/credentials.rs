@@ -14,7 +14,10 @@ pub enum Credentials {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Identity {
     User(String),
-    Subject { issuer: String, subject: String },
+    Subject {
+        issuer: String,
+        subject: String,
+    },
     /// A token that names no subject.
     Token(String),
 }

@@ -38,8 +38,18 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-gateway", &["milena-client", "milena-security", "milena-http", "milena-config"]),
     (
         "milena-registry",
-        &["milena-gateway", "milena-schema", "milena-admin", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-config"],
+        &[
+            "milena-gateway",
+            "milena-schema",
+            "milena-admin",
+            "milena-client",
+            "milena-security",
+            "milena-http",
+            "milena-protocol",
+            "milena-config",
+        ],
     ),
+    ("milena-http-proxy", &["milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"]),
     ("milena-admin", &["milena-client", "milena-protocol"]),
     (
         "milena-tools",
@@ -111,6 +121,7 @@ const EVERYTHING: &[&str] = &[
     "milena-connect",
     "milena-console",
     "milena-registry",
+    "milena-http-proxy",
     "milena-testkit",
 ];
 

@@ -11,7 +11,7 @@ const CONNECT_PORT: u16 = 8083;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Registries {
-    /// Also serve a schema registry from every node, by default on ports from 8081, except Connect's 8083.
+    /// Also serve a schema registry from every node, by default on ports from 8081, except Connect's 8083 and the port of --http-proxy.
     #[arg(long)]
     registry: bool,
     /// The registry's port on node 1. The other nodes follow it; 0 selects free ports. Implies --registry.
@@ -20,12 +20,13 @@ pub(super) struct Registries {
 }
 
 impl Registries {
-    /// An address for each of `nodes`, or none if no flag asks for them.
-    pub(super) fn addresses(&self, os: &Os, nodes: usize) -> anyhow::Result<Vec<SocketAddr>> {
+    /// An address for each of `nodes`, or none if no flag asks for them. The default ports leave out `http_proxy_port`.
+    pub(super) fn addresses(&self, os: &Os, nodes: usize, http_proxy_port: Option<u16>) -> anyhow::Result<Vec<SocketAddr>> {
         let Some(first) = self.registry_port.or(self.registry.then_some(DEFAULT_PORT)) else { return Ok(Vec::new()) };
-        let bind = |index: u16| {
-            let skipped = u16::from(self.registry_port.is_none() && index >= CONNECT_PORT - DEFAULT_PORT);
-            let port = if first == 0 { 0 } else { first.checked_add(index + skipped).context("--registry-port is too high")? };
+        let is_kept_free = |port: u16| self.registry_port.is_none() && (port == CONNECT_PORT || Some(port) == http_proxy_port);
+        let bind = |index: usize| {
+            let mut ports = (first..=u16::MAX).filter(|port| !is_kept_free(*port));
+            let port = if first == 0 { 0 } else { ports.nth(index).context("--registry-port is too high")? };
             let bound = os.net.bind((Ipv4Addr::LOCALHOST, port).into(), ListenOptions::default());
             bound.with_context(|| format!("the schema registry cannot use port {port}; choose others with --registry-port"))
         };

@@ -16,7 +16,7 @@ use milena_tools::StopSignals;
 use super::local::{LocalCluster, PROPERTIES_FILE, Shape};
 use super::registries::Registries;
 use super::{count, detach, down, join};
-use crate::console;
+use crate::{console, http_proxy};
 
 const NODES_MAX: i64 = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,6 +56,12 @@ pub(super) struct Arguments {
     console: console::Embedded,
     #[command(flatten)]
     registries: Registries,
+    /// Also serve the HTTP proxy, by default on 127.0.0.1:8082.
+    #[arg(long)]
+    http_proxy: bool,
+    /// The HTTP proxy's port; 0 selects a free one. Implies --http-proxy.
+    #[arg(long, value_name = "PORT")]
+    http_proxy_port: Option<u16>,
 }
 
 struct Node {
@@ -77,9 +83,11 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     arguments.console.check(|| Ok(Default::default()))?;
     let cluster = LocalCluster::prepare(&os, directory, shape)?;
-    let registries = arguments.registries.addresses(&os, cluster.node_ids().count())?;
+    let proxy_port = arguments.http_proxy_port.or(arguments.http_proxy.then_some(http_proxy::DEFAULT_PORT));
+    let registries = arguments.registries.addresses(&os, cluster.node_ids().count(), proxy_port)?;
     let urls = (!registries.is_empty()).then(|| join(registries.iter().map(|address| format!("http://{address}"))));
     let console = arguments.console.bind(|| Ok(urls.iter().map(|urls| ("console.registry.url", urls.as_str())).collect()))?;
+    let proxy = proxy_port.map(|port| http_proxy::bind_beside_nodes(port, urls.as_deref(), &arguments.overrides)).transpose()?;
     down::clear(&os, directory)?;
     let how_to_stop = match arguments.in_background {
         true => format!("Run `milena cluster down {}`", directory.display()),
@@ -91,7 +99,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         biased;
         _ = signals.next() => Ok(()),
         () = down::requested(&os, directory) => Ok(()),
-        result = supervise(&os, &cluster, &mut nodes, console, &how_to_stop) => result,
+        result = supervise(&os, &cluster, &mut nodes, console, proxy, &how_to_stop) => result,
     };
     if !nodes.is_empty() {
         eprintln!("Stopping {}. Press Ctrl-C again to skip the clean shutdown.", count(nodes.len(), "node"));
@@ -110,6 +118,7 @@ async fn supervise(
     cluster: &LocalCluster,
     nodes: &mut Vec<Node>,
     console: Option<console::Pending>,
+    proxy: Option<http_proxy::Pending>,
     how_to_stop: &str,
 ) -> anyhow::Result<()> {
     tokio::select! {
@@ -132,6 +141,8 @@ async fn supervise(
         warnings.iter().for_each(|warning| eprintln!("milena: {warning}"));
         eprintln!("Console: {url}");
     }
+    let proxy = proxy.map(|proxy| proxy.start(&bootstrap)).transpose()?;
+    proxy.iter().for_each(|proxy| eprintln!("HTTP proxy: {}", proxy.url()));
     eprintln!("The cluster is ready. {how_to_stop} to stop it.");
     println!("{bootstrap}");
     while !nodes.is_empty() {

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 
 use super::Arguments;
 use crate::configuration::{read_client_file, redacted};
-use crate::embedded::{bind_patiently, bootstrap_for, is_broker, properties_for, with_host};
+use crate::embedded::{bind_patiently, bootstrap_for, check_listener, is_broker, service_properties_for, with_host};
 
 const LISTENER: &str = "registry.listener";
 const DEFAULT_LISTEN: &str = "127.0.0.1:8081";
@@ -66,10 +66,7 @@ fn properties(config: &BrokerConfig) -> anyhow::Result<Option<Properties>> {
     if !milena_config::registry::is_enabled(&config.settings) || !is_broker(config) {
         return Ok(None);
     }
-    let mut properties = properties_for(config)?;
-    if let Some(first) = properties.get("sasl.mechanism").and_then(|enabled| enabled.split(',').next()).map(str::to_owned) {
-        properties.set("sasl.mechanism", first);
-    }
+    let mut properties = service_properties_for(config)?;
     milena_config::registry::properties(&config.settings).iter().for_each(|(name, value)| properties.set(name, value));
     Ok(Some(properties))
 }
@@ -77,10 +74,7 @@ fn properties(config: &BrokerConfig) -> anyhow::Result<Option<Properties>> {
 /// Fails where [`bind`] would on the registry's options.
 pub(crate) fn check(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some(properties) = properties(config)? else { return Ok(()) };
-    let listen = properties.get(LISTENER).unwrap_or_default();
-    if listen.rsplit_once(':').is_none_or(|(host, port)| port.parse::<u16>().is_err() || host.contains('/')) {
-        bail!("{LISTENER}={listen}: expected HOST:PORT");
-    }
+    check_listener(LISTENER, &properties)?;
     Registry::check(&properties).context("invalid registry configuration").map_err(|error| redacted(&error, config.settings.secrets()))
 }
 

@@ -10,6 +10,7 @@ use crate::option::OptionRow;
 mod access;
 mod cleaner;
 mod groups;
+mod http_proxy;
 mod identity;
 mod listeners;
 mod log;
@@ -27,6 +28,7 @@ mod transactions;
 pub use access::*;
 pub use cleaner::*;
 pub use groups::*;
+pub use http_proxy::*;
 pub use identity::*;
 pub use listeners::*;
 pub use log::*;
@@ -57,6 +59,7 @@ pub const SUBJECTS: &[(&str, &[&OptionRow])] = &[
     ("Metrics and telemetry", metrics::METRICS_ROWS),
     ("Tiered storage", tiering::TIERING_ROWS),
     ("Schema registry", registry::REGISTRY_ROWS),
+    ("HTTP proxy", http_proxy::HTTP_PROXY_ROWS),
     ("Access control and tokens", access::ACCESS_ROWS),
     ("TLS and SASL", security::SECURITY_ROWS),
 ];

@@ -447,7 +447,7 @@ fn about_unknown(name: String) -> Option<Warning> {
     if is_base64 || security::is_known(&name) || security::is_default_trust_store(&name) || crate::listener_limits::is_known(&name) {
         return None;
     }
-    if crate::registry::has_prefix(&name) {
+    if crate::registry::has_prefix(&name) || crate::http_proxy::has_prefix(&name) {
         return None;
     }
     if crate::dynamic::is_for_one_listener(&name) {

@@ -146,6 +146,7 @@ pub enum CloseReason {
 #[derive(Clone)]
 pub struct Server {
     mode: Mode,
+    max_connections: usize,
     tls: Option<Arc<dyn Fn() -> Tls + Send + Sync>>,
     report: Arc<dyn Fn(Event) + Send + Sync>,
 }
@@ -158,7 +159,13 @@ impl Server {
 
     /// As [`Server::new`], for a `report` that has state.
     pub fn reporting(mode: Mode, report: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self { mode, tls: None, report: Arc::new(report) }
+        Self { mode, max_connections: mode.max_connections(), tls: None, report: Arc::new(report) }
+    }
+
+    /// Replaces the mode's limit on open connections.
+    #[must_use]
+    pub fn max_connections(self, max_connections: usize) -> Self {
+        Self { max_connections, ..self }
     }
 
     /// Serves HTTPS if `tls` is given.
@@ -184,7 +191,7 @@ impl Server {
     {
         let mut connections = JoinSet::new();
         loop {
-            let is_full = connections.len() >= self.mode.max_connections();
+            let is_full = connections.len() >= self.max_connections;
             let accepted = tokio::select! {
                 biased;
                 Some(_) = connections.join_next() => continue,

@@ -11,6 +11,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         ("cluster", "Start or stop a local cluster; inspect, rebalance or restart any cluster"),
         ("console", "Serve the web console"),
         ("registry", "Serve a schema registry"),
+        ("http-proxy", "Serve an API that produces and consumes over HTTP"),
         ("healthcheck", "Check whether the node in this container is serving"),
         ("storage", "Format and inspect data directories"),
     ]),

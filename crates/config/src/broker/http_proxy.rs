@@ -1,0 +1,22 @@
+//! Options: the HTTP proxy. The options that start with `http.proxy.ssl.` and `http.proxy.client.` have no rows.
+
+use crate::option::options;
+
+options! { HTTP_PROXY_ROWS:
+    /// `HOST:PORT` on which this broker serves the HTTP proxy; empty turns the proxy off. `http.proxy.ssl.*` options enable HTTPS, and
+    /// `http.proxy.client.*` options are the properties of the proxy's producers, consumers and schema registry client.
+    HTTP_PROXY_LISTENER: string "http.proxy.listener" = "", NotNull, Medium, ReadOnly, Works, own;
+    /// The URL under which callers reach this proxy, for the `base_uri` of consumer instances. If not set, the proxy uses the `Host`
+    /// header of each request.
+    HTTP_PROXY_ADVERTISED_URL: string "http.proxy.advertised.url" = null, Any, Low, ReadOnly, Works, own;
+    /// `basic` requires a SASL user's name and password, or a bearer token, with which the proxy logs in for that caller. `none` lets
+    /// everyone act with the proxy's own credentials. If not set, `basic` when the proxy connects with SASL.
+    HTTP_PROXY_AUTHENTICATION: string "http.proxy.authentication" = null, Any, Medium, ReadOnly, Works, own;
+    /// The record that an offset in a commit request names: the `last` one that was processed, as for Confluent's proxy, or the `next`
+    /// one to read, as for Redpanda's proxy and Strimzi's bridge.
+    HTTP_PROXY_COMMIT_OFFSET: string "http.proxy.commit.offset" = "last", OneOfAnyCase(&["last", "next"]), Medium, ReadOnly, Works, own;
+    /// How long a consumer instance may go without a request before the proxy removes the instance from its group.
+    HTTP_PROXY_CONSUMER_TIMEOUT_MS: int "http.proxy.consumer.timeout.ms" = "300000", AtLeast(1), Low, ReadOnly, Works, own;
+    /// The most consumer instances that the proxy holds.
+    HTTP_PROXY_MAX_CONSUMERS: int "http.proxy.max.consumers" = "1000", AtLeast(1), Low, ReadOnly, Works, own;
+}

@@ -1,0 +1,257 @@
+//! The task of one consumer instance.
+//!
+//! Between requests the task keeps polling with its partitions paused. The instance therefore takes part in rebalances while its
+//! caller is busy, and holds no fetched records.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use milena_client::{Consumer, ConsumerRecord, SeekTo, TopicPartition};
+use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use super::command::{Command, Creation, Fetch};
+use super::commits::AutoCommits;
+use super::{Instances, Key, records};
+use crate::callers::Clients;
+use crate::failure::{Code, Result};
+use crate::format::Format;
+use crate::http::{Reply, records_type};
+use crate::{lock, metrics};
+
+/// A caller that fetches again within this time finds records that were fetched ahead.
+const PAUSE_DELAY: Duration = Duration::from_secs(1);
+const IDLE_POLL: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Responder = oneshot::Sender<Result<Reply>>;
+
+pub(super) struct Request {
+    pub(super) command: Command,
+    pub(super) clients: Arc<Clients>,
+    pub(super) arrived: Instant,
+    pub(super) reply: Responder,
+}
+
+pub(super) struct Instance {
+    instances: Arc<Instances>,
+    key: Key,
+    consumer: Consumer,
+    format: Format,
+    wait: Duration,
+    source: Source,
+    /// `None` if the caller commits.
+    commits: Option<AutoCommits>,
+    /// A lasting error that occurred between requests. The next fetch reports it.
+    error: Option<milena_client::Error>,
+}
+
+enum Source {
+    Nothing,
+    Topics(Vec<String>),
+    Pattern,
+    Partitions,
+}
+
+impl Instance {
+    pub(super) fn new(instances: Arc<Instances>, key: Key, consumer: Consumer, creation: &Creation) -> Self {
+        let commits = creation.commits_automatically.then(|| AutoCommits::new(key.group.clone(), Arc::clone(&instances.metrics)));
+        Self { instances, key, consumer, format: creation.format, wait: creation.wait, source: Source::Nothing, commits, error: None }
+    }
+
+    pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Request>, permit: OwnedSemaphorePermit) {
+        let idle_timeout = self.instances.settings.idle_timeout;
+        let deletion = loop {
+            let next = tokio::select! {
+                biased;
+                next = timeout(idle_timeout, queue.recv()) => next,
+                () = self.idle() => continue,
+            };
+            match next {
+                Ok(Some(Request { command: Command::Delete, arrived, reply, .. })) => {
+                    self.confirm(arrived);
+                    break Some(reply);
+                }
+                Ok(Some(request)) => Box::pin(self.serve(request)).await,
+                Ok(None) => break None,
+                Err(_) => {
+                    metrics::add(&self.instances.metrics.expired, 1);
+                    tracing::info!(group = ?self.key.group, instance = ?self.key.name, "http_proxy_consumer_expired");
+                    break None;
+                }
+            }
+        };
+        lock(&self.instances.table).remove(&self.key);
+        drop(queue);
+        self.finish_commits().await;
+        if let Err(error) = Box::pin(self.consumer.close_within(CLOSE_TIMEOUT)).await {
+            tracing::info!(group = ?self.key.group, %error, "http_proxy_consumer_left_late");
+        }
+        drop(permit);
+        if let Some(reply) = deletion {
+            drop(reply.send(Ok(Reply::EMPTY)));
+        }
+    }
+
+    /// Never returns.
+    async fn idle(&mut self) {
+        sleep(PAUSE_DELAY).await;
+        loop {
+            self.change_all(Consumer::pause);
+            match self.consumer.poll(IDLE_POLL).await {
+                // A partition that was assigned during the poll is not paused yet.
+                Ok(records) => self.put_back(&records),
+                Err(error) => {
+                    self.error = Some(error).filter(|error| !error.is_retriable());
+                    sleep(PAUSE_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn serve(&mut self, request: Request) {
+        let Request { command, clients, arrived, reply } = request;
+        self.change_all(Consumer::resume);
+        if matches!(command, Command::Subscribe(_) | Command::SubscribeToPattern(_) | Command::Assign(_) | Command::Seek(_)) {
+            self.error = None;
+        }
+        let result = match command {
+            Command::Fetch(fetch) => return self.fetch(&fetch, clients, arrived, reply).await,
+            Command::Delete | Command::Unsubscribe => self.unsubscribe(arrived).await,
+            Command::Subscribe(topics) if topics.is_empty() => self.unsubscribe(arrived).await,
+            Command::Subscribe(topics) => self.set_source(|consumer| consumer.subscribe(&topics), Source::Topics(topics.clone())),
+            Command::SubscribeToPattern(pattern) => self.set_source(|consumer| consumer.subscribe_regex(&pattern), Source::Pattern),
+            Command::Assign(partitions) => self.set_source(|consumer| consumer.assign(partitions), Source::Partitions),
+            Command::Subscription => Ok(json!({ "topics": self.topics() }).into()),
+            Command::Assignment => Ok(json!({ "partitions": Vec::from_iter(self.consumer.assignment().iter().map(to_json)) }).into()),
+            Command::CommitPositions => self.consumer.commit().await.map(|()| json!([]).into()).map_err(Into::into),
+            Command::Commit(offsets) => self.consumer.commit_offsets(offsets).await.map(|()| json!([]).into()).map_err(Into::into),
+            Command::Committed(partitions) => committed(&self.consumer, &partitions).await,
+            Command::Seek(targets) => self.seek(&targets).await,
+        };
+        drop(reply.send(result));
+    }
+
+    async fn fetch(&mut self, fetch: &Fetch, clients: Arc<Clients>, arrived: Instant, mut reply: Responder) {
+        let polled = tokio::select! {
+            biased;
+            () = reply.closed() => return,
+            polled = self.poll(fetch, arrived) => polled,
+        };
+        let (content_type, records) = match polled {
+            Ok(polled) => polled,
+            Err(failure) => return drop(reply.send(Err(failure))),
+        };
+        let rendered = records::render(&records, self.format, fetch.max_bytes, clients).await;
+        let count = rendered.as_ref().map_or(0, |rendered| rendered.count);
+        let has_failed = rendered.is_err();
+        let sent = Instant::now();
+        if reply.send(rendered.map(|rendered| Reply::of_text(content_type, rendered.text))).is_err() || has_failed {
+            return self.put_back(&records);
+        }
+        self.put_back(&records[count..]);
+        metrics::add(&self.instances.metrics.consumed, count);
+        if let Some(commits) = &mut self.commits {
+            commits.on_response(&self.consumer, sent, count > 0);
+        }
+    }
+
+    /// Returns the response's content type, and its records.
+    async fn poll(&mut self, fetch: &Fetch, arrived: Instant) -> Result<(&'static str, Vec<ConsumerRecord>)> {
+        let content_type = records_type(&fetch.accepted, self.format)?;
+        if matches!(self.source, Source::Nothing) {
+            return Err(Code::IllegalState.because("The instance reads nothing yet; POST to its /subscription or /assignments first"));
+        }
+        self.confirm(arrived);
+        if let Some(error) = self.error.take() {
+            return Err(error.into());
+        }
+        let records = self.consumer.poll(fetch.wait.unwrap_or(self.wait)).await?;
+        match self.consumer.stall().filter(|_| records.is_empty()) {
+            Some(error) => Err(Code::Unavailable.because(error)),
+            None => Ok((content_type, records)),
+        }
+    }
+
+    /// Moves each partition back to its first record among `records`, which the last poll has returned.
+    fn put_back(&self, records: &[ConsumerRecord]) {
+        let mut moved = HashSet::new();
+        for record in records.iter().filter(|record| moved.insert(record.topic_partition())) {
+            // The seek fails only for a partition that was lost, whose next owner starts at the committed offset.
+            let _ = self.consumer.seek(record.topic_partition(), SeekTo::Offset(record.offset()));
+        }
+    }
+
+    /// Pauses or resumes the assignment. The call fails only if the assignment has changed meanwhile.
+    fn change_all(&self, change: fn(&Consumer, &[TopicPartition]) -> milena_client::Result<()>) {
+        while change(&self.consumer, &self.consumer.assignment()).is_err() {}
+    }
+
+    async fn seek(&mut self, targets: &[(TopicPartition, SeekTo)]) -> Result<Reply> {
+        let assignment = self.consumer.assignment();
+        if let Some((partition, _)) = targets.iter().find(|(partition, _)| !assignment.contains(partition)) {
+            return Err(Code::IllegalState.because(format_args!("The instance does not have {partition}; GET its /assignments")));
+        }
+        let sought = targets.iter().try_for_each(|(partition, to)| self.consumer.seek(partition, *to));
+        if let Some(commits) = &mut self.commits {
+            commits.on_seek(&self.consumer);
+        }
+        sought?;
+        // The end is the one at the time of this request, so a record that is produced after the response is read.
+        for (partition, _) in targets {
+            self.consumer.position(partition).await?;
+        }
+        Ok(Reply::EMPTY)
+    }
+
+    fn set_source(&mut self, change: impl FnOnce(&mut Consumer) -> milena_client::Result<()>, source: Source) -> Result<Reply> {
+        change(&mut self.consumer)?;
+        self.source = source;
+        Ok(Reply::EMPTY)
+    }
+
+    async fn unsubscribe(&mut self, arrived: Instant) -> Result<Reply> {
+        self.confirm(arrived);
+        self.finish_commits().await;
+        self.source = Source::Nothing;
+        self.consumer.unsubscribe().await?;
+        Ok(Reply::EMPTY)
+    }
+
+    fn topics(&self) -> BTreeSet<String> {
+        match &self.source {
+            Source::Topics(topics) => topics.iter().cloned().collect(),
+            Source::Pattern => self.consumer.assignment().iter().map(|partition| partition.topic().to_owned()).collect(),
+            Source::Nothing | Source::Partitions => BTreeSet::new(),
+        }
+    }
+
+    fn confirm(&mut self, arrived: Instant) {
+        if let Some(commits) = &mut self.commits {
+            commits.confirm(arrived);
+        }
+    }
+
+    async fn finish_commits(&mut self) {
+        if let Some(commits) = &mut self.commits {
+            commits.finish().await;
+        }
+    }
+}
+
+async fn committed(consumer: &Consumer, partitions: &[TopicPartition]) -> Result<Reply> {
+    let mut offsets = Vec::new();
+    for (partition, committed) in consumer.committed(partitions).await? {
+        let mut entry = to_json(&partition);
+        entry["offset"] = committed.offset.into();
+        entry["metadata"] = committed.metadata.into();
+        offsets.push(entry);
+    }
+    Ok(json!({ "offsets": offsets }).into())
+}
+
+fn to_json(partition: &TopicPartition) -> Value {
+    json!({ "topic": partition.topic(), "partition": partition.partition() })
+}

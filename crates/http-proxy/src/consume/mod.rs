@@ -1,0 +1,135 @@
+//! Consumer instances. Each is a task with a consumer (`instance`), which serves the requests for it in turn.
+
+mod command;
+mod commits;
+mod instance;
+mod records;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use milena_client::{Consumer, ConsumerConfig};
+use milena_gateway::Identity;
+use milena_security::sasl::SharedToken;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use self::command::{Command, Creation};
+use self::instance::{Instance, Request};
+use crate::failure::{Code, Failure, Result};
+use crate::http::{Call, Reply};
+use crate::lock;
+use crate::metrics::Metrics;
+use crate::route::InstanceOperation;
+use crate::settings::{ConsumerSettings, MAX_CONSUMERS};
+
+/// How many requests may wait for one instance.
+const MAX_QUEUED: usize = 32;
+const MAX_NAME_BYTES: usize = 1000;
+/// How long a stopping proxy waits for its instances to leave their groups.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+pub(crate) struct Instances {
+    settings: ConsumerSettings,
+    metrics: Arc<Metrics>,
+    table: Mutex<HashMap<Key, Entry>>,
+    /// An instance holds a permit until its consumer has left its group.
+    permits: Arc<Semaphore>,
+}
+
+/// Each owner has its own names, so no caller can see or block the instance of another.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    owner: Option<Identity>,
+    group: String,
+    name: String,
+}
+
+#[derive(Clone)]
+struct Entry {
+    requests: mpsc::Sender<Request>,
+    /// The token with which the consumer logs in the next time.
+    token: Option<SharedToken>,
+}
+
+impl Instances {
+    pub(crate) fn new(settings: ConsumerSettings, metrics: Arc<Metrics>) -> Self {
+        Self { settings, metrics, table: Mutex::default(), permits: Arc::new(Semaphore::new(settings.max_instances as usize)) }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.table).len()
+    }
+
+    pub(crate) async fn close_all(&self) {
+        lock(&self.table).clear();
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.permits.acquire_many(self.settings.max_instances)).await;
+    }
+}
+
+pub(crate) fn create(instances: &Arc<Instances>, call: &Call, base_url: &str) -> Result<Reply> {
+    let creation = Creation::parse(call)?;
+    let name = creation.name.clone().unwrap_or_else(|| format!("rest-consumer-{:032x}", fastrand::u128(..)));
+    let key = Key { owner: call.clients.identity.clone(), group: call.names.group.clone(), name };
+    if ["", ".", ".."].contains(&key.name.as_str()) || key.name.len().max(key.group.len()) > MAX_NAME_BYTES {
+        let rule = format!("The names of a group and an instance need 1 to {MAX_NAME_BYTES} bytes, and cannot be . or ..");
+        return Err(Code::InvalidConsumerConfig.because(rule));
+    }
+    if creation.format.language().is_some() {
+        call.clients.schemas()?;
+    }
+    let token = call.clients.token.as_deref().map(SharedToken::new).transpose().map_err(|error| Code::Unauthenticated.because(error))?;
+    let client = match token.clone() {
+        Some(token) => call.clients.config.clone().shared_token(token)?,
+        None => call.clients.config.clone(),
+    };
+    // The instance commits for the consumer, because only the instance knows which responses have arrived.
+    let config = creation.apply(ConsumerConfig::from(client).group_id(&key.group).auto_commit(false))?;
+    let consumer = Consumer::new(config)?;
+    let mut table = lock(&instances.table);
+    if table.contains_key(&key) {
+        return Err(Code::InstanceExists.because("The group has an instance with this name; use that instance, or DELETE it first"));
+    }
+    let permit = Arc::clone(&instances.permits).try_acquire_owned().map_err(|_| too_many_instances(instances))?;
+    let (requests, queue) = mpsc::channel(MAX_QUEUED);
+    table.insert(key.clone(), Entry { requests, token });
+    drop(table);
+    let encode = |text| utf8_percent_encode(text, RESERVED);
+    let base_uri = format!("{base_url}/consumers/{}/instances/{}", encode(&key.group), encode(&key.name));
+    let reply = json!({ "instance_id": key.name, "base_uri": base_uri });
+    tokio::spawn(Box::pin(Instance::new(Arc::clone(instances), key, consumer, &creation).run(queue, permit)));
+    Ok(reply.into())
+}
+
+pub(crate) async fn call(instances: &Instances, operation: InstanceOperation, call: Call) -> Result<Reply> {
+    let key = Key { owner: call.clients.identity.clone(), group: call.names.group.clone(), name: call.names.instance.clone() };
+    let entry = lock(&instances.table).get(&key).cloned().ok_or_else(not_found)?;
+    if let Some((shared, token)) = entry.token.as_ref().zip(call.clients.token.as_deref()) {
+        shared.replace(token).map_err(|error| Code::Unauthenticated.because(error))?;
+    }
+    let command = Command::parse(operation, &call, instances.settings.commit_offset)?;
+    let (reply, replied) = oneshot::channel();
+    let request = Request { command, clients: Arc::clone(&call.clients), arrived: call.arrived, reply };
+    drop(call);
+    entry.requests.try_send(request).map_err(|error| match error {
+        TrySendError::Full(_) => Code::TooManyRequests.because(format_args!("{MAX_QUEUED} requests are waiting for this instance already")),
+        TrySendError::Closed(_) => not_found(),
+    })?;
+    drop(entry);
+    replied.await.map_err(|_| not_found())?
+}
+
+fn not_found() -> Failure {
+    Code::InstanceNotFound
+        .because("The proxy has no such consumer instance. An instance ends when it is idle or its proxy stops; create it again")
+}
+
+fn too_many_instances(instances: &Instances) -> Failure {
+    let limit = instances.settings.max_instances;
+    Code::TooManyRequests
+        .because(format_args!("The proxy has {limit} consumer instances; DELETE unused instances, or raise {MAX_CONSUMERS}"))
+}

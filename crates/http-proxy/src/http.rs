@@ -1,0 +1,182 @@
+//! Translates between HTTP and the operations.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use milena_http::prometheus;
+use milena_http::server::{Event, IncomingRequest, Mode, Server, service_fn};
+use serde_json::Value;
+use tokio::net::TcpListener;
+
+use crate::body::{self, Received};
+use crate::callers::Clients;
+use crate::failure::{Code, Failure, Result};
+use crate::format::{Format, Media, PLAIN_JSON, V2};
+use crate::route::{self, Names, Operation};
+use crate::{App, consume, metadata, metrics, origin, produce};
+
+/// Each waiting fetch holds a connection. Further connections wait in the listen backlog.
+const MAX_CONNECTIONS: usize = 4096;
+
+/// A request with its body, from a caller who is logged in.
+pub(crate) struct Call {
+    pub(crate) names: Names,
+    pub(crate) query: String,
+    /// `None` if the request has no such header.
+    pub(crate) content_type: Option<Media>,
+    pub(crate) accepted: Vec<Media>,
+    pub(crate) body: Received,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) arrived: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    /// `None` for the general type of the request's API.
+    pub(crate) content_type: Option<&'static str>,
+    pub(crate) text: String,
+}
+
+impl Reply {
+    pub(crate) const EMPTY: Self = Self { status: 204, content_type: None, text: String::new() };
+
+    pub(crate) fn of_text(content_type: &'static str, text: String) -> Self {
+        Self { status: 200, content_type: Some(content_type), text }
+    }
+}
+
+impl From<Value> for Reply {
+    fn from(value: Value) -> Self {
+        Self { status: 200, content_type: None, text: value.to_string() }
+    }
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Self {
+        Self { status: failure.code.status(), content_type: None, text: failure.to_json().to_string() }
+    }
+}
+
+pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
+    let mut server = Server::new(Mode::Persistent, log).max_connections(MAX_CONNECTIONS);
+    if let Some(certificate) = app.settings.certificate.clone() {
+        server = server.reloading_tls(move || certificate.config());
+    }
+    let service = service_fn(move |request: IncomingRequest| {
+        let app = Arc::clone(&app);
+        async move { Ok::<_, Infallible>(Box::pin(exchange(&app, request)).await) }
+    });
+    server.serve(socket, service).await;
+}
+
+fn log(event: Event) {
+    match event {
+        Event::AcceptFailed(error) => tracing::warn!(%error, "http_proxy_accept_failed"),
+        Event::Closed { peer, reason } => tracing::debug!(%peer, error = %reason, "http_proxy_connection_failed"),
+    }
+}
+
+async fn exchange(app: &Arc<App>, request: IncomingRequest) -> Response<Body> {
+    let (request, body) = request.into_parts();
+    let mut body = Body::new(body);
+    let reply = handle(app, &request, &mut body).await.unwrap_or_else(Reply::from);
+    // A client that expects `100 Continue` sends no body unless the server reads it.
+    if !request.headers.contains_key(header::EXPECT) {
+        body::discard(&mut body).await;
+    }
+    app.metrics.count_response(reply.status);
+    response(&request, reply)
+}
+
+async fn handle(app: &Arc<App>, request: &Parts, body: &mut Body) -> Result<Reply> {
+    let arrived = Instant::now();
+    origin::check(app, request)?;
+    let (operation, names) = route::find(request.method.as_str(), request.uri.path())?;
+    let call = async {
+        let clients = app.callers.authenticate(text(request, header::AUTHORIZATION)).await?;
+        if text(request, header::CONTENT_ENCODING).is_some_and(|name| !name.eq_ignore_ascii_case("identity")) {
+            return Err(
+                Code::UnsupportedMediaType.because("The proxy does not decompress requests; send the body without Content-Encoding")
+            );
+        }
+        let has_records = matches!(operation, Operation::Produce | Operation::ProduceV3);
+        let body = app.bodies.read(body, if has_records { body::MAX_RECORDS_BYTES } else { body::MAX_COMMAND_BYTES }).await?;
+        let query = request.uri.query().unwrap_or_default().to_owned();
+        Ok(Call { names, query, content_type: content_type(request), accepted: accepted(request), body, clients, arrived })
+    };
+    match operation {
+        Operation::Root => Ok(serde_json::json!({}).into()),
+        Operation::Metrics => Ok(Reply::of_text(prometheus::CONTENT_TYPE, metrics::render(app))),
+        Operation::OpenApi => Ok(Reply::of_text(PLAIN_JSON, route::OPENAPI.to_owned())),
+        Operation::Clusters => metadata::clusters(&call.await?.clients.admin, &base_url(app, request)).await,
+        Operation::Describe(description) => metadata::describe(description, &call.await?).await,
+        // In a task, so that a caller who disconnects does not leave half of a request sent, and its memory uncharged.
+        Operation::Produce => tokio::spawn(produce::v2::handle(call.await?, Arc::clone(&app.metrics))).await?,
+        Operation::ProduceV3 => tokio::spawn(produce::v3::handle(call.await?, Arc::clone(&app.metrics))).await?,
+        Operation::CreateInstance => consume::create(&app.instances, &call.await?, &base_url(app, request)),
+        Operation::Instance(operation) => consume::call(&app.instances, operation, call.await?).await,
+    }
+}
+
+fn text(request: &Parts, name: HeaderName) -> Option<&str> {
+    request.headers.get(name)?.to_str().ok()
+}
+
+fn content_type(request: &Parts) -> Option<Media> {
+    text(request, header::CONTENT_TYPE).map(Media::parse)
+}
+
+fn accepted(request: &Parts) -> Vec<Media> {
+    text(request, header::ACCEPT).into_iter().flat_map(|list| list.split(',')).map(Media::parse).collect()
+}
+
+/// The start of the URLs in responses, without a trailing slash.
+fn base_url(app: &App, request: &Parts) -> String {
+    match (&app.settings.advertised_url, origin::host(request)) {
+        (Some(url), _) => url.to_string().trim_end_matches('/').to_owned(),
+        (None, Some(host)) => format!("{}://{host}", app.settings.scheme()),
+        (None, None) => format!("{}://{}", app.settings.scheme(), app.address),
+    }
+}
+
+/// Plain JSON for API v3 and for callers who use that type.
+fn general_type(request: &Parts) -> &'static str {
+    let accepted = accepted(request);
+    let is_plain = accepted.contains(&Media::PlainJson) || content_type(request) == Some(Media::PlainJson);
+    if request.uri.path().starts_with("/v3") || (is_plain && !accepted.contains(&Media::V2)) { PLAIN_JSON } else { V2 }
+}
+
+/// The type of a response with records in `format`. Fails if the caller accepts only another format.
+pub(crate) fn records_type(accepted: &[Media], format: Format) -> Result<&'static str> {
+    if accepted.contains(&Media::Records(format)) {
+        return Ok(format.media_type());
+    }
+    if accepted.iter().any(|media| matches!(media, Media::Records(_))) {
+        return Err(Code::WrongFormat.because(format_args!("The instance has another format; send Accept: {}", format.media_type())));
+    }
+    Ok(if accepted.contains(&Media::PlainJson) { PLAIN_JSON } else { format.media_type() })
+}
+
+fn response(request: &Parts, reply: Reply) -> Response<Body> {
+    let mut response = Response::new(Body::from(reply.text));
+    *response.status_mut() = StatusCode::from_u16(reply.status).expect("every reply has a valid status");
+    let headers = response.headers_mut();
+    if reply.status != 204 {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(reply.content_type.unwrap_or_else(|| general_type(request))));
+    }
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // A fetch is a GET whose response must never be served again.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    match reply.status {
+        401 => headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"http-proxy\"")),
+        405 => headers.insert(header::ALLOW, route::methods_of(request.uri.path()).try_into().expect("method names are valid in a header")),
+        429 | 503 => headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1")),
+        _ => None,
+    };
+    response
+}

@@ -102,6 +102,11 @@ topicsJob:
 registry:
   enabled: false
 
+# The HTTP proxy, on port 8082 of every pod and of the clients' Service. Its `http.proxy.*` options go in `config`.
+# A consumer instance lives in one pod, so send its requests to the `base_uri` that its creation returns.
+httpProxy:
+  enabled: false
+
 # Without SASL on the client listener, the console has no login, and every pod can reach its Service.
 console:
   enabled: false

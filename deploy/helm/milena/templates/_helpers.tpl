@@ -79,6 +79,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- $copies := min 3 (int .Values.replicas) -}}
 {{- $defaults := dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1)) -}}
 {{- if (.Values.registry).enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
+{{- if (.Values.httpProxy).enabled }}{{ $defaults = set $defaults "http.proxy.listener" ":8082" }}{{ end -}}
 {{- $protocols := .Values.protocols -}}
 log.dirs=/var/lib/milena/data
 metrics.listener=:9404

@@ -31,6 +31,9 @@ spec:
     {{- if (.Values.registry).enabled }}
     - { name: registry, port: 8081 }
     {{- end }}
+    {{- if (.Values.httpProxy).enabled }}
+    - { name: http-proxy, port: 8082 }
+    {{- end }}
 {{- $external := .Values.external }}
 {{- if ($external).enabled }}
 {{- range $id := until (int .Values.replicas) }}

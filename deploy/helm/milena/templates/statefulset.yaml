@@ -82,6 +82,10 @@ spec:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: POD_HOST
               value: {{ $name }}-$(MILENA_NODE_ID).{{ include "milena.domain" . }}
+            {{- if and (.Values.httpProxy).enabled (not (hasKey .Values.config "http.proxy.advertised.url")) }}
+            - name: MILENA_HTTP_PROXY_ADVERTISED_URL
+              value: {{ ternary "https" "http" (contains " http.proxy.ssl." (print " " (keys .Values.config | join " "))) }}://$(POD_HOST):8082
+            {{- end }}
             - name: HOST_IP
               valueFrom:
                 fieldRef: { fieldPath: status.hostIP }
@@ -99,6 +103,9 @@ spec:
             {{- end }}
             {{- if (.Values.registry).enabled }}
             - { name: registry, containerPort: 8081 }
+            {{- end }}
+            {{- if (.Values.httpProxy).enabled }}
+            - { name: http-proxy, containerPort: 8082 }
             {{- end }}
             - { name: metrics, containerPort: 9404 }
           readinessProbe:

@@ -31,9 +31,11 @@ pub(super) fn settle(quorum: &Quorum, term: u64, doubts: Vec<Doubt>) {
     let mut applied = quorum.applied.clone();
     let answer_all = async move {
         for Doubt { index, answer, reply } in doubts {
-            let has_passed = |applied: &Applied| end_of(applied.log_id) > index;
-            let is_decided = |applied: &Applied| has_passed(applied) || applied.log_id.is_some_and(|last| term_of(&last) > term);
-            let Ok(has_passed) = applied.wait_for(is_decided).await.map(|applied| has_passed(&applied)) else { return };
+            let is_decided = |applied: &Applied| applied.log_id.is_some_and(|last| last.index >= index || term_of(&last) > term);
+            if applied.wait_for(is_decided).await.is_err() {
+                return;
+            }
+            let has_passed = end_of(applied.borrow().log_id) > index;
             // An entry cannot commit after one of a later term.
             let result = match store.term_at(index) {
                 Some(committed) if has_passed && committed == term => Ok((reply, Offset(offset_of(index)))),

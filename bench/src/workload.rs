@@ -18,14 +18,14 @@ use crate::disk::disk;
 use crate::fetch;
 use crate::floor::PARTITIONS;
 use crate::load::{Generator, Sent, Shape};
-use crate::measure::{Rounds, rounds, spread};
+use crate::measure::{rounds, spread};
 use crate::million::million;
 use crate::party::{Floor, of_broker, other, started, started_rolling, topic_options, wait_for};
 use crate::probe::{cost, resident_mib};
 use crate::rebalance::rebalance;
 
 /// Rounds of the broker, the floor and whoever is there besides.
-pub(crate) type Load = fn(&Plan) -> Result<Rounds>;
+pub(crate) type Load = fn(&Plan) -> Result<()>;
 
 pub(crate) enum Workload {
     Load(Load),
@@ -57,7 +57,7 @@ impl Workload {
     /// `named`: it was asked for by its name.
     pub(crate) fn run(&self, plan: &Plan, named: bool) -> Result<()> {
         match self {
-            Self::Load(load) => load(plan).map(drop),
+            Self::Load(load) => load(plan),
             Self::Course(course) => course(plan),
             Self::Named(course) if named => course(plan),
             Self::Named(_) => Ok(()),
@@ -75,19 +75,19 @@ pub(crate) const LARGE: Shape = Shape { connections: 8, in_flight: 5, records: 6
 pub(crate) const STEADY: Shape = Shape { connections: 4, in_flight: 5000, ..SMALL };
 const STEADY_BYTES_PER_SECOND: u64 = 20_000_000;
 
-pub(crate) fn small_records(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn small_records(plan: &Plan) -> Result<()> {
     saturated(plan, "W1: 100 B records, 16 KiB batches, 64 connections x 5 in flight, acks=all", SMALL)
 }
 
-pub(crate) fn single_records(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn single_records(plan: &Plan) -> Result<()> {
     saturated(plan, "W1: 100 B records, 1 KiB batches, 64 connections x 5 in flight, acks=all", SINGLE)
 }
 
-pub(crate) fn large_records(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn large_records(plan: &Plan) -> Result<()> {
     saturated(plan, "W2: 1 KiB records, 64 KiB batches, 8 connections x 5 in flight, acks=all", LARGE)
 }
 
-pub(crate) fn lz4(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn lz4(plan: &Plan) -> Result<()> {
     saturated(
         plan,
         "W2: 1 KiB records, lz4, batches of 64 KiB before, 8 connections x 5 in flight, acks=all",
@@ -95,7 +95,7 @@ pub(crate) fn lz4(plan: &Plan) -> Result<Rounds> {
     )
 }
 
-pub(crate) fn zstd(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn zstd(plan: &Plan) -> Result<()> {
     saturated(
         plan,
         "W2: 1 KiB records, zstd, batches of 64 KiB before, 8 connections x 5 in flight, acks=all",
@@ -103,16 +103,16 @@ pub(crate) fn zstd(plan: &Plan) -> Result<Rounds> {
     )
 }
 
-fn saturated(plan: &Plan, title: &str, shape: Shape) -> Result<Rounds> {
+fn saturated(plan: &Plan, title: &str, shape: Shape) -> Result<()> {
     produced(plan, title, shape, |generator, length| generator.saturate(length))
 }
 
-pub(crate) fn fixed_rate(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn fixed_rate(plan: &Plan) -> Result<()> {
     let title = "Rate: 20 MB/s in 16 KiB batches, 4 connections, acks=all, latency from the intended time";
     produced(plan, title, STEADY, |generator, length| generator.at_rate(STEADY_BYTES_PER_SECOND, length))
 }
 
-fn produced(plan: &Plan, title: &str, shape: Shape, load: fn(&mut Generator, Duration) -> Result<Sent>) -> Result<Rounds> {
+fn produced(plan: &Plan, title: &str, shape: Shape, load: fn(&mut Generator, Duration) -> Result<Sent>) -> Result<()> {
     println!("\n{title}; batches of {} bytes{}", shape.batch()?.len(), plan.durability_words());
     let (broker_directory, floor_directory) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let broker = started_rolling(plan, broker_directory.path(), "")?;

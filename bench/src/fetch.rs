@@ -17,7 +17,7 @@ use rustix::net::{RecvFlags, recv};
 use crate::Plan;
 use crate::floor::{self, ASK, Kind, REPLY_HEAD};
 use crate::load::{Sent, Target};
-use crate::measure::{Rounds, rounds};
+use crate::measure::rounds;
 use crate::party::{Floor, of_broker, other, started};
 use crate::workload::LARGE;
 
@@ -35,7 +35,7 @@ const SEGMENT_BYTES: usize = 1 << 30;
 /// Batches that wait for their acknowledgement while a partition is filled.
 const AHEAD: i64 = 5;
 
-pub(crate) fn catch_up(plan: &Plan) -> Result<Rounds> {
+pub(crate) fn catch_up(plan: &Plan) -> Result<()> {
     let readable = Readable::of(PARTITION_BYTES * PARTITIONS as usize)?;
     println!("\nW4: warm catch-up, fetches of {} bytes, {CONNECTIONS} connections x {IN_FLIGHT} in flight", readable.slice());
     let (broker_directory, floor_directory) = (tempfile::tempdir()?, tempfile::tempdir()?);

@@ -116,22 +116,11 @@ pub(crate) fn percentile(sorted: &[u64], part: f64) -> u64 {
 /// Applies load to a party for so long.
 pub(crate) type Stretch<'a> = dyn Fn(&Party, Duration) -> Result<Sent> + 'a;
 
-/// What a load came to: each party's stretches, those of a round at the same place.
-pub(crate) struct Rounds(Vec<(&'static str, Vec<Figures>)>);
-
-impl Rounds {
-    /// `ratio` of the stretches of two parties, round by round; nothing if one was not there.
-    pub(crate) fn ratios(&self, one: &str, other: &str, ratio: impl Fn(&Figures, &Figures) -> f64) -> Vec<f64> {
-        let of = |name| self.0.iter().find(|(party, _)| *party == name).into_iter().flat_map(|(_, stretches)| stretches);
-        of(one).zip(of(other)).map(|(one, other)| ratio(one, other)).collect()
-    }
-}
-
 /// What is compiled beforehand has nothing to warm but the page cache.
 const WARM_UP_MOST: u64 = 5;
 
 /// Measures all in turn, prints every stretch, then the ratios of the first to each of the others.
-pub(crate) fn rounds(plan: &Plan, parties: &[&Party], stretch: &Stretch<'_>) -> Result<Rounds> {
+pub(crate) fn rounds(plan: &Plan, parties: &[&Party], stretch: &Stretch<'_>) -> Result<()> {
     for party in parties {
         let length = if party.name == "other" { plan.warm_up_seconds } else { plan.warm_up_seconds.min(WARM_UP_MOST) };
         once(plan, party, stretch, length)?;
@@ -154,7 +143,7 @@ pub(crate) fn rounds(plan: &Plan, parties: &[&Party], stretch: &Stretch<'_>) -> 
     for party in parties {
         println!("{:>7} {:.1} MiB resident after load", party.name, resident_mib(party.pid)?);
     }
-    Ok(Rounds(parties.iter().map(|party| party.name).zip(measured).collect()))
+    Ok(())
 }
 
 /// Whose turn it is in a round: A B, B A, A B; what drifts with time then falls on all alike.

@@ -369,7 +369,8 @@ impl Journal {
             let saved_in_flight: usize = writer.begun.iter().map(|begun| begun.frame.staged.saved).sum();
             let mut load = self.load();
             load.on_journal_write(Wait { began, ended, bytes: staged.plain_len() + writer.overlap.bytes() + saved_in_flight });
-            self.compresses.store(load.is_the_limit(ended), Ordering::Relaxed);
+            // A local disk stores bytes about as fast as LZ4 removes them, so compression would only cost CPU time there.
+            self.compresses.store(load.is_slow() && load.is_the_limit(ended), Ordering::Relaxed);
         }
         self.request_write_back(&staged.touched);
         lock(&self.durable).append(&mut staged.touched);

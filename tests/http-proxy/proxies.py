@@ -13,6 +13,7 @@ from nodes import Site, broker, packages, until  # noqa: E402
 
 __all__ = ["V2", "Http", "Instance", "Node", "Response", "Site", "broker", "media", "packages", "standalone", "until"]
 
+Json = Any
 V2 = "application/vnd.kafka.v2+json"
 
 
@@ -28,10 +29,10 @@ class Response:
     text: str
 
     @property
-    def json(self) -> Any:
+    def json(self) -> Json:
         return json.loads(self.text)
 
-    def expect(self, status: int = 200, code: int | None = None, words: str = "") -> Any:
+    def expect(self, status: int = 200, code: int | None = None, words: str = "") -> Json:
         assert self.status == status and words in self.text and (code is None or self.json["error_code"] == code), self
         return self.json if self.text else None
 

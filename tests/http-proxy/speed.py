@@ -49,7 +49,8 @@ def speed(site: Site) -> None:
     print(f"  8 clients with 100 records a request: {rate(node.http, 8, 100):.0f} records/s")
     before = journal_writes()
     single = rate(node.http, 64, 1)
-    print(f"  64 clients with 1 record a request: {single:.0f} records/s, {single * SECONDS / (journal_writes() - before):.1f} a disk write")
+    shared = single * SECONDS / (journal_writes() - before)
+    print(f"  64 clients with 1 record a request: {single:.0f} records/s, {shared:.1f} for each disk write")
 
     process, proxy = standalone(site, node.bootstrap)
     instances = [proxy.instance(f"g{number}", "a", "speed") for number in range(1000)]

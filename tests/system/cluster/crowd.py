@@ -105,7 +105,7 @@ class Connection:
         await exchange(f"{final},p={base64.b64encode(proof).decode()}")
 
     async def fetch(self, topic: str, offsets: dict[int, int], batch_bytes: int) -> int:
-        """Fetch v4 with a default consumer's limits, of batches with one record. Like that consumer, it moves served partitions to the end."""
+        """Fetch v4 with a default consumer's limits, of batches with one record. Served partitions move to the end."""
         wanted = b"".join(struct.pack(">iqi", index, offset, 1 << 20) for index, offset in offsets.items())
         head = struct.pack(">iiiibi", -1, 100, 1, 50 << 20, 0, 1) + wire.encode(topic) + struct.pack(">i", len(offsets))
         response = await self.call(frame(1, 4, head + wanted))

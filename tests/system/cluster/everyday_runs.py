@@ -94,7 +94,9 @@ class Contender:
     topic_options: dict[str, str] = field(default_factory=dict)
 
 
-def measure_workload(disk: str, workload: str, java: subprocess.Popen[str], sites: dict[str, Site], arguments: argparse.Namespace) -> list[Row]:
+def measure_workload(
+    disk: str, workload: str, java: subprocess.Popen[str], sites: dict[str, Site], arguments: argparse.Namespace
+) -> list[Row]:
     # The last site is Kafka's, if it runs. Milena needs no warm-up, but Java's clients do.
     if "Kafka" in sites or not everyday_generator.shape_of(workload):
         list(sites.values())[-1].warm_up(java, workload, arguments)

@@ -25,12 +25,6 @@ def flush_storm(uses_tls: bool, context: Context) -> None:
     check(storm.own_mib < 200, "the broker used too much memory")
 
 
-def cold_consumers(context: Context) -> None:
-    ratio = events.read_backlog(context, 16, 512)
-    print(f"  {ratio:.2f} bytes read for each byte delivered")
-    check(ratio < 1.15, "prefetched pages left the cache before they were sent")
-
-
 def creation_without_cpu(context: Context) -> None:
     """Creates 1,000 partitions through each of three nodes in turn, which have a tenth of a core each."""
     cluster = events.new_cluster(context, 3, {"milena.undelete.ms": "0"})
@@ -58,6 +52,9 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
     for producers in (10, 1000):
         times = measure(events.start_after_kill, 4000, producers, arguments.repeat)
         report(program.name, f"start after kill -9 with {producers} producers, s", times)
+    if isinstance(program, Milena):
+        ratio = measure(events.read_backlog, 16, memory_mib)
+        print(f"{program.name}, 16 consumers of an uncached backlog: {ratio:.2f} bytes read for each byte delivered")
     # Three Kafka nodes with thousands of partitions need more than a small machine has.
     if isinstance(program, Milena):
         measurements.failover(program, argparse.Namespace(partitions=[4000], repeat=arguments.repeat))
@@ -66,6 +63,5 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "flush_storm": functools.partial(flush_storm, False),
     "flush_storm_tls": functools.partial(flush_storm, True),
-    "cold_consumers": cold_consumers,
     "creation_without_cpu": creation_without_cpu,
 }

@@ -84,18 +84,20 @@ def commits(site: Site) -> None:
     assert first.values() == [1, 2, 3]
     # The first instance sends no request, and still takes part in the rebalance.
     second = http.instance("g", "0", "t")
-    until("the rebalance", lambda: len(node.tool("consumer-groups --describe --group g --members")) >= 3)
+    members = "consumer-groups --describe --group g --members"
+    until("the second member", lambda: sum("milena-http-proxy" in line for line in node.tool(members)) == 2)
+    until("the rebalance", lambda: "Stable" in " ".join(node.tool("consumer-groups --describe --group g --state")))
     second.call("DELETE").expect(204)
     assert watcher.committed("t") == 1, "the rebalance has committed the last response"
-    assert first.values() == [1, 2, 3]
+    assert (again := first.values("timeout=10000")) == [1, 2, 3], again
     first.call("DELETE").expect(204)
     assert watcher.committed("t") == 4
 
     offsets = {"offsets": [{"topic": "t", "partition": 0, "offset": 1}]}
     for proxy, stored in ((http, 2), (brief, 1)):
         manual = proxy.instance("g", "manual", auto_commit_enable="false")
-        manual.call("POST", "/assignments", {"partitions": [{"topic": "t", "partition": 0}]}).expect(204)
         manual.call("POST", "/offsets", offsets).expect()
+        manual.call("POST", "/assignments", {"partitions": [{"topic": "t", "partition": 0}]}).expect(204)
         assert manual.values() == [0, 1, 2, 3][stored:] and manual.values("timeout=0") == []
         manual.call("DELETE").expect(204)
         assert watcher.committed("t") == stored

@@ -304,6 +304,12 @@ pub struct Incoming<'a> {
     pub by: Waiter,
 }
 
+/// The topic's name in the folder of `files`, which shares the allocation of `topic` if the two are equal.
+fn stored_name(files: &PartitionFiles, topic: &Arc<str>) -> Arc<str> {
+    let in_folder = files.folder().file_name().and_then(|name| crate::log::names::partition_of(name.to_str()?));
+    in_folder.filter(|(name, _)| **name != **topic).map_or_else(|| Arc::clone(topic), |(name, _)| name.into())
+}
+
 impl Partition {
     /// Begins to lead what was recovered: a lone replica's high watermark is its log end.
     pub fn new(topic: Arc<str>, topic_id: TopicId, index: PartitionIndex, opened: Opened, epoch: LeaderEpoch) -> Self {
@@ -331,8 +337,7 @@ impl Partition {
         let replica = Replica::new(&log, high_watermark);
         let high_watermark = replica.high_watermark();
         assert_eq!(log.acknowledgeable(), end, "R1: the high watermark counts, so it is as safe as the topic asks for");
-        let in_folder = files.folder().file_name().and_then(|name| crate::log::names::partition_of(name.to_str()?));
-        let stored_name = in_folder.filter(|(name, _)| **name != *topic).map_or_else(|| Arc::clone(&topic), |(name, _)| name.into());
+        let stored_name = stored_name(&files, &topic);
         Self {
             topic: name::TopicName::new(topic),
             stored_name,

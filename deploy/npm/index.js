@@ -17,14 +17,15 @@ const binaryPath = () => {
 };
 
 /** @param {import("./types").StartOptions} settings */
-function flagsFor({ topics, options = {}, nodes = 1, port = 0, host, registry, registryPort, console, secure, ...unknown }) {
+function flagsFor({ topics, options = {}, nodes = 1, port = 0, host, registry, registryPort, console, httpProxy, secure, ...unknown }) {
   const [misspelt] = Object.keys(unknown);
-  const known = "topics, options, nodes, registry, registryPort, console, secure, host or port";
+  const known = "topics, options, nodes, registry, registryPort, console, httpProxy, secure, host or port";
   if (misspelt) throw new TypeError(`unknown setting ${misspelt}; expected ${known}`);
   const flags = [`--nodes=${nodes}`, `--port=${port}`, ...Object.entries(options).map(([name, value]) => `--override=${name}=${value}`)];
   if (registry) flags.push("--registry");
   if (registryPort !== undefined) flags.push(`--registry-port=${registryPort}`);
   if (console) flags.push("--console");
+  if (httpProxy) flags.push("--http-proxy");
   if (secure) flags.push("--secure");
   if (host !== undefined) flags.push(`--host=${host}`);
   if (typeof topics === "string") {
@@ -108,6 +109,7 @@ const start = async (settings = {}) => {
     clientOptions: ready.client_options,
     schemaRegistryUrl: ready.schema_registry_url,
     consoleUrl: ready.console_url,
+    httpProxyUrl: ready.http_proxy_url,
     crash: (node) => dev.call("crash", node),
     restart: (node) => dev.call("restart", node),
     crashAndRestart: (node) => dev.call("crash", node).then(() => dev.call("restart", node)),

@@ -10,6 +10,7 @@ export interface StartOptions {
   nodes?: number;
   registry?: boolean;
   console?: boolean;
+  httpProxy?: boolean;
   /** The client port of node 1. By default the ports are free ones. */
   port?: number;
   /** The address or name to listen on and to advertise, such as that of a container bridge. By default it is 127.0.0.1. */
@@ -30,6 +31,7 @@ export interface Broker extends AsyncDisposable {
   readonly clientOptions: Readonly<Record<string, string>>;
   readonly schemaRegistryUrl: string | null;
   readonly consoleUrl: string | null;
+  readonly httpProxyUrl: string | null;
   /** Kills the node, as `kill -9` does. */
   crash(node?: number): Promise<void>;
   /** Starts a crashed node with its data and its port, and waits until it is ready. */

@@ -148,3 +148,8 @@ def test_another_host_and_a_fixed_registry_port_survive_a_crash() -> None:
         assert json.load(HTTP.open(f"{kafka.schema_registry_url}/subjects", timeout=TIMEOUT)) == []
     with pytest.raises(BrokerError, match="one IPv4 address"):
         Broker(host="0.0.0.0")
+
+
+def test_the_http_proxy_serves_the_topics():
+    with Broker(http_proxy=True, topics=["orders"]) as kafka:
+        assert json.load(HTTP.open(f"{kafka.http_proxy_url}/topics", timeout=TIMEOUT)) == ["orders"]

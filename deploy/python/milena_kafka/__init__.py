@@ -48,9 +48,11 @@ class Broker:
         host: str = "127.0.0.1",
         registry_port: int | None = None,
         secure: bool = False,
+        http_proxy: bool = False,
     ) -> None:
         command = [binary_path(), "dev", "--faults", f"--nodes={nodes}", f"--port={port}", f"--host={host}", f"--owner={os.getpid()}"]
-        command += [flag for flag, is_set in (("--registry", registry), ("--console", console), ("--secure", secure)) if is_set]
+        switches = {"--registry": registry, "--console": console, "--secure": secure, "--http-proxy": http_proxy}
+        command += [flag for flag, is_set in switches.items() if is_set]
         if registry_port is not None:
             command.append(f"--registry-port={registry_port}")
         command += [f"--override={name}={value}" for name, value in (options or {}).items()]
@@ -70,6 +72,7 @@ class Broker:
         self.client_options: dict[str, str] = ready["client_options"]
         self.schema_registry_url: str | None = ready["schema_registry_url"]
         self.console_url: str | None = ready["console_url"]
+        self.http_proxy_url: str | None = ready["http_proxy_url"]
 
     def __enter__(self) -> Broker:
         return self

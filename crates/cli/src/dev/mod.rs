@@ -74,8 +74,11 @@ pub(crate) struct Arguments {
     /// Serve the schema registry on this port [default: a free port]
     #[arg(long, value_name = "PORT")]
     registry_port: Option<u16>,
+    /// Also serve the HTTP proxy from node 1, on a free port.
+    #[arg(long)]
+    http_proxy: bool,
     /// Require TLS, a SASL login and ACLs, and print the client options of a super user.
-    #[arg(long, conflicts_with_all = ["registry", "registry_port", "console"])]
+    #[arg(long, conflicts_with_all = ["registry", "registry_port", "console", "http_proxy"])]
     secure: bool,
     /// Stop when the process with this ID is no longer the parent. Its forked children may keep standard input open.
     #[arg(long, hide = true)]
@@ -146,6 +149,7 @@ async fn serve(arguments: &Arguments, directory: &Path, mut commands: Commands, 
         println!("Kafka clients:   {bootstrap_servers}");
         console_url.inspect(|url| println!("Console:         {url}"));
         registry_url.inspect(|url| println!("Schema registry: {url}"));
+        nodes.http_proxy_url().inspect(|url| println!("HTTP proxy:      {url}"));
         println!(
             "\nTry: echo hello | milena produce greetings -b {bootstrap_servers}{login}\nPress Ctrl-C to stop and to delete all data."
         );
@@ -157,6 +161,7 @@ async fn serve(arguments: &Arguments, directory: &Path, mut commands: Commands, 
             "client_options": client_options,
             "schema_registry_url": registry_url,
             "console_url": console_url,
+            "http_proxy_url": nodes.http_proxy_url(),
             "directory": directory,
         });
         println!("{ready}");

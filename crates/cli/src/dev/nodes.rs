@@ -28,6 +28,8 @@ pub(super) struct Nodes {
     voter_count: usize,
     /// The name under which clients reach them.
     host: String,
+    /// The address on node 1.
+    http_proxy: Option<SocketAddr>,
     /// `None` with TLS, which the proxy cannot read.
     pub(super) acks_to_lose: Option<AcksToLose>,
     _ports: Ports,
@@ -85,6 +87,7 @@ impl Nodes {
                 running: None,
             });
         }
+        let http_proxy = arguments.http_proxy.then(|| ports.reserve(host.address, 0)).transpose()?;
         let cluster = Description {
             cluster_id: crate::storage::random_uuid(&Os::real()),
             client_ports: all.iter().map(|node| node.listener.port()).collect(),
@@ -101,6 +104,7 @@ impl Nodes {
             pairs.extend(security.into_iter().flat_map(Security::broker_options));
             node.arguments.extend(node.internal.map(|address| format!("--dev-internal-address={address}")));
             pairs.extend(node.registry.map(|address| format!("registry.listener={address}")));
+            pairs.extend(http_proxy.filter(|_| node.id == 1).map(|address| format!("http.proxy.listener={address}")));
             node.arguments.push(format!("--dev-cluster-id={}", cluster.cluster_id));
             node.arguments.extend(pairs.iter().chain(&arguments.overrides).map(|pair| format!("--override={pair}")));
         }
@@ -110,7 +114,7 @@ impl Nodes {
         let is_tls_option = |pair: &String| pair.starts_with("listener.security.protocol.map") && pair.contains("SSL");
         let has_tls = security.is_some() || arguments.overrides.iter().any(is_tls_option);
         let acks_to_lose = (!has_tls).then_some(acks_to_lose);
-        Ok(Self { all, voter_count: cluster.controller_ports.len(), host: host.name.clone(), acks_to_lose, _ports: ports })
+        Ok(Self { all, voter_count: cluster.controller_ports.len(), host: host.name.clone(), http_proxy, acks_to_lose, _ports: ports })
     }
 
     pub(super) fn bootstrap_servers(&self) -> String {
@@ -119,6 +123,10 @@ impl Nodes {
 
     pub(super) fn registry_url(&self) -> Option<String> {
         self.all[0].registry.map(|address| format!("http://{}:{}", self.host, address.port()))
+    }
+
+    pub(super) fn http_proxy_url(&self) -> Option<String> {
+        self.http_proxy.map(|address| format!("http://{}:{}", self.host, address.port()))
     }
 
     /// Returns when every node knows all brokers and all of `topics`.

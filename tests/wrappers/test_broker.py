@@ -150,6 +150,6 @@ def test_another_host_and_a_fixed_registry_port_survive_a_crash() -> None:
         Broker(host="0.0.0.0")
 
 
-def test_the_http_proxy_serves_the_topics():
+def test_the_http_proxy_serves_the_topics() -> None:
     with Broker(http_proxy=True, topics=["orders"]) as kafka:
         assert json.load(HTTP.open(f"{kafka.http_proxy_url}/topics", timeout=TIMEOUT)) == ["orders"]

@@ -44,6 +44,11 @@ def producing(site: Site) -> None:
     assert described["partitions"] == http.call("GET", "/topics/orders/partitions").expect()
     partition = http.call("GET", "/topics/orders/partitions/1").expect()
     assert http.call("GET", "/brokers").expect() == {"brokers": [partition["leader"]]}
+    node.tool("topics create prices -p 1")
+    schema = json.dumps({"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 2})
+    for value, status in (("12.34", 400), ("12345678", 400), (12.34, 200), ("\x04\xd2", 200)):
+        http.call("POST", "/topics/prices", {"records": [{"value": value}], "value_schema": schema}, media("avro")).expect(status)
+    assert [line.strip('"') for line in node.tool(f"consume prices --to-end --decode --registry http://{node.registry}")] == ["12.34"] * 2
     produce_with_v3(node)
 
 
@@ -101,6 +106,8 @@ def commits(site: Site) -> None:
         assert manual.values() == [0, 1, 2, 3][stored:] and manual.values("timeout=0") == []
         manual.call("DELETE").expect(204)
         assert watcher.committed("t") == stored
+    watcher.call("POST", "/offsets", {"partitions": [{"topic": "t", "partition": 0, "offset": 3}]}).expect()
+    assert watcher.committed("t") == 3, "Redpanda's form of a commit has skipped a record"
     overlap_and_seek(node)
     skip_an_undecodable_record(node)
 

@@ -69,7 +69,7 @@ pub(crate) struct ConsumerSettings {
 pub(crate) enum CommitOffset {
     /// The last one that was processed, as for Confluent's proxy.
     Last,
-    /// The next one to read, as for Redpanda's proxy and Strimzi's bridge.
+    /// The next one to read, as for Strimzi's bridge.
     Next,
 }
 

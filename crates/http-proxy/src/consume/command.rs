@@ -75,9 +75,9 @@ struct Partition {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Offsets {
-    /// Redpanda's proxy calls the list `partitions`.
-    #[serde(alias = "partitions")]
     offsets: Option<Vec<Offset>>,
+    /// Only clients of Redpanda's proxy use this name, so each of its offsets is the next one to read.
+    partitions: Option<Vec<Offset>>,
 }
 
 #[derive(Deserialize)]
@@ -147,10 +147,7 @@ impl Command {
             InstanceOperation::Assignment => Ok(Self::Assignment),
             InstanceOperation::Fetch => fetch(call).map(Self::Fetch),
             InstanceOperation::Commit if call.body.text().is_empty() => Ok(Self::CommitPositions),
-            InstanceOperation::Commit => match body::<Offsets>(call)?.offsets {
-                Some(offsets) => offsets.into_iter().map(|offset| offset.into_commit(meaning)).collect::<Result<_>>().map(Self::Commit),
-                None => Ok(Self::CommitPositions),
-            },
+            InstanceOperation::Commit => commit(body(call)?, meaning),
             InstanceOperation::Committed => partitions(call).map(Self::Committed),
             InstanceOperation::Seek => {
                 let offsets = body::<Offsets>(call)?.offsets.ok_or_else(|| Code::Invalid.because("The request body lacks offsets"))?;
@@ -194,6 +191,16 @@ fn subscription(given: Subscription) -> Result<Command> {
         (None, Some(pattern)) => Ok(Command::SubscribeToPattern(pattern)),
         _ => Err(Code::Invalid.because("Give either topics or topic_pattern")),
     }
+}
+
+fn commit(given: Offsets, meaning: CommitOffset) -> Result<Command> {
+    let (offsets, meaning) = match (given.offsets, given.partitions) {
+        (None, None) => return Ok(Command::CommitPositions),
+        (Some(offsets), None) => (offsets, meaning),
+        (None, Some(offsets)) => (offsets, CommitOffset::Next),
+        (Some(_), Some(_)) => return Err(Code::Invalid.because("Give either offsets or partitions")),
+    };
+    offsets.into_iter().map(|offset| offset.into_commit(meaning)).collect::<Result<_>>().map(Command::Commit)
 }
 
 fn fetch(call: &Call) -> Result<Fetch> {

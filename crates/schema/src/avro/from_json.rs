@@ -94,9 +94,9 @@ impl<'a> Reader<'a> {
                 };
                 members.iter().map(read).collect::<Result<_>>().map(Datum::Map)
             }
-            (Kind::Bytes | Kind::Fixed { .. }, Json::String(_)) if self.prefers_standard && dialect == Dialect::Record => {
-                let fits = |bytes: &Vec<u8>| !matches!(node.kind, Kind::Fixed { size, .. } if size != bytes.len());
-                bytes(json).filter(fits).map(Datum::Bytes).ok_or_else(|| mismatch(&expectation(node), json))
+            (_, Json::String(text)) if self.prefers_standard && dialect == Dialect::Record && node.decimal().is_some() => {
+                let expected = "a decimal as a number, or as a string with one character for each byte";
+                standard_decimal(node, text).map(Datum::Bytes).ok_or_else(|| mismatch(expected, json))
             }
             _ => scalar(node, json, dialect).ok_or_else(|| mismatch(&expectation(node), json)),
         }
@@ -197,6 +197,21 @@ fn bytes(json: &Json) -> Option<Vec<u8>> {
         Json::String(text) => text.chars().map(|character| u8::try_from(character).ok()).collect(),
         _ => json.as_array()?.iter().map(Json::as_number).collect(),
     }
+}
+
+/// The bytes that `text` stands for in Avro's JSON encoding. `None` if they exceed the precision, or if `text` is a numeral with a point,
+/// as the tools print a decimal: its characters would be stored as another number.
+fn standard_decimal(node: &Node, text: &str) -> Option<Vec<u8>> {
+    let (precision, _) = node.decimal()?;
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    let is_numeral = text.trim_start_matches('-').split_once('.').is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction));
+    let bytes: Vec<u8> = text.chars().map(|character| u8::try_from(character).ok()).collect::<Option<_>>()?;
+    let has_its_size = match node.kind {
+        Kind::Fixed { size, .. } => bytes.len() == size,
+        _ => bytes.len() <= precision.max(64),
+    };
+    let fits = has_its_size && BigInt::from_signed_bytes_be(&bytes).magnitude().to_string().len() <= precision;
+    (fits && !is_numeral).then_some(bytes)
 }
 
 /// `None` if the number would be rounded, or has too many digits.

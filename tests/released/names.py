@@ -13,7 +13,7 @@ sys.path.append(str(ROOT / "tests/connect"))
 from servers import Site  # noqa: E402
 
 # The broker's options are in the reference. These components name theirs in the code that reads them.
-CONFIGURED = ["client", "streams", "connect*", "console", "registry", "schema", "security"]
+CONFIGURED = ["client", "streams", "connect*", "console", "http-proxy", "registry", "schema", "security"]
 NO_USER_VARIABLE = re.compile(r"KAFKA_PRODUCE|KAFKA_STORAGE_ERROR|MILENA_COMMIT|MILENA_TEST_\w+")
 FILE_OR_HOST = re.compile(r"\.(json|txt|properties|proto|rs|js|css|html|svg|lock|tmp|com|so(\.\d)?|dylib)$")
 
@@ -100,7 +100,9 @@ def options() -> Iterator[Offer]:
         scope = re.match(r"Options of a (.*)", section)
         yield from found(f"{scope[1] if scope else 'broker'} option", r"^### `(.+)`", section)
     for crates in CONFIGURED:
-        dotted = found(f"{crates.rstrip('*')} option or class", r'"([a-z]\w*(?:\.[\w$-]+)+)"', source(crates))
+        # The registry reads its login options through the crate that it shares with the HTTP proxy.
+        code = source(crates) + (source("gateway") if crates == "registry" else "")
+        dotted = found(f"{crates.rstrip('*')} option or class", r'"([a-z]\w*(?:\.[\w$-]+)+)"', code)
         yield from (offer for offer in dotted if not FILE_OR_HOST.search(offer.member))
 
 
@@ -117,6 +119,7 @@ def routes() -> Iterator[Offer]:
                 yield from (Offer(f"{crate} route", f"{method.upper()} {route[1]}") for method in methods)
     yield from found("console route", r'_PATH: &str = "(/.*)"', source("console"))
     yield from found("broker route", r'"(/\w+)"\) =>', source("broker", "metrics_listener"))
+    yield from found("http-proxy route", r'^ +\(("[A-Z]+", "/[^"]*")', source("http-proxy", "route"))
     yield from found("registry route", r'path\(\) == "(/\w+)"', source("registry"))
     for methods, segments in re.findall(r'^ +\(("[A-Z" |]+), \[(.*?)\]\)', source("registry"), re.MULTILINE):
         path = "/".join(segment.strip('"') if segment[0] == '"' else "*" for segment in segments.split(", ") if segment)
@@ -129,6 +132,7 @@ def metrics() -> Iterator[Offer]:
     # A metric's name is followed by its help text.
     defined = r'\(\s*"([a-z_]+)",\s*(?:"(?:counter|gauge)",\s*)?"[A-Z0-9][^"]*\."'
     yield from found("connect metric", defined, source("connect*"))
+    yield from found("http-proxy metric", defined, source("http-proxy"))
     yield from found("registry metric", defined, source("registry"))
     yield from found("process metric", defined, source("broker", "process"))
     yield from found("metric with Kafka's name", r'"([a-z]+(?:_[a-z]+)+)"', source("broker", "kafka_names"))

@@ -12,7 +12,7 @@ import measurements
 import overload_events as events
 from measurements import LONG_SECONDS, report
 from nodes import Milena, Program
-from support import Context, check
+from support import Context, Failure, check
 
 Result = TypeVar("Result")
 
@@ -47,7 +47,10 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
     # Kafka's heap alone exceeds the limit.
     memory_mib = 512 if isinstance(program, Milena) else None
     for producers in (2500, 10_000):
-        print(f"{program.name}, {producers} producers flush: {measure(events.flush_at_once, producers, memory_mib)}")
+        try:
+            print(f"{program.name}, {producers} producers flush: {measure(events.flush_at_once, producers, memory_mib)}")
+        except Failure as failure:
+            print(f"{program.name}, {producers} producers flush: FAILED: {str(failure).splitlines()[0]}")
     print(f"{program.name}, 2000 clients reconnect: {measure(events.reconnect_after_restart, 2000)}")
     for producers in (10, 1000):
         times = measure(events.start_after_kill, 4000, producers, arguments.repeat)

@@ -101,7 +101,7 @@ pub(super) struct Staging {
     pub(super) staged: Staged,
     /// Frames before it that are full.
     pub(super) full: VecDeque<Staged>,
-    /// Somebody writes, and looks again before he ends.
+    /// A writer is active, and checks the staged batches again before it stops.
     pub(super) writing: bool,
     pub(super) failed: bool,
     /// The number of the frame that `next` returns next.

@@ -205,6 +205,14 @@ impl Stream {
         }
     }
 
+    /// The bytes that have arrived and are not read yet. A broken connection may have none; the next read reports its error.
+    pub fn unread_bytes(&self) -> usize {
+        match self {
+            Self::Tcp(stream) => rustix::io::ioctl_fionread(stream).map_or(0, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)),
+            Self::Memory(stream) => stream.unread_bytes(),
+        }
+    }
+
     /// Bytes taken. Errors: `WouldBlock` if the buffer is full now.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {

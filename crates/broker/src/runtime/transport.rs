@@ -33,6 +33,11 @@ impl Transport {
         }
     }
 
+    /// The bytes that are certain to be readable. With TLS, only decrypting them would tell.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        if self.tls.is_some() { 0 } else { self.stream.unread_bytes() }
+    }
+
     /// As [`Stream::read_exact`].
     pub(crate) async fn read_exact(&mut self, mut room: &mut [u8]) -> io::Result<()> {
         while !room.is_empty() {

@@ -462,6 +462,10 @@ impl MemoryStream {
         self.incoming.read(bytes)
     }
 
+    pub(super) fn unread_bytes(&self) -> usize {
+        lock(&self.incoming.state).arrived
+    }
+
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         self.outgoing.write(&[IoSlice::new(bytes)])
     }

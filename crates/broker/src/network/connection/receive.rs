@@ -5,7 +5,8 @@
 //! they were read until their request is done: batches are patched in place and written from here.
 //!
 //! Beyond its head, a frame is read only with a grant for all of it (`engine/admission`). While memory is plentiful, a read is not limited to
-//! the head, because the grant will follow at once. If it does not, the excess is entered as a charge.
+//! the head, because the grant will follow at once. If it does not, the excess is entered as a charge. While memory is short, a
+//! head that has arrived stays in its socket too, because thousands of waiters would otherwise hold more than all the grants.
 //!
 //! Budget: one read system call for many frames; no allocation once warm.
 //!
@@ -23,6 +24,8 @@ use crate::runtime::admission::{Admission, Charge, Class, Grant};
 const CARRY_MAX: usize = BUFFER_SIZE / 2;
 /// int16 key, int16 version, int32 correlation id: no request is shorter.
 const SHORTEST_REQUEST: usize = 8;
+/// The size and the API key of a frame, which are all that a request for a grant needs.
+const LABEL_BYTES: usize = 6;
 
 /// Why a connection's bytes cannot be taken; the connection ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -73,12 +76,31 @@ pub struct Receive {
     charge: Option<Charge>,
     /// For the frame at the start of `buffer`.
     grant: Option<Grant>,
+    /// The head of the frame under way has arrived, although a part of it is still in the socket.
+    has_unread_head: bool,
 }
 
 impl Receive {
     /// `max_frame`: `socket.request.max.bytes`.
     pub fn new(admission: Arc<Admission>, max_frame: usize) -> Self {
-        Self { admission, max_frame, buffer: Vec::new(), spare: Vec::new(), filled: 0, taken: 0, charge: None, grant: None }
+        Self {
+            admission,
+            max_frame,
+            buffer: Vec::new(),
+            spare: Vec::new(),
+            filled: 0,
+            taken: 0,
+            charge: None,
+            grant: None,
+            has_unread_head: false,
+        }
+    }
+
+    /// While memory is short, learns whether the `unread` bytes of the socket complete a head. Call it before [`Receive::room`].
+    pub(super) fn look_for_head(&mut self, unread: impl FnOnce() -> usize) {
+        if self.grant.is_none() && self.admission.is_tight() && !self.has_whole_frame() {
+            self.has_unread_head = self.filled - self.taken + unread() >= HEAD_BYTES;
+        }
     }
 
     /// Where to read to. Never empty when it is `Bytes`, as long as no whole frame is waiting.
@@ -95,7 +117,13 @@ impl Receive {
         } else if self.buffer.len() != BUFFER_SIZE && self.filled <= BUFFER_SIZE {
             self.move_to(buffer_pool::take());
         }
-        let limit = if self.admission.is_tight() { granted + HEAD_BYTES } else { usize::MAX };
+        let limit = if self.has_unread_head && self.filled < LABEL_BYTES {
+            LABEL_BYTES
+        } else if self.admission.is_tight() {
+            granted + HEAD_BYTES
+        } else {
+            usize::MAX
+        };
         let end = self.buffer.len().min(limit.max(self.filled));
         Ok(Room::Bytes(&mut self.buffer[self.filled..end]))
     }
@@ -103,7 +131,8 @@ impl Receive {
     /// Asks for a grant if the head of a larger frame has arrived, and learns whether an earlier request was granted.
     pub(super) fn ask_for_memory(&mut self) -> Result<(), FrameError> {
         self.drop_taken();
-        let Some(whole) = self.unfinished()?.filter(|_| self.filled >= HEAD_BYTES) else { return Ok(()) };
+        let needed = if self.has_unread_head { LABEL_BYTES } else { HEAD_BYTES };
+        let Some(whole) = self.unfinished()?.filter(|whole| *whole > HEAD_BYTES && self.filled >= needed) else { return Ok(()) };
         let is_produce = self.buffer.get(4..6) == Some(&ApiKey::Produce.code().to_be_bytes());
         let class = if is_produce { Class::Produce } else { Class::Other };
         // From `CARRY_MAX` on, a frame keeps the shared buffer.
@@ -137,6 +166,7 @@ impl Receive {
             return Ok(None);
         }
         self.taken = start + size;
+        self.has_unread_head = false;
         Ok(Some(start..start + size))
     }
 

@@ -82,6 +82,7 @@ impl Connection {
 
     fn read(&mut self) -> Result<(), End> {
         self.produced = false;
+        self.receive.look_for_head(|| self.stream.unread_bytes());
         let Room::Bytes(room) = self.receive.room()? else { return Ok(()) };
         match self.stream.try_read(room) {
             Ok(0) => return Err(End::ClosedByClient),

@@ -13,6 +13,7 @@ fn frame(content: &[u8]) -> Vec<u8> {
 
 /// Reads once from `socket`, as a connection does, and returns the frames that are complete. `None` if the connection has to wait.
 fn read(receive: &mut Receive, socket: &mut &[u8], most: usize) -> Result<Option<Vec<Vec<u8>>>, FrameError> {
+    receive.look_for_head(|| socket.len().min(most));
     let Room::Bytes(room) = receive.room()? else { return Ok(None) };
     assert!(!room.is_empty());
     let part = socket.split_off(..room.len().min(most).min(socket.len())).expect("within the socket's bytes");
@@ -74,6 +75,22 @@ fn an_announced_size_reserves_nothing_until_the_head_has_arrived() {
     assert_eq!(receive.admission.held(), 4 + (1 << 29));
 }
 
+#[test]
+fn a_waiter_leaves_a_head_that_has_arrived_in_its_socket() {
+    let admission = Arc::new(Admission::new(1));
+    let bytes = frame(&vec![0; 500_000]);
+    let [mut first, mut second, mut silent] = [(); 3].map(|()| Receive::new(Arc::clone(&admission), 1 << 20));
+    let mut socket = &bytes[..];
+    assert_eq!(feed(&mut first, &bytes[..100_000], usize::MAX), Ok(vec![]));
+    while read(&mut second, &mut socket, usize::MAX) == Ok(Some(vec![])) {}
+    assert_eq!(bytes.len() - socket.len(), LABEL_BYTES);
+    assert!(second.buffer.capacity() + second.spare.capacity() < 100);
+    assert_eq!(feed(&mut silent, &bytes[..HEAD_BYTES - 1], usize::MAX), Ok(vec![]));
+    assert!(silent.grant.is_none(), "an incomplete head has no place in the queue");
+    drop(first);
+    assert!(feed(&mut second, socket, usize::MAX) == Ok(vec![vec![0; 500_000]]));
+}
+
 /// Many connections send frames of any size and class, and are read in a random order.
 #[test]
 fn waiters_hold_only_their_heads_and_every_frame_arrives() {
@@ -98,7 +115,7 @@ fn waiters_hold_only_their_heads_and_every_frame_arrives() {
                 None => {
                     waits += 1;
                     assert!(receive.frame_under_way() > HEAD_BYTES, "seed {seed}: a small frame waits");
-                    assert_eq!(receive.buffer.capacity(), HEAD_BYTES, "seed {seed}");
+                    assert!(receive.buffer.capacity() <= HEAD_BYTES, "seed {seed}");
                 }
             }
             if socket.is_empty() {

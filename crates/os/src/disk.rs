@@ -460,6 +460,14 @@ impl File {
         }
     }
 
+    /// Whether [`File::allocate`] has really taken `len` bytes. Some file systems only extend the file.
+    pub fn is_allocated(&self, len: u64) -> io::Result<bool> {
+        match self {
+            Self::Real(file) => real::has_blocks(file, len),
+            Self::Sim(file) => Ok(file.len()? >= len),
+        }
+    }
+
     /// As [`File::allocate`], but the file keeps its length, so that nobody takes the space for content. [`File::give_back_reserved`] gives back
     /// what lies behind its end, and so does [`File::set_len`]. A file system that cannot do it is content with less.
     ///

@@ -13,7 +13,8 @@
 //!   is too slow the thread does it itself, and everybody waits.
 //! - While the disk is the limit, batches are compressed before they are staged (`compressing`).
 //! - A busy partition bypasses the journal and is fsynced by a second thread (`bypass`).
-//! - A file is made, zeroed and synced before it is needed, slowly: a write into it then changes no metadata of the file system.
+//! - A file is made, zeroed and synced before it is needed, slowly: a write into it then changes no metadata of the file system. A file that
+//!   is needed sooner is used as it is: its allocated rest reads as zeros too, and only the first write of each block costs more.
 //! - A write that fails takes the directory offline, or the broker down where there is no other; nothing is tried again, because nobody knows
 //!   what the disk has.
 //!
@@ -79,6 +80,8 @@ const FRAME_MAX: usize = 2 * STAGED_MAX;
 const KEEP_CAPACITY: usize = FRAME_MAX + ALIGN;
 /// A file is zeroed in pieces of this size. Who waits for the disk waits for one of them at most.
 const ZEROS: usize = 256 * 1024;
+/// These first bytes of a file are zeroed even while acknowledgements wait for the file.
+const ALWAYS_ZEROED: u64 = 2 * ZEROS as u64;
 /// For so many times as long as a piece has taken the disk is left to others, if nobody waits for the file.
 const PAUSES: u32 = 3;
 
@@ -394,19 +397,25 @@ impl Journal {
         let file = self.disk.open(path, OpenOptions::REPLACE)?;
         let under_way = self.calls.begin();
         file.allocate(size)?;
+        // Without an allocation, only the zeros keep a later frame from meeting a full disk.
+        let required = if file.is_allocated(size)? { ALWAYS_ZEROED } else { size };
         drop(under_way);
         let zeros = vec![0; ZEROS];
         let (mut at, room) = (0, lock(&self.space).room());
         while at < size {
+            let is_awaited = self.wanted.load(Ordering::Relaxed) || self.replicas().is_some_and(|it| it.node.stopping.has_begun());
+            if is_awaited && at >= required {
+                break;
+            }
             let piece = zeros.len().min(usize::try_from(size - at).unwrap_or(usize::MAX));
             let began = self.clock.monotonic();
             let under_way = self.calls.begin();
             file.write_all_at(at, &zeros[..piece])?;
-            if !self.wanted.load(Ordering::Relaxed) && !self.replicas().is_some_and(|replicas| replicas.node.stopping.has_begun()) {
+            if !is_awaited {
                 // All at once they would stand before every acknowledgement for a tenth of a second, and more.
                 file.write_back(at, piece as u64)?;
                 drop(under_way);
-                // The file is to be ready when half of the remaining space is used. Otherwise appends would wait for all the rest.
+                // The file is to be ready when half of the remaining space is used.
                 let used = room.saturating_sub(lock(&self.space).room());
                 if at.saturating_mul(room) >= used.saturating_mul(2 * size) {
                     pause(PAUSES * (self.clock.monotonic() - began));

@@ -103,6 +103,27 @@ async fn a_file_is_made_in_many_calls() {
     server.shutdown(Duration::from_secs(10)).await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_writer_that_waits_for_a_file_does_not_wait_for_its_zeros() {
+    const SIZE: u64 = 64 << 20;
+    let (os, folder) = (Os::real(), tempfile::tempdir().expect("a temporary folder"));
+    let options = [("durability", "page-cache"), ("log.dirs", &folder.path().to_string_lossy())];
+    let (server, _) = with_orders(&os, &options).await;
+    let journal = Arc::clone(server.broker().replicas.log_directories.journals().next().expect("one directory"));
+    let path = path_of(folder.path(), lock(&journal.space).next_number());
+    let written = || {
+        let counters = os.disk.read(Path::new("/proc/thread-self/io")).expect("Linux counts each thread's writes");
+        let counters = String::from_utf8(counters).expect("text");
+        counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok()).expect("a count")
+    };
+    let before = written();
+    journal.make_wanted_file(SIZE, u64::MAX).expect("a sound disk");
+    assert!(written() - before < 2 * ALWAYS_ZEROED);
+    assert!(os.disk.read(&path).expect("a sound disk") == vec![0; SIZE as usize]);
+    server.shutdown(Duration::from_secs(10)).await;
+}
+
 #[test]
 fn an_entry_takes_no_more_than_a_frame() {
     let bytes = vec![0; FRAME_MAX];

@@ -10,9 +10,11 @@ from typing import TypeVar
 import cgroups
 import measurements
 import overload_events as events
+from confluent_kafka import Consumer
 from measurements import LONG_SECONDS, report
 from nodes import Milena, Program
-from support import Context, Failure, check
+from support import Context, Failure, check, wait_for
+from workload import Clients
 
 Result = TypeVar("Result")
 
@@ -23,6 +25,48 @@ def flush_storm(uses_tls: bool, context: Context) -> None:
     print(f"  {storm}")
     check(storm.acknowledged == 1200, "not every producer was acknowledged")
     check(storm.own_mib < 200, "the broker used too much memory")
+
+
+def retrying_storm(context: Context) -> None:
+    """The abandoned connection of each retry waits too, because its end is queued behind its request."""
+    storm = events.flush_at_once(context, 10_000, 512)
+    print(f"  {storm}")
+    check(storm.acknowledged == 10_000, "not every producer was acknowledged")
+
+
+def cold_consumers(context: Context) -> None:
+    ratio = events.read_backlog(context, 16, 512)
+    print(f"  {ratio:.2f} bytes read for each byte delivered")
+    check(ratio < 1.3, "pages left the page cache before they were sent")
+
+
+def oversized_group(context: Context) -> None:
+    """The log names a group whose record is too large, and the group forms once the option in that line is raised."""
+    options = {"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
+    cluster = events.new_cluster(context, 1, options | {"message.max.bytes": "2000"})
+    cluster.format_and_start(LONG_SECONDS)
+    node = cluster.nodes[1]
+    clients = context.enter_context(Clients(cluster, {}))
+    topics = [f"{number}-".ljust(200, "x") for number in range(10)]
+    for topic in topics:
+        clients.create_topic(topic, 1, 1)
+    consumer = Consumer(clients.options | {"group.id": "wide-readers"})
+    context.callback(consumer.close)
+    consumer.subscribe(topics)
+
+    def assigned() -> int:
+        consumer.poll(0.1)
+        return len(consumer.assignment())
+
+    def warnings() -> list[str]:
+        return [line for line in node.output().splitlines() if "group_record_too_large" in line]
+
+    wait_for("the warning", lambda: assigned() == 0 and warnings())
+    check("wide-readers" in warnings()[0] and "max.message.bytes" in warnings()[0], f"the warning is incomplete: {warnings()[0]}")
+    remedy = ["configs", "-b", node.endpoint, "--alter", "--topic", "__consumer_offsets", "--add-config", "max.message.bytes=100000"]
+    subprocess.run([context.program.binary, *remedy], check=True, capture_output=True)
+    wait_for("an assignment", lambda: assigned() == len(topics))
+    check(len(warnings()) == 1, f"the warning was repeated: {warnings()}")
 
 
 def creation_without_cpu(context: Context) -> None:
@@ -66,5 +110,8 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "flush_storm": functools.partial(flush_storm, False),
     "flush_storm_tls": functools.partial(flush_storm, True),
+    "retrying_storm": retrying_storm,
+    "cold_consumers": cold_consumers,
+    "oversized_group": oversized_group,
     "creation_without_cpu": creation_without_cpu,
 }

@@ -195,7 +195,7 @@ def start_after_kill(context: Context, partitions: int, producers: int, runs: in
 
 def read_backlog(context: Context, consumers: int, memory_mib: int) -> float:
     """The bytes that a node reads from its disk for each byte that it delivers to consumers of an uncached backlog."""
-    cluster = new_cluster(context, 1, {"milena.journal.bytes": str(32 << 20)})
+    cluster = new_cluster(context, 1, {"milena.journal.bytes": str(32 << 20), "milena.scrub.interval.ms": "0"})
     node = cluster.nodes[1]
     cgroups.limit_memory(context, node, memory_mib)
     cluster.format_and_start(LONG_SECONDS)
@@ -203,7 +203,7 @@ def read_backlog(context: Context, consumers: int, memory_mib: int) -> float:
     topics = [f"backlog-{number}" for number in range(consumers)]
     for topic in topics:
         clients.create_topic(topic, 32, 1)
-    records, batches = crowd.batch(250_000), 12
+    records, batches = crowd.batch(250_000), 8
 
     async def fill(topic: str) -> None:
         connection = await crowd.Connection.open(node.endpoint)

@@ -616,13 +616,17 @@ fn borrow_descriptor(replicas: &Replicas, read: &mut Read, held: &mut usize) {
 /// Has what is cold read elsewhere. One search at least is under way afterwards, and wakes `by`.
 fn begin_searches(replicas: &Replicas, items: &mut [Item], by: Waiter) {
     let mut under_way = items.iter().filter(|item| item.cold.is_some()).count();
+    let most_bytes = |item: &Item| u64::try_from(item.want.max_bytes).unwrap_or(0);
+    let mut bytes: u64 = items.iter().filter(|item| item.cold.is_some()).map(most_bytes).sum();
     for item in items {
         if under_way < SEARCHES_MAX
+            && bytes <= replicas.cold_reads.prefetch_bytes
             && let (None, Ok(partition), Found::Read(Read { cold: Some(search), .. })) = (&item.cold, &item.place, &item.found)
         {
             let sought = Sought { from: item.want.fetch_offset, must_find: true };
             item.cold = Some(replicas.cold_reads.search(&replicas.waiters, partition, (**search, sought), by));
             under_way += 1;
+            bytes += most_bytes(item);
         }
     }
 }

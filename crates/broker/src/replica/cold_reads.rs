@@ -30,11 +30,16 @@ use crate::runtime::waiters::Waiters;
 const THREADS: usize = 4;
 /// Reads that may wait for each thread.
 const WAITING_MAX: usize = 32;
+/// One fetch prefetches at most this fraction of the container's memory. The pages of dozens of consumers then stay in the page cache until
+/// they are sent.
+const PREFETCH_DIVISOR: u64 = 128;
 
 /// The threads of all directories that were online at the start.
 #[derive(Debug)]
 pub struct ColdReads {
     directories: BTreeMap<PathBuf, Arc<Readers>>,
+    /// A fetch starts no further search once those in progress may read this many bytes.
+    pub(crate) prefetch_bytes: u64,
 }
 
 /// Those of one directory.
@@ -64,7 +69,7 @@ impl ColdReads {
             let threads = (0..THREADS).map(|number| os.worker(&format!("cold-reads-{number}"), WAITING_MAX)).collect::<io::Result<_>>()?;
             directories.insert(directory, Arc::new(Readers { threads, next: AtomicUsize::new(0), calls }));
         }
-        Ok(Self { directories })
+        Ok(Self { directories, prefetch_bytes: os.memory_limit().map_or(u64::MAX, |limit| limit / PREFETCH_DIVISOR) })
     }
 
     /// The disk of `directory` hangs, and a stop must not wait for the threads that are in it.

@@ -93,14 +93,16 @@ fn write_past_cache(file: &File, position: u64, bytes: &[u8]) -> io::Result<()> 
 
 /// Whether a page of the range is in memory; `position` is a multiple of a page. True where nobody can tell.
 fn is_in_memory(file: &File, position: u64, len: u64) -> bool {
-    match cachestat(file, position, len) {
-        Some(found) => found.cached > 0,
-        None => is_resident(file, position, len).unwrap_or(true),
-    }
+    cached_pages(file, position, len).is_none_or(|pages| pages > 0)
 }
 
-/// As [`is_in_memory`], by `mincore`: before Linux 6.5, and where a container has no `cachestat`. To try to read would make the kernel read ahead.
-fn is_resident(file: &File, position: u64, len: u64) -> io::Result<bool> {
+/// The pages of a range that are in memory or being read, if the kernel can tell. `position` is a multiple of a page.
+pub(super) fn cached_pages(file: &File, position: u64, len: u64) -> Option<u64> {
+    cachestat(file, position, len).map(|found| found.cached).or_else(|| resident_pages(file, position, len).ok())
+}
+
+/// As [`cached_pages`], by `mincore`: before Linux 6.5, and where a container has no `cachestat`. To try to read would make the kernel read ahead.
+fn resident_pages(file: &File, position: u64, len: u64) -> io::Result<u64> {
     let length = usize::try_from(len).map_err(io::Error::other)?;
     let mut pages = vec![0_u8; length.div_ceil(rustix::param::page_size())];
     // SAFETY: a mapping of its own, at a place that the kernel chooses, and nobody reads from it.
@@ -110,7 +112,7 @@ fn is_resident(file: &File, position: u64, len: u64) -> io::Result<bool> {
         if unsafe { libc::mincore(start, length, pages.as_mut_ptr().cast()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     // SAFETY: it was mapped above with this length, and is not used any more.
     unsafe { munmap(start, length) }?;
-    told.map(|()| pages.iter().any(|page| page & 1 == 1))
+    told.map(|()| pages.iter().map(|page| u64::from(page & 1)).sum())
 }
 
 #[cfg(test)]
@@ -169,9 +171,9 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         file.write_all_at(&content(1 << 20), 0).unwrap();
         file.sync_all().unwrap();
-        assert!(is_in_memory(&file, 0, 1 << 20) && is_resident(&file, 0, 1 << 20).unwrap());
+        assert!(is_in_memory(&file, 0, 1 << 20) && resident_pages(&file, 0, 1 << 20).unwrap() > 0);
         sys::advise(&file, 0, 0, sys::Usage::Never);
         // Where temporary files are kept in memory, they stay.
-        assert_eq!(is_resident(&file, 0, 1 << 20).unwrap(), is_in_memory(&file, 0, 1 << 20));
+        assert_eq!(resident_pages(&file, 0, 1 << 20).unwrap() > 0, is_in_memory(&file, 0, 1 << 20));
     }
 }

@@ -188,7 +188,23 @@ fn sync_range(file: &File, position: u64, len: u64, write: bool) -> io::Result<(
 /// One byte of every 256 KiB tells that almost always, and costs little beside sending them. The count of `cachestat` would not do: a page that is
 /// being read counts as there, and who needs it waits for the disk.
 pub(super) fn is_warm(file: &File, position: u64, len: u64) -> bool {
-    last_bytes(position, position.saturating_add(len), 256 << 10).all(|at| !matches!(read_warm_at(file, at, &mut [0]), Ok(None)))
+    let is_probe_warm = |at| !matches!(read_warm_at(file, at, &mut [0]), Ok(None));
+    !is_partly_cached(file, position, len) && last_bytes(position, position.saturating_add(len), 256 << 10).all(is_probe_warm)
+}
+
+/// A smaller range is only probed, because counting its pages costs too much beside sending them.
+const COUNTED_BYTES_MIN: u64 = 64 << 10;
+
+/// A probe that finds a page missing makes the kernel read that page, so repeated probes alone would call a cold range warm. A count of zero
+/// proves nothing, because `cachestat` reports zero for every file on overlayfs.
+fn is_partly_cached(file: &File, position: u64, len: u64) -> bool {
+    if len < COUNTED_BYTES_MIN {
+        return false;
+    }
+    let page = rustix::param::page_size() as u64;
+    let lead = position % page;
+    let bytes = len.saturating_add(lead);
+    super::again::cached_pages(file, position - lead, bytes).is_some_and(|cached| (1..bytes.div_ceil(page)).contains(&cached))
 }
 
 /// The last byte of each piece of `length` bytes of a range.
@@ -289,6 +305,25 @@ mod tests {
         read_ahead(&file, 0, 300_000).unwrap();
         assert_eq!((read_warm_at(&file, 200_000, &mut bytes).unwrap(), bytes), (Some(100), [7; 100]));
         assert_eq!(read_warm_at(&file, 300_000, &mut bytes).unwrap(), Some(0), "the end");
+    }
+
+    #[test]
+    fn repeated_probes_do_not_make_a_cold_range_look_warm() {
+        const LEN: u64 = 1 << 20;
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&vec![7; 2 * LEN as usize], 0).unwrap();
+        file.sync_all().unwrap();
+        assert!(is_warm(&file, 100, LEN));
+        sys::advise(&file, 0, 0, Usage::Never);
+        sys::advise(&file, 0, 0, Usage::Random);
+        // Where temporary files are kept in memory, the range stays warm.
+        let is_evicted = crate::disk::again::cached_pages(&file, 0, LEN) == Some(0);
+        for at in last_bytes(100, 100 + LEN, 256 << 10) {
+            read_at(&file, at, &mut [0]).unwrap();
+        }
+        assert!(!(is_evicted && is_warm(&file, 100, LEN)));
+        read_ahead(&file, 100, LEN).unwrap();
+        assert!(is_warm(&file, 100, LEN));
     }
 
     #[test]

@@ -215,7 +215,7 @@ impl Schema {
         self.decode_in(JsonStyle::Numeric, payload, indexes)
     }
 
-    /// As [`Schema::decode_json`], with the JSON encoding of Avro's specification. For Milena's HTTP proxy; not a stable interface.
+    /// As [`Schema::decode_json`], in the JSON form of Avro's or Protobuf's specification. For Milena's HTTP proxy; not a stable interface.
     #[doc(hidden)]
     pub fn decode_standard_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
         self.decode_in(JsonStyle::Standard, payload, indexes)
@@ -233,7 +233,7 @@ impl Schema {
     pub(crate) fn decode_in(&self, style: JsonStyle, payload: &[u8], indexes: &[usize]) -> Result<String> {
         match &self.0 {
             Parsed::Avro(avro) => Ok(avro.to_json(avro.root(), &avro.decode(payload)?, style)?.to_string()),
-            Parsed::Protobuf(protobuf) => protobuf.decode_json(payload, indexes),
+            Parsed::Protobuf(protobuf) => protobuf.decode_json(style, payload, indexes),
             Parsed::Json(_) => Ok(Json::parse_data(payload)?.to_string()),
         }
     }

@@ -8,6 +8,7 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Val
 use super::imports::Imports;
 use super::numbers;
 use super::payload::to_json;
+use crate::avro::JsonStyle;
 use crate::json::Json;
 use crate::{Error, Result};
 
@@ -22,10 +23,10 @@ enum Direction {
 }
 
 /// `payload` has been validated, which bounds its depth.
-pub(super) fn to_json_with_unknown_types(descriptor: &MessageDescriptor, payload: &[u8]) -> Result<String> {
+pub(super) fn to_json_with_unknown_types(descriptor: &MessageDescriptor, payload: &[u8], style: JsonStyle) -> Result<String> {
     let mut message = DynamicMessage::decode(with_wrappers(descriptor)?, payload).map_err(Error::data)?;
     repack(&mut message, Direction::Wrap)?;
-    let mut json = Json::parse_data(to_json(&message)?.as_bytes())?;
+    let mut json = Json::parse_data(to_json(&message, style)?.as_bytes())?;
     json.visit(&mut |json| {
         if let Json::Object(members) = json
             && let [(name, Json::String(url)), _] = &mut members[..]

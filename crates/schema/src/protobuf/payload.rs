@@ -7,7 +7,7 @@ use prost::encoding::WireType;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, SerializeOptions};
 
 use super::{Protobuf, any, numbers};
-use crate::avro::read_varint;
+use crate::avro::{JsonStyle, read_varint};
 use crate::json::Json;
 use crate::{Error, Result};
 
@@ -19,10 +19,10 @@ impl Protobuf {
         check_message(&self.message(indexes)?, payload, 0)
     }
 
-    pub(crate) fn decode_json(&self, payload: &[u8], indexes: &[usize]) -> Result<String> {
+    pub(crate) fn decode_json(&self, style: JsonStyle, payload: &[u8], indexes: &[usize]) -> Result<String> {
         self.validate(payload, indexes)?;
         let message = DynamicMessage::decode(self.message(indexes)?, payload).map_err(Error::data)?;
-        to_json(&message).or_else(|_| any::to_json_with_unknown_types(&message.descriptor(), payload))
+        to_json(&message, style).or_else(|_| any::to_json_with_unknown_types(&message.descriptor(), payload, style))
     }
 
     pub(crate) fn encode_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
@@ -43,8 +43,11 @@ impl Protobuf {
     }
 }
 
-pub(super) fn to_json(message: &DynamicMessage) -> Result<String> {
-    let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false).stringify_64_bit_integers(false);
+/// The standard form has names in lowerCamelCase and 64-bit integers as strings. The other styles keep the schema's names, and numbers.
+pub(super) fn to_json(message: &DynamicMessage, style: JsonStyle) -> Result<String> {
+    let is_standard = style == JsonStyle::Standard;
+    let options =
+        SerializeOptions::new().use_proto_field_name(!is_standard).skip_default_fields(false).stringify_64_bit_integers(is_standard);
     let mut serializer = serde_json::Serializer::new(Vec::new());
     message.serialize_with_options(&mut serializer, &options).map_err(Error::data)?;
     String::from_utf8(serializer.into_inner()).map_err(Error::data)

@@ -1,5 +1,7 @@
 //! The contents of an `Authorization` header.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 
@@ -34,6 +36,13 @@ impl Credentials {
         Some(Self::Password { user: user.to_owned(), password: password.to_owned() })
     }
 
+    /// Whether the credentials are a token that names an expiry time before `now`.
+    pub(crate) fn has_expired(&self, now: SystemTime) -> bool {
+        let Self::Token(token) = self else { return false };
+        let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        claims_of(token).and_then(|claims| claims["exp"].as_f64()).is_some_and(|expiry| expiry <= seconds)
+    }
+
     /// The result is only a claim until the cluster has accepted the credentials.
     pub(crate) fn identity(&self) -> Identity {
         match self {
@@ -53,8 +62,12 @@ impl Identity {
     }
 }
 
+fn claims_of(token: &str) -> Option<serde_json::Value> {
+    serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
+}
+
 fn subject_of(token: &str) -> Option<Identity> {
-    let claims: serde_json::Value = serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+    let claims = claims_of(token)?;
     let subject = claims["sub"].as_str().filter(|subject| !subject.is_empty())?;
     Some(Identity::Subject { issuer: claims["iss"].as_str().unwrap_or_default().to_owned(), subject: subject.to_owned() })
 }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, ErrorKind};
@@ -107,8 +107,11 @@ impl<S> Logins<S> {
             Some((Ok(_), at)) => at.elapsed() < SESSION_LIFETIME,
             Some((Err(failure), at)) => matches!(failure, LoginError::Refused(_)) && at.elapsed() < REFUSAL_LIFETIME,
         };
+        // The brokers close the connections of an expired token, so its session would only wait for them.
+        let has_expired = credentials.has_expired(SystemTime::now());
+        let has_ended = |attempt: &Arc<Attempt<S>>| has_expired && matches!(attempt.get(), Some((Ok(_), _)));
         let mut attempts = lock(&self.attempts);
-        if let Some(attempt) = attempts.get(credentials).filter(|attempt| is_current(attempt)) {
+        if let Some(attempt) = attempts.get(credentials).filter(|attempt| is_current(attempt) && !has_ended(attempt)) {
             return Arc::clone(attempt);
         }
         attempts.retain(|_, attempt| is_current(attempt));

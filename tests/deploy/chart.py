@@ -46,6 +46,7 @@ def values(work: Path) -> None:
         "image.pullPolicy=Always": "imagePullPolicy: Always", f"image.digest={digest}": f"milena@{digest}",
         r"config.milena\.metrics\.security\.protocol=SASL_SSL": "scheme: HTTPS",
         r"config.log\.retention\.ms=604800000": "log.retention.ms=604800000",
+        "httpProxy.enabled=true": "http.proxy.listener=:8082",
     }.items():
         check(expected in run(*template, "--set", setting) and expected not in run(*template), f"{setting} has no effect")
     # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.

@@ -5,7 +5,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from proxies import V2, Node, Site, media, standalone, until
+from proxies import V2, Http, Node, Site, media, standalone, until
 
 PLAIN = "application/json"
 
@@ -49,7 +49,17 @@ def producing(site: Site) -> None:
     for value, status in (("12.34", 400), ("12345678", 400), (12.34, 200), ("\x04\xd2", 200)):
         http.call("POST", "/topics/prices", {"records": [{"value": value}], "value_schema": schema}, media("avro")).expect(status)
     assert [line.strip('"') for line in node.tool(f"consume prices --to-end --decode --registry http://{node.registry}")] == ["12.34"] * 2
+    standard_protobuf(http, node)
     produce_with_v3(node)
+
+
+def standard_protobuf(http: Http, node: Node) -> None:
+    node.tool("topics create users -p 1")
+    schema = 'syntax = "proto3"; message User { string user_name = 1; int64 order_id = 2; }'
+    value = {"userName": "ann", "orderId": "9007199254740993"}
+    records = [{"value": value}, {"value": {"user_name": "ann", "order_id": 9007199254740993}}]
+    http.call("POST", "/topics/users", {"records": records, "value_schema": schema}, media("protobuf")).expect()
+    assert http.instance("users", "a", "users", format="protobuf").values() == [value, value]
 
 
 def produce_with_v3(node: Node) -> None:
@@ -108,8 +118,28 @@ def commits(site: Site) -> None:
         assert watcher.committed("t") == stored
     watcher.call("POST", "/offsets", {"partitions": [{"topic": "t", "partition": 0, "offset": 3}]}).expect()
     assert watcher.committed("t") == 3, "Redpanda's form of a commit has skipped a record"
+    keep_the_start(node, brief)
     overlap_and_seek(node)
     skip_an_undecodable_record(node)
+
+
+def keep_the_start(node: Node, brief: Http) -> None:
+    """A new group starts at the end of a topic only once, whatever happens to its first instance."""
+    http = node.http
+    http.produce("s", "old").expect()
+    first = brief.instance("s", "a", "s", auto_offset_reset="latest")
+    with ThreadPoolExecutor() as pool:
+        lost = pool.submit(first.values)
+        until("the first response", lambda: http.produce("s", "new").expect() and lost.done())
+    http.produce("s", "last").expect()
+    until("the expiry", lambda: brief.metric("expired_consumers_total") == 2)
+    second = http.instance("s", "b", "s", auto_offset_reset="latest")
+    again = second.values("timeout=15000")
+    assert again[:1] == ["new"] and again[-1] == "last", again
+
+    # An instance without automatic commits leaves no offset behind, as a Kafka consumer does.
+    manual = http.instance("tail", "a", "s", auto_commit_enable="false")
+    assert manual.values()[0] == "old" and manual.committed("s") is None
 
 
 def overlap_and_seek(node: Node) -> None:

@@ -1,12 +1,13 @@
 """Callers with different ACLs, passwords and tokens, on a secured broker."""
 
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from proxies import Http, Instance, Site, broker, media, until
+from proxies import Http, Instance, Node, Site, broker, media, until
 
 # The registry's checks, which `proxies` has put on the path, have a broker with every mechanism.
-from logins import Secured, basic
+from logins import Secured, basic, issue
 
 
 def users(site: Site) -> None:
@@ -46,6 +47,18 @@ def users(site: Site) -> None:
     for other in (Http(port, node.bearer("a")), reader):
         Instance(other, instance.path).fetch().expect(404, 40403)
 
+    # A token that expires between two requests is refused at once, and the instance then accepts a new token at once.
+    brief = Http(port, node.bearer("a", 3))
+    brief.produce("orders", 4).expect()
+    instance = Http(port, node.bearer("b", 3)).instance("g", "two", "orders")
+    instance.fetch("timeout=500").expect()
+    renewed.call("DELETE").expect(204)
+    time.sleep(7)
+    started = time.monotonic()
+    brief.produce("orders", 4).expect(401, 40101)
+    assert time.monotonic() - started < 10
+    Instance(Http(port, node.bearer("b")), instance.path).fetch("timeout=500").expect()
+
     # More callers than the proxy keeps logins for are all served.
     tokens = [node.bearer("a", 600 + number) for number in range(270)]
     with ThreadPoolExecutor(8) as pool:
@@ -55,3 +68,21 @@ def users(site: Site) -> None:
         statuses = set(pool.map(lambda number: Http(port, basic(f"c:{number}")).call("GET", "/topics").status, range(10)))
     assert statuses == {401, 429} and time.monotonic() - started < 15, statuses
     until("the writer's next record", lambda: writer.produce("orders", 5).status == 200)
+
+
+def https(site: Site) -> None:
+    issue(site, "ca", None)
+    issue(site, "localhost", "ca")
+    store = site.directory / "proxy.pem"
+    store.write_text((site.directory / "localhost.key").read_text() + (site.directory / "localhost.crt").read_text())
+    port = broker.free_port()
+    flags = ["-X", "http.proxy.ssl.keystore.type=PEM", "-X", f"http.proxy.ssl.keystore.location={store}"]
+    site.start([str(site.milena), "http-proxy", "-b", Node(site).bootstrap, "--listen", f"127.0.0.1:{port}", *flags])
+
+    def post(path: str, body: str) -> str:
+        command = ["curl", "-s", "--noproxy", "*", "--cacert", site.directory / "ca.crt", f"https://localhost:{port}{path}", "--json", body]
+        return subprocess.run(command, capture_output=True, text=True).stdout
+
+    until("a record over HTTPS", lambda: '"offset":0' in post("/topics/t", '{"records":[{"value":1}]}'))
+    assert '"base_uri":"https://' in post("/consumers/g", "{}")
+    assert Http(port).call("GET", "/topics").status != 200

@@ -182,6 +182,9 @@ fn body<T: DeserializeOwned>(call: &Call) -> Result<T> {
 }
 
 fn partitions(call: &Call) -> Result<Vec<TopicPartition>> {
+    if call.body.text().is_empty() {
+        return Err(Code::Invalid.because(r#"The request needs a body such as {"partitions":[{"topic":"orders","partition":0}]}"#));
+    }
     Ok(body::<Partitions>(call)?.partitions.into_iter().map(|it| TopicPartition::new(it.topic, it.partition)).collect())
 }
 

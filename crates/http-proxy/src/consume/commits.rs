@@ -1,16 +1,20 @@
 //! The automatic commits of one instance.
 //!
 //! The positions after each response are kept as a commit that has not started. A request confirms the responses that were sent before
-//! it arrived, so one of two overlapping fetches does not confirm the other. Nothing else starts a commit: neither a rebalance nor the
+//! it arrived, so one of two overlapping fetches does not confirm the other. Nothing else commits a record: neither a rebalance nor the
 //! instance's expiry.
+//!
+//! The position at which the instance starts a partition covers no record, and is committed at once. Without that commit, the partition's
+//! next owner would apply `auto.offset.reset` again, and skip the records that have arrived meanwhile.
 
-use std::collections::VecDeque;
-use std::pin::Pin;
+use std::collections::{BTreeSet, VecDeque};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use milena_client::{Consumer, ErrorKind, TopicPartition};
-use tokio::task::JoinHandle;
+use milena_client::{CommittedOffset, Consumer, ConsumerRecord, ErrorKind, TopicPartition};
+use tokio::task::JoinSet;
 
 use crate::failure::is_rebalance;
 use crate::metrics::{self, Metrics};
@@ -27,13 +31,33 @@ pub(super) struct AutoCommits {
     unconfirmed: VecDeque<(Instant, Commit)>,
     /// The time and the assignment of the last entry.
     last: Option<(Instant, Vec<TopicPartition>)>,
-    /// The commit that started last. The consumer sends commits in order.
-    running: Option<JoinHandle<()>>,
+    /// The assigned partitions whose starting position has had its commit.
+    started: BTreeSet<TopicPartition>,
+    running: JoinSet<()>,
 }
 
 impl AutoCommits {
     pub(super) fn new(group: String, metrics: Arc<Metrics>) -> Self {
-        Self { group, metrics, unconfirmed: VecDeque::new(), last: None, running: None }
+        Self { group, metrics, unconfirmed: VecDeque::new(), last: None, started: BTreeSet::new(), running: JoinSet::new() }
+    }
+
+    /// Commits the starting positions of the newly assigned partitions. `polled` has the records of the poll that has just ended.
+    pub(super) fn on_poll(&mut self, consumer: &Consumer, polled: &[ConsumerRecord]) {
+        let assignment = BTreeSet::from_iter(consumer.assignment());
+        self.started.retain(|partition| assignment.contains(partition));
+        let mut starts = Vec::new();
+        for partition in assignment.difference(&self.started) {
+            let start = match polled.iter().find(|record| record.topic_partition() == partition) {
+                Some(first) => Some(first.offset()),
+                // A position that is not known yet is committed after a later poll, which also reports a failed lookup.
+                None => known_position(consumer, partition),
+            };
+            starts.extend(start.map(|offset| (partition.clone(), CommittedOffset::new(offset))));
+        }
+        if !starts.is_empty() {
+            self.started.extend(starts.iter().map(|(partition, _)| partition.clone()));
+            self.start(Box::pin(consumer.commit_offsets(starts)));
+        }
     }
 
     /// `sent` is a time before the caller can have received the response.
@@ -56,9 +80,14 @@ impl AutoCommits {
     pub(super) fn confirm(&mut self, arrived: Instant) {
         let count = self.unconfirmed.iter().take_while(|(sent, _)| *sent < arrived).count();
         let Some((_, commit)) = self.unconfirmed.drain(..count).next_back() else { return };
+        self.start(commit);
+    }
+
+    fn start(&mut self, commit: Commit) {
+        while self.running.try_join_next().is_some() {}
         let group = self.group.clone();
         let metrics = Arc::clone(&self.metrics);
-        self.running = Some(tokio::spawn(async move {
+        self.running.spawn(async move {
             match commit.await {
                 Ok(()) => {}
                 Err(error) if is_rebalance(&error) || error.kind() == ErrorKind::InvalidState => {
@@ -69,14 +98,19 @@ impl AutoCommits {
                     tracing::warn!(?group, %error, "http_proxy_commit_failed");
                 }
             }
-        }));
+        });
     }
 
     /// Waits for the commits that have started, and drops the others.
     pub(super) async fn finish(&mut self) {
         self.unconfirmed.clear();
-        if let Some(running) = self.running.take() {
-            let _ = running.await;
-        }
+        while self.running.join_next().await.is_some() {}
+    }
+}
+
+fn known_position(consumer: &Consumer, partition: &TopicPartition) -> Option<i64> {
+    match pin!(consumer.position(partition)).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(position) => position.ok(),
+        Poll::Pending => None,
     }
 }

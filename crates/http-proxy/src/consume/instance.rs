@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_client::{Consumer, ConsumerRecord, SeekTo, TopicPartition};
+use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -71,6 +71,7 @@ impl Instance {
             };
             match next {
                 Ok(Some(Request { command: Command::Delete, arrived, reply, .. })) => {
+                    self.commit_starts(&[]);
                     self.confirm(arrived);
                     break Some(reply);
                 }
@@ -102,9 +103,13 @@ impl Instance {
             self.change_all(Consumer::pause);
             match self.consumer.poll(IDLE_POLL).await {
                 // A partition that was assigned during the poll is not paused yet.
-                Ok(records) => self.put_back(&records),
+                Ok(records) => {
+                    self.commit_starts(&records);
+                    self.put_back(&records);
+                }
                 Err(error) => {
-                    self.error = Some(error).filter(|error| !error.is_retriable());
+                    // The next request may bring a new token, and otherwise meets the same refusal.
+                    self.error = Some(error).filter(|error| !error.is_retriable() && error.kind() != ErrorKind::Authentication);
                     sleep(PAUSE_DELAY).await;
                 }
             }
@@ -169,6 +174,7 @@ impl Instance {
             return Err(error.into());
         }
         let records = self.consumer.poll(fetch.wait.unwrap_or(self.wait)).await?;
+        self.commit_starts(&records);
         match self.consumer.stall().filter(|_| records.is_empty()) {
             Some(error) => Err(Code::Unavailable.because(error)),
             None => Ok((content_type, records)),
@@ -192,7 +198,8 @@ impl Instance {
     async fn seek(&mut self, targets: &[(TopicPartition, SeekTo)]) -> Result<Reply> {
         let assignment = self.consumer.assignment();
         if let Some((partition, _)) = targets.iter().find(|(partition, _)| !assignment.contains(partition)) {
-            return Err(Code::IllegalState.because(format_args!("The instance does not have {partition}; GET its /assignments")));
+            return Err(Code::IllegalState
+                .because(format_args!("The instance does not have {partition}; fetch until its /assignments list the partition")));
         }
         let sought = targets.iter().try_for_each(|(partition, to)| self.consumer.seek(partition, *to));
         if let Some(commits) = &mut self.commits {
@@ -225,6 +232,12 @@ impl Instance {
             Source::Topics(topics) => topics.iter().cloned().collect(),
             Source::Pattern => self.consumer.assignment().iter().map(|partition| partition.topic().to_owned()).collect(),
             Source::Nothing | Source::Partitions => BTreeSet::new(),
+        }
+    }
+
+    fn commit_starts(&mut self, polled: &[ConsumerRecord]) {
+        if let Some(commits) = &mut self.commits {
+            commits.on_poll(&self.consumer, polled);
         }
     }
 

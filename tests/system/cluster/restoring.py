@@ -206,6 +206,44 @@ def restored_after_restart(context: Context) -> None:
     check([it["previous_offset"] for it in offsets] == [50], f"the group is at {offsets}: {output}")
 
 
+def restored_after_creation(context: Context) -> None:
+    """The node is lost just after it has backed up a new topic, and before it has visited that topic's partitions."""
+    network = Loopback()
+    store = context.directory / "store"
+    store.mkdir()
+    lost = Site(context, "lost", network)
+    options = {"remote.storage.enable": "true", "min.insync.replicas": "1"}
+    lost.clients.create_topic("orders", 1, 1, options)
+    subprocess.run([context.program.binary, "produce", "orders", "-b", lost.node.endpoint], input=b"order\n" * 50, check=True)
+    lost.tool(0, "group", "seek", "billing", "--to", "end", "--topics", "orders")
+    lost.node.kill()
+    lost.node.options["remote.log.manager.task.interval.ms"] = "3000"
+    lost.node.start()
+    time.sleep(CLOCK_MARGIN_SECONDS + 7)
+    lost.tool(0, "cluster", "tier", "upload")
+    lost.clients.create_topic("refunds", 100, 1, options)
+
+    def is_backed_up() -> bool:
+        return any(b"refunds" in path.read_bytes() for path in store.glob("**/metadata/*") if path.name.isdigit())
+
+    wait_for("the topic's backup", is_backed_up, interval=0.002)
+    lost.node.kill()
+
+    site = Site(context, "restored", network)
+    reports = {path: path.read_bytes() for path in store.glob("**/reports/*")}
+    for path in reports:
+        path.unlink()
+    preview = site.run("cluster", "restore").stdout
+    check("every group will start again" in preview, f"without the reports, the preview has no warning: {preview}")
+    for path, content in reports.items():
+        path.write_bytes(content)
+    preview = site.run("cluster", "restore").stdout
+    check("refunds" in preview and "every group" not in preview, f"the preview is wrong: {preview}")
+    output = site.tool(0, "cluster", "restore", "--execute", "--fence-live-owner")
+    offsets = json.loads(site.tool(0, "group", "seek", "billing", "--to", "end", "--dry-run", "--output", "json"))
+    check([it["previous_offset"] for it in offsets] == [50], f"the group is at {offsets}: {output}")
+
+
 def bill(site: Site, count: int) -> None:
     """Copies `count` orders to invoices in one transaction."""
     consumer = Consumer(site.clients.options | {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
@@ -352,6 +390,7 @@ def restore_model(context: Context) -> None:
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "restored_applications": restored_applications,
     "restored_after_restart": restored_after_restart,
+    "restored_after_creation": restored_after_creation,
     "restored_pipeline": restored_pipeline,
     "restore_model": restore_model,
 }

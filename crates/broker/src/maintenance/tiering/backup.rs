@@ -3,6 +3,7 @@
 //! Two brokers may briefly do so at once, which the numbering of the backups makes safe.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -38,6 +39,15 @@ pub(super) struct Backups {
     recheck_at: Monotonic,
     /// The owner whose predecessors' reports are deleted.
     tidied_as: Option<Owner>,
+    last_round: Option<Round>,
+}
+
+/// The metadata that a round has backed up.
+#[derive(Debug)]
+struct Round {
+    image: Arc<Image>,
+    /// The image has every change before this time.
+    current_at: Timestamp,
 }
 
 impl Backups {
@@ -45,14 +55,26 @@ impl Backups {
         let (now, is_current) = (tier.node.now(), tier.node.cluster.controller.has_current_metadata());
         let image = tier.node.image();
         if now.monotonic >= self.recheck_at || tier.faults.backup.swap(false, Ordering::Relaxed) {
-            *self = Self { recheck_at: now.monotonic + RECHECK, sweeps_until: Some(now.monotonic + LATE_UPLOADS), ..Self::default() };
+            let last_round = self.last_round.take();
+            *self = Self {
+                recheck_at: now.monotonic + RECHECK,
+                sweeps_until: Some(now.monotonic + LATE_UPLOADS),
+                last_round,
+                ..Self::default()
+            };
         }
         let topics = std::mem::replace(&mut self.topics, image.topics_with_held().map(|topic| topic.id).collect());
         if !topics.is_subset(&self.topics) {
             self.sweeps_until = Some(now.monotonic + LATE_UPLOADS);
         }
-        // First, so that a restore does not bring back a topic whose records are gone.
         let is_enabled = tier.option(TIER_BACKUP_ENABLE);
+        // A backup with a partition whose recovery point is unknown would make a restore move every group to its start.
+        if let Some(last) = self.last_round.as_ref().filter(|_| is_enabled) {
+            tier.report_new_partitions(owner, &last.image, last.current_at, &image).await?;
+        }
+        let current_at = if is_current { Some(now.wall) } else { self.last_round.as_ref().map(|last| last.current_at) };
+        self.last_round = current_at.map(|current_at| Round { image: image.clone(), current_at });
+        // Before the deletions, so that a restore does not bring back a topic whose records are gone.
         let number = if is_enabled { self.back_up(tier, owner, (&image, now.wall)).await? } else { 0 };
         if is_current || !is_enabled {
             tier.status.set_backup(Some(ReportedBackup {

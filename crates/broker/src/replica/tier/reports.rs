@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use milena_config::broker::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS;
 use milena_engine::journal::Key;
+use milena_engine::metadata::Image;
 use milena_engine::tier::names;
 use milena_engine::tier::report::{Liveness, Report, ReportedPartition, Reports};
-use milena_engine::types::Monotonic;
+use milena_engine::types::{LeaderEpoch, Monotonic, Timestamp};
 use milena_os::store::StoreError;
 
 use super::owner::Owner;
-use super::{Tier, TierError, lock};
+use super::{Policy, Tier, TierError, lock};
 
 /// By then this broker or another one has visited each partition of the earlier report.
 const INHERITED_FOR_INTERVALS: u32 = 10;
 
-/// The recovery points that the broker reported before its start. A partition without records has its point nowhere else.
+/// The recovery points that the broker reported before its start, and those of new partitions. They bridge the time until a leader's visit.
 #[derive(Debug, Default)]
 pub(crate) struct EarlierReport {
     points: BTreeMap<Key, ReportedPartition>,
@@ -48,7 +49,7 @@ impl Tier {
         if self.ownership.reported_in.load(Ordering::Acquire) != owner.epoch {
             let mut points = self.read_own_report(owner).await?.unwrap_or_default().partitions;
             points.retain(|_, point| point.complete_at.is_some() && !point.is_stuck);
-            let kept_until = Some(self.node.monotonic() + self.interval().saturating_mul(INHERITED_FOR_INTERVALS));
+            let kept_until = Some(self.bridging_deadline());
             *lock(&self.ownership.earlier_report) = EarlierReport { points, kept_until };
         }
         let (time, metadata_offset) = (self.node.now().wall, self.node.image().offset());
@@ -57,6 +58,37 @@ impl Tier {
         self.store.put(&names::report(owner.epoch, self.node.id()), report.to_bytes().into()).await?;
         self.ownership.reported_in.store(owner.epoch, Ordering::Release);
         Ok(())
+    }
+
+    /// Reports that the uploaded partitions which `image` has and `earlier` lacks had no records at the time `absent_at`.
+    pub(crate) async fn report_new_partitions(
+        &self,
+        owner: Owner,
+        earlier: &Image,
+        absent_at: Timestamp,
+        image: &Image,
+    ) -> Result<(), TierError> {
+        let point = ReportedPartition { leader_epoch: LeaderEpoch::NONE, complete_at: Some(absent_at), ..ReportedPartition::default() };
+        let mut points = Vec::new();
+        for topic in image.topics_with_held() {
+            let known = earlier.topic_or_held(topic.id).map_or(0, |known| known.partitions.size());
+            if known < topic.partitions.size() && Policy::of(&self.node, image, &topic.name).mode.kind().is_some() {
+                points.extend(topic.partitions.keys().skip(known).map(|index| (Key { topic: topic.id, partition: *index }, point)));
+            }
+        }
+        if points.is_empty() || self.ownership.reported_in.load(Ordering::Acquire) != owner.epoch {
+            return Ok(());
+        }
+        {
+            let mut bridged = lock(&self.ownership.earlier_report);
+            bridged.points.extend(points);
+            bridged.kept_until = Some(self.bridging_deadline());
+        }
+        self.write_report(owner).await
+    }
+
+    fn bridging_deadline(&self) -> Monotonic {
+        self.node.monotonic() + self.interval().saturating_mul(INHERITED_FOR_INTERVALS)
     }
 
     fn add_earlier_points(&self, report: &mut Report) {

@@ -137,6 +137,33 @@ def postgres_prepared_copy(site: Site) -> None:
     assert "opens" in copy.run("--verify").stdout.split("DIFFERENT")[1]
 
 
+def excluded_columns(site: Site, database: Postgres | MySql) -> None:
+    """A repair drops the column that the source has dropped, but not one that either side only excludes."""
+    table = "CREATE TABLE t (id int PRIMARY KEY, n int, by_sink int, by_capture int, dropped int)"
+    database.sql(table, "target")
+    database.sql(f"{table}; INSERT INTO t VALUES (1, 1, 1, 1, 1)")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    assert copy.run("--to-end").returncode == 0
+    database.sql("ALTER TABLE t DROP dropped")
+    exclusions = ["--target-option", "field.exclude.list=by_sink", "--source-option", "column.exclude.list=.*by_capture"]
+    for number, atomic in ((2, "true"), (3, "false")):
+        database.sql(f"UPDATE t SET n = {number}, by_sink = {number}, by_capture = {number}")
+        done = copy.run("--to-end", "--again", "t", "--source-option", f"repair.atomic={atomic}", *exclusions)
+        assert done.returncode == 0, done.stdout
+        kept = "1" if atomic == "true" else "NULL"
+        assert database.sql("SELECT * FROM t", "target") == database.sql(f"SELECT id, n, {kept}, {kept} FROM t")
+    assert copy.run("--to-end", "--again", "t").returncode == 0
+    assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT * FROM t")
+
+
+def postgres_excluded_columns(site: Site) -> None:
+    excluded_columns(site, Postgres(site))
+
+
+def mysql_excluded_columns(site: Site) -> None:
+    excluded_columns(site, MySql(site, "mysql"))
+
+
 def mysql_copy_to_postgres(site: Site) -> None:
     source = MySql(site, "mysql")
     target = Postgres(site)
@@ -206,6 +233,8 @@ CHECKS: dict[str, Callable[[Site], None]] = {
         mysql_folded_names,
         mysql_prepared_copy,
         postgres_prepared_copy,
+        postgres_excluded_columns,
+        mysql_excluded_columns,
         mysql_copy_to_postgres,
         postgres_shared_publication,
     )

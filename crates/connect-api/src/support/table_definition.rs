@@ -15,6 +15,8 @@ const REPAIR_HEADER: &str = "milena.repair";
 
 /// A parameter of the row's schema: a JSON array with the names of the key's fields.
 const KEY_PARAMETER: &str = "milena.key";
+/// A parameter of the row's schema, if capture excludes columns: a JSON array with the names that their fields would have.
+const EXCLUDED_PARAMETER: &str = "milena.excluded";
 
 #[derive(Debug, Clone, Copy)]
 pub struct TableDefinition<'a> {
@@ -26,6 +28,17 @@ impl<'a> TableDefinition<'a> {
     /// Marks `row` as the definition of a table with the fields `key`.
     pub fn state_in(row: Schema, key: Vec<String>) -> Schema {
         row.with_parameter(KEY_PARAMETER, serde_json::Value::from(key).to_string())
+    }
+
+    /// Adds to the definition `row` that its table also has the columns `excluded`, which capture leaves out.
+    pub fn state_excluded(row: Schema, excluded: Vec<String>) -> Schema {
+        if excluded.is_empty() { row } else { row.with_parameter(EXCLUDED_PARAMETER, serde_json::Value::from(excluded).to_string()) }
+    }
+
+    /// The columns that the source's table has and the row lacks.
+    pub fn excluded(self) -> crate::Result<Vec<String>> {
+        let Some(names) = self.row.parameters().get(EXCLUDED_PARAMETER) else { return Ok(Vec::new()) };
+        serde_json::from_str(names).map_err(|error| crate::Error::data(error).context(EXCLUDED_PARAMETER))
     }
 
     /// `envelope` is the schema of a record's value.

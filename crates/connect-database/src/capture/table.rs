@@ -167,6 +167,8 @@ impl Table {
             let mut row = EarlierValue::state_in(Schema::structure(fields), earlier);
             if settings.repairs && !settings.is_signal_table(&name) {
                 row = TableDefinition::state_in(row, key.iter().copied().map(field_name).collect());
+                let excluded = (0..columns.len()).filter(|index| !columns[*index].in_value);
+                row = TableDefinition::state_excluded(row, excluded.map(field_name).collect());
             }
             Shape::new(row.with_name(schema_name("Value")), &source, schema_name("Envelope"))
         };

@@ -110,7 +110,7 @@ impl Task {
         let layout = Layout::of(connection.dialect(), &columns.cells);
         let ledger = self.ledger.as_mut().expect("`step` has read it");
         let former = match ledger.0.get(&table) {
-            Some(entry) => entry.layout.clone(),
+            Some(entry) => self.rules.without_excluded(&record.record, entry.layout.clone())?,
             None => tables::require_empty(connection, &self.rules.settings, &columns.target).await.map(|()| layout.clone())?,
         };
         let is_staged = ledger.0.get(&table).is_some_and(|entry| entry.staged.is_some());

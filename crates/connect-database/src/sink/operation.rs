@@ -4,7 +4,7 @@ use milena_connect_api::support::{Alteration, OutputVersion, TableDefinition};
 use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct, Type, Value};
 
 use super::first;
-use super::ledger::Receipt;
+use super::ledger::{Layout, Receipt};
 use super::naming::{Case, Target};
 use super::options::{KeyMode, Settings, Vendor};
 use super::parameter::{Parameter, has_shape_attributes, is_spatial};
@@ -164,6 +164,13 @@ impl Rules {
         fields.sort_by_key(|field| key.iter().position(|name| *name == field.name));
         let cells = fields.iter().map(|field| self.cell(&field.name, &field.schema, &Value::Null, key.contains(&field.name)));
         Ok(Operation::new(event.target, Action::Insert, cells.collect::<Result<_>>()?))
+    }
+
+    /// Removes the excluded columns from `layout`. A replacement then keeps them, like the columns that the user has added.
+    pub(super) fn without_excluded(&self, record: &Record, mut layout: Layout) -> Result<Layout> {
+        let excluded = self.definition(record).map(TableDefinition::excluded).transpose()?.unwrap_or_default();
+        layout.values.retain(|name, _| self.includes(&record.topic, name) && !excluded.contains(name));
+        Ok(layout)
     }
 
     /// The operation of a tombstone whose table the caller has found.

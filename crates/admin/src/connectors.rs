@@ -39,7 +39,7 @@ pub enum LagError {
 pub fn state(job: &Value) -> &str {
     match job["state"].as_str() {
         // A task that only names outdated tables has not failed.
-        Some("RUNNING") if job["trace"].as_str().is_some_and(|trace| !trace.starts_with("out of date: ")) => RETRYING,
+        Some("RUNNING") if job["trace"].is_string() && job["trace_kind"] != "outdated_tables" => RETRYING,
         Some(state) => state,
         None => "UNASSIGNED",
     }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use milena_client::ErrorKind as ClientErrorKind;
 
+use crate::support::Violation;
+
 /// The result of a Connect operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -38,6 +40,9 @@ struct Advice {
     remedy: Option<String>,
     /// The least time before the next attempt.
     rest: Duration,
+    violation: Option<Violation>,
+    /// The names of the field that the failure concerns, from the outermost one.
+    field_path: Vec<String>,
 }
 
 impl fmt::Display for Error {
@@ -115,6 +120,31 @@ impl Error {
     #[doc(hidden)]
     pub fn rest(&self) -> Duration {
         self.advice.as_ref().map_or(Duration::ZERO, |advice| advice.rest)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_violation(mut self, violation: Violation) -> Self {
+        self.advice.get_or_insert_default().violation = Some(violation);
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn violation(&self) -> Option<Violation> {
+        self.advice.as_ref()?.violation
+    }
+
+    /// Records that the failure concerns the field `name`, or a part of that field. The message stays the same.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within_field(mut self, name: &str) -> Self {
+        self.advice.get_or_insert_default().field_path.insert(0, name.to_owned());
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn field_path(&self) -> &[String] {
+        self.advice.as_ref().map_or(&[], |advice| &advice.field_path)
     }
 
     /// Hides the secrets of `config` in the message.

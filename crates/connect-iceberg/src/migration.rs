@@ -103,7 +103,7 @@ fn convert_row(mapping: Mapping, old: &[Field], new: &[Field], row: &Row) -> Res
     for field in new {
         let Some(former) = old.iter().find(|it| it.id == field.id).or_else(|| named(old, &field.name, false)) else { continue };
         let cell = convert_cell(mapping, &former.kind, field, row.get(former.id));
-        cells.push((field.id, cell.map_err(|error| error.context(format_args!("field {}", field.name)))?));
+        cells.push((field.id, cell.map_err(|error| error.within_field(&field.name).context(format_args!("field {}", field.name)))?));
     }
     Ok(Row::new(cells))
 }

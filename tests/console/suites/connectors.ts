@@ -85,7 +85,9 @@ export function connectors(): void {
     await inspect("connector-unknown");
     health = 200;
     responses["/health"] = { status: "healthy" };
-    Object.assign(status, { tasks: [{ ...running, trace: "out of date: public.orders: it was rewritten; it is being copied" }] });
+    Object.assign(status, {
+      tasks: [{ ...running, trace: "out of date: public.orders: it was rewritten; it is being copied", trace_kind: "outdated_tables" }],
+    });
     await page.goto(`${url}/connectors`);
     await expectRows("Connectors", [/^stale\s+Tables out of date.*1 of 1/s]);
     await page.goto(`${url}/connectors/stale`);

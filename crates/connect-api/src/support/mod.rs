@@ -14,6 +14,7 @@ mod rewrite;
 mod source_metrics;
 mod table_definition;
 mod time_format;
+mod violation;
 
 use std::io::Read;
 use std::path::Path;
@@ -30,6 +31,7 @@ pub use self::rewrite::Rewrite;
 pub use self::source_metrics::{OutdatedTable, Outlook, SourceMetrics, SourceSample};
 pub use self::table_definition::{REST_FACTOR, RepairMark, TableDefinition};
 pub use self::time_format::{PatternItem, TimeFormat};
+pub use self::violation::Violation;
 pub use crate::data::Scalar;
 pub use crate::source::canonical;
 use crate::{Error, Properties, Result};

@@ -423,8 +423,8 @@ impl Outdated {
     }
 }
 
-/// The first clause of `reason`, on one line.
+/// The start of `reason`, on one line.
 fn shorten(reason: &str) -> String {
-    let words = Vec::from_iter(reason.split(';').next().unwrap_or_default().split_whitespace());
+    let words = Vec::from_iter(reason.split_whitespace());
     words.join(" ").chars().take(MAX_REASON_CHARS).collect()
 }

@@ -11,6 +11,7 @@ use super::naming::Target;
 use super::operation::Cell;
 #[cfg(feature = "mysql")]
 use super::parameter::Parameter;
+use super::remedies;
 use super::sql::Dialect;
 use super::url::Url;
 #[cfg(feature = "mysql")]
@@ -126,7 +127,7 @@ impl Connection {
             #[cfg(feature = "postgres")]
             Self::Postgres(postgres) => postgres.session.client.batch_execute(sql).await.map_err(write_error),
             #[cfg(feature = "mysql")]
-            Self::MySql(connection, ..) => connection.query_drop(sql).await.map_err(mysql::client::error),
+            Self::MySql(connection, ..) => connection.query_drop(sql).await.map_err(|error| mysql_write_error(error, &[])),
         }
     }
 
@@ -199,7 +200,7 @@ impl Connection {
                 let untyped = Vec::from_iter(texts.iter().map(|text| (text as _, tokio_postgres::types::Type::UNKNOWN)));
                 let matched = postgres.session.client.execute_typed(sql, &untyped).await;
                 matched.map_err(|error| match refused_parameter(&error).and_then(|it| cells.get(it)) {
-                    Some(cell) => write_error(error).context(format_args!("column {:?}", cell.column)),
+                    Some(cell) => write_error(error).within_field(&cell.column).context(format_args!("column {:?}", cell.column)),
                     None => write_error(error),
                 })
             }
@@ -217,7 +218,7 @@ impl Connection {
                 });
                 let values: Vec<mysql_async::Value> = values.collect();
                 // The library finds a prepared statement by its text.
-                connection.exec_drop(format!("{sql} /* {generation} */"), values).await.map_err(mysql::client::error)?;
+                connection.exec_drop(format!("{sql} /* {generation} */"), values).await.map_err(|error| mysql_write_error(error, cells))?;
                 Ok(connection.affected_rows())
             }
         }
@@ -233,8 +234,21 @@ pub(super) fn no_data_error(error: Error) -> Error {
 #[cfg(feature = "postgres")]
 fn write_error(error: tokio_postgres::Error) -> Error {
     let is_about_row = error.as_db_error().is_some_and(|reported| is_about_row(reported.code().code(), reported.routine()));
+    let violation = error.code().and_then(|code| remedies::postgres_violation(code.code()));
     let error = postgres::client::error(error);
-    if is_about_row { Error::data(error) } else { no_data_error(error) }
+    let error = if is_about_row { Error::data(error) } else { no_data_error(error) };
+    violation.into_iter().fold(error, Error::with_violation)
+}
+
+/// `cells` are the statement's parameters. MySQL's protocol has no field for the refused column, which only its message quotes.
+#[cfg(feature = "mysql")]
+fn mysql_write_error(error: mysql_async::Error, cells: &[&Cell]) -> Error {
+    let mysql_async::Error::Server(reported) = &error else { return mysql::client::error(error) };
+    let Some(violation) = remedies::mysql_violation(reported.code) else { return mysql::client::error(error) };
+    let is_quoted = |cell: &&&Cell| ['\'', '`'].iter().any(|quote| reported.message.contains(&format!("{quote}{}{quote}", cell.column)));
+    let key_cell = cells.iter().filter(|cell| cell.in_key).find(is_quoted);
+    let error = mysql::client::error(error).with_violation(violation);
+    key_cell.into_iter().fold(error, |error, cell| error.within_field(&cell.column))
 }
 
 /// The index of the parameter that the server could not parse. Its message has no column, but its context has `portal parameter $1`.

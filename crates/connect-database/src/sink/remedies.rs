@@ -1,10 +1,10 @@
 //! Says how to change a table that refuses a row because the source's table has changed. Skipping the record would lose the row.
 
+use milena_connect_api::support::Violation;
 use milena_connect_api::{Error, ErrorKind};
 
 use super::operation::{Action, Cell, Operation};
 use super::parameter::Parameter;
-use super::sql::COLLISION_ERROR;
 use crate::capture::mapping::names;
 
 /// For a key column that cannot hold the key. With only another type, it would keep each row under its former key too.
@@ -23,52 +23,69 @@ const DROPPED_CONSTRAINT: &str = "if the source does not have that constraint, d
 const FOREIGN_KEY: &str = "if the rows of the other table come from another topic, turn foreign keys off in connection.url";
 const GENERATED: &str = "make the table's column an ordinary one, or an identity BY DEFAULT; or leave it out with field.exclude.list";
 
-const OVERWRITES: &str = "the row would overwrite one with another key";
-const MISSING_KEY: &str = "it has no unique index on the key";
+/// Interprets a SQLSTATE of PostgreSQL.
+#[cfg(feature = "postgres")]
+pub(super) fn postgres_violation(code: &str) -> Option<Violation> {
+    Some(match code {
+        "42P10" => Violation::MissingKey,
+        "22021" => Violation::Character,
+        "22007" | "22008" | "22009" => Violation::Time,
+        "23502" => Violation::NotNull,
+        "23503" => Violation::ForeignKey,
+        "23505" => Violation::Unique,
+        "23514" => Violation::Check,
+        "428C9" => Violation::GeneratedColumn,
+        _ if code.starts_with("22") => Violation::Value,
+        _ => return None,
+    })
+}
 
-// The errors of PostgreSQL, and then those of MySQL and MariaDB.
-const NO_MATCHING_INDEX: &[&str] = &["(SQLSTATE 42P10)"];
-const INVALID_VALUE: &[&str] = &["(SQLSTATE 22", "ERROR 1264 ", "ERROR 1265 ", "ERROR 1292 ", "ERROR 1366 ", "ERROR 1406 ", "ERROR 3140 "];
-const INVALID_CHARACTER: &[&str] = &["(SQLSTATE 22021)"];
-const INVALID_TIME: &[&str] = &["(SQLSTATE 22007)", "(SQLSTATE 22008)", "(SQLSTATE 22009)"];
-const NULL_VIOLATION: &[&str] = &["(SQLSTATE 23502)", "ERROR 1048 ", "ERROR 1364 "];
-const CHECK_VIOLATION: &[&str] = &["(SQLSTATE 23514)", "ERROR 3819 ", "ERROR 4025 "];
-const UNIQUE_VIOLATION: &[&str] = &["(SQLSTATE 23505)", "ERROR 1062 "];
-const GENERATED_COLUMN: &[&str] = &["(SQLSTATE 428C9)", "ERROR 3105 ", "ERROR 1906 "];
-const FOREIGN_KEY_VIOLATION: &[&str] = &["(SQLSTATE 23503)", "ERROR 1451 ", "ERROR 1452 "];
+/// Interprets an error number of MySQL or MariaDB.
+#[cfg(feature = "mysql")]
+pub(super) fn mysql_violation(code: u16) -> Option<Violation> {
+    Some(match code {
+        1264 | 1265 | 1292 | 1366 | 1406 | 3140 => Violation::Value,
+        1690 => Violation::Overflow,
+        1048 | 1364 => Violation::NotNull,
+        1451 | 1452 => Violation::ForeignKey,
+        1062 => Violation::Unique,
+        3819 | 4025 => Violation::Check,
+        1906 | 3105 => Violation::GeneratedColumn,
+        _ => return None,
+    })
+}
 
 /// Adds a remedy to the database's `error` for `operation`, if there is one.
 pub(super) fn explain(operation: &Operation, error: Error) -> Error {
-    let message = error.to_string();
-    let is = |signs: &[&str]| signs.iter().any(|sign| message.contains(sign));
+    let Some(violation) = error.violation() else { return error };
     let key = Vec::from_iter(operation.key().map(|cell| &cell.column));
-    let names_key = || key.iter().any(|name| ['"', '\'', '`'].iter().any(|quote| message.contains(&format!("{quote}{name}{quote}"))));
-    if operation.action != Action::Insert && is(NO_MATCHING_INDEX) {
-        return missing_key(operation);
-    }
-    if operation.may_collide && is(&[COLLISION_ERROR]) {
-        return Error::data(format_args!(
-            "{OVERWRITES} {key:?}, because both have the same values in a unique index; \
-             resolve the duplicate, or if the source's key has changed, {CHANGED_KEY}"
-        ));
-    }
-    if is(GENERATED_COLUMN) && error.kind() != ErrorKind::Data {
-        return Error::failed(format_args!("{message}; {GENERATED}"));
-    }
+    let is_about_key = error.field_path().first().is_some_and(|column| key.contains(&column));
+    let is_insert = operation.action == Action::Insert;
     let texts =
         || operation.cells.iter().filter_map(|cell| if let Parameter::Text(text) = &cell.value { Some((cell, text)) } else { None });
-    let remedy = match error.kind() {
-        ErrorKind::Data if is(INVALID_CHARACTER) && texts().any(|(_, text)| text.contains('\0')) => NUL_CHARACTER,
-        ErrorKind::Data if is(INVALID_TIME) && texts().any(is_duration) => DURATION,
-        ErrorKind::Data if is(INVALID_VALUE) && names_key() => &format!("{REPLACED_KEY}; otherwise, {CHANGED_TYPE}"),
-        ErrorKind::Data if is(INVALID_VALUE) => CHANGED_TYPE,
-        ErrorKind::Data if is(NULL_VIOLATION) => DROPPED_NOT_NULL,
+    let remedy = match violation {
+        Violation::MissingKey if !is_insert => return missing_key(operation),
+        Violation::Overflow if operation.may_collide => {
+            let collision = Error::data(format_args!(
+                "the row would overwrite one with another key {key:?}, because both have the same values in a unique index; \
+                 resolve the duplicate, or if the source's key has changed, {CHANGED_KEY}"
+            ));
+            return collision.with_violation(Violation::Unique);
+        }
+        Violation::GeneratedColumn => return Error::failed(format_args!("{error}; {GENERATED}")),
+        _ if error.kind() != ErrorKind::Data => return error,
+        Violation::Character if texts().any(|(_, text)| text.contains('\0')) => NUL_CHARACTER,
+        Violation::Time if texts().any(is_duration) => DURATION,
+        Violation::Value | Violation::Character | Violation::Time if is_about_key => &format!("{REPLACED_KEY}; otherwise, {CHANGED_TYPE}"),
+        Violation::Value | Violation::Character | Violation::Time => CHANGED_TYPE,
+        Violation::NotNull => DROPPED_NOT_NULL,
         // An insert also collides when it is repeated.
-        ErrorKind::Data if is(CHECK_VIOLATION) || is(UNIQUE_VIOLATION) && operation.action != Action::Insert => DROPPED_CONSTRAINT,
-        ErrorKind::Data if is(FOREIGN_KEY_VIOLATION) => FOREIGN_KEY,
-        _ => return error,
+        Violation::Unique if is_insert => return error,
+        Violation::Check | Violation::Unique => DROPPED_CONSTRAINT,
+        Violation::ForeignKey => FOREIGN_KEY,
+        Violation::MissingKey | Violation::Overflow | Violation::ListValue => return error,
     };
-    Error::data(format_args!("{message}; {remedy}"))
+    Error::data(format_args!("{error}; {remedy}")).with_violation(violation)
 }
 
 /// MySQL's `TIME` goes from -838 to 838 hours.
@@ -80,15 +97,15 @@ fn is_duration((cell, text): (&Cell, &String)) -> bool {
 /// It is a data error, so that the records before it, which can have the table's key, are committed before the operator changes that.
 pub(super) fn missing_key(operation: &Operation) -> Error {
     let key = Vec::from_iter(operation.key().map(|cell| &cell.column));
-    Error::data(format_args!("{MISSING_KEY} {key:?}, so an upsert would add a second row; {CHANGED_KEY}; {EARLIER_KEY}")).recurring()
+    let message = format!("it has no unique index on the key {key:?}, so an upsert would add a second row; {CHANGED_KEY}; {EARLIER_KEY}");
+    Error::data(message).recurring().with_violation(Violation::MissingKey)
 }
 
 pub(super) fn is_missing_key(error: &Error) -> bool {
-    error.to_string().contains(MISSING_KEY)
+    error.violation() == Some(Violation::MissingKey)
 }
 
 /// Whether another row has the same values in a unique index.
 pub(super) fn is_collision(error: &Error) -> bool {
-    let message = error.to_string();
-    message.contains(OVERWRITES) || UNIQUE_VIOLATION.iter().any(|sign| message.contains(sign))
+    error.violation() == Some(Violation::Unique)
 }

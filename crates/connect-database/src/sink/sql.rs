@@ -9,8 +9,6 @@ use super::parameter::{Parameter, bit_length, is_flat_array};
 use crate::capture::mapping::{JSONB_PARAMETER, names};
 use crate::quoting;
 
-/// The start of the error for an integer overflow in MySQL.
-pub(super) const COLLISION_ERROR: &str = "ERROR 1690 ";
 const MYSQL_TEXT_KEY: &str = "VARCHAR(255)";
 /// InnoDB's limit, and a bound for a part of the key that is no text.
 const MYSQL_MAX_KEY_BYTES: usize = 3072;
@@ -231,7 +229,7 @@ impl Dialect {
     }
 }
 
-/// An assignment that changes nothing, but fails with [`COLLISION_ERROR`] if the row that MySQL is about to overwrite has another key.
+/// An assignment that changes nothing, but fails with an overflow if the row that MySQL is about to overwrite has another key.
 /// MySQL has no function that raises an error, so it overflows the largest integer.
 fn collision_guard(key: &[String]) -> String {
     let is_same = key.iter().map(|name| format!("{name} <=> VALUES({name})")).collect::<Vec<_>>().join(" AND ");

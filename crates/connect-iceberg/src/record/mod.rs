@@ -121,5 +121,5 @@ impl<'a> Part<'a> {
 
 /// Names the field that an error is about.
 fn in_field(name: &str) -> impl Fn(Error) -> Error {
-    move |error| error.context(format_args!("field {}", name.escape_debug()))
+    move |error| error.within_field(name).context(format_args!("field {}", name.escape_debug()))
 }

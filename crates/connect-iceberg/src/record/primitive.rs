@@ -3,14 +3,12 @@
 use bytes::Bytes;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
 use milena_connect_api::support::json_value::Format;
-use milena_connect_api::support::{INSTANT_PARAMETER, avro, is_exact_double};
-use milena_connect_api::{Decimal, Error, ErrorKind, Result, Schema, Type, Value};
+use milena_connect_api::support::{INSTANT_PARAMETER, Violation, avro, is_exact_double};
+use milena_connect_api::{Decimal, Error, Result, Schema, Type, Value};
 
 use super::Part;
 use crate::format::cell::{Cell, unscaled};
 use crate::format::schema::{Kind, MAX_PRECISION};
-
-const MISFIT: &str = "cannot hold this";
 
 const VARIABLE_SCALE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
 const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
@@ -122,14 +120,8 @@ fn has_unknown_unit(part: Part<'_>) -> bool {
 /// The message omits the value, because it appears in logs and statuses.
 pub(super) fn misfit(part: Part<'_>, kind: &Kind) -> Error {
     let found = Some(part.logical_name()).filter(|name| !name.is_empty()).unwrap_or(part.value.type_name());
-    Error::data(format_args!("a column of type {kind} {MISFIT} {found} value exactly"))
-}
-
-/// The path of the column that `error` is a [`misfit`] for.
-pub(crate) fn misfit_column(error: &Error) -> Option<String> {
-    let message = error.to_string();
-    let names = Vec::from_iter(message.split(": ").map_while(|part| part.strip_prefix("field ")));
-    (error.kind() == ErrorKind::Data && message.contains(MISFIT)).then(|| names.join("."))
+    let violation = if matches!(kind, Kind::List(_)) { Violation::ListValue } else { Violation::Value };
+    Error::data(format_args!("a column of type {kind} cannot hold this {found} value exactly")).with_violation(violation)
 }
 
 /// Converts a time without its digits below a microsecond. `None` if `kind` does not hold the rest either.

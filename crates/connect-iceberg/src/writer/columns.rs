@@ -1,6 +1,6 @@
 //! Creates the table of a writer, finds its ID columns, and changes its schema for the records that need it.
 
-use milena_connect_api::support::{Alteration, EarlierValue};
+use milena_connect_api::support::{Alteration, EarlierValue, Violation};
 use milena_connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
 
 use super::TableWriter;
@@ -14,7 +14,7 @@ use crate::keyless::WHOLE_ROW;
 use crate::migration::Migration;
 use crate::record::change::{Change, Request, key_ids, key_names};
 use crate::record::evolve::{Limits, Stated, evolved, first_schema};
-use crate::record::{Part, names, primitive};
+use crate::record::{Part, names};
 use crate::snapshot::Attempts;
 
 const UNFILLED: Alteration = Alteration {
@@ -136,12 +136,13 @@ impl TableWriter {
     /// Converts a record, after changing the table's schema if that is needed and allowed.
     pub(super) async fn convert(&mut self, request: Request<'_>) -> Result<Change> {
         self.convert_evolving(request).await.map_err(|error| {
-            let Some(column) = primitive::misfit_column(&error) else { return error };
+            let Some(violation) = error.violation() else { return error };
+            let column = error.field_path().join(".").escape_debug().to_string();
             let as_text = format!("to keep all its values as text, set iceberg.tables.column.{column}=string");
             match request.is_event() {
                 true => Error::data(format_args!("{error}; {as_text}; or if the source has changed its type, {NEW_COPY}")),
                 // The type that is stated for a list is that of its elements.
-                false if error.to_string().contains("type list") => error,
+                false if violation == Violation::ListValue => error,
                 false => Error::data(format_args!("{error}; {as_text}")),
             }
         })

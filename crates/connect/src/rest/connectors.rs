@@ -213,6 +213,9 @@ fn job_status(task: Option<u32>, status: &Status) -> Json {
     }
     if let Some(trace) = &status.trace {
         json["trace"] = trace.as_str().into();
+        if let Some(kind) = status.trace_kind {
+            json["trace_kind"] = json!(kind);
+        }
     }
     json
 }

@@ -19,7 +19,7 @@ use super::{Shared, planning, sink_task, source_task};
 use crate::plugins::Role;
 use crate::storage::Job;
 use crate::storage::configs::Target;
-use crate::storage::statuses::{State, topic_entry};
+use crate::storage::statuses::{State, TraceKind, topic_entry};
 use crate::{Config, Error, ErrorKind, Properties, Result, SinkOffsets, TaskContext};
 
 /// An attempt that ran this long resets the back-off. It exceeds the clients' timeouts, so that waiting is not taken for working.
@@ -185,7 +185,8 @@ impl JobContext {
     /// Once the job is stopping, its status belongs to the supervisor.
     fn report_with(&self, state: State, trace: Option<String>) {
         if !self.is_stopping() {
-            self.shared.report(&self.job, state, trace);
+            let is_outdated = state == State::Running && trace.is_some() && self.failure_trace().is_none();
+            self.shared.report_kind(&self.job, state, trace, is_outdated.then_some(TraceKind::OutdatedTables));
         }
     }
 
@@ -197,14 +198,18 @@ impl JobContext {
         self.stall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn retry_trace(&self) -> Option<String> {
+    fn failure_trace(&self) -> Option<String> {
         let stall = self.stall().clone();
-        let failure = stall.or_else(|| self.setback().as_ref().map(|setback| setback.trace.clone()));
+        stall.or_else(|| self.setback().as_ref().map(|setback| setback.trace.clone()))
+    }
+
+    fn retry_trace(&self) -> Option<String> {
+        let failure = self.failure_trace();
         let outdated = self.outdated.lock().unwrap_or_else(PoisonError::into_inner).clone();
         failure.into_iter().chain(outdated).reduce(|failure, outdated| format!("{failure}\n{outdated}"))
     }
 
-    /// Names the outdated tables in the status. The tools tell these lines from a failure by their first words.
+    /// Names the outdated tables in the status. The tools of release 0.6.0 recognize these lines by their first words.
     pub(super) fn report_outdated(&self, config: &Config) {
         let tables = self.metrics.reported.outdated_tables();
         let reason = |table: &OutdatedTable| config.redact(&format!("{}; {}", table.cause, table.outlook));

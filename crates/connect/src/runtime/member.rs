@@ -170,7 +170,9 @@ impl Member {
             let held = self.assignor.held.iter().filter_map(|job| state.jobs.get_key_value(job));
             let stale = held.filter(|(_, status)| status.state != State::Unassigned);
             stale
-                .map(|(job, status)| status_entry(job, Some(&Status { state: State::Unassigned, trace: None, ..status.clone() })))
+                .map(|(job, status)| {
+                    status_entry(job, Some(&Status { state: State::Unassigned, trace: None, trace_kind: None, ..status.clone() }))
+                })
                 .collect()
         });
         if !matches!(timeout(self.session.heartbeat_interval, self.shared.statuses.write(&entries)).await, Ok(Ok(()))) {

@@ -47,7 +47,7 @@ use self::settings::Settings;
 use crate::Plugins;
 use crate::storage::configs::ConfigState;
 use crate::storage::offsets::OffsetStore;
-use crate::storage::statuses::{State, Status, StatusState};
+use crate::storage::statuses::{State, Status, StatusState, TraceKind};
 use crate::storage::{Job, Log};
 
 /// In the status of a job or partition that is not retried any more.
@@ -85,8 +85,12 @@ pub(crate) enum Health {
 
 impl Shared {
     fn report(&self, job: &Job, state: State, trace: Option<String>) {
+        self.report_kind(job, state, trace, None);
+    }
+
+    fn report_kind(&self, job: &Job, state: State, trace: Option<String>, trace_kind: Option<TraceKind>) {
         let (worker_id, generation) = (self.worker_id.clone(), self.generation.load(Ordering::Relaxed));
-        let status = Status { state, trace, worker_id, generation, version: Some(VERSION.to_owned()) };
+        let status = Status { state, trace, trace_kind, worker_id, generation, version: Some(VERSION.to_owned()) };
         self.local.send_modify(|local| drop(local.insert(job.clone(), status)));
     }
 }

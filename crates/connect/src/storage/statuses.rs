@@ -24,9 +24,19 @@ pub(crate) struct StatusState {
 pub(crate) struct Status {
     pub(crate) state: State,
     pub(crate) trace: Option<String>,
+    /// Absent if the trace describes a failure, as in Kafka Connect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trace_kind: Option<TraceKind>,
     pub(crate) worker_id: String,
     pub(crate) generation: i32,
     pub(crate) version: Option<String>,
+}
+
+/// What a trace describes, if the job has not failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TraceKind {
+    OutdatedTables,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -69,7 +69,7 @@ export interface ConnectorSummary {
   state: string;
   worker: string | null;
   trace: string | null;
-  tasks: { id: number; state: string; worker_id: string; trace?: string }[];
+  tasks: { id: number; state: string; worker_id: string; trace?: string; trace_kind?: "outdated_tables" }[];
 }
 
 export interface Finding {

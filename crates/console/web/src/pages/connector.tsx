@@ -15,7 +15,7 @@ import { count, duration, plural, UNKNOWN, words } from "../format";
 import { local, navigate } from "../router";
 import { useSession } from "../session";
 import type { ConnectorSummary } from "../types";
-import { ConnectorBadge, OUT_OF_DATE } from "./connectors";
+import { ConnectorBadge } from "./connectors";
 
 interface Lag {
   records?: number | null;
@@ -51,9 +51,13 @@ export function Connector({ name }: { name: string }) {
           <>
             {data.doubt && <Notice tone="warn">The states may be outdated: {data.doubt}.</Notice>}
             <Trace title="The connector failed" trace={data.trace} />
-            {data.tasks.map((task) => (
-              <Trace key={task.id} title={`Task ${task.id} ${task.state === "RETRYING" ? "is retrying" : "failed"}`} trace={task.trace} />
-            ))}
+            {data.tasks.map((task) =>
+              task.trace_kind === "outdated_tables" ? (
+                <Trace key={task.id} tone="warn" title="Tables are out of date" trace={task.trace} />
+              ) : (
+                <Trace key={task.id} title={`Task ${task.id} ${task.state === "RETRYING" ? "is retrying" : "failed"}`} trace={task.trace} />
+              ),
+            )}
             {data.lag?.problem && <Notice tone="warn">The lag is unknown: {data.lag.problem}.</Notice>}
             {data.lag?.missed ? (
               <Notice tone="warn">{plural(data.lag.missed, "record")} were deleted before the connector had read them.</Notice>
@@ -83,11 +87,10 @@ function lagStats(lag: Lag | null): [string, string][] {
   ];
 }
 
-function Trace({ title, trace }: { title: string; trace?: string | null }) {
+function Trace({ tone = "bad", title, trace }: { tone?: "bad" | "warn"; title: string; trace?: string | null }) {
   if (!trace) return null;
-  const isFailure = !trace.startsWith(OUT_OF_DATE);
   return (
-    <Notice tone={isFailure ? "bad" : "warn"} title={isFailure ? title : "Tables are out of date"}>
+    <Notice tone={tone} title={title}>
       <pre>{trace}</pre>
     </Notice>
   );

@@ -15,9 +15,6 @@ import { useQuery } from "../router";
 import { useSession } from "../session";
 import type { ConnectorSummary } from "../types";
 
-/** The start of each line in which a task's trace names an outdated table. */
-export const OUT_OF_DATE = "out of date: ";
-
 const COLUMNS: Column<ConnectorSummary>[] = [
   { title: "Connector", cell: (it) => <Name section="connectors" name={it.name} />, class: "main" },
   { title: "State", cell: (it) => <ConnectorBadge {...it} /> },
@@ -59,7 +56,7 @@ export function ConnectorBadge({ state, tasks }: ConnectorSummary) {
   const retrying = tasks.filter((task) => task.state === "RETRYING").length;
   if (failed > 0) return <Badge tone="bad">{plural(failed, "task")} failed</Badge>;
   if (retrying > 0) return <Badge tone="warn">{plural(retrying, "task")} retrying</Badge>;
-  const isOutdated = tasks.some((task) => task.state === "RUNNING" && task.trace?.startsWith(OUT_OF_DATE));
+  const isOutdated = tasks.some((task) => task.state === "RUNNING" && task.trace_kind === "outdated_tables");
   return isOutdated ? <Badge tone="warn">Tables out of date</Badge> : <StateBadge state={state} />;
 }
 

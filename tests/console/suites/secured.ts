@@ -142,6 +142,7 @@ export function secured(): void {
     ]) {
       const response = await page.request.fetch(`${url}/api/topic/${route}?name=${name}&partition=0&offset=0`, { method, data: {} });
       assert.equal(response.status(), 403, await response.text());
+      if (method !== "GET") assert.match(await response.text(), /Write permission on the topic shop.orders/);
     }
     await act("Produce", { Value: "refused" }, "Produce");
     await see("AUTHORIZATION_FAILED", dialog());

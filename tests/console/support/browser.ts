@@ -103,6 +103,7 @@ export async function inspect(name: string): Promise<void> {
   assert.equal(await page.locator(".injected, body script").count(), 0, "markup became HTML");
   await screenshot(`${name}-wide`);
   await page.emulateMedia({ colorScheme: "dark" });
+  await screenshot(`${name}-wide-dark`);
   await page.setViewportSize(NARROW);
   try {
     await eventually(async () =>

@@ -174,7 +174,7 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
     let record = value.iter().fold(record, ProducerRecord::value);
     let record = new.partition.into_iter().fold(record, ProducerRecord::partition);
     let record = new.headers.iter().fold(record, |record, (name, value)| record.header(name, Some(value.as_bytes())));
-    records::produce(&session.client, record).await
+    records::produce(&session.client, &name, record).await
 }
 
 /// A registry that cannot be read must not block topics without a schema. The dialog warns of that case.

@@ -75,7 +75,7 @@ async fn send(session: &Session, original: &ConsumerRecord, topic: &str, value: 
     for (name, value) in original.headers() {
         record = record.header(str::from_utf8(name).map_err(|_| Failure::invalid("a header's name is not UTF-8"))?, value);
     }
-    records::produce(&session.client, record).await
+    records::produce(&session.client, topic, record).await
 }
 
 /// Validation can be slow, so `work` runs on another thread.

@@ -59,9 +59,16 @@ pub(crate) async fn read_one(client: &ClientConfig, partition: TopicPartition, o
 }
 
 /// Sends one record, and returns its partition and offset.
-pub(crate) async fn produce(client: &ClientConfig, record: ProducerRecord<'_>) -> Reply {
+pub(crate) async fn produce(client: &ClientConfig, topic: &str, record: ProducerRecord<'_>) -> Reply {
     let producer = Producer::new(producer_config(client).set("max.request.size", MAX_PRODUCED_BYTES.to_string())?)?;
-    stored(&producer.send(record).await?.await?)
+    match async { producer.send(record).await?.await }.await {
+        Ok(metadata) => stored(&metadata),
+        // A user who may write to no topic is refused a producer ID, with an error that names the cluster.
+        Err(error) if error.code() == Some(milena_client::ErrorCode::ClusterAuthorizationFailed) => {
+            Err(Failure::forbidden(format_args!("sending a record needs the Write permission on the topic {topic}")))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The response for a record that was produced.

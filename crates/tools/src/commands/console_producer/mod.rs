@@ -374,7 +374,12 @@ impl Sender {
             self.delivered += 1;
             return Ok(());
         };
-        self.failure(line, &context.explain(&error), context)?;
+        let mut reason = context.explain(&error);
+        // A user who may write to no topic is refused a producer ID, with an error that names the cluster.
+        if error.code() == Some(milena_client::ErrorCode::ClusterAuthorizationFailed) {
+            reason += &format!("; sending a record needs the Write permission on the topic {}", self.topic);
+        }
+        self.failure(line, &reason, context)?;
         // Each further line would wait for the whole timeout again.
         if error.kind() == ErrorKind::Timeout { rejected(self.stopped()) } else { Ok(()) }
     }

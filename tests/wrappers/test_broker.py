@@ -115,6 +115,8 @@ def test_a_wrong_call_is_refused(kafka: Broker) -> None:
         kafka.crash(0)
     with pytest.raises(BrokerError, match="crash it first"):
         kafka.restart()
+    with pytest.raises(BrokerError, match="ANONYMOUS.*super.users"):
+        Broker(nodes=3, options={"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"})
     kafka.stop()
     with pytest.raises(BrokerError, match="has been stopped"):
         kafka.crash()
@@ -129,6 +131,10 @@ def test_a_secure_broker_admits_only_what_its_acls_allow(nodes: int) -> None:
         subprocess.run(create, input=b"secret\n", check=True, timeout=TIMEOUT)
         app = kafka.client_options | {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "app", "sasl.password": "secret"}
         assert send(kafka, "denied", app).code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+        describe = f"acls add --allow-principal User:app --operation Describe --topic orders {login}"
+        tool(kafka, describe)
+        produce = ["milena", "produce", "orders", "-b", kafka.bootstrap_servers, *(f"-X{name}={value}" for name, value in app.items())]
+        assert "Write permission on the topic orders" in subprocess.run(produce, input="x\n", capture_output=True, text=True).stderr
         assert send(kafka, "anonymous", {"message.timeout.ms": 1000}) is not None
         tool(kafka, f"acls add --allow-principal User:app --producer --topic orders {login}")
         kafka.crash_and_restart()

@@ -92,6 +92,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     options::check(&arguments.overrides)?;
+    options::check_authorizer(&arguments.overrides, arguments.nodes)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
     runtime.block_on(async {
         let mut signals = StopSignals::listen().context("cannot listen for signals")?;

@@ -52,6 +52,22 @@ pub(super) fn check(overrides: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The nodes of a cluster reach its controllers without a login. An authorizer would deny them, and they would never become ready.
+pub(super) fn check_authorizer(overrides: &[String], node_count: u16) -> anyhow::Result<()> {
+    let value_of = |wanted: &str| {
+        let mut pairs = overrides.iter().rev().filter_map(|pair| pair.split_once('='));
+        pairs.find(|(name, _)| name.trim() == wanted).map_or("", |(_, value)| value.trim())
+    };
+    let mut protocols = value_of("listener.security.protocol.map").split(',').filter_map(|entry| entry.trim().split_once(':'));
+    let has_login = protocols.any(|(listener, protocol)| listener == "CONTROLLER" && protocol != "PLAINTEXT");
+    let is_admitted = has_login || value_of("super.users").split(';').any(|user| user.trim() == "User:ANONYMOUS");
+    ensure!(
+        node_count < 3 || value_of("authorizer.class.name").is_empty() || is_admitted,
+        "the nodes connect to each other as User:ANONYMOUS, which the authorizer would deny; add it to super.users, or use --secure"
+    );
+    Ok(())
+}
+
 /// The defaults of each node in a cluster of `node_count`.
 pub(super) fn tuned(node_count: usize) -> Vec<String> {
     let mut options = Vec::from(TUNED.map(str::to_owned));

@@ -145,7 +145,7 @@ export function secured(): void {
       if (method !== "GET") assert.match(await response.text(), /Write permission on the topic shop.orders/);
     }
     await act("Produce", { Value: "refused" }, "Produce");
-    await see("AUTHORIZATION_FAILED", dialog());
+    await see("needs the Write permission on the topic shop.orders");
     assert.doesNotMatch(server.stderr, /admin-secret|pass"word/);
   });
 

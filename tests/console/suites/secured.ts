@@ -145,7 +145,7 @@ export function secured(): void {
       if (method !== "GET") assert.match(await response.text(), /Write permission on the topic shop.orders/);
     }
     await act("Produce", { Value: "refused" }, "Produce");
-    await see("needs the Write permission on the topic shop.orders");
+    await see("needs the Write permission on the topic shop.orders", dialog());
     assert.doesNotMatch(server.stderr, /admin-secret|pass"word/);
   });
 

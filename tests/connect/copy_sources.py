@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import time
 from collections.abc import Callable
 
 from capture import Pipeline
@@ -137,6 +138,34 @@ def postgres_prepared_copy(site: Site) -> None:
     assert "opens" in copy.run("--verify").stdout.split("DIFFERENT")[1]
 
 
+def postgres_copied_scales(site: Site) -> None:
+    """A `numeric` without a declared scale keeps its trailing zeros, and the verification sees when it has lost them."""
+    database = Postgres(site)
+    database.sql("CREATE TABLE t (id numeric PRIMARY KEY, amount numeric, amounts numeric[]); INSERT INTO t VALUES (1.0, 19.90, '{1.50}')")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    for _ in range(2):
+        assert copy.run("--to-end").returncode == 0
+        assert database.sql("SELECT * FROM t ORDER BY id", "target") == database.sql("SELECT * FROM t ORDER BY id")
+        assert copy.run("--verify").returncode == 0
+        database.sql("UPDATE t SET amount = amount * 1.0; INSERT INTO t SELECT max(id) + 1, 100.00, '{0.00,NULL}' FROM t")
+    assert copy.run("--to-end").returncode == 0
+    for column, value in (("amount", "trim_scale(amount)"), ("amounts", "'{1.5}'")):
+        database.sql(f"UPDATE t SET {column} = {value} WHERE id = 1", "target")
+        assert column in copy.run("--verify").stdout.split("DIFFERENT")[1]
+
+
+def postgres_idle_iceberg_repair(site: Site) -> None:
+    """The status sees a published repair at once, although no further record arrives."""
+    database = Postgres(site)
+    database.sql("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)")
+    copy = Copy(site, site.broker(), database, site.directory / "lake", "lake", *QUICK)
+    assert copy.run("--to-end").returncode == 0
+    database.sql("ALTER TABLE t RENAME v TO w")
+    started = time.monotonic()
+    assert copy.run("--to-end").returncode == 0
+    assert time.monotonic() - started < 50, "it has waited for a worker's default flush interval"
+
+
 def excluded_columns(site: Site, database: Postgres | MySql) -> None:
     """A repair drops the column that the source has dropped, but not one that either side only excludes."""
     table = "CREATE TABLE t (id int PRIMARY KEY, n int, by_sink int, by_capture int, dropped int)"
@@ -233,6 +262,8 @@ CHECKS: dict[str, Callable[[Site], None]] = {
         mysql_folded_names,
         mysql_prepared_copy,
         postgres_prepared_copy,
+        postgres_copied_scales,
+        postgres_idle_iceberg_repair,
         postgres_excluded_columns,
         mysql_excluded_columns,
         mysql_copy_to_postgres,

@@ -277,7 +277,7 @@ impl Offsets {
         }
         Err(Error::failed(format_args!(
             "the table has records of a topic {} in another cluster, whose offsets do not apply here; set the offsets of the consumer \
-             group {} to the first records that the table lacks, and give {SCOPE} a new name",
+             group {} to the first records that the table lacks, and give {SCOPE} a new name; or copy all rows into a new table",
             source.partition().topic(),
             source.assignment.group
         )))

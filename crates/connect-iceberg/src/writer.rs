@@ -44,8 +44,8 @@ const MAY_BE_STALE: Alteration = Alteration {
     change: "a row kept a large value that its change omits, although a skipped record may have changed it",
     remedy: "copy the skipped rows again, or set REPLICA IDENTITY FULL in the source",
 };
-const UNORDERED_TRUNCATION: &str = "field op: a truncation has no order among the changes of other partitions and tasks; delete the \
-    earlier rows with a query engine";
+const UNORDERED_TRUNCATION: &str = "field op: a truncation has no order among the changes of other partitions and tasks; if the \
+    table has the rows of another source or an earlier copy, write to a new table; otherwise delete the earlier rows with a query engine";
 
 /// What the writers of a task share.
 pub(crate) struct Context {

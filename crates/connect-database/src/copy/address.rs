@@ -135,6 +135,10 @@ impl Address {
         options
     }
 
+    pub fn is_postgres(&self) -> bool {
+        self.dialect() == Dialect::Postgres
+    }
+
     pub(super) fn dialect(&self) -> Dialect {
         self.url.dialect
     }

@@ -17,11 +17,12 @@ const MYSQL_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, 0, 1, TABLE_NAME NO
     WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') ORDER BY 2";
 /// A domain has its base type, and an enum that of text.
 const POSTGRES_COLUMNS: &str = "SELECT attname, CASE b.typtype WHEN 'e' THEN 'text' ELSE b.typname END, \
-    EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey))::int, (attgenerated <> '')::int \
+    EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey))::int, (attgenerated <> '')::int, \
+    (b.typname IN ('numeric', '_numeric') AND atttypmod < 0 AND t.typtypmod < 0)::int \
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_type b ON b.oid = coalesce(nullif(t.typbasetype, 0), t.oid) \
     WHERE attnum > 0 AND NOT attisdropped";
 const MYSQL_COLUMNS: &str =
-    "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_KEY = 'PRI', 0 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()";
+    "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_KEY = 'PRI', 0, 0 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()";
 
 pub(super) struct Listed {
     pub(super) name: TableName,
@@ -38,6 +39,8 @@ pub(super) struct Column {
     pub(super) in_key: bool,
     /// Whether the log lacks it, because PostgreSQL generates it.
     pub(super) is_generated: bool,
+    /// Whether it is a `numeric` of PostgreSQL, or an array of those, in which each value has its own scale.
+    pub(super) has_free_scale: bool,
 }
 
 impl Listed {
@@ -78,7 +81,12 @@ pub(super) async fn columns(connection: &mut Connection, table: &Target) -> Resu
             format!("{MYSQL_COLUMNS} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION", quoting::mysql_hexadecimal(name.as_bytes()))
         }
     };
-    let column =
-        |row: &Vec<String>| Column { name: row[0].clone(), type_name: row[1].clone(), in_key: row[2] == "1", is_generated: row[3] == "1" };
+    let column = |row: &Vec<String>| Column {
+        name: row[0].clone(),
+        type_name: row[1].clone(),
+        in_key: row[2] == "1",
+        is_generated: row[3] == "1",
+        has_free_scale: row[4] == "1",
+    };
     Ok(connection.rows(&query).await?.iter().map(column).collect())
 }

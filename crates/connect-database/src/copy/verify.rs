@@ -146,7 +146,9 @@ impl Databases {
             };
             let source = SqlType { dialect: pair.source.dialect(), name: &column.type_name };
             let copy = SqlType { dialect: pair.copy.dialect(), name: &other.type_name };
-            let Some(form) = Form::common(source, copy) else {
+            // An application sees the difference between 19.90 and 19.9.
+            let exact = (column.has_free_scale && other.has_free_scale).then_some(Form::Text);
+            let Some(form) = exact.or_else(|| Form::common(source, copy)) else {
                 has_whole_key &= !column.in_key;
                 comparison
                     .add(Verdict::Unknown, format!("the column {name} is not compared, because {} became {}", source.name, copy.name));

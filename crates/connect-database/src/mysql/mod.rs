@@ -244,5 +244,10 @@ async fn variables(connection: &mut Conn) -> Result<BTreeMap<String, String>> {
 fn check_variables(variables: &BTreeMap<String, String>) -> Result<()> {
     let wrong = REQUIRED.iter().filter(|(name, value, must_exist)| variables.get(*name).map_or(*must_exist, |actual| actual != value));
     let wrong: Vec<String> = wrong.map(|(name, value, _)| format!("{name}='{value}'")).collect();
-    if wrong.is_empty() { Ok(()) } else { Err(Error::failed(format_args!("change capture needs a server with {}", wrong.join(", ")))) }
+    let remedy = "set that in the server's configuration, or in MySQL with SET PERSIST";
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::failed(format_args!("change capture needs a server with {}; {remedy}", wrong.join(", "))))
+    }
 }

@@ -32,6 +32,7 @@ pub(super) struct Types {
     /// The decimals of the database's `lc_monetary`. The session prints money with two, whatever the currency has.
     currency_scale: i32,
     keeps_time_offsets: bool,
+    keeps_decimal_scales: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -67,7 +68,14 @@ impl Types {
         let hstore = if config.is("hstore.handling.mode", "map") { Shape::HstoreMap } else { Shape::HstoreJson };
         let (money_scale, currency_scale) =
             if modes.is_legacy() { (2, 2) } else { (config.number("money.fraction.digits")?, currency_scale) };
-        Ok(Self { modes, hstore, money_scale, currency_scale, keeps_time_offsets: config.flag("time.offsets.kept") })
+        Ok(Self {
+            modes,
+            hstore,
+            money_scale,
+            currency_scale,
+            keeps_time_offsets: config.flag("time.offsets.kept"),
+            keeps_decimal_scales: config.flag("decimal.scales.kept"),
+        })
     }
 }
 
@@ -134,6 +142,7 @@ impl Codec {
             syntax: match name {
                 "money" => Syntax::Money(types.currency_scale),
                 "timetz" if types.keeps_time_offsets => Syntax::Legacy,
+                "numeric" if types.keeps_decimal_scales && mapping == Mapping::VariableDecimal => Syntax::Legacy,
                 _ if modes.is_legacy() => Syntax::Legacy,
                 _ => Syntax::Debezium,
             },

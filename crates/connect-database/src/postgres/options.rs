@@ -30,6 +30,12 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("publication.name", Kind::String, "dbz_publication", "The publication that selects the tables."),
     Key::with_default("publication.autocreate.mode", CREATION_MODES, "all_tables", "Which tables a missing publication gets."),
     MANAGED,
+    Key::with_default(
+        "decimal.scales.kept",
+        Kind::Boolean,
+        "false",
+        "Whether a numeric without a declared scale keeps its trailing zeros.",
+    ),
     Key::with_default("time.offsets.kept", Kind::Boolean, "false", "Whether a timetz keeps its offset instead of being sent in UTC."),
     Key::optional(
         "publish.via.partition.root",

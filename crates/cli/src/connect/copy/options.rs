@@ -85,6 +85,10 @@ impl Setup {
 
         let mut capture = source.capture_options(&name)?;
         capture.extend(properties(&[&BOTH[..], &CAPTURE, if arguments.print_config { &[] } else { &EMBEDDED_CAPTURE }].concat()));
+        // Only PostgreSQL stores the zeros and still takes 1.5 and 1.50 for the same key.
+        if source.is_postgres() && target.database.as_ref().is_some_and(Address::is_postgres) {
+            capture.insert("decimal.scales.kept".to_owned(), "true".to_owned());
+        }
         capture.insert("name".to_owned(), format!("{name}-source"));
         // A copy of a copy would otherwise overwrite its own ledger.
         let excluded = [&arguments.exclude[..], &["milena_copies".to_owned(), "milena_stage_[0-9a-f]+(_old)?".to_owned()]].concat();
@@ -135,6 +139,8 @@ fn worker(name: &str, client: Properties) -> Properties {
     options.extend(properties(&[
         ("group.id", name),
         ("exactly.once.source.support", "enabled"),
+        // The status learns of an Iceberg repair that no further record follows only at such a flush.
+        ("offset.flush.interval.ms", "2000"),
         ("offset.storage.topic", &format!("{name}-offsets")),
         ("offset.storage.partitions", "1"),
         ("offset.storage.replication.factor", "-1"),

@@ -39,6 +39,7 @@ fn types(format: Format) -> Types {
         money_scale: 2,
         currency_scale: 2,
         keeps_time_offsets: false,
+        keeps_decimal_scales: false,
     }
 }
 

@@ -9,7 +9,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from proxies import Http, Node, Site, broker, standalone, until
+from proxies import Http, Node, Site, broker, standalone
 
 SECONDS = 5
 VALUE = "x" * 1022
@@ -54,8 +54,9 @@ def speed(site: Site) -> None:
 
     process, proxy = standalone(site, node.bootstrap)
     instances = [proxy.instance(f"g{number}", "a", "speed") for number in range(1000)]
-    until("the assignments", lambda: instances[-1].call("GET", "/assignments").json["partitions"])
-    time.sleep(10)
+    # An instance joins its group only in a fetch, or once it is idle.
+    time.sleep(30)
+    assert all(instance.call("GET", "/assignments").json["partitions"] for instance in instances)
     status = Path(f"/proc/{process.pid}/status").read_text()
     now, peak = (int(re.findall(rf"{name}:\s+(\d+)", status)[0]) >> 10 for name in ("VmRSS", "VmHWM"))
     print(f"  1,000 idle instances on a topic with a backlog: {now} MiB resident, at most {peak} MiB")

@@ -65,10 +65,10 @@ class Connection:
         self.reader, self.writer = reader, writer
 
     @classmethod
-    async def open(cls, endpoint: str, tls: ssl.SSLContext | None = None) -> "Connection":
+    async def open(cls, endpoint: str, tls: ssl.SSLContext | None = None, send_buffer: int = SEND_BUFFER) -> "Connection":
         host, port = endpoint.split(":")
         reader, writer = await asyncio.open_connection(host, int(port), ssl=tls, limit=1 << 20)
-        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER)
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, send_buffer)
         return cls(reader, writer)
 
     def close(self) -> None:
@@ -120,10 +120,10 @@ class Connection:
         return total
 
 
-async def connect_all(endpoint: str, count: int, tls: ssl.SSLContext | None = None) -> list[Connection]:
+async def connect_all(endpoint: str, count: int, tls: ssl.SSLContext | None = None, send_buffer: int = SEND_BUFFER) -> list[Connection]:
     connections = []
     for _ in range(count):
-        connections.append(await Connection.open(endpoint, tls))
+        connections.append(await Connection.open(endpoint, tls, send_buffer))
         # A round trip keeps the listen backlog short.
         if len(connections) % 40 == 0:
             await connections[-1].greet()

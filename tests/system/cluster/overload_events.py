@@ -23,6 +23,8 @@ from workload import Clients
 
 # Java's defaults.
 REQUEST_TIMEOUT_SECONDS, DELIVERY_TIMEOUT_SECONDS = 30, 120
+# The producers share the broker's kernel, which drops packets once all TCP sockets together exceed `net.ipv4.tcp_mem`.
+SEND_BUFFERS_BYTES = 320 << 20
 CONNECTION_ERRORS = (OSError, asyncio.IncompleteReadError, TimeoutError)
 
 
@@ -68,12 +70,13 @@ def flush_at_once(context: Context, producers: int, memory_mib: int | None, uses
     context.enter_context(Clients(cluster, {})).create_topic("events", 32, 1)
     request = crowd.produce("events", 32, crowd.batch(16_000))
     storm = Storm()
+    send_buffer = min(crowd.SEND_BUFFER, SEND_BUFFERS_BYTES // producers)
 
     async def flush(connection: crowd.Connection | None, deadline: float) -> None:
         while time.monotonic() < deadline and not node.has_exited():
             with contextlib.suppress(*CONNECTION_ERRORS):
                 async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
-                    connection = connection or await crowd.Connection.open(endpoint, tls)
+                    connection = connection or await crowd.Connection.open(endpoint, tls, send_buffer)
                     if crowd.is_acknowledged(await connection.call(request)):
                         storm.acknowledged += 1
                         return connection.close()
@@ -84,7 +87,7 @@ def flush_at_once(context: Context, producers: int, memory_mib: int | None, uses
             await asyncio.sleep(0.1 + context.random.random())
 
     async def main() -> None:
-        connections = await crowd.connect_all(endpoint, producers, tls)
+        connections = await crowd.connect_all(endpoint, producers, tls, send_buffer)
         watcher = asyncio.create_task(storm.watch(node))
         began = time.monotonic()
         await asyncio.gather(*(flush(connection, began + DELIVERY_TIMEOUT_SECONDS) for connection in connections))

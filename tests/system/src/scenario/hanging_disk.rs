@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -50,15 +51,21 @@ pub(super) fn reads_hang(setting: &Setting) -> Result<Outcome> {
     })
 }
 
-/// The place of the records is known without a read, so that the error comes when the reply has begun.
+/// The place of the records is known without a read, so that the error comes when the reply has begun. The records have less
+/// than 16 KiB, because the broker may verify a larger range before its reply.
 pub(super) fn read_fails(setting: &Setting) -> Result<Outcome> {
     with_house(setting, Volume::plain, &[], |house| {
         let bad = house.filled(&house.second)?;
+        let segment = File::open(first_segment(&house.second, bad))?;
+        let start = segment.metadata()?.len();
+        let batch = keyed::batch(Producer::NONE, -1, now_ms(), &[Keyed { key: vec![1], value: Some(vec![7; 15 << 10]) }]);
+        house.connect()?.produce(TOPIC, bad, &batch)?;
         house.make_cold(&house.second, bad)?;
-        // Leaves in memory what a search looks at.
-        house.connect()?.fetch(TOPIC, bad, 0, 1)?;
+        // Leaves in memory what a search looks at: the batch before the last one, and the last one's header.
+        fadvise(&segment, 0, None, Advice::Random)?;
+        segment.read_exact_at(&mut [0; 28 << 10], start - (24 << 10))?;
         house.volume.disk.fail(Fault { operation: Operation::Read, name: ".log", errno: Errno::IO, after: 0, lasting: true });
-        ensure!(house.connect()?.fetch(TOPIC, bad, 0, 8 << 20).is_err(), "what cannot be read is served");
+        ensure!(house.connect()?.fetch(TOPIC, bad, BATCHES, 8 << 20).is_err(), "what cannot be read is served");
         house.goes_offline(&io::Error::from(Errno::IO).to_string())?;
         is_gone(house.connect()?.fetch(TOPIC, bad, 0, 8 << 20).map(drop))
     })

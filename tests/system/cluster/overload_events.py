@@ -110,6 +110,8 @@ class Reconnection:
 def reconnect_after_restart(context: Context, count: int) -> Reconnection:
     """Clients with TLS and SCRAM return to a node that has restarted, beside a group of four librdkafka consumers."""
     options = {"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1"}
+    # Kafka does not start a SCRAM listener without a JAAS entry.
+    options["listener.name.client.scram-sha-512.sasl.jaas.config"] = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
     cluster = context.enter_context(SecuredCluster(context.program, context.directory, options, []))
     cluster.create_voters(1)
     cluster.format_and_start(LONG_SECONDS)

@@ -5,7 +5,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from proxies import V2, Http, Node, Site, media, standalone, until
+from proxies import V2, Http, Node, Site, broker, media, standalone, until
 
 PLAIN = "application/json"
 
@@ -189,6 +189,36 @@ def skip_an_undecodable_record(node: Node) -> None:
     remedy, _ = json.JSONDecoder().raw_decode(error["message"].partition("POST ")[2])
     instance.call("POST", "/positions", remedy).expect(204)
     assert instance.values() == [3]
+
+
+def idle(site: Site) -> None:
+    metrics = Http(broker.free_port())
+    node = Node(site, {"metrics.listener": f"127.0.0.1:{metrics.port}"})
+    http = node.http
+    http.produce("t", 0, 1, 2).expect()
+
+    def fetched_bytes() -> float:
+        lines = metrics.call("GET", "/metrics").text.splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith("milena_topic_fetch_bytes_total{") and '"t"' in line)
+
+    automatic = http.instance("automatic", "a", "t")
+    manual = http.instance("manual", "a", "t", auto_commit_enable="false")
+    for instance in (automatic, manual):
+        # Requests that come more often would keep the instance from becoming idle.
+        while not instance.call("GET", "/assignments").expect()["partitions"]:
+            time.sleep(2)
+    time.sleep(2)
+    assert fetched_bytes() == 0, "an instance has fetched records that its caller did not ask for"
+    assert automatic.values() == manual.values() == [0, 1, 2]
+    assert fetched_bytes() > 0
+
+    # An idle instance commits its start at once, so that its successor skips no record.
+    watcher = http.instance("late", "watcher")
+    http.instance("late", "a", "t", auto_offset_reset="latest")
+    until("the member", lambda: any("late" in line and "Stable" in line for line in node.tool("consumer-groups --list --state")))
+    joined = time.monotonic()
+    until("the commit of the start", lambda: watcher.committed("t") == 3)
+    assert time.monotonic() - joined < 5
 
 
 def limits(site: Site) -> None:

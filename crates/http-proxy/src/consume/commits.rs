@@ -60,6 +60,11 @@ impl AutoCommits {
         }
     }
 
+    /// Whether [`on_poll`](Self::on_poll) has yet to commit the starting position of an assigned partition.
+    pub(super) fn lacks_starts(&self, consumer: &Consumer) -> bool {
+        consumer.assignment().iter().any(|partition| !self.started.contains(partition))
+    }
+
     /// `sent` is a time before the caller can have received the response.
     pub(super) fn on_response(&mut self, consumer: &Consumer, sent: Instant, has_records: bool) {
         let assignment = consumer.assignment();

@@ -1,15 +1,16 @@
 //! The task of one consumer instance.
 //!
 //! Between requests the task keeps polling with its partitions paused. The instance therefore takes part in rebalances while its
-//! caller is busy, and holds no fetched records.
+//! caller is busy, and holds no fetched records. Only a fetch resumes the partitions.
 
 use std::collections::{BTreeSet, HashSet};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::command::{Command, Creation, Fetch};
@@ -24,6 +25,8 @@ use crate::{lock, metrics};
 /// A caller that fetches again within this time finds records that were fetched ahead.
 const PAUSE_DELAY: Duration = Duration::from_secs(1);
 const IDLE_POLL: Duration = Duration::from_secs(10);
+/// Replaces [`IDLE_POLL`] while the starting position of a partition has not been committed.
+const START_POLL: Duration = Duration::from_millis(100);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Responder = oneshot::Sender<Result<Reply>>;
@@ -39,6 +42,8 @@ pub(super) struct Instance {
     instances: Arc<Instances>,
     key: Key,
     consumer: Consumer,
+    /// Notified when the group changes the assignment.
+    rebalanced: Arc<Notify>,
     format: Format,
     wait: Duration,
     source: Source,
@@ -56,9 +61,16 @@ enum Source {
 }
 
 impl Instance {
-    pub(super) fn new(instances: Arc<Instances>, key: Key, consumer: Consumer, creation: &Creation) -> Self {
+    pub(super) fn new(instances: Arc<Instances>, key: Key, mut consumer: Consumer, creation: &Creation) -> Self {
         let commits = creation.commits_automatically.then(|| AutoCommits::new(key.group.clone(), Arc::clone(&instances.metrics)));
-        Self { instances, key, consumer, format: creation.format, wait: creation.wait, source: Source::Nothing, commits, error: None }
+        let rebalanced = Arc::new(Notify::new());
+        let notifier = Arc::clone(&rebalanced);
+        consumer.on_rebalance(move |_| {
+            notifier.notify_one();
+            ready(Ok(()))
+        });
+        let source = Source::Nothing;
+        Self { instances, key, consumer, rebalanced, format: creation.format, wait: creation.wait, source, commits, error: None }
     }
 
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Request>, permit: OwnedSemaphorePermit) {
@@ -101,8 +113,13 @@ impl Instance {
         sleep(PAUSE_DELAY).await;
         loop {
             self.change_all(Consumer::pause);
-            match self.consumer.poll(IDLE_POLL).await {
-                // A partition that was assigned during the poll is not paused yet.
+            let lacks_starts = self.commits.as_ref().is_some_and(|commits| commits.lacks_starts(&self.consumer));
+            let polled = tokio::select! {
+                polled = self.consumer.poll(if lacks_starts { START_POLL } else { IDLE_POLL }) => polled,
+                // The next round pauses the new partitions while their positions are still being looked up.
+                () = self.rebalanced.notified() => Ok(Vec::new()),
+            };
+            match polled {
                 Ok(records) => {
                     self.commit_starts(&records);
                     self.put_back(&records);
@@ -118,7 +135,6 @@ impl Instance {
 
     async fn serve(&mut self, request: Request) {
         let Request { command, clients, arrived, reply } = request;
-        self.change_all(Consumer::resume);
         if matches!(command, Command::Subscribe(_) | Command::SubscribeToPattern(_) | Command::Assign(_) | Command::Seek(_)) {
             self.error = None;
         }
@@ -173,6 +189,7 @@ impl Instance {
         if let Some(error) = self.error.take() {
             return Err(error.into());
         }
+        self.change_all(Consumer::resume);
         let records = self.consumer.poll(fetch.wait.unwrap_or(self.wait)).await?;
         self.commit_starts(&records);
         match self.consumer.stall().filter(|_| records.is_empty()) {

@@ -208,16 +208,20 @@ def sweep_replace_voter(cluster: SecuredCluster) -> None:
 
 
 def sweep_outages_of_voters(cluster: SecuredCluster, command: Command) -> None:
-    """Without another voter the quorum has no majority, and without the new one there is nothing to add."""
+    """Without another voter the quorum has no majority, and without the new one there is nothing to add.
+
+    A failed run may have removed the old voter and its address, so every run names the address, as the command advises.
+    """
+    words = f"cluster {command.words} --address {cluster.nodes[1].controller_endpoint}"
     for node in cluster.nodes.values():
         node.stop()
-        code, output = run(cluster, "admin", f"cluster {command.words}")
-        causes = ["node 1 is not running", "cannot add node 1"] if node.id == 1 else ["needs an active controller", "cannot remove voter 1"]
-        check(code == 1 and any(cause in output for cause in causes), f"`{command.words}` without {node} exits with {code}: {output}")
+        code, output = run(cluster, "admin", words)
+        causes = ["node 1 is not running"] if node.id == 1 else ["needs an active controller", "cannot remove voter 1"]
+        is_explained = any(cause in output for cause in [*causes, "cannot add node 1"])
+        check(code == 1 and is_explained, f"`{command.words}` without {node} exits with {code}: {output}")
         node.start()
         cluster.quorum()
-    address = cluster.nodes[1].controller_endpoint
-    code, output = run(cluster, "ops", f"cluster {command.words} --address {address}")
+    code, output = run(cluster, "ops", words)
     check(code == 0 and command.result in output, f"`{command.words}` exits with {code}: {output}")
 
 

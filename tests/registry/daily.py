@@ -216,4 +216,19 @@ def show_what_the_clients_retry(site: Site, bootstrap: str, rest: Rest) -> None:
     assert sorted(events) == [("sink", "task_stalled"), ("source", "task_stall_ended"), ("source", "task_stalled")], events
 
 
-CHECKS: dict[str, Callable[[Site], None]] = {it.__name__: it for it in (terminal, imports, deleted_schemas, connectors, bootstrap_loss)}
+def too_few_brokers(site: Site) -> None:
+    """A registry waits quietly for the other brokers of a new cluster, and reports the brokers that never come."""
+    rest = Rest(f"http://127.0.0.1:{broker.free_port()}")
+    options = {"listeners": f"PLAINTEXT://127.0.0.1:{broker.free_port()}", "log.dirs": "data", "registry.topic.replication.factor": 2}
+    options |= {"registry.listener": rest.url.removeprefix("http://")}
+    began = time.monotonic()
+    site.start([str(site.milena), "server", str(site.properties("alone", options))], "alone.log")
+    until("the warning", lambda: "registry_topic_unavailable" in (site.directory / "alone.log").read_text())
+    assert time.monotonic() - began >= 10, "the registry has not waited for the other broker"
+    status, body = call(rest, "GET", "/subjects")
+    assert status == 500 and "the replication factor is 2" in body["message"], (status, body)
+
+
+CHECKS: dict[str, Callable[[Site], None]] = {
+    it.__name__: it for it in (terminal, imports, deleted_schemas, connectors, bootstrap_loss, too_few_brokers)
+}

@@ -6,12 +6,16 @@ use std::time::{Duration, Instant};
 use milena_admin::{deleted, extension};
 use milena_client::admin::{Admin, ConfigResource, NewTopic, OffsetSpec};
 use milena_client::{ClientConfig, Consumer, ConsumerRecord, ErrorCode, SeekTo, TopicPartition, Uuid};
+use tokio::time::sleep;
 
 use crate::failure::{Code, Failure, Result};
 use crate::lock;
 use crate::settings::Settings;
 
 const IDENTITY_INTERVAL: Duration = Duration::from_secs(5);
+/// The brokers of a new cluster register at different moments, so too few brokers are not a problem for this long after the start.
+const FORMATION_TIME: Duration = Duration::from_secs(10);
+const FORMATION_PAUSE: Duration = Duration::from_millis(250);
 /// The start of 2020, in seconds since 1970.
 const ID_EPOCH_SECONDS: i64 = 1_577_836_800;
 const DEFAULT_REPLICATION_FACTOR: i16 = 3;
@@ -20,6 +24,7 @@ pub(super) struct Topic {
     pub(super) name: String,
     pub(super) admin: Admin,
     replication_factor: Option<i16>,
+    started_at: Instant,
     /// The ID of the topic that is being read.
     id: Mutex<Option<Uuid>>,
     checked_at: Mutex<Option<Instant>>,
@@ -28,7 +33,8 @@ pub(super) struct Topic {
 impl Topic {
     pub(super) fn new(settings: &Settings, client: ClientConfig) -> milena_client::Result<Self> {
         let (name, replication_factor) = (settings.topic.clone(), settings.replication_factor);
-        Ok(Self { name, admin: Admin::new(client)?, replication_factor, id: Mutex::default(), checked_at: Mutex::default() })
+        let admin = Admin::new(client)?;
+        Ok(Self { name, admin, replication_factor, started_at: Instant::now(), id: Mutex::default(), checked_at: Mutex::default() })
     }
 
     pub(super) fn partition(&self) -> TopicPartition {
@@ -93,9 +99,16 @@ impl Topic {
         let topic = NewTopic::new(&self.name).partitions(1).replication_factor(factor).config("cleanup.policy", "compact");
         let topic = topic.config("unclean.leader.election.enable", "false").config("max.message.bytes", "1048588");
         let topic = if factor >= 3 { topic.config("min.insync.replicas", "2") } else { topic };
-        match self.admin.try_create_topics(&[topic]).await?.into_values().find_map(std::result::Result::err) {
-            Some(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
-            Some(_) | None => Ok(()),
+        let topics = [topic];
+        loop {
+            let Some(error) = self.admin.try_create_topics(&topics).await?.into_values().find_map(std::result::Result::err) else {
+                return Ok(());
+            };
+            match error.code() {
+                Some(ErrorCode::TopicAlreadyExists) => return Ok(()),
+                Some(ErrorCode::InvalidReplicationFactor) if self.started_at.elapsed() < FORMATION_TIME => sleep(FORMATION_PAUSE).await,
+                Some(_) | None => return Err(error.into()),
+            }
         }
     }
 

@@ -210,19 +210,21 @@ def sweep_replace_voter(cluster: SecuredCluster) -> None:
 def sweep_outages_of_voters(cluster: SecuredCluster, command: Command) -> None:
     """Without another voter the quorum has no majority, and without the new one there is nothing to add.
 
-    A failed run may have removed the old voter and its address, so every run names the address, as the command advises.
+    A failed run may still remove the old voter, so each outage ends with the advised retry, and the next one starts with another disk.
     """
-    words = f"cluster {command.words} --address {cluster.nodes[1].controller_endpoint}"
+    replaced = cluster.nodes[1]
     for node in cluster.nodes.values():
+        if node is not replaced:
+            cluster.wait_until_healthy()
+            replace_disk(cluster, replaced)
         node.stop()
-        code, output = run(cluster, "admin", words)
-        causes = ["node 1 is not running"] if node.id == 1 else ["needs an active controller", "cannot remove voter 1"]
-        is_explained = any(cause in output for cause in [*causes, "cannot add node 1"])
-        check(code == 1 and is_explained, f"`{command.words}` without {node} exits with {code}: {output}")
+        code, output = run(cluster, "admin", f"cluster {command.words}")
+        causes = ["node 1 is not running", "cannot add node 1"] if node.id == 1 else ["needs an active controller", "cannot remove voter 1"]
+        check(code == 1 and any(cause in output for cause in causes), f"`{command.words}` without {node} exits with {code}: {output}")
         node.start()
         cluster.quorum()
-    code, output = run(cluster, "ops", words)
-    check(code == 0 and command.result in output, f"`{command.words}` exits with {code}: {output}")
+        code, output = run(cluster, "ops", f"cluster {command.words} --address {replaced.controller_endpoint}")
+        check(code == 0 and command.result in output, f"`{command.words}` after the outage of {node} exits with {code}: {output}")
 
 
 def replace_disk(cluster: SecuredCluster, node: Node) -> None:

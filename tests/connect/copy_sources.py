@@ -193,6 +193,36 @@ def mysql_excluded_columns(site: Site) -> None:
     excluded_columns(site, MySql(site, "mysql"))
 
 
+def retyped_keyless_table(site: Site, database: Postgres | MySql) -> None:
+    """The sink's own index on a table without a key does not refuse a column's new type, and the user's index stays."""
+    allow_snapshots(database)
+    is_postgres = isinstance(database, Postgres)
+    indexes = "SELECT indexname FROM pg_indexes WHERE tablename = 't'"
+    if not is_postgres:
+        indexes = "SELECT DISTINCT index_name FROM information_schema.statistics WHERE table_schema = 'target' AND table_name = 't'"
+    database.sql("CREATE TABLE t (id int, a int, b int, c int); INSERT INTO t VALUES (1, 1, 1, 1)")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    assert copy.run("--to-end").returncode == 0
+    database.sql("CREATE INDEX own ON t (id)", "target")
+    for column, atomic in (("a", "true"), ("b", "true"), ("c", "false")):
+        retype = f"ALTER {column} TYPE json USING to_json({column})" if is_postgres else f"MODIFY {column} text"
+        for change in ("INSERT INTO t (id) VALUES (2); DELETE FROM t WHERE id = 2", f"ALTER TABLE t {retype}"):
+            database.sql(change)
+            done = copy.run("--to-end", "--source-option", f"repair.atomic={atomic}")
+            assert done.returncode == 0, done.stdout
+            assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT * FROM t")
+            found = str(database.sql(indexes, "target"))
+            assert "own" in found and ("milena_rows_" in found or change.startswith("ALTER")), found
+
+
+def postgres_retyped_keyless_table(site: Site) -> None:
+    retyped_keyless_table(site, Postgres(site))
+
+
+def mysql_retyped_keyless_table(site: Site) -> None:
+    retyped_keyless_table(site, MySql(site, "mysql"))
+
+
 def mysql_copy_to_postgres(site: Site) -> None:
     source = MySql(site, "mysql")
     target = Postgres(site)
@@ -266,6 +296,8 @@ CHECKS: dict[str, Callable[[Site], None]] = {
         postgres_idle_iceberg_repair,
         postgres_excluded_columns,
         mysql_excluded_columns,
+        postgres_retyped_keyless_table,
+        mysql_retyped_keyless_table,
         mysql_copy_to_postgres,
         postgres_shared_publication,
     )

@@ -81,6 +81,7 @@ async fn replace(connection: &mut Connection, settings: &Settings, columns: &Ope
     } else if !keeps_key || !keeps_a_column {
         define(connection, &format!("DROP TABLE {quoted}")).await?;
     } else {
+        table.drop_outdated_search_index(connection, &columns.cells, former).await?;
         let changes = table.column_changes(dialect, former, &layout)?;
         let alteration = if changes.is_empty() { String::new() } else { format!("; ALTER TABLE {quoted} {}", changes.join(", ")) };
         // In PostgreSQL, a refused change leaves the rows. A foreign key prevents TRUNCATE even if its table is empty.

@@ -1,24 +1,29 @@
 //! Gives the copy of a table without a key an index. Without one, each of its updates and deletes would read all its rows.
 
 use milena_connect_api::support::stable_hash;
-use milena_connect_api::{ErrorKind, Result, Type};
+use milena_connect_api::{Error, ErrorKind, Result, Type};
 
 use super::Table;
 use super::replacement::define;
+use super::staging::is_retyped;
 use crate::capture::mapping::names;
+use crate::quoting;
 use crate::sink::LOG_TARGET;
 use crate::sink::connection::Connection;
+use crate::sink::ledger::Layout;
 use crate::sink::operation::Cell;
 use crate::sink::sql::Dialect;
 
 const MAX_COLUMNS: usize = 8;
+/// A hash follows. A table that has taken the place of a MySQL copy keeps the name that its index had before.
+const PREFIX: &str = "milena_rows_";
 
 impl Table {
     /// `cells` are those of a row. A refusal only leaves the search slow.
     pub(super) async fn create_search_index(&self, connection: &mut Connection, cells: &[Cell]) -> Result<()> {
         let dialect = connection.dialect();
         let table = dialect.table(&self.name)?;
-        let name = format!("milena_rows_{:016x}", stable_hash([self.name.unquoted().as_bytes()]));
+        let name = format!("{PREFIX}{:016x}", stable_hash([self.name.unquoted().as_bytes()]));
         let columns = |is_wanted: fn(&Cell) -> bool, limit: usize| {
             let chosen = cells.iter().filter(|cell| is_wanted(cell)).filter_map(|cell| self.column(&cell.column)).take(limit);
             chosen.map(|column| dialect.quote(&column.name)).collect::<Result<Vec<_>>>().map(|names| names.join(", "))
@@ -44,6 +49,34 @@ impl Table {
             }
             created => created,
         }
+    }
+
+    /// Drops the search index if one of `cells` has another type than in `former`, because the index may refuse that type. The next
+    /// update or delete creates the index again.
+    pub(super) async fn drop_outdated_search_index(&self, connection: &mut Connection, cells: &[Cell], former: &Layout) -> Result<()> {
+        let dialect = connection.dialect();
+        if self.columns.is_empty() || !cells.iter().any(|cell| is_retyped(dialect, cell, former)) {
+            return Ok(());
+        }
+        let table = dialect.table(&self.name)?;
+        let pattern = format!("'^{PREFIX}[0-9a-f]{{16}}$'");
+        let query = match dialect {
+            Dialect::Postgres => format!(
+                "SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid \
+                 WHERE indrelid = to_regclass({}) AND relname ~ {pattern}",
+                quoting::postgres_literal(&table)?
+            ),
+            Dialect::MySql => format!("SHOW INDEX FROM {table} WHERE Seq_in_index = 1 AND Key_name REGEXP {pattern}"),
+        };
+        for row in connection.rows(&query).await? {
+            let statement = match (dialect, &row[..]) {
+                (Dialect::Postgres, [quoted]) => format!("DROP INDEX {quoted}"),
+                (Dialect::MySql, [_table, _non_unique, name, ..]) => format!("DROP INDEX {} ON {table}", dialect.quote(name)?),
+                _ => return Err(Error::failed(format_args!("the server has described an index of {table} in an unknown form"))),
+            };
+            define(connection, &statement).await?;
+        }
+        Ok(())
     }
 }
 

@@ -49,10 +49,13 @@ impl Tables {
     ) -> Result<()> {
         let stage = stage_of(&columns.target);
         self.known.remove(&stage);
+        self.indexed.remove(&stage);
+        self.indexed.remove(&columns.target);
         self.outdated.remove(&stage.unquoted());
         let created = async {
             discard_stage(connection, &columns.target).await?;
             let copy = Table::find(connection, settings, &columns.target).await?;
+            copy.drop_outdated_search_index(connection, &columns.cells, former).await?;
             let statements = match connection.dialect() {
                 Dialect::Postgres => vec![copy.postgres_stage(&stage, &columns.cells, former)?],
                 Dialect::MySql => copy.mysql_stage(&stage, &columns.cells, former, connection.unpadded_collation())?,
@@ -121,6 +124,6 @@ impl Table {
     }
 }
 
-fn is_retyped(dialect: Dialect, cell: &Cell, former: &Layout) -> bool {
+pub(super) fn is_retyped(dialect: Dialect, cell: &Cell, former: &Layout) -> bool {
     former.type_of(&cell.column).is_some_and(|old| *old != dialect.column_type(cell))
 }

@@ -2,15 +2,17 @@
 
 import os
 import re
+import signal
 import subprocess
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from capture import Pipeline
 from capture_changes import Postgres18
 from copy_command import Copy, allow_snapshots, url
 from copy_repairs import QUICK, assert_equal
-from databases import PASSWORD, MySql, Postgres
+from databases import PASSWORD, Database, MariaDb, MySql, Postgres
 from servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
@@ -223,6 +225,45 @@ def mysql_retyped_keyless_table(site: Site) -> None:
     retyped_keyless_table(site, MySql(site, "mysql"))
 
 
+def rename_during_snapshot(site: Site, database: Database) -> None:
+    """A rename waits for the snapshot's lock while it holds a name that the stream has to look up. The copy gives way."""
+    allow_snapshots(database)
+    database.sql("CREATE TABLE keyless (n int); CREATE TABLE busy (id int PRIMARY KEY AUTO_INCREMENT); CREATE TABLE gone (id int)")
+    database.sql("CREATE TABLE digits (n int PRIMARY KEY); INSERT INTO digits VALUES " + ", ".join(f"({n})" for n in range(20)))
+    database.sql("INSERT INTO keyless VALUES (1); INSERT INTO busy VALUES (1)")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    assert copy.run("--to-end").returncode == 0
+    # The stream reads this backlog while the snapshot for `keyless` is open.
+    backlog = "INSERT INTO busy SELECT NULL FROM digits a, digits b;" * 300
+    database.sql(f"ALTER TABLE keyless MODIFY n text; {backlog} DROP TABLE gone")
+    copy.start()
+    snapshots = "SELECT trx_id FROM information_schema.innodb_trx WHERE trx_is_read_only = 1"
+
+    def has_open_snapshot() -> bool:
+        before = database.sql(snapshots)
+        time.sleep(0.15)
+        return bool(set(before) & set(database.sql(snapshots)))
+
+    until("the snapshot", has_open_snapshot)
+    copy.process.send_signal(signal.SIGSTOP)
+    with ThreadPoolExecutor() as pool:
+        renaming = pool.submit(database.attempt, "SET lock_wait_timeout = 60; ALTER TABLE keyless RENAME TO gone")
+        waiters = "SELECT id FROM information_schema.processlist WHERE info LIKE 'ALTER%' AND state LIKE 'Waiting for%lock'"
+        until("the rename to wait", lambda: database.sql(waiters) or renaming.done())
+        copy.process.send_signal(signal.SIGCONT)
+    assert renaming.result().returncode == 0, renaming.result().stderr
+    copy.wait_for("Lock wait timeout")
+    until("the copy of the renamed table", lambda: database.attempt("SELECT n FROM gone", "target").stdout.split() == ["1"])
+
+
+def mysql_rename_during_snapshot(site: Site) -> None:
+    rename_during_snapshot(site, MySql(site, "mysql"))
+
+
+def mariadb_rename_during_snapshot(site: Site) -> None:
+    rename_during_snapshot(site, MariaDb(site))
+
+
 def mysql_copy_to_postgres(site: Site) -> None:
     source = MySql(site, "mysql")
     target = Postgres(site)
@@ -298,6 +339,8 @@ CHECKS: dict[str, Callable[[Site], None]] = {
         mysql_excluded_columns,
         postgres_retyped_keyless_table,
         mysql_retyped_keyless_table,
+        mysql_rename_during_snapshot,
+        mariadb_rename_during_snapshot,
         mysql_copy_to_postgres,
         postgres_shared_publication,
     )

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_connect_api::Result;
+use milena_connect_api::{ErrorKind, Result};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error as SqlError, Row};
 
@@ -137,8 +137,11 @@ async fn read_keys(server: &MySql, connection: &mut Conn, table: &TableName) -> 
             server.settings.copies().retain(|other| other != table);
             None
         }
-        // The user lacks a privilege on it.
-        Err(SqlError::Server(_)) => return Ok(None),
+        Err(refusal @ SqlError::Server(_)) => {
+            let refusal = error(refusal);
+            // Any lasting refusal means that the user lacks a privilege on the table.
+            return if refusal.kind() == ErrorKind::Retriable { Err(refusal) } else { Ok(None) };
+        }
         Err(other) => return Err(error(other)),
     };
     let definition = row.filter(|_| !server.logs_cascades).and_then(|row| row.get_opt::<String, _>(1)?.ok());

@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use milena_connect_api::support::{EarlierValue, lossy_text, stable_hash};
-use milena_connect_api::{Result, Value};
+use milena_connect_api::{Error, Result, Value};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value as Sql};
 
 use super::charset::Charset;
-use super::client::{error, quote};
+use super::client::{LOCK_WAIT_TIMEOUT, error, quote};
 use super::defaults;
 use super::values::{Calendar, SqlType, convert_cell};
 use super::{BinlogPosition, MySql};
@@ -77,6 +77,9 @@ pub(super) async fn captured_tables(server: &MySql, connection: &mut Conn) -> Re
 /// Empty if the table does not exist.
 pub(super) async fn definitions(server: &MySql, connection: &mut Conn, name: &TableName) -> Result<Vec<Definition>> {
     let listed: Vec<Listed> = connection.exec(COLUMNS, (&name.namespace, &name.table)).await.map_err(error)?;
+    if listed.is_empty() && connection.get_warnings() > 0 {
+        fail_after_lock_timeout(connection).await?;
+    }
     let define = |(name, data_type, declaration, digits, size, charset, in_key, required, default, extra, collation): Listed| {
         let is_legacy = |name: &String| !name.starts_with("utf") && name != "ucs2" && name != "binary";
         let legacy_text = charset.clone().filter(|name| is_legacy(name) && !["enum", "set"].contains(&data_type.as_str()));
@@ -99,6 +102,15 @@ pub(super) async fn definitions(server: &MySql, connection: &mut Conn, name: &Ta
         }
     };
     Ok(listed.into_iter().map(define).collect())
+}
+
+/// MariaDB's catalog omits a table whose lock it did not get, and reports the timeout only as a warning.
+async fn fail_after_lock_timeout(connection: &mut Conn) -> Result<()> {
+    let warnings: Vec<(String, u16, String)> = connection.query("SHOW WARNINGS").await.map_err(error)?;
+    match warnings.into_iter().find(|(_, code, _)| *code == LOCK_WAIT_TIMEOUT) {
+        Some((_, _, message)) => Err(Error::retriable(message)),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn describe(server: &MySql, connection: &mut Conn, name: TableName) -> Result<Described> {

@@ -9,7 +9,7 @@ use mysql_async::{Conn, Value as Sql};
 
 use super::catalog::{self, Definition, Described, LOGGED_AS_BYTES, Storage, quote_table};
 use super::charset::Charset;
-use super::client::{error, quote};
+use super::client::{LOCK_WAIT_TIMEOUT, error, quote};
 use super::values::SqlType;
 use super::{BinlogPosition, MySql, status, view};
 use crate::capture::output::{Chunk, MAX_BATCH_BYTES, Queries};
@@ -18,7 +18,6 @@ use crate::capture::table::TableName;
 
 /// The stream stands still meanwhile.
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// For a query that fails with a state such as a deadlock or a full disk.
 const MAX_RETRIES: u32 = 5;
 

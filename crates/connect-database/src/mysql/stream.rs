@@ -20,7 +20,7 @@ use super::lookahead::Outcome;
 use super::position::FIRST_EVENT;
 use super::rows::{Layout, malformed};
 use super::statement::{Statement, changed_defaults, classify, drops_constraint, remedies, replaced_tables};
-use super::{BinlogPosition, MySql, client, status};
+use super::{BinlogPosition, MySql, client, status, view};
 use crate::capture::output::{Change, Origin, Output};
 use crate::capture::table::{Column, Table, TableName};
 use crate::capture::{Position, Remedy};
@@ -83,7 +83,11 @@ pub(super) async fn read(
     output: &mut Output<BinlogPosition>,
     until: Option<&BinlogPosition>,
 ) -> Result<()> {
-    let (dump, connection) = (open(server, &output.position).await?, client::connect(&server.endpoint).await?);
+    let dump = open(server, &output.position).await?;
+    let mut connection = client::connect(&server.endpoint).await?;
+    if until.is_some() {
+        view::limit_waits_beside_snapshot(&mut connection).await?;
+    }
     let (tables, current, outcome, highest_offset) = (BTreeMap::new(), Current::default(), Outcome::default(), output.position.pos);
     let mut reader = Reader {
         server,

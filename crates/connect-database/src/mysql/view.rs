@@ -31,6 +31,14 @@ pub(super) async fn connect(server: &MySql) -> Result<Conn> {
     Ok(connection)
 }
 
+/// Prepares a connection that reads the catalog while a snapshot holds its locks.
+///
+/// DDL that waits for the snapshot can hold another name that this connection needs. The server cannot see that deadlock, which stalls
+/// the application. The timeout restarts the task, and so ends the snapshot.
+pub(super) async fn limit_waits_beside_snapshot(connection: &mut Conn) -> Result<()> {
+    connection.query_drop("SET SESSION lock_wait_timeout = 3").await.map_err(error)
+}
+
 /// The transaction sees every change of a captured table before the position. Only without locks can it also see later ones.
 pub(super) async fn begin(server: &MySql, connection: &mut Conn) -> Result<BinlogPosition> {
     if server.is_mariadb {

@@ -111,6 +111,30 @@ def repair_atomically(site: Site, database: Database) -> None:
     leave_nothing_of_an_unfinished_repair(site, database, copy, tables)
 
 
+def mysql_interrupted_exchange(site: Site) -> None:
+    """The copy is killed between the exchange of a table and the ledger's update, and the table is then copied through a new topic."""
+    database = MySql(site, "mysql")
+    allow_snapshots(database)
+    database.sql("CREATE TABLE t (id int NOT NULL, n int); INSERT INTO t VALUES (1, 1)")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
+    copy.start()
+    copy.wait_until_current()
+    reader = hold(site, database, "target", "BEGIN; SELECT * FROM t LIMIT 0")
+    database.sql("ALTER TABLE t ADD PRIMARY KEY (id)")
+    until("the exchange to wait", lambda: database.sql("SELECT id FROM information_schema.processlist WHERE info LIKE 'RENAME%'"))
+    # This holds the ledger back, and a position that has gone back makes the command replace the topic.
+    locker = hold(site, database, "target", "BEGIN; UPDATE milena_copies SET written_offset = 0")
+    reader.communicate("COMMIT;")
+    until("the exchange", lambda: any(name.endswith("_old") for name in database.sql(STAGES, "target")))
+    copy.process.kill()
+    copy.process.wait()
+    locker.communicate("COMMIT;")
+    copy.start()
+    copy.wait_for("a new copy was requested")
+    database.sql("INSERT INTO t VALUES (2, 2)")
+    assert_equal(database, copy, "SELECT * FROM t")
+
+
 def postgres_unreadable_copy(site: Site) -> None:
     database = Postgres(site)
     database.sql(f"""
@@ -185,6 +209,7 @@ class MySql9(MySql):
 
 
 CHECKS: dict[str, Callable[[Site], None]] = {"postgres_unreadable_copy": postgres_unreadable_copy}
+CHECKS["mysql_interrupted_exchange"] = mysql_interrupted_exchange
 CHECKS["mysql9_cascades"] = lambda site: follow_cascades(site, MySql9(site), logs_cascades=True)
 for kind in (Postgres, MariaDb, MySql):
     CHECKS[f"{kind.__name__.lower()}_atomic_repairs"] = lambda site, kind=kind: repair_atomically(site, kind(site))  # type: ignore[misc]

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from copy_command import Copy, url
-from databases import PASSWORD, Database, Postgres
+from databases import PASSWORD, Database, MariaDb, Postgres
 from servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
@@ -19,7 +19,8 @@ MANUAL = Path(__file__).resolve().parents[2] / "docs/manual/databases.md"
 def hold(site: Site, database: Database, name: str, statements: str) -> subprocess.Popen[str]:
     """Runs statements in a session that lasts until its input is closed."""
     environment = {"PATH": os.environ["PATH"], "PGPASSWORD": PASSWORD}
-    session = subprocess.Popen(database.client(name), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment)
+    command = [*database.client(name), *(["--unbuffered"] if isinstance(database, MariaDb) else [])]
+    session = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment)
     site.stack.callback(session.kill)
     print(f"{statements}; SELECT 'held';", file=session.stdin, flush=True)
     assert session.stdout.readline() == "held\n"

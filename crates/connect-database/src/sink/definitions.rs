@@ -108,6 +108,7 @@ impl Task {
         let columns = self.rules.columns(&record.record)?;
         let table = columns.target.unquoted();
         let layout = Layout::of(connection.dialect(), &columns.cells);
+        self.adopt_exchanged_layout(connection, &table).await?;
         let ledger = self.ledger.as_mut().expect("`step` has read it");
         let former = match ledger.0.get(&table) {
             Some(entry) => self.rules.without_excluded(&record.record, entry.layout.clone())?,
@@ -132,6 +133,18 @@ impl Task {
             ledger.write(connection, &table, Entry::after(record, layout)).await?;
         }
         self.positions.follow(&record.origin, &table);
+        Ok(())
+    }
+
+    /// A task that was stopped right after the exchange has left a table with the staged layout. If the topic was replaced since, no
+    /// end marker completes that repair.
+    async fn adopt_exchanged_layout(&mut self, connection: &mut Connection, table: &str) -> Result<()> {
+        let ledger = self.ledger.as_mut().expect("`step` has read it");
+        let Some(entry) = ledger.0.get(table).cloned() else { return Ok(()) };
+        let Some(staged) = entry.staged.clone() else { return Ok(()) };
+        if Tables::is_exchanged(connection, &self.rules.settings, &staged.target()).await? {
+            ledger.write(connection, table, Entry { layout: staged.layout, ..entry }).await?;
+        }
         Ok(())
     }
 

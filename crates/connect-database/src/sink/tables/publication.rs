@@ -96,7 +96,7 @@ async fn publish(connection: &mut Connection, settings: &Settings, table: &Targe
     let attempts = if !stage.columns.is_empty() && !copy.columns.is_empty() {
         let difference = Difference::new(connection.dialect(), table, &copy, &stage, former, &entry.layout)?;
         difference.attempts(&Attachments::read(connection, &copy.name).await?)?
-    } else if Tables::exists(connection, settings, &retired_of(table)).await? {
+    } else if Tables::is_exchanged(connection, settings, table).await? {
         // The task was stopped after its rename.
         vec![Attempt { first: None, transaction: Vec::new() }]
     } else {

@@ -39,6 +39,11 @@ impl Tables {
         Ok(!Table::find(connection, settings, table).await?.columns.is_empty())
     }
 
+    /// Whether MySQL has exchanged `table` for its stage. The ledger learns of that only in a later transaction.
+    pub(in crate::sink) async fn is_exchanged(connection: &mut Connection, settings: &Settings, table: &Target) -> Result<bool> {
+        Self::exists(connection, settings, &retired_of(table)).await
+    }
+
     /// Creates an empty stage for `columns`, whose copy has the layout `former`. A refusal is a data error.
     pub(in crate::sink) async fn stage(
         &mut self,

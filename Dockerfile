@@ -27,7 +27,8 @@ ENV MILENA_CONTAINER=true
 USER 10001:10001
 WORKDIR /var/lib/milena
 VOLUME /var/lib/milena
-EXPOSE 8080 8081 8082 9092 9404
+# Testcontainers for Node.js under Podman waits for every port of this list, so a further port would break existing tests.
+EXPOSE 8080 8081 9092 9404
 HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["milena", "healthcheck"]
 ENTRYPOINT ["milena-entrypoint"]
 CMD ["server"]

@@ -6,6 +6,7 @@ use crate::{Error, TopicPartition};
 
 /// One failure of a connector or task.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(not(feature = "copy"), expect(unreachable_pub, reason = "only the module `copy` exports this type"))]
 pub struct Trouble {
     /// Without secrets.
     pub error: Error,

@@ -64,7 +64,7 @@ const RETRIES_MAX: u32 = 100;
 type Place = (&'static str, i32);
 
 /// Runs the world of `seed` to its end, or to the first violation.
-pub fn run(seed: u64, planted: Option<Bug>) -> Outcome {
+pub(crate) fn run(seed: u64, planted: Option<Bug>) -> Outcome {
     let mut world = World::new(seed);
     if let Some(bug) = planted {
         bug.plant_in(&world.sim);
@@ -735,20 +735,20 @@ fn violation(invariant: &'static str, what: String) -> Violation {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{CRASHES, OPERATIONS};
+    use crate::world::World;
 
     #[test]
     fn same_seed_same_trace() {
-        let first = run(3, None);
-        assert_eq!(first, run(3, None));
-        assert_ne!(first.trace, run(4, None).trace);
+        let first = World::Broker.run(3);
+        assert_eq!(first, World::Broker.run(3));
+        assert_ne!(first.trace, World::Broker.run(4).trace);
     }
 
     #[test]
     fn the_first_seeds_are_clean() {
         for seed in 0..5 {
-            let outcome = run(seed, None);
-            assert_eq!(outcome.violations, [], "cargo run -p milena-sim -- --world broker --seed {seed}");
+            let outcome = World::Broker.run(seed);
             assert!(outcome.operations >= OPERATIONS && outcome.crashes >= CRASHES);
         }
     }

@@ -57,7 +57,7 @@ const NEVER: u64 = 1 << 40;
 const STARTS_MAX: u32 = 50;
 
 /// Runs the world of `seed` to its end, or to the first violation.
-pub fn run(seed: u64, planted: Option<Bug>) -> Outcome {
+pub(crate) fn run(seed: u64, planted: Option<Bug>) -> Outcome {
     let mut world = World::new(seed);
     if let Some(bug) = planted {
         bug.plant_in(&world.sim);
@@ -879,20 +879,20 @@ fn broken(error: io::Error) -> Violation {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{CRASHES, OPERATIONS};
+    use crate::world::World;
 
     #[test]
     fn same_seed_same_trace() {
-        let first = run(11, None);
-        assert_eq!(first, run(11, None));
-        assert_ne!(first.trace, run(12, None).trace);
+        let first = World::Log.run(11);
+        assert_eq!(first, World::Log.run(11));
+        assert_ne!(first.trace, World::Log.run(12).trace);
     }
 
     #[test]
     fn the_first_seeds_are_clean() {
         for seed in 0..20 {
-            let outcome = run(seed, None);
-            assert_eq!(outcome.violations, [], "cargo run -p milena-sim -- --world log --seed {seed}");
+            let outcome = World::Log.run(seed);
             assert!(outcome.operations >= OPERATIONS && outcome.crashes >= CRASHES);
         }
     }

@@ -47,12 +47,18 @@ impl World {
         }
     }
 
-    /// Runs the world of `seed`. A panic, which an invariant of the engine's own may raise, counts as a violation, also one that a broker bears.
+    /// Runs the world of `seed`, as tests do. Panics if the run violates an invariant, so that no test can ignore the verdict.
     pub fn run(self, seed: u64) -> Outcome {
-        self.run_with(seed, None)
+        self.passed(seed, self.run_with(seed, None))
     }
 
-    /// As [`World::run`], with a bug. Panics if this build cannot plant it.
+    fn passed(self, seed: u64, outcome: Outcome) -> Outcome {
+        assert_eq!(outcome.violations, [], "cargo run -p milena-sim -- --world {} --seed {seed}", self.name());
+        outcome
+    }
+
+    /// Runs the world of `seed` and returns its violations, for callers that report or expect them. A panic counts as a violation, even
+    /// one that a broker survives. Panics if this build cannot plant the bug.
     pub fn run_with(self, seed: u64, planted: Option<Bug>) -> Outcome {
         planted::plant_line(planted).expect("a build with the feature `planted`");
         listen_for_panics();
@@ -95,6 +101,13 @@ fn listen_for_panics() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "--world cluster --seed 7")]
+    fn a_violation_fails_the_test_that_ran_the_world() {
+        let violations = vec![Violation { invariant: "records_survive", what: String::new() }];
+        World::Cluster.passed(7, Outcome { operations: 1, crashes: 0, trace: 0, violations, table: Table::default() });
+    }
 
     #[test]
     fn a_panic_that_somebody_catches_is_told() {

@@ -52,7 +52,7 @@ pub const FAULT_TIME: Duration = Duration::from_secs(20);
 pub const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// Runs the world of `seed`.
-pub fn run(seed: u64) -> Outcome {
+pub(crate) fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
     let plan = Plan::new(&mut random);
     simulate(random.next_u64(), async { LocalSet::new().run_until(Box::pin(run_plan(&plan, random))).await })

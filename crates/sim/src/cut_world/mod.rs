@@ -44,7 +44,7 @@ struct Run {
 }
 
 /// Runs the plan of `seed`.
-pub fn run(seed: u64) -> Outcome {
+pub(crate) fn run(seed: u64) -> Outcome {
     simulate(seed, async { LocalSet::new().run_until(Box::pin(run_plan(Plan::new(seed)))).await })
 }
 
@@ -199,5 +199,17 @@ impl Run {
 
     fn violate(&mut self, invariant: &'static str, what: String) {
         self.violations.push(Violation { invariant, what: format!("{what}; cuts: {:?}", self.plan.cuts) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::world::World;
+
+    #[test]
+    fn a_sample_of_seeds_is_clean() {
+        for seed in [1, 66] {
+            assert!(World::Cuts.run(seed).operations > 0, "seed {seed}");
+        }
     }
 }

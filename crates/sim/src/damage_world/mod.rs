@@ -66,7 +66,7 @@ struct Run {
 }
 
 /// Runs the case of `seed`.
-pub fn run(seed: u64) -> Outcome {
+pub(crate) fn run(seed: u64) -> Outcome {
     // Every case of a scenario must see the same files.
     simulate(seed % SCENARIOS, Box::pin(run_case(seed)))
 }
@@ -271,5 +271,17 @@ impl Run {
 
     fn violate(&mut self, invariant: &'static str, what: String) {
         self.violations.push(Violation { invariant, what: format!("{what} ({})", self.case) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::world::World;
+
+    #[test]
+    fn a_sample_of_seeds_is_clean() {
+        for seed in [0, 1, 2, 1801, 3602, 5399] {
+            assert!(World::Damage.run(seed).operations > 0, "seed {seed}");
+        }
     }
 }

@@ -68,7 +68,7 @@ struct World {
 }
 
 /// Runs the world of `seed`.
-pub fn run(seed: u64) -> Outcome {
+pub(crate) fn run(seed: u64) -> Outcome {
     // The factor is coprime to the number of combinations, so that a few seeds already vary every dimension.
     let case = (seed % SEEDS) * 641 % SEEDS;
     let (damage, step) = (Damage::nth(case % DAMAGES), case / DAMAGES % STEPS);
@@ -260,5 +260,17 @@ impl World {
             _ => {}
         }
         sleep(old, 2000).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::world::World;
+
+    #[test]
+    fn a_sample_of_seeds_is_clean() {
+        for seed in [0, 1, 20, 2431] {
+            assert!(World::Restore.run(seed).operations > 0, "seed {seed}");
+        }
     }
 }

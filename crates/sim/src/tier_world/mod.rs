@@ -42,7 +42,7 @@ const OPTIONS: [(&str, &str); 16] = [
 ];
 
 /// Runs the world of `seed`.
-pub fn run(seed: u64) -> Outcome {
+pub(crate) fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
     simulate(random.next_u64(), async { Box::pin(run_world(random)).await })
 }
@@ -164,5 +164,17 @@ async fn lose_everything(cluster: &mut TestCluster, model: &mut Model) {
     model.on_restored(end);
     for broker in restored.broker_ids() {
         model.check(&restored, broker, end).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::world::World;
+
+    #[test]
+    fn a_sample_of_seeds_is_clean() {
+        for seed in 0..4 {
+            assert!(World::Tier.run(seed).operations > 0, "seed {seed}");
+        }
     }
 }

@@ -50,7 +50,7 @@ def values(work: Path) -> None:
     }.items():
         check(expected in run(*template, "--set", setting) and expected not in run(*template), f"{setting} has no effect")
     # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.
-    for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6"):
+    for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd"):
         reused = shutil.copytree(CHART, work / f"values-of-{release}")
         (reused / "values.yaml").write_text(run("git", "-C", REPOSITORY, "show", f"{release}:deploy/helm/milena/values.yaml"))
         run(HELM, "template", "events", reused, "--set", "image.repository=milena")

@@ -112,8 +112,9 @@ struct DependenciesArguments {
     feature: Vec<String>,
 }
 
-fn earlier_releases() -> [PossibleValue; 5] {
+fn earlier_releases() -> [PossibleValue; 6] {
     [
+        PossibleValue::new("0.7.0"),
         PossibleValue::new("0.6.0"),
         PossibleValue::new("0.5.0"),
         PossibleValue::new("0.4.0"),

@@ -288,7 +288,7 @@ def asynchronous_commits(context: Context) -> None:
 
 
 def compressed_journal(context: Context) -> None:
-    """A saturated volume makes the journal compress, and a power cut loses nothing. The previous release refuses such a journal."""
+    """A saturated volume makes the journal compress, and a power cut loses nothing. The previous release recovers such a journal too."""
     site = Site(context, 1, Model(latency_us=6000), {"milena.journal.bypass.bytes": str(1 << 30), "milena.journal.bytes": str(64 << 20)})
     node = site.cluster.nodes[1]
     clients = context.enter_context(Clients(site.cluster, SHORT_TIMEOUTS))
@@ -309,14 +309,11 @@ def compressed_journal(context: Context) -> None:
     if old := context.arguments.old_milena:
         check(first_compressed()[0] > 0, "the first compressed entry is not in the middle of a file")
         node.program = Milena(old.resolve())
-        node.start()
-        check(node.wait_for_exit() != 0 and "cannot be read" in node.output(), f"the previous release has started:\n{node.log_tail()}")
-        node.program = context.program
     site.start()
     producer.finish()
     if old:
         node.stop()
-        node.program = Milena(old.resolve())
+        node.program = context.program
         node.start()
         site.cluster.wait_until_healthy()
     check_numbers(clients, producer)

@@ -12,6 +12,7 @@ import tarfile
 from pathlib import Path
 
 from copy_command import Copy, allow_snapshots
+from copy_repairs import STAGES
 from databases import USER, Database, MariaDb, Postgres
 from servers import Site, broker, stop, until
 from stored_state import BROKER, SAMPLES, WAREHOUSE
@@ -44,6 +45,12 @@ class Copies:
             stop(process)
 
 
+def is_being_repaired(database: Database) -> bool:
+    """Release 0.6.0 refills the table itself, and later releases fill a stage."""
+    table = next(iter(database.sql(STAGES, "target")), "repaired")
+    return 0 < int(database.sql(f'SELECT count(*) FROM "{table}"', "target")[0]) < REPAIRED_ROWS
+
+
 def start_and_interrupt(site: Site, database: Database) -> None:
     database.sql("""
         CREATE TABLE orders (id int PRIMARY KEY, item varchar(9)); INSERT INTO orders VALUES (1, 'tea'), (2, 'milk');
@@ -58,7 +65,7 @@ def start_and_interrupt(site: Site, database: Database) -> None:
     database.sql(f"INSERT INTO repaired VALUES {rows}; UPDATE orders SET item = 'rice' WHERE id = 2; INSERT INTO notes VALUES (2, 'b')")
     until("the rows", lambda: database.sql("SELECT count(*) FROM repaired", "target") == [str(REPAIRED_ROWS)])
     database.sql("ALTER TABLE repaired DROP COLUMN old")
-    until("the repair", lambda: 0 < int(database.sql("SELECT count(*) FROM repaired", "target")[0]) < REPAIRED_ROWS)
+    until("the repair", lambda: is_being_repaired(database))
     copies.stop()
     assert copies.sql.snapshots()["repaired"] == 1, "the repair has ended"
 
@@ -73,9 +80,12 @@ def continue_copies(site: Site, database: Database) -> None:
         query = f"SELECT concat_ws(' ', {columns}) FROM {table}"
         expected = sorted(database.sql(query))
         assert sorted(database.sql(query, "target")) == expected, table
-        rows = reader.rows(Path(WAREHOUSE, database.namespace, table.replace("öß", "__")))
+        # The releases spell other letters differently, and a copy keeps the name that it began with.
+        [directory] = (site.directory / WAREHOUSE / database.namespace).glob(table.replace("öß", "*"))
+        rows = reader.rows(directory.relative_to(site.directory))
         assert sorted(" ".join(str(row[column]) for column in columns.split(", ")) for row in rows) == expected, table
     copies.stop()
+    assert database.sql(STAGES, "target") == []
     for copy in (copies.sql, copies.lake):
         assert set(copy.snapshots()) <= {"repaired"}, copy.snapshots()
 
@@ -87,7 +97,8 @@ def dump(database: MariaDb, name: str) -> str:
         columns = [row.split("\t")[0] for row in database.sql(f'SHOW COLUMNS FROM "{table}"', name)]
         values = ", ".join(f'quote("{column}")' for column in columns)
         rows = database.sql(f"""SELECT concat_ws(',', {values}) FROM "{table}" """, name)
-        statements.append(f'INSERT INTO "{table}" VALUES ({"), (".join(rows)})')
+        if rows:
+            statements.append(f'INSERT INTO "{table}" VALUES ({"), (".join(rows)})')
     return ";\n".join(statements) + ";\n"
 
 

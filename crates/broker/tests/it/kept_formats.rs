@@ -87,12 +87,12 @@ async fn what_this_build_leaves() {
     }
 }
 
-/// The scenario `volume_torn_xfs` of the cluster tests writes these samples, because only a real file system overlaps writes.
+/// The scenarios `volume_torn_xfs` and `volume_compression` of the cluster tests write these samples on a real file system.
 #[tokio::test]
 async fn a_kept_journal_that_a_power_cut_tore_has_every_acknowledged_record() {
     let names = Disk::Real.read_dir(&folder().join("journal")).unwrap();
     let samples: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix(".tar.zst")).collect();
-    assert!(samples.contains(&"0.6.0"));
+    assert!(samples.contains(&"0.6.0") && samples.contains(&"0.7.0"));
     for sample in samples {
         let read = |suffix: &str| Disk::Real.read(&folder().join(format!("journal/{sample}.{suffix}"))).unwrap();
         let os = Os::in_memory();

@@ -27,6 +27,17 @@ jobs:
       - name: Install the toolchain
         run: rustup toolchain install
 
+      # The checks install SeaweedFS and mdBook from conda-forge. The action adds the program to the PATH.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
+      # The image's MySQL conflicts with the packages of MariaDB. The builds need the disk space of its Android and .NET SDKs.
+      - name: Make room for the checks
+        run: |
+          sudo apt-get remove --yes --quiet 'mysql-server*' 'mysql-client*'
+          sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+
       # As root, the checks can install Debian's packages and mount their test file systems.
       - name: Run the checks
         run: sudo env "PATH=$PATH" "HOME=$HOME" "TEST_CACHE=$RUNNER_TEMP/cache" .ci/run

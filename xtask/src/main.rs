@@ -42,9 +42,8 @@ const USAGE: &str = "usage: cargo xtask <command>
   simulate --random N N new seeds of each world
   simulate --single-node FROM..TO
                       these seeds of the single-node worlds
-  bench [ARGS]        CPU cost beside a baseline loop (bench)
   bench cluster [ARGS]
-                      CPU, stalls and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)
+                      stalls, overload and failover time of three nodes, beside Apache Kafka (tests/system/cluster/bench)
   fuzz [SECONDS]      every fuzz target in turn, five minutes or so many seconds each
   package [--milena FILE]
                       a tarball, a Debian package, a wheel and npm packages of a release build, or of FILE
@@ -123,7 +122,6 @@ fn run(words: &[&str]) -> Result<()> {
         ["release-check", "--short", names @ ..] | ["release-check", names @ ..] => checks::release_check(&root, names),
         ["run", names @ ..] if !names.is_empty() => checks::release_check(&root, names),
         ["bench", "cluster", rest @ ..] => outside::cluster_bench(&root, rest),
-        ["bench", rest @ ..] => outside::bench(&root, rest),
         _ => bail!("{USAGE}"),
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::command::{built, cargo, optimized_helpers, run, target_directory};
+use crate::command::{built, optimized_helpers, run};
 
 /// Real clients: `tests/compat/run`.
 pub fn compat(root: &Path, words: &[&str]) -> Result<()> {
@@ -54,35 +54,13 @@ pub fn cluster(root: &Path, words: &[&str]) -> Result<()> {
 
 /// Measures a three-node cluster and Apache Kafka.
 pub fn cluster_bench(root: &Path, words: &[&str]) -> Result<()> {
-    let generator = optimized_helpers(root)?.join("milena-bench");
-    let generator = generator.to_str().context("the target directory's name is not UTF-8")?;
-    judge(root, &root.join("tests/system/cluster/bench"), &[&["--generator", generator], words].concat())
-}
-
-/// What it costs beside a bare loop: the crate `bench`.
-pub fn bench(root: &Path, words: &[&str]) -> Result<()> {
-    let program = optimized_helpers(root)?.join("milena-bench");
-    if !words.contains(&"million") || words.contains(&"--client") {
-        return judge(root, &program, words);
-    }
-    let client = ordinary_client(root)?;
-    let client = client.to_str().context("the target directory's name is not UTF-8")?;
-    judge(root, &program, &[&["--client", client], words].concat())
+    judge(root, &root.join("tests/system/cluster/bench"), words)
 }
 
 /// Builds the load generator and the Streams examples, and prints their directory for a script.
 pub fn print_optimized_helpers(root: &Path) -> Result<()> {
     println!("{}", optimized_helpers(root)?.display());
     Ok(())
-}
-
-/// A producer on librdkafka, which takes two minutes of two cores to compile, once.
-fn ordinary_client(root: &Path) -> Result<PathBuf> {
-    let target = target_directory(root).join("compat-rust");
-    let target_words = target.to_str().context("the target directory's name is not UTF-8")?;
-    let words = ["build", "--release", "--quiet", "--locked", "--bin", "steady_producer", "--target-dir", target_words];
-    cargo(root, &[words.as_slice(), &["--manifest-path", "tests/compat/rust/Cargo.toml"]].concat())?;
-    Ok(target.join("release").join("steady_producer"))
 }
 
 fn judge(root: &Path, program: &Path, words: &[&str]) -> Result<()> {

@@ -1,6 +1,6 @@
 //! `cargo xtask release`: the broker as it is handed out.
 //!
-//! It is built twice. The first one counts which of its code runs while `bench` loads it; by that the compiler lays out the second, which
+//! It is built twice. The first one counts which of its code runs while `milena-bench train` loads it; by that the compiler lays out the second, which
 //! appends with a sixth less CPU than a plain release build (docs/decisions/0017). Both use the `dist` profile.
 //!
 //! Wants rustup's `llvm-tools`, which are installed where they are missing.
@@ -16,12 +16,6 @@ use crate::command::{cargo_with, optimized_helpers, run, run_with, target_direct
 
 /// Where it is built, in the target directory.
 const RELEASED: &str = "released";
-
-/// Words for `bench`: what the broker does under load, with both promises. What it never does here is laid aside.
-const LOADS: [&str; 2] = [
-    "--pairs 1 --seconds 2 --gib 1 w1 w1-1k w2 w2-lz4 w2-zstd rate w4 w11 rebalance compaction",
-    "--pairs 1 --seconds 2 --power-safe w1 w1-1k w2 rate w11",
-];
 
 /// The one that was built last.
 ///
@@ -60,10 +54,7 @@ pub fn release(root: &Path) -> Result<PathBuf> {
     let bench = optimized_helpers(root)?.join("milena-bench");
     let program = counting.to_str().context("the target directory's name is not UTF-8")?;
     let files = counts.join("%p.profraw").display().to_string();
-    for load in LOADS {
-        let words: Vec<&str> = ["--milena", program].into_iter().chain(load.split_whitespace()).collect();
-        run_with(root, ("LLVM_PROFILE_FILE", &files), &bench, &words)?;
-    }
+    run_with(root, ("LLVM_PROFILE_FILE", &files), &bench, &["train", program])?;
 
     // Another name each time: cargo looks at flags, not at what is in the file that they name.
     let merged = counts.join(format!("{}.profdata", UNIX_EPOCH.elapsed()?.as_secs())).display().to_string();

@@ -1,4 +1,4 @@
-//! The producers, on one thread. Each has a connection with up to five requests in flight, and sends one batch to each partition in turn.
+//! The producers, on one thread. Each has a connection with up to five requests in flight, and sends one batch to each partition of its leader in turn.
 
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
@@ -13,8 +13,9 @@ use rustix::fd::OwnedFd;
 
 use super::batches::{self, Random};
 use super::{Load, Sample};
-use crate::load::{PRODUCE, Target};
 
+/// The last version before topics had IDs, which most clients use.
+const PRODUCE: (i16, i16) = (0, 8);
 const IN_FLIGHT: usize = 5;
 /// Different batches that are sent in turn.
 const PREPARED: usize = 32;
@@ -30,7 +31,8 @@ struct Client {
     producer: Producer,
     /// The next sequence of each partition.
     sequences: Vec<i32>,
-    next_partition: usize,
+    /// The next partition comes first.
+    partitions: VecDeque<i32>,
     /// When the requests in flight were due.
     in_flight: VecDeque<Duration>,
     /// When the requests were due that wait for room.
@@ -43,33 +45,36 @@ pub(super) struct Producers<'a> {
     poll: OwnedFd,
     clients: Vec<Client>,
     prepared: VecDeque<Prepared>,
-    target: Target,
     acknowledged: Vec<Sample>,
 }
 
 impl<'a> Producers<'a> {
     pub(super) fn connect(load: &'a Load) -> Result<Self> {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        let mut admin = Connection::open(load.address)?;
+        let mut admin = Connection::open(load.leaders[0])?;
         let mut clients = Vec::new();
-        for number in 0..load.connections {
+        let shares = load.shares(1);
+        for (number, share) in (0..load.connections).zip(shares.iter().cycle()) {
+            let mut partitions = VecDeque::from(share.partitions.clone());
+            partitions.rotate_left(number * share.partitions.len() / load.connections);
             let producer = admin.init_producer_id()?;
-            let stream = TcpStream::connect(load.address)?;
+            let stream = TcpStream::connect(share.leader)?;
             stream.set_nodelay(true)?;
             epoll::add(&poll, &stream, epoll::EventData::new_u64(number as u64), epoll::EventFlags::IN)?;
             clients.push(Client {
                 stream,
                 producer,
-                sequences: vec![0; load.partitions],
-                next_partition: number * load.partitions / load.connections,
+                sequences: vec![0; load.leaders.len()],
+                partitions,
                 in_flight: VecDeque::new(),
                 queued: VecDeque::new(),
                 responses: Vec::new(),
             });
         }
         // Every partition has a leader before the load begins.
-        for partition in 0..load.partitions {
-            admin.log_start(&load.topic, i32::try_from(partition)?)?;
+        for share in &shares {
+            let mut leader = Connection::open(share.leader)?;
+            share.partitions.iter().try_for_each(|partition| leader.log_start(&load.topic, *partition).map(drop))?;
         }
         let mut random = Random::default();
         let prepare = |_| {
@@ -79,8 +84,7 @@ impl<'a> Producers<'a> {
             Ok(Prepared { batch_at: frame.len() - batch.len(), frame })
         };
         let prepared = (0..PREPARED).map(prepare).collect::<Result<_>>()?;
-        let target = Target::Broker { topic: load.topic.clone(), partitions: load.partitions as u64 };
-        Ok(Self { load, poll, clients, prepared, target, acknowledged: Vec::new() })
+        Ok(Self { load, poll, clients, prepared, acknowledged: Vec::new() })
     }
 
     pub(super) fn records_per_batch(&self) -> usize {
@@ -133,8 +137,8 @@ impl<'a> Producers<'a> {
         let records = i32::try_from(self.records_per_batch())?;
         let client = &mut self.clients[number];
         while let Some(due) = client.queued.pop_front_if(|_| client.in_flight.len() < IN_FLIGHT) {
-            let partition = client.next_partition;
-            client.next_partition = (partition + 1) % self.load.partitions;
+            let partition = usize::try_from(client.partitions[0])?;
+            client.partitions.rotate_left(1);
             self.prepared.rotate_left(1);
             let Prepared { frame, batch_at } = &mut self.prepared[0];
             frame[*batch_at - 8..][..4].copy_from_slice(&i32::try_from(partition)?.to_be_bytes());
@@ -157,8 +161,7 @@ impl<'a> Producers<'a> {
             let count = client.stream.read(&mut buffer)?;
             ensure!(count > 0, "the broker has closed a connection");
             client.responses.extend_from_slice(&buffer[..count]);
-            let (answered, bytes) = self.target.answers(&client.responses)?;
-            client.responses.drain(..bytes);
+            let answered = take_responses(&mut client.responses, &self.load.topic)?;
             let arrived = origin.elapsed();
             for _ in 0..answered {
                 self.acknowledged.push(Sample { due: client.in_flight.pop_front().context("a response without a request")?, arrived });
@@ -167,4 +170,20 @@ impl<'a> Producers<'a> {
         }
         Ok(ready)
     }
+}
+
+/// Removes the whole produce responses from `received`, and returns their number. A refusal is an error.
+fn take_responses(received: &mut Vec<u8>, topic: &str) -> Result<usize> {
+    // The size, the correlation ID, one topic with its name, and one partition with its index.
+    let error_at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
+    let mut count = 0;
+    while let Some(size) = received.first_chunk() {
+        let end = 4 + usize::try_from(u32::from_be_bytes(*size))?;
+        let Some(response) = received.get(..end) else { break };
+        let error = response.get(error_at..).and_then(<[u8]>::first_chunk).context("a short response")?;
+        ensure!(*error == [0, 0], "a produce request was refused with error code {}", i16::from_be_bytes(*error));
+        received.drain(..end);
+        count += 1;
+    }
+    Ok(count)
 }

@@ -1,11 +1,13 @@
 """The table and the chart of `everyday`."""
+import re
 import statistics
 from dataclasses import dataclass
 from html import escape
 
-COLUMNS = ("Per second", "p50, ms", "p99, ms", "First second's p99", "CPU, µs each", "Client's CPU", "Disk writes/s", "Disk MB/s")
+COLUMNS = ("Per second", "p50, ms", "p99, ms", "p99.9, ms", "Longest, ms", "CPU, µs each", "Client's CPU", "Disk writes/s", "Disk MB/s")
 HEADER = f"| Workload | Broker | {' | '.join(COLUMNS)} |\n| --- | --- |" + " ---: |" * len(COLUMNS)
 WITHOUT_FSYNC, WITH_FSYNC = "Milena without fsync", "Kafka with fsync"
+FIXED_RATE = re.compile("steady|flow")
 TITLES = {
     "many-small": "Small batches",
     "many-busy": "6 busy partitions",
@@ -24,6 +26,7 @@ TITLES = {
     "transaction": "Transactions",
     "queue": "Queue consumer",
     "local": "Local disk",
+    "memory": "Data in memory",
     "xfs": "Simulated cloud volume",
 }
 COLOURS = {"Kafka": "#e69f00"}
@@ -40,7 +43,8 @@ class Run:
     disk_megabytes: float
     # Only the generator reports these.
     client_cpu_us: float | None = None
-    p99_by_second: tuple[float, ...] = ()
+    p999_ms: float | None = None
+    longest_ms: float | None = None
 
 
 @dataclass(frozen=True)
@@ -62,11 +66,12 @@ class Row:
             f"{self.median('rate'):,.0f}{spread}",
             f"{self.median('p50_ms'):.1f}" if has_latency else "",
             f"{self.median('p99_ms'):.1f}" if has_latency else "",
-            f"{statistics.median(run.p99_by_second[0] for run in self.runs):.1f}" if is_generated else "",
+            f"{self.median('p999_ms'):.1f}" if is_generated else "",
+            f"{max(run.longest_ms for run in self.runs):.0f}" if is_generated else "",
             f"{self.median('cpu_us'):,.1f}",
             f"{self.median('client_cpu_us'):,.1f}" if is_generated else "",
-            f"{self.median('disk_writes'):,.0f}",
-            f"{self.median('disk_megabytes'):.0f}",
+            f"{self.median('disk_writes'):,.0f}" if self.disk != "memory" else "",
+            f"{self.median('disk_megabytes'):.0f}" if self.disk != "memory" else "",
         ]
         return f"| `{self.workload}` | {self.broker} | {' | '.join(cells)} |"
 
@@ -84,7 +89,7 @@ def ratios(rows: list[Row]) -> str:
 
 def chart(rows: list[Row]) -> str:
     """The brokers as shipped. Each workload has its own scale, which both disks share. A fixed rate would show nothing."""
-    rows = [row for row in rows if row.broker not in (WITHOUT_FSYNC, WITH_FSYNC) and "steady" not in row.workload]
+    rows = [row for row in rows if row.broker not in (WITHOUT_FSYNC, WITH_FSYNC) and not FIXED_RATE.search(row.workload)]
     disks, workloads, brokers = (list(dict.fromkeys(getattr(row, name) for row in rows)) for name in ("disk", "workload", "broker"))
     pitch = (len(brokers) + 0.7) * BAR_HEIGHT
 

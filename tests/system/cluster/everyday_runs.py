@@ -14,26 +14,30 @@ import perf_tools
 from comparison import peak_resident_mib
 from everyday_report import HEADER, WITH_FSYNC, WITHOUT_FSYNC, Row, Run, ratios
 from network import Loopback
-from nodes import Cluster, Milena, Program
+from nodes import Cluster, Program
 from support import check, wait_for
 from volume import Model, Volume, device_counters
 from workload import Clients
 
 # The workloads whose producers run at full speed.
 FULL_SPEED = ("many-small", "many-busy", "many-tiny", "many-wide", "fleet", "full", "tls", "batch", "lz4", "zstd")
-FIRST_RUN_SECONDS = 10
+WARM_UP_RUN_SECONDS = 8
+VOLUMES = ("xfs", "ext4")
 
 
 class Site:
     def __init__(self, stack: contextlib.ExitStack, program: Program, disk: str, arguments: argparse.Namespace) -> None:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="milena-everyday-")))
+        parent = everyday_generator.MEMORY if disk == "memory" else None
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="milena-everyday-", dir=parent)))
         topics = ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
         options = {f"{topic}.replication.factor": str(arguments.nodes) for topic in topics}
         options |= {f"{topic}.min.isr": "1" for topic in topics[1:]} | perf_tools.OPTIONS | {"log.segment.delete.delay.ms": "200"}
+        if disk == "memory":
+            options |= {"log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0"}
         self.cluster = Cluster(program, directory, Loopback(), options | dict(option.split("=", 1) for option in arguments.set))
         self.cluster.create_voters(arguments.nodes)
         model = Model(12 // arguments.nodes, arguments.latency_us, arguments.iops, arguments.mib_per_second, disk)
-        for node in self.cluster.nodes.values() if disk != "local" else []:
+        for node in self.cluster.nodes.values() if disk in VOLUMES else []:
             node.data = Volume(stack, directory / f"volume-{node.id}", model).path / "data"
             self.cluster.configure(node, voter=True)
         self.tls_endpoint = perf_tools.add_tls_listeners(self.cluster).split(",")[0]
@@ -69,8 +73,9 @@ class Site:
         """Runs the workload until neither its rate nor its CPU time has improved by 5% in two runs."""
         runs: list[Run] = []
         stagnant = 0
-        while stagnant < 2 and len(runs) * arguments.seconds < arguments.warm_up:
-            run = self.run(java, workload, arguments.seconds, {})
+        seconds = min(arguments.seconds, WARM_UP_RUN_SECONDS)
+        while stagnant < 2 and len(runs) * seconds < arguments.warm_up:
+            run = self.run(java, workload, seconds, {})
             is_faster = all(run.rate > 1.05 * earlier.rate for earlier in runs)
             is_cheaper = all(run.cpu_us < 0.95 * earlier.cpu_us for earlier in runs)
             stagnant = 0 if is_faster or is_cheaper else stagnant + 1
@@ -107,7 +112,7 @@ def measure_workload(
         others.append(Contender(sites["Milena"], Row(disk, workload, WITHOUT_FSYNC, []), {"durability": "page-cache"}))
         others.append(Contender(sites["Kafka"], Row(disk, workload, WITH_FSYNC, []), {"flush.messages": "1"}))
     # In a short run, the page cache takes all that a broker acknowledges without an fsync.
-    is_long = is_compared and disk != "local"
+    is_long = is_compared and disk in VOLUMES
     for contender in (shipped if is_long else shipped * arguments.rounds) + others:
         seconds = arguments.volume_seconds if is_long and contender.row.broker != WITH_FSYNC else arguments.seconds
         contender.row.runs.append(contender.site.run(java, workload, seconds, contender.topic_options))
@@ -118,12 +123,10 @@ def measure_on(disk: str, java: subprocess.Popen[str], programs: dict[str, Progr
     rows = []
     with contextlib.ExitStack() as stack:
         sites = {name: Site(stack, program, disk, arguments) for name, program in programs.items()}
-        print(f"\nDisk: {disk}, which stores {next(iter(sites.values())).disk_rate():.0f} MB/s. Nodes: {arguments.nodes}.\n")
-        for name, site in sites.items():
-            first = arguments.workloads[0]
-            if isinstance(site.cluster.program, Milena) and everyday_generator.shape_of(first):
-                by_second = ", ".join(f"{p99:.0f}" for p99 in site.run(java, first, FIRST_RUN_SECONDS, {}).p99_by_second)
-                print(f"On a new {name}, the p99 of each second of `{first}` is {by_second} ms.\n")
+        if disk == "memory":
+            print(f"\nData in memory, where an fsync is free, so this compares CPU time. Nodes: {arguments.nodes}.\n")
+        else:
+            print(f"\nDisk: {disk}, which stores {next(iter(sites.values())).disk_rate():.0f} MB/s. Nodes: {arguments.nodes}.\n")
         print(HEADER)
         for workload in arguments.workloads:
             new = measure_workload(disk, workload, java, sites, arguments)

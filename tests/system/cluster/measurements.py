@@ -3,7 +3,6 @@ import argparse
 import contextlib
 import os
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -11,18 +10,11 @@ from pathlib import Path
 
 import wire
 from network import Loopback
-from nodes import Cluster, Milena, Node, Program
+from nodes import Cluster, Node, Program
 from support import wait_for
 from workload import PARTITIONS, Clients, NumberProducer
 
 TOPIC = "bench"
-PROMPT_RETENTION = {
-    "log.segment.bytes": "33554432",
-    "log.retention.bytes": "33554432",
-    "log.retention.check.interval.ms": "100",
-    "log.segment.delete.delay.ms": "0",
-    "log.initial.task.delay.ms": "0",
-}
 PARTITIONS_PER_TOPIC = 250
 # For three JVMs to start on a busy machine, or thousands of partitions to settle.
 LONG_SECONDS = 600
@@ -58,42 +50,6 @@ def kernel_thread_seconds() -> float:
 
 def resident_mib(node: Node) -> float:
     return int(Path(f"/proc/{node.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
-
-
-def cpu(program: Program, arguments: argparse.Namespace) -> None:
-    if isinstance(program, Milena):
-        for durability in ("power-safe", "page-cache"):
-            measure_cpu(program, arguments, f"{program.name} {durability}", {"durability": durability}, min(arguments.warm_up, 3))
-    else:
-        measure_cpu(program, arguments, program.name, {}, arguments.warm_up)
-
-
-def measure_cpu(program: Program, arguments: argparse.Namespace, subject: str, options: dict[str, str], warm_up: int) -> None:
-    with running(program, PROMPT_RETENTION | options) as (cluster, clients):
-        clients.create_topic(TOPIC, PARTITIONS, 3)
-        cluster.wait_until_healthy(LONG_SECONDS)
-        time.sleep(3)
-        report(subject, "idle memory per node, MiB", [resident_mib(node) for node in cluster.running()])
-
-        def totals() -> tuple[float, float]:
-            return sum(cpu_seconds(node.process.pid) for node in cluster.running()), kernel_thread_seconds()
-
-        def run(seconds: int) -> tuple[float, float, float]:
-            leaders = [cluster.leader(TOPIC, index).endpoint for index in range(PARTITIONS)]
-            before = totals()
-            output = subprocess.check_output([arguments.generator, "produce", TOPIC, str(seconds), *leaders], text=True)
-            nodes, kernel = (end - start for start, end in zip(before, totals(), strict=True))
-            size, elapsed = map(float, output.split())
-            # A follower that has left the ISR would make the writes cheaper.
-            if problem := cluster.problem():
-                print(f"{subject}: after this run, {problem}")
-            return nodes / size * 1e9, (nodes + kernel) / size * 1e9, size / 1e6 / elapsed
-
-        run(max(warm_up, 1))
-        nodes, whole, throughput = zip(*(run(arguments.seconds) for _ in range(arguments.repeat)), strict=True)
-        report(subject, "CPU seconds per GB produced, three nodes", nodes)
-        report(subject, "the same with kernel threads", whole)
-        report(subject, "MB/s produced", throughput)
 
 
 def stall(program: Program, arguments: argparse.Namespace) -> None:

@@ -6,6 +6,10 @@ install_packages() {
     command -v apt-get >/dev/null || { echo "install these packages, then run again: $*" >&2; return 1; }
     local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
     [ "$EUID" -eq 0 ] || apt=(sudo "${apt[@]}")
+    local cache=${TEST_CACHE:-$HOME/.cache/milena}
+    mkdir -p "$cache"
+    # Checks in other lanes install too; see `installing` in tests/compat/packages.py.
+    apt=(flock "$cache/install.lock" "${apt[@]}")
     echo "installing $*"
     "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@" >/dev/null
 }

@@ -1,4 +1,6 @@
 """What the clients and tools are installed from: Debian's packages, PyPI, and Kafka's jars."""
+import contextlib
+import fcntl
 import hashlib
 import os
 import pathlib
@@ -6,11 +8,30 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
+from collections.abc import Iterator
 
 HERE = pathlib.Path(__file__).resolve().parent
 CACHE = pathlib.Path(os.environ.get("TEST_CACHE", pathlib.Path.home() / ".cache" / "milena"))
 # The Kafka whose tools and newest clients are taken.
 JAVA = "4.3.1"
+INSTALLER = threading.local()
+
+
+@contextlib.contextmanager
+def installing() -> Iterator[None]:
+    """Lets one check install at a time, also as a decorator. `.ci/packages.sh` takes the same lock. Calls may nest."""
+    if getattr(INSTALLER, "has_lock", False):
+        yield
+        return
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / "install.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        INSTALLER.has_lock = True
+        try:
+            yield
+        finally:
+            INSTALLER.has_lock = False
 
 
 def install(command, *packages):
@@ -18,10 +39,12 @@ def install(command, *packages):
     if shutil.which(command):
         return
     print(f"installing {' '.join(packages)}", file=sys.stderr)
-    for step in (["update", "-qq"], ["install", "-y", "-qq", "--no-install-recommends", *packages]):
-        subprocess.run(["apt-get", *step], check=True, stdout=sys.stderr, env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"})
+    with installing():
+        for step in (["update", "-qq"], ["install", "-y", "-qq", "--no-install-recommends", *packages]):
+            subprocess.run(["apt-get", *step], check=True, stdout=sys.stderr, env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"})
 
 
+@installing()
 def class_path(package, version, group="org.apache.kafka"):
     """The jars of one package, Kafka's unless told otherwise, and of what it needs."""
     install("mvn", "maven", "openjdk-17-jdk-headless")
@@ -34,6 +57,7 @@ def class_path(package, version, group="org.apache.kafka"):
     return file.read_text().strip()
 
 
+@installing()
 def test_jar(package: str, version: str) -> pathlib.Path:
     """The jar with the test classes of one of Kafka's packages, without its dependencies."""
     install("mvn", "maven", "openjdk-17-jdk-headless")
@@ -47,6 +71,7 @@ def test_jar(package: str, version: str) -> pathlib.Path:
     return jar
 
 
+@installing()
 def conda_program(package: str, program: str) -> pathlib.Path:
     """A program of conda-forge's `package`, which is given as NAME=VERSION. The first call installs it."""
     prefix = CACHE / package.replace("=", "-")
@@ -58,6 +83,7 @@ def conda_program(package: str, program: str) -> pathlib.Path:
     return prefix / "bin" / program
 
 
+@installing()
 def python_with_clients():
     """The interpreter of a virtual environment that has the pinned Python clients."""
     wanted = HERE / "python" / "requirements.txt"

@@ -166,6 +166,7 @@ class Postgres(Database):
         return f"jdbc:postgresql://127.0.0.1:{self.port}/target?sslmode=verify-full&sslrootcert={self.ca}"
 
 
+@packages.installing()
 def unpack_postgres(directory: Path) -> Path:
     """Returns the path of initdb. Installing the server's package would create and start a cluster, so only its libraries are installed."""
 

@@ -30,6 +30,7 @@ FIELDS = [
 ]
 
 
+@packages.installing()
 def python_with(requirement: str, *companions: str) -> Path:
     environment = packages.CACHE / requirement.replace("==", "-")
     if not (environment / "ready").exists():

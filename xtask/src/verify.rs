@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::command::cargo;
 use crate::one_crate::ANCHOR;
@@ -93,7 +93,9 @@ pub fn named_sweeps(root: &Path, names: &[&str]) -> Result<()> {
         bail!("no sweep is called {unknown}; the sweeps are {}", SWEEPS.join(", "));
     }
     // One command for each, because the test programs that use `libtest-mimic` accept only one filter.
-    names.iter().try_for_each(|sweep| test_crates(root, &["--tests", "--quiet", sweep]))
+    let failed: Vec<&str> = names.iter().copied().filter(|sweep| test_crates(root, &["--tests", "--quiet", sweep]).is_err()).collect();
+    ensure!(failed.is_empty(), "these sweeps failed: {}", failed.join(", "));
+    Ok(())
 }
 
 fn test_crates(root: &Path, arguments: &[&str]) -> Result<()> {

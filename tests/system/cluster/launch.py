@@ -23,6 +23,7 @@ def java_class_path(package: str) -> str:
     return packages.class_path(package, packages.JAVA)
 
 
+@packages.installing()
 def python_with(requirement: str) -> Path:
     """The interpreter of a virtual environment that has one pinned package. The first call installs it."""
     environment = packages.CACHE / requirement.replace("==", "-")

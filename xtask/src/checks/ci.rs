@@ -44,13 +44,18 @@ fn build(root: &Path) -> Result<PathBuf> {
 
 impl Run<'_> {
     fn all_lanes(mut self, build: fn(&Path) -> Result<PathBuf>) -> Vec<Outcome> {
+        let began = Instant::now();
         let mut outcomes = Vec::new();
         match build(self.root) {
             Ok(milena) => {
+                outcomes.push(Outcome { elapsed: began.elapsed(), ..Outcome::new("build", Verdict::Passed) });
                 self.milena = Some(milena);
                 std::thread::scope(|scope| {
                     let background = scope.spawn(|| self.lane(Lane::Background));
+                    let second = scope.spawn(|| self.lane(Lane::Second));
                     outcomes.extend(self.lane(Lane::Foreground));
+                    outcomes.extend(second.join().expect("running a check does not panic"));
+                    outcomes.extend(self.lane(Lane::Alone));
                     outcomes.extend(background.join().expect("running a check does not panic"));
                 });
                 outcomes.extend(self.lane(Lane::Last));
@@ -78,13 +83,8 @@ impl Run<'_> {
         if remaining.is_zero() {
             return Outcome::new(&check.name, Verdict::NotRun);
         }
-        let job = Job {
-            name: &check.name,
-            command,
-            milena: self.milena.as_deref(),
-            limit: Some(own_limit.min(remaining)),
-            is_background: check.lane == Lane::Background,
-        };
+        let job =
+            Job { name: &check.name, command, milena: self.milena.as_deref(), limit: Some(own_limit.min(remaining)), lane: check.lane };
         self.shell.run(&job)
     }
 }
@@ -93,6 +93,23 @@ impl Run<'_> {
 mod tests {
     use super::*;
     use crate::checks::table::tests::table;
+
+    #[test]
+    fn the_second_lane_runs_beside_the_first_and_ends_before_the_checks_that_run_alone() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let table = table(
+            r#"{ name = "self-test-alone", lane = "alone", minutes = 1, ci = 'rm "$target"/checks/self-test-{first,second}.done' },
+               { name = "self-test-second", lane = "second", minutes = 1, ci = """cd "$target/checks"
+                   until [ -e self-test-first.done ]; do sleep 0.05; done; sleep 0.3; touch self-test-second.done""" },
+               { name = "self-test-first", minutes = 1, ci = 'touch "$target/checks/self-test-first.done"' }"#,
+        )
+        .unwrap();
+        let checks = table.select(Level::Ci, &[]).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let run = Run { root, table: &table, checks, shell: Shell::without_xtask(root), deadline, milena: None };
+        let outcomes = run.all_lanes(|_| Ok(PathBuf::from("false")));
+        assert_eq!(outcomes.iter().filter(|outcome| outcome.is_clean()).count(), 4, "{outcomes:?}");
+    }
 
     #[test]
     fn a_hang_in_the_background_fails_the_run_and_so_do_the_checks_that_it_leaves_unrun() {
@@ -106,7 +123,7 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(3);
         let run = Run { root, table: &table, checks, shell: Shell::without_xtask(root), deadline, milena: None };
         let outcomes = run.all_lanes(|_| Ok(PathBuf::from("false")));
-        assert_eq!(Vec::from_iter(outcomes.iter().map(|outcome| &outcome.verdict)), [&Verdict::TimedOut, &Verdict::NotRun]);
+        assert_eq!(Vec::from_iter(outcomes[1..].iter().map(|outcome| &outcome.verdict)), [&Verdict::TimedOut, &Verdict::NotRun]);
         let error = summarize(Level::Ci, &outcomes, Duration::ZERO).unwrap_err();
         assert_eq!(error.to_string(), "failed: self-test-hang, self-test-unrun");
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::report::{Outcome, Verdict};
+use super::table::Lane;
 use crate::command::target_directory;
 
 /// The exit code of `timeout` when the limit has passed.
@@ -24,8 +25,15 @@ pub(super) struct Job<'a> {
     /// The value of `$milena`.
     pub(super) milena: Option<&'a Path>,
     pub(super) limit: Option<Duration>,
-    /// A background job has the lowest priority, and its output is printed in one piece when it ends.
-    pub(super) is_background: bool,
+    /// A job in the background lane has the lowest priority.
+    pub(super) lane: Lane,
+}
+
+impl Job<'_> {
+    /// The output of such a job is printed in one piece when the job ends.
+    fn runs_beside_the_foreground(&self) -> bool {
+        matches!(self.lane, Lane::Second | Lane::Background)
+    }
 }
 
 /// Where the checks keep their logs and their copies of programs.
@@ -78,7 +86,7 @@ impl<'a> Shell<'a> {
         let log = File::create(&path)?;
         let mut unread = File::open(&path)?;
         let mut child = self.command(job).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("starting bash")?;
-        if !job.is_background {
+        if !job.runs_beside_the_foreground() {
             println!("\n=== {}", job.name);
             while child.try_wait()?.is_none() {
                 std::io::copy(&mut unread, &mut std::io::stdout())?;
@@ -87,8 +95,8 @@ impl<'a> Shell<'a> {
         }
         let status = child.wait()?;
         let mut stdout = std::io::stdout().lock();
-        if job.is_background {
-            writeln!(stdout, "\n=== {} (in the background)", job.name)?;
+        if job.runs_beside_the_foreground() {
+            writeln!(stdout, "\n=== {} (in another lane)", job.name)?;
         }
         std::io::copy(&mut unread, &mut stdout)?;
         writeln!(stdout, "=== end of {}", job.name)?;
@@ -100,7 +108,7 @@ impl<'a> Shell<'a> {
 
     fn command(&self, job: &Job<'_>) -> Command {
         let mut command = Command::new("nice");
-        command.args(["-n", if job.is_background { "19" } else { "0" }]);
+        command.args(["-n", if job.lane == Lane::Background { "19" } else { "0" }]);
         if let Some(limit) = job.limit {
             // To `timeout`, zero means no limit.
             command.args(["timeout", "--kill-after=30", &format!("{:.3}", limit.as_secs_f64() + 0.001)]);
@@ -141,7 +149,7 @@ mod tests {
 
     fn run(name: &str, command: &str, limit: Option<Duration>) -> Outcome {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        Shell::without_xtask(root).run(&Job { name, command, milena: None, limit, is_background: false })
+        Shell::without_xtask(root).run(&Job { name, command, milena: None, limit, lane: Lane::Foreground })
     }
 
     #[test]
@@ -155,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_a_missing_privilege_or_disk_space_may_skip_a_part() {
-        let job = Job { name: "a", command: "", milena: None, limit: None, is_background: false };
+        let job = Job { name: "a", command: "", milena: None, limit: None, lane: Lane::Foreground };
         let one_ignored = "test result: ok. 1 passed; 0 failed; 1 ignored; 0 measured\n";
         for (output, passes, skipped) in [
             ("ok b\ntest result: ok. 1 passed; 0 failed; 0 ignored; 0 measured\n", true, 0),

@@ -9,7 +9,7 @@ use super::ci::TOTAL_LIMIT;
 use super::passed::{Marker, digest, run_once};
 use super::process::{Job, Shell};
 use super::report::{Outcome, Verdict, summarize};
-use super::table::{Level, Table};
+use super::table::{Lane, Level, Table};
 use crate::command::built;
 use crate::release;
 
@@ -60,7 +60,7 @@ fn run(root: &Path, table: &Table, names: &[&str], binary: impl Fn(&Path) -> Res
         outcomes.push(match command.contains("$milena").then(|| binary(root)).transpose() {
             Ok(milena) => {
                 let is_check = table.checks.iter().any(|check| check.name == *name);
-                let job = Job { name, command, milena: milena.as_deref(), limit: is_check.then_some(TOTAL_LIMIT), is_background: false };
+                let job = Job { name, command, milena: milena.as_deref(), limit: is_check.then_some(TOTAL_LIMIT), lane: Lane::Foreground };
                 // A benchmark or a fuzzer is run for its output, so it is never left out.
                 if is_check { run_once(root, name, marker(root, &job), || shell.run(&job)) } else { shell.run(&job) }
             }

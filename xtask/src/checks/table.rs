@@ -45,6 +45,8 @@ pub(crate) struct Check {
 pub(crate) enum Lane {
     #[default]
     Foreground,
+    Second,
+    Alone,
     Background,
     Last,
 }

@@ -63,6 +63,19 @@ fn a_bad_file_changes_nothing() {
 }
 
 #[test]
+fn dump_log_decodes_the_metadata_log_of_a_broker() {
+    let broker = Broker::start();
+    broker.tool("topics --create --topic orders --partitions 2").succeeded();
+    let line = "dump-log --cluster-metadata-decoder --files milena-data/__cluster_metadata-0/00000000000000000000.log";
+    let dump = run(command(MILENA, line).current_dir(&broker.directory), b"").succeeded().stdout;
+    assert!(!dump.contains("skipping"), "{dump}");
+    let (_, payload) = dump.lines().find(|line| line.contains("orders")).and_then(|line| line.split_once("payload: ")).expect(&dump);
+    let records: Vec<serde_json::Value> = serde_json::from_str(payload).unwrap();
+    let types: Vec<&str> = records.iter().map(|record| record["type"].as_str().unwrap()).collect();
+    assert_eq!(types, ["TOPIC_RECORD", "PARTITION_RECORD", "PARTITION_RECORD"]);
+}
+
+#[test]
 fn dump_log_reports_corrupt_and_truncated_segments() {
     let broker = Broker::start();
     broker.pipe("produce --topic t --sync", b"a\nb\n").succeeded();

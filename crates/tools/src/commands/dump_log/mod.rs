@@ -1,6 +1,7 @@
 //! `milena dump-log`, `kafka-dump-log`. It reads files directly, one batch at a time, and never changes them.
 
 mod indexes;
+mod own_metadata;
 mod payload;
 mod segment;
 

@@ -2,6 +2,7 @@
 
 use milena_protocol::batch::{ControlType, EndTxnMarker, Record};
 
+use super::own_metadata;
 use crate::failure::{Result, rejected};
 use crate::records::{self, Family, Primitive};
 
@@ -23,7 +24,7 @@ pub(super) struct Options {
     /// Decode the records of __share_group_state.
     #[arg(long, group = "family")]
     share_group_state_decoder: bool,
-    /// Decode Apache Kafka's metadata log and snapshots.
+    /// Decode the metadata log and snapshots of Milena or of Apache Kafka.
     #[arg(long, group = "family")]
     cluster_metadata_decoder: bool,
     /// Decode the records of __remote_log_metadata, as JSON.
@@ -84,7 +85,8 @@ impl Decoder {
                 (Some(format!(r#"{{"type":"{id}","data":{key}}}"#)), Some(value))
             }
             Self::Metadata(family) => {
-                let value = family.metadata(record.value.unwrap_or_default());
+                let bytes = record.value.unwrap_or_default();
+                let value = own_metadata::describe(family, bytes).unwrap_or_else(|| family.metadata(bytes));
                 (None, Some(value.unwrap_or_else(|problem| format!("Error at {}, skipping. {problem}", record.offset))))
             }
         };

@@ -12,6 +12,7 @@ use crate::observability::metrics::Metrics;
 use crate::runtime::admission::Admission;
 use crate::runtime::letter_case;
 use crate::runtime::options::Options;
+use crate::runtime::peer::IdlePeers;
 use crate::runtime::shutdown::Stopping;
 
 /// A node's configuration, operating system, metrics, shutdown signal and cluster membership. It holds no partition state.
@@ -31,6 +32,8 @@ pub struct NodeContext {
     pub cluster: Cluster,
     /// See `runtime/letter_case`.
     pub(crate) ignores_letter_case: bool,
+    /// For the requests between replicas (`replica/peers`).
+    pub(crate) idle_peers: Arc<IdlePeers>,
 }
 
 impl NodeContext {
@@ -42,6 +45,7 @@ impl NodeContext {
             os,
             admission: Arc::new(admission),
             metrics: Arc::default(),
+            idle_peers: Arc::default(),
             stopping: Stopping::default(),
             cluster,
         }

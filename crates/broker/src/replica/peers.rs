@@ -4,6 +4,7 @@
 //! earlier release responds without the field, and counts as unavailable.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::partition::Partition;
 use crate::cluster::NodeContext;
-use crate::runtime::peer::Peer;
+use crate::runtime::peer::{IdlePeers, Peer, PeerError};
 
 /// The first flexible version.
 const VERSION: i16 = 4;
@@ -131,6 +132,17 @@ pub(crate) struct Peers {
     request: PeerRequest,
     /// In assignment order. A replica that is not live, or that failed to respond, has no connection.
     links: Vec<(BrokerId, Option<Peer>)>,
+    idle: Arc<IdlePeers>,
+}
+
+impl Drop for Peers {
+    fn drop(&mut self) {
+        for (broker, link) in self.links.drain(..) {
+            if let Some(peer) = link.filter(Peer::is_connected) {
+                self.idle.keep(broker, peer);
+            }
+        }
+    }
 }
 
 impl Peers {
@@ -149,7 +161,7 @@ impl Peers {
             (*id, address.map(|address| Peer::new(node.cluster.security.to_brokers(), address, "replica-repair")))
         };
         let request = PeerRequest { topic_id: key.topic.0, partition: key.partition.get(), action: Action::Status };
-        Self { request, links: others.into_iter().map(link).collect() }
+        Self { request, links: others.into_iter().map(link).collect(), idle: Arc::clone(&node.idle_peers) }
     }
 
     /// Addresses later requests to another partition on the same brokers.
@@ -170,13 +182,21 @@ impl Peers {
     pub(crate) async fn try_call(&mut self, replica: BrokerId, action: Action) -> Result<PeerResponse, Unanswered> {
         let (_, link) = self.links.iter_mut().find(|(id, _)| *id == replica).ok_or(Unanswered::Unreachable)?;
         let mut peer = link.take().ok_or(Unanswered::Unreachable)?;
+        if !peer.is_connected() {
+            peer = self.idle.take(replica, peer.address()).unwrap_or(peer);
+        }
+        let was_connected = peer.is_connected();
         let timeout = if matches!(action, Action::Read { .. } | Action::Digest { .. }) { READ_TIMEOUT } else { STATUS_TIMEOUT };
         let body = serde_json::to_vec(&PeerRequest { action, ..self.request.clone() }).expect("the request has only numbers");
         let request = OffsetForLeaderEpochRequest {
             unknown_tagged_fields: vec![extensions::PEER_REQUEST.with(body)],
             ..OffsetForLeaderEpochRequest::default()
         };
-        let response = peer.call(&request, VERSION, timeout).await;
+        let response = match peer.call(&request, VERSION, timeout).await {
+            // The broker may have restarted while the connection was idle. Every action can be repeated.
+            Err(PeerError::Io(_)) if was_connected => peer.call(&request, VERSION, timeout).await,
+            response => response,
+        };
         let response = response.inspect_err(|error| tracing::debug!(replica = replica.get(), %error, "peer_request_failed"));
         let fields = response.map_err(|_| Unanswered::Unreachable)?.unknown_tagged_fields;
         *link = Some(peer);

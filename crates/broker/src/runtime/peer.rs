@@ -3,6 +3,7 @@
 //! It uses `os::net`, so the simulator can delay and cut it. It logs in when it connects, and again before its SASL session expires.
 //! Retries and routing belong to the caller.
 
+mod idle;
 mod pipelined;
 
 use std::io;
@@ -13,6 +14,7 @@ use milena_client::wire::{self, Header, LoginStep, Request, ResponseError};
 use milena_os::net::{Net, Stream};
 use milena_protocol::{EncodeError, Encoder};
 
+pub(crate) use self::idle::IdlePeers;
 pub(crate) use self::pipelined::Pipelined;
 use super::security::Dialer;
 use super::transport::Transport;

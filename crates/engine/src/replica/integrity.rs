@@ -31,6 +31,24 @@ use crate::planted::Planted;
 use crate::tier::TierStart;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 
+/// Why a log must be copied again from its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Outdated {
+    #[error("some of its files are older than its last compaction")]
+    OlderFiles,
+    #[error("it was found outdated before this start")]
+    Stored,
+    #[error("a reassignment is adding it, and it has records from before this start")]
+    BeingAdded,
+    #[error("it ends before tombstones that the leader has removed, as a backup or an interrupted copy does")]
+    BehindPurge,
+    #[error("it was truncated below the offset that it had been compacted to")]
+    TruncatedBelowCompaction,
+    #[error("its first segment was lost, and the other replicas' first batch begins before its log start")]
+    FirstSegmentLost,
+}
+
 /// See the module documentation.
 #[derive(Debug, Clone, Default)]
 pub struct Integrity {
@@ -39,7 +57,7 @@ pub struct Integrity {
     suspected: BTreeSet<Offset>,
     short_of: Option<Offset>,
     is_doubtful: bool,
-    is_outdated: bool,
+    outdated: Option<Outdated>,
     /// The committed offsets that the leader lacks.
     refused: Option<Range<Offset>>,
     /// Offsets that an operator has given up.
@@ -91,7 +109,7 @@ impl Integrity {
         Self {
             short_of: (log.end() < promised && !Planted::ForgetShortLog.is_on()).then_some(promised),
             is_doubtful: marks.is_doubtful || log.end() < findings.doubtful_to,
-            is_outdated: marks.is_outdated || findings.is_outdated,
+            outdated: findings.is_outdated.then_some(Outdated::OlderFiles).or(marks.is_outdated.then_some(Outdated::Stored)),
             holes: findings.holes,
             synced_before: marks.synced.min(log.end()),
             scrubbed_at: marks.scrubbed_at,
@@ -134,7 +152,7 @@ impl Integrity {
             last_abort: log.last_abort(),
             epoch_at: log.epochs().epoch_of(last_synced).map(|epoch| (last_synced, epoch)),
             is_doubtful: self.is_doubtful,
-            is_outdated: self.is_outdated,
+            is_outdated: self.is_outdated(),
             suspects: self.holes.iter().map(Hole::suspect).collect(),
             compacted_to: Offset::ZERO,
             is_start_unconfirmed: self.unconfirmed_start.is_some(),
@@ -156,7 +174,11 @@ impl Integrity {
     }
 
     pub fn is_outdated(&self) -> bool {
-        self.is_outdated
+        self.outdated.is_some()
+    }
+
+    pub fn outdated(&self) -> Option<Outdated> {
+        self.outdated
     }
 
     /// The committed offsets that this replica keeps although its leader lacks them.
@@ -233,10 +255,10 @@ impl Integrity {
     /// What the controller must know.
     pub fn impairments(&self) -> impl Iterator<Item = Impairment> + use<> {
         let states = [
-            (self.short_of.is_some() || self.is_outdated, Impairment::Short),
+            (self.short_of.is_some() || self.is_outdated(), Impairment::Short),
             (self.is_doubtful, Impairment::Doubtful),
             (self.is_damaged(), Impairment::Damaged),
-            (self.is_outdated, Impairment::Outdated),
+            (self.is_outdated(), Impairment::Outdated),
         ];
         states.into_iter().filter_map(|(applies, impairment)| applies.then_some(impairment))
     }
@@ -254,7 +276,7 @@ impl Integrity {
 
     /// Whether a follower may fetch. One outside the ISR is repaired first, so that it does not rejoin with holes.
     pub fn may_fetch(&self, is_in_sync: bool) -> bool {
-        !self.is_outdated && (self.holes.is_empty() || is_in_sync || self.has_repair_failed)
+        !self.is_outdated() && (self.holes.is_empty() || is_in_sync || self.has_repair_failed)
     }
 
     /// Returns whether the suspicion is new.
@@ -315,13 +337,13 @@ impl Integrity {
     }
 
     /// The log must be copied again from its start before it can be compacted or served.
-    pub fn on_outdated(&mut self) {
-        self.is_outdated = true;
+    pub fn on_outdated(&mut self, reason: Outdated) {
+        self.outdated.get_or_insert(reason);
     }
 
     /// The replica leads, or is in the ISR of a leader. Returns the offset that it had reached, if it was short.
     pub fn on_in_sync(&mut self) -> Option<Offset> {
-        (self.is_doubtful, self.is_outdated, self.refused) = (false, false, None);
+        (self.is_doubtful, self.outdated, self.refused) = (false, None, None);
         self.short_of.take()
     }
 
@@ -361,7 +383,9 @@ impl Integrity {
     pub fn on_leader_purged(&mut self, log: &Log, offset: Offset) -> bool {
         self.purged_to = self.purged_to.max(offset);
         let is_restored = !self.has_fetched && log.start() < log.end() && log.end() < offset;
-        self.is_outdated |= is_restored;
+        if is_restored {
+            self.on_outdated(Outdated::BehindPurge);
+        }
         is_restored
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use milena_engine::log::marks::LogMarks;
 use milena_engine::log::recover::{Expected, Findings};
 use milena_engine::log::{Durability, Log};
-use milena_engine::replica::integrity::Integrity;
+use milena_engine::replica::integrity::{Integrity, Outdated};
 use milena_engine::types::{LeaderEpoch, Now};
 
 use crate::log::PartitionFiles;
@@ -58,7 +58,7 @@ impl Replication {
         let mut integrity = Integrity::new(log, &marks, findings);
         // The other replicas may have removed tombstones that this one has never applied.
         if log.options().compact && log.end() > log.start() && self.is_being_added && has_marks {
-            integrity.on_outdated();
+            integrity.on_outdated(Outdated::BeingAdded);
         }
         Ok((integrity, false))
     }

@@ -86,8 +86,9 @@ impl Partition {
             return false;
         };
         state.rewrite = Some(Rewrite::Truncate { truncation: Truncation::Restart(state.log.start()), sets_aside: true });
+        let reason = state.integrity.outdated().map(tracing::field::display);
         drop(state);
-        tracing::warn!(topic = %self.topic, partition = self.index.get(), leader = leader.get(), "outdated_replica_recopied");
+        tracing::warn!(topic = %self.topic, partition = self.index.get(), leader = leader.get(), reason, "outdated_replica_recopied");
         replicas.replication.to_truncate.push(Arc::clone(self));
         true
     }

@@ -15,7 +15,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use milena_engine::log::ResumePoint;
 use milena_engine::replica::follower::Truncation;
-use milena_engine::replica::integrity::Integrity;
+use milena_engine::replica::integrity::{Integrity, Outdated};
 use milena_engine::types::Offset;
 
 use super::moving::Stay;
@@ -129,7 +129,7 @@ impl Truncating<'_> {
         }
         // Compaction has removed values because of records that are now gone. The new leader's log replaces all of this one.
         if !self.is_repair() && opened.log.start() < opened.log.end() && partition.cleaned_to() > Some(opened.log.end()) {
-            integrity.on_outdated();
+            integrity.on_outdated(Outdated::TruncatedBelowCompaction);
             high_watermark = opened.log.start();
         }
         let (topic, opened) = (partition.topic.shared(), (opened, integrity));

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use milena_engine::log::hole;
 use milena_engine::log::lost_markers::is_original;
+use milena_engine::replica::integrity::Outdated;
 use milena_engine::types::Offset;
 use milena_protocol::batch::{RawBatch, batches};
 
@@ -88,7 +89,7 @@ impl<'a> Sources<'a> {
             resumes_at = response.resumes_at.map(Offset).filter(|at| *at > from).map_or(resumes_at, |at| at.min(resumes_at));
             if !is_outdated && wanted.start <= start && begins_below(&response.batches, wanted.start) {
                 // The segment was recreated at the log start, and cannot hold the batch that contains it.
-                let _ = self.partition.change_integrity(self.replicas, |integrity, _| integrity.on_outdated());
+                let _ = self.partition.change_integrity(self.replicas, |integrity, _| integrity.on_outdated(Outdated::FirstSegmentLost));
                 self.partition.announce_damage(self.replicas);
                 return Err(RepairError::Changed);
             }

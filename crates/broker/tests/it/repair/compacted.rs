@@ -177,3 +177,36 @@ fn a_node_restored_from_a_backup_does_not_bring_back_a_deleted_key() {
         assert_eq!(keys(&cluster, 4).await.unwrap(), ["kept"]);
     });
 }
+
+/// The nodes stop, are killed or lose their power in turn, while tombstones are written and removed.
+#[test]
+fn restarts_alone_never_copy_a_compacted_replica_again() {
+    for seed in 0..2 {
+        simulate(seed, async move {
+            let (mut cluster, _) = started().await;
+            for round in 0..9 {
+                let node = ALL[(round + seed as usize) % 3];
+                match round / 3 {
+                    0 => cluster.stop(node).await,
+                    1 => cluster.kill(node).await,
+                    _ => cluster.power_off(&[node]).await,
+                }
+                let others: Vec<i32> = ALL.into_iter().filter(|other| *other != node).collect();
+                cluster.wait_for_isr(TOPIC, 0, &others).await;
+                for (key, value) in [("gone", Some("again")), ("gone", None), ("filler", Some("1")), ("filler", Some("2"))] {
+                    sleep(&cluster, 2).await;
+                    let records = batches::of_keys(cluster.os().clock.now().0, &[(key.as_bytes(), value.map(str::as_bytes))]);
+                    assert_eq!(send(&cluster, cluster.wait_for_leader(TOPIC, 0).await, records).await, ErrorCode::None);
+                }
+                cluster.restart(node).await;
+                cluster.wait_for_isr(TOPIC, 0, &ALL).await;
+                sleep(&cluster, 8).await;
+                // A replica that is copied again sets its records aside first.
+                assert!(report(&cluster, node).await.directories[0].strays.is_empty(), "seed {seed}, round {round}");
+            }
+            for node in ALL {
+                assert_eq!(keys(&cluster, node).await.unwrap(), ["kept"], "seed {seed}: node {node} has not removed the tombstones");
+            }
+        });
+    }
+}

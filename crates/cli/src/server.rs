@@ -132,7 +132,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Err(error) => tracing::warn!(%error, hint = "raise `ulimit -n`", "open_files_limit_not_raised"),
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers(&config))
+        .worker_threads(workers(&config, Os::real().memory_limit()))
         .thread_name("milena-io")
         .enable_all()
         .build()
@@ -303,13 +303,20 @@ fn tell(warning: &Warning) {
     }
 }
 
-/// As many as asked for; not asked, as many as there are processors, within reason.
-fn workers(config: &BrokerConfig) -> usize {
+/// As many as asked for; not asked, as many as there are processors, within reason and within the memory limit.
+fn workers(config: &BrokerConfig, memory_limit: Option<u64>) -> usize {
     if config.settings.is_given(NUM_IO_THREADS) {
         return config.num_io_threads;
     }
     let processors = available_parallelism().map_or(*WORKERS.start(), usize::from);
-    processors.clamp(*WORKERS.start(), *WORKERS.end())
+    default_workers(processors, memory_limit)
+}
+
+fn default_workers(processors: usize, memory_limit: Option<u64>) -> usize {
+    /// A busy worker holds about 4 MiB, so the workers take a sixteenth of the limit.
+    const LIMIT_PER_WORKER: u64 = 64 << 20;
+    let affordable = memory_limit.and_then(|limit| usize::try_from(limit / LIMIT_PER_WORKER).ok()).unwrap_or(usize::MAX);
+    processors.min(affordable).clamp(*WORKERS.start(), *WORKERS.end())
 }
 
 async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> anyhow::Result<()> {
@@ -472,6 +479,13 @@ mod tests {
     use super::*;
     use clap::Parser;
     use milena_config::properties::Properties;
+
+    #[test]
+    fn the_memory_limit_caps_the_default_number_of_workers() {
+        let limits = [None, Some(8 << 30), Some(512 << 20), Some(64 << 20)];
+        assert_eq!(limits.map(|limit| default_workers(64, limit)), [32, 32, 8, 2]);
+        assert_eq!(default_workers(4, Some(512 << 20)), 4);
+    }
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -20,7 +20,7 @@ options! { LISTENERS_ROWS:
     /// Threads that read and write sockets in Kafka.
     NUM_NETWORK_THREADS: int "num.network.threads" = "3", AtLeast(1), High, ClusterWide, Never(THREADS);
     /// Threads on which all requests are served. If the option is not set, the broker ignores the default and starts one thread for each
-    /// core that the process may use, from 2 to 32.
+    /// core that the process may use, from 2 to 32. Under a cgroup memory limit, it starts at most one thread for each 64 MiB of the limit.
     NUM_IO_THREADS: int "num.io.threads" = "8", AtLeast(1), High, ClusterWide, Works;
     /// Threads for background work in Kafka.
     BACKGROUND_THREADS: int "background.threads" = "10", AtLeast(1), High, ClusterWide, Never(THREADS);

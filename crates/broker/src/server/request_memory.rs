@@ -33,5 +33,6 @@ mod tests {
         for option in ["milena.request.memory.bytes", "queued.max.request.bytes"] {
             assert_eq!(bytes(&config(&[(option, "268435456")]), Some(512 << 20)), 256 << 20, "{option}");
         }
+        assert_eq!(bytes(&config(&[("milena.request.memory.bytes", "67108864")]), None), 64 << 20, "below socket.request.max.bytes");
     }
 }

@@ -74,7 +74,7 @@ options! { MILENA_ROWS:
     /// How long a frozen leader or a slow follower may hold up `acks=all` before the cluster routes around it. 0 leaves that to
     /// `broker.session.timeout.ms` and `replica.lag.time.max.ms`. Values below 1000 count as 1000.
     PEER_STALL_TIMEOUT_MS: int "milena.peer.stall.timeout.ms" = "2000", AtLeast(0), Medium, ReadOnly, Works, own;
-    /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit. If set, at least `socket.request.max.bytes`.
+    /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit.
     /// If not set, the default is lowered to an eighth of the cgroup memory limit, but not below 16 MiB. The value in effect, clamped to between
     /// 128 MiB and 1 GiB, also limits a single request to one array element (such as a topic or partition) per KiB.
     REQUEST_MEMORY_BYTES: long "milena.request.memory.bytes" = "268435456", AtLeast(1_048_576), Medium, ReadOnly, Works, own;

@@ -39,10 +39,6 @@ fn times_and_sizes(settings: &Settings, faults: &mut Vec<Fault>) {
     let mut pairs = Pairs { settings, faults };
     pairs.ordered(REPLICA_FETCH_WAIT_MAX_MS, REPLICA_SOCKET_TIMEOUT_MS, false);
     pairs.ordered(REPLICA_FETCH_WAIT_MAX_MS, REPLICA_LAG_TIME_MAX_MS, false);
-    // Not given, it follows a larger limit of one request by itself.
-    if settings.is_given(REQUEST_MEMORY_BYTES) {
-        pairs.ordered(SOCKET_REQUEST_MAX_BYTES, REQUEST_MEMORY_BYTES, false);
-    }
     if settings.get(QUEUED_MAX_REQUEST_BYTES) > 0 {
         pairs.ordered(SOCKET_REQUEST_MAX_BYTES, QUEUED_MAX_REQUEST_BYTES, false);
     }

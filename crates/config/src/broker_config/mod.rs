@@ -551,7 +551,11 @@ impl Reader {
 
     fn connections(&self, per_ip: Vec<(String, usize)>) -> ConnectionsConfig {
         let queued = self.settings.get(broker::QUEUED_MAX_REQUEST_BYTES);
-        let memory = if queued > 0 { queued } else { self.settings.get(broker::REQUEST_MEMORY_BYTES) };
+        let own = self.settings.get(broker::REQUEST_MEMORY_BYTES);
+        // The default follows a larger limit of one request.
+        let least =
+            if self.settings.is_given(broker::REQUEST_MEMORY_BYTES) { 0 } else { self.settings.get(broker::SOCKET_REQUEST_MAX_BYTES) };
+        let memory = if queued > 0 { queued } else { own.max(least.into()) };
         // Kafka's default would keep the kernel from growing the buffer with the load.
         let buffer = |key: Key<i32>| self.settings.given(key.row).and_then(|_| usize::try_from(self.settings.get(key)).ok());
         ConnectionsConfig {
@@ -562,9 +566,7 @@ impl Reader {
             max_creation_rate: u32::try_from(self.settings.get(broker::MAX_CONNECTION_CREATION_RATE)).unwrap_or(u32::MAX),
             request_max_bytes: self.count(broker::SOCKET_REQUEST_MAX_BYTES),
             // At least one request of the largest size must fit.
-            request_memory_bytes: u64::try_from(memory)
-                .unwrap_or(0)
-                .max(u64::try_from(self.settings.get(broker::SOCKET_REQUEST_MAX_BYTES)).unwrap_or(0)),
+            request_memory_bytes: u64::try_from(memory).unwrap_or(0),
             request_stall_timeout: self.ms(broker::REQUEST_STALL_TIMEOUT_MS),
             listen_backlog: u32::try_from(self.settings.get(broker::SOCKET_LISTEN_BACKLOG_SIZE)).unwrap_or(1),
             send_buffer_bytes: buffer(broker::SOCKET_SEND_BUFFER_BYTES),

@@ -189,7 +189,6 @@ fn one_rule_one_fault() {
         ("cordoned.log.dirs=/other", "is not one of log.dirs"),
         ("config.providers=file, env\nlog.dirs=/data/${env:NODE}", "log.dirs=/data/${env:NODE}: the placeholder is unresolved"),
         ("config.providers=env\nnum.partitions=${env:PARTITIONS}", "num.partitions=${env:PARTITIONS}: the placeholder is unresolved"),
-        ("milena.request.memory.bytes=1048576", "must not exceed milena.request.memory.bytes=1048576"),
     ];
     for (text, part) in cases {
         let found = faults(text);

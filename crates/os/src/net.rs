@@ -213,6 +213,14 @@ impl Stream {
         }
     }
 
+    /// Lets `bytes` arrive without a read, if the system allows that. A receive buffer of a configured size does not grow.
+    pub fn make_room_to_receive(&self, bytes: usize) {
+        match self {
+            Self::Tcp(stream) => crate::sys::grow_receive_buffer(stream, bytes),
+            Self::Memory(stream) => stream.make_room_to_receive(bytes),
+        }
+    }
+
     /// Bytes taken. Errors: `WouldBlock` if the buffer is full now.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {

@@ -27,6 +27,13 @@ def flush_storm(uses_tls: bool, context: Context) -> None:
     check(storm.own_mib < 200, "the broker used too much memory")
 
 
+def large_tls_storm(context: Context) -> None:
+    """The broker survives only if a waiter holds no more than about one TLS record."""
+    storm = events.flush_at_once(context, 4000, 512, True)
+    print(f"  {storm}")
+    check(storm.acknowledged == 4000, "not every producer was acknowledged")
+
+
 def retrying_storm(context: Context) -> None:
     """The abandoned connection of each retry waits too, because its end is queued behind its request."""
     storm = events.flush_at_once(context, 10_000, 512)
@@ -90,11 +97,12 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
 
     # Kafka's heap alone exceeds the limit.
     memory_mib = 512 if isinstance(program, Milena) else None
-    for producers in (2500, 10_000):
+    for producers, uses_tls in ((2500, False), (4000, True), (10_000, False)):
+        event = f"{program.name}, {producers} producers flush{' with TLS' * uses_tls}"
         try:
-            print(f"{program.name}, {producers} producers flush: {measure(events.flush_at_once, producers, memory_mib)}")
+            print(f"{event}: {measure(events.flush_at_once, producers, memory_mib, uses_tls)}")
         except Failure as failure:
-            print(f"{program.name}, {producers} producers flush: FAILED: {str(failure).splitlines()[0]}")
+            print(f"{event}: FAILED: {str(failure).splitlines()[0]}")
     print(f"{program.name}, 2000 clients reconnect: {measure(events.reconnect_after_restart, 2000)}")
     for producers in (10, 1000):
         times = measure(events.start_after_kill, 4000, producers, arguments.repeat)
@@ -109,6 +117,7 @@ def overload(program: Program, arguments: argparse.Namespace) -> None:
 
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "flush_storm": functools.partial(flush_storm, False),
+    "large_tls_storm": large_tls_storm,
     "flush_storm_tls": functools.partial(flush_storm, True),
     "retrying_storm": retrying_storm,
     "cold_consumers": cold_consumers,

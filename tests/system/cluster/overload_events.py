@@ -59,8 +59,11 @@ class Storm:
 
 
 def flush_at_once(context: Context, producers: int, memory_mib: int | None, uses_tls: bool = False) -> Storm:
-    """Each producer sends one request of 500 KiB, and retries as Java's does."""
-    cluster = new_cluster(context, 1)
+    """Each producer sends one request of 500 KiB, and retries as Java's does.
+
+    With TLS, the broker has the workers that it would start under that limit on a large host.
+    """
+    cluster = new_cluster(context, 1, {"num.io.threads": str(min(32, memory_mib // 64))} if uses_tls and memory_mib else {})
     node = cluster.nodes[1]
     endpoint = perf_tools.add_tls_listeners(cluster) if uses_tls else node.endpoint
     tls = ssl.create_default_context(cafile=cluster.directory / "certificate.pem") if uses_tls else None

@@ -89,9 +89,11 @@ metrics! {
     errors: ByError = "milena_errors_total", kafka "kafka.network:type=RequestMetrics,name=ErrorsPerSec";
     /// Memory that requests in flight hold.
     request_memory: Gauge = "milena_request_memory_bytes", kafka "kafka.network:type=SocketServer,name=MemoryPoolUsed";
-    /// Memory that large produce requests may hold together before further ones wait. Other APIs have a quarter as much in addition.
+    /// Memory that large produce requests may hold together before further ones wait. Other APIs have a quarter as much in addition,
+    /// and small requests that have wholly arrived have an eighth.
     request_memory_limit: Gauge = "milena_request_memory_limit_bytes";
-    /// Connections that were closed because no request got memory for 30 s, or because their slow upload kept other requests waiting.
+    /// Connections that were closed because no request got memory or made progress for 30 s, or because their upload kept other requests
+    /// waiting for ten minutes.
     request_memory_disconnects: Counter = "milena_request_memory_disconnects_total";
     /// Times that a connection had to wait for memory before it could continue reading.
     request_memory_waits: Counter = "milena_request_memory_waits_total", kafka "kafka.network:type=SocketServer,name=MemoryPoolDepletedTimeTotal";

@@ -1,7 +1,8 @@
 //! Accounts for the memory of requests in flight.
 //!
 //! A large request needs a [`Grant`] before it is read, by the rules of `engine/admission`. Produce requests have one queue, and all other APIs
-//! another with a reserve of its own, so that heartbeats, joins and fetches never wait behind producers.
+//! another with a reserve of its own, so that heartbeats, joins and fetches never wait behind producers. A third queue takes the small
+//! requests that have wholly arrived, so that they do not wait for the links of other clients.
 //!
 //! Bytes that are held already and cannot be given up, such as those that wait for the disk, are *entered* as a [`Charge`] whatever is left.
 //! They count against the budget of the producers.
@@ -18,12 +19,16 @@ use super::waiters::Signal;
 
 /// The other APIs have this fraction of the producers' budget in addition.
 const RESERVE_DIVISOR: usize = 4;
+/// The requests that have wholly arrived have this fraction in addition.
+const ARRIVED_DIVISOR: usize = 8;
 
 /// The queue that a request waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
     Produce,
     Other,
+    /// The rest of the request is in its socket.
+    Arrived,
 }
 
 /// The memory for requests in flight.
@@ -33,6 +38,7 @@ pub struct Admission {
     entered: AtomicUsize,
     produce: Lane,
     other: Lane,
+    arrived: Lane,
     freed: Notify,
 }
 
@@ -73,12 +79,14 @@ impl Lane {
 impl Admission {
     pub fn new(bytes: usize) -> Self {
         let other = Lane::new(bytes / RESERVE_DIVISOR);
-        Self { total: bytes, entered: AtomicUsize::new(0), produce: Lane::new(bytes), other, freed: Notify::new() }
+        let arrived = Lane::new(bytes / ARRIVED_DIVISOR);
+        Self { total: bytes, entered: AtomicUsize::new(0), produce: Lane::new(bytes), other, arrived, freed: Notify::new() }
     }
 
     /// Bytes that requests in flight hold.
     pub fn held(&self) -> i64 {
-        i64::try_from(self.entered() + self.produce.granted_bytes() + self.other.granted_bytes()).unwrap_or(i64::MAX)
+        let granted = self.produce.granted_bytes() + self.other.granted_bytes() + self.arrived.granted_bytes();
+        i64::try_from(self.entered() + granted).unwrap_or(i64::MAX)
     }
 
     /// The budget of produce requests.
@@ -127,6 +135,7 @@ impl Admission {
         match class {
             Class::Produce => &self.produce,
             Class::Other => &self.other,
+            Class::Arrived => &self.arrived,
         }
     }
 
@@ -209,9 +218,19 @@ impl Grant {
         self.with_queue(|queue| queue.stands_still_since(since))
     }
 
-    /// See [`Queue::is_held_up_by`].
-    pub(crate) fn holds_up_queue(&self, received: usize, since: Mark) -> bool {
-        self.with_queue(|queue| queue.is_held_up_by(self.ticket, received, since))
+    pub(crate) fn class(&self) -> Class {
+        self.class
+    }
+
+    pub(crate) fn queue_has_waiters(&self) -> bool {
+        self.admission.lane(self.class).has_waiters()
+    }
+
+    /// More bytes of the request have been read. Only waiters need to know.
+    pub(crate) fn on_received(&self) {
+        if self.queue_has_waiters() {
+            self.admission.lane(self.class).lock().queue.on_received();
+        }
     }
 
     fn with_queue<T>(&self, read: impl FnOnce(&Queue) -> T) -> T {

@@ -3,12 +3,16 @@
 //! Budget: one system call for up to [`CHUNK_BYTES`] in either direction. An idle session keeps rustls's state and its 4 KiB read
 //! buffer; the large buffer belongs to the thread.
 
+mod records;
+
 use std::cell::RefCell;
 use std::io::{self, BufRead, IoSlice, Write};
 
 use milena_os::disk::File;
 use milena_os::net::Stream;
 use milena_security::tls::Connection;
+
+use self::records::RecordCursor;
 
 /// The most that is read from a socket or a file at once, and about the most ciphertext that waits for a slow peer.
 pub(crate) const CHUNK_BYTES: usize = 128 << 10;
@@ -19,12 +23,25 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; CHUNK_BYTES]);
 }
 
+/// How much ciphertext a read takes from the socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// At least a record of the largest size, which saves system calls.
+    Ample,
+    /// Only what the caller has room for, or else the rest of one record. The session then holds about one record at most.
+    Least,
+}
+
 /// The TLS state of one connection, after its handshake.
 #[derive(Debug)]
 pub(crate) struct TlsSession {
     connection: Connection,
     /// Ciphertext that was read from the socket when the caller had no room for its plaintext.
     backlog: Vec<u8>,
+    /// Follows all ciphertext that was read from the socket.
+    records: RecordCursor,
+    /// Decrypted bytes that rustls holds.
+    plaintext_bytes: usize,
     /// Whether a read may return something although the socket is not readable.
     has_buffered: bool,
     /// Plaintext that was encrypted since the last complete flush.
@@ -36,14 +53,21 @@ impl TlsSession {
     pub(crate) async fn handshake(mut connection: Connection, stream: &Stream) -> io::Result<Box<Self>> {
         // Callers flush after every chunk.
         connection.set_buffer_limit(None);
-        let mut session = Box::new(Self { connection, backlog: Vec::new(), has_buffered: true, unflushed_bytes: 0 });
+        let mut session = Box::new(Self {
+            connection,
+            backlog: Vec::new(),
+            records: RecordCursor::default(),
+            plaintext_bytes: 0,
+            has_buffered: true,
+            unflushed_bytes: 0,
+        });
         loop {
             session.flush(stream).await?;
             if !session.connection.is_handshaking() {
                 return Ok(session);
             }
             stream.readable().await?;
-            match session.connection.read_tls(&mut Socket(stream)) {
+            match session.connection.read_tls(&mut Incoming { stream, records: &mut session.records }) {
                 Ok(0) => {
                     return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection during the TLS handshake"));
                 }
@@ -65,19 +89,34 @@ impl TlsSession {
         if self.has_buffered { Ok(()) } else { stream.readable().await }
     }
 
+    /// The bytes that were taken from the socket and that no read has returned yet.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.plaintext_bytes + self.backlog.len().max(self.records.partial_bytes())
+    }
+
     /// As [`Stream::try_read`], with at most one system call.
-    pub(crate) fn try_read(&mut self, stream: &Stream, room: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn try_read(&mut self, stream: &Stream, extent: Extent, room: &mut [u8]) -> io::Result<usize> {
         let backlog = std::mem::take(&mut self.backlog);
         let (mut filled, mut has_ended) = self.decrypt(stream, &backlog, room)?;
         if filled < room.len() && !has_ended {
-            let wanted = (room.len() - filled).clamp(MIN_READ_BYTES, CHUNK_BYTES);
+            let wanted = match extent {
+                Extent::Ample => (room.len() - filled).clamp(MIN_READ_BYTES, CHUNK_BYTES),
+                Extent::Least => self.records.ciphertext_for(room.len() - filled).min(CHUNK_BYTES),
+            };
             let (count, is_end) = SCRATCH.with_borrow_mut(|scratch| match stream.try_read(&mut scratch[..wanted]) {
                 Ok(0) => Ok((0, true)),
-                Ok(count) => self.decrypt(stream, &scratch[..count], &mut room[filled..]),
+                Ok(count) => {
+                    self.records.advance(&scratch[..count]);
+                    self.decrypt(stream, &scratch[..count], &mut room[filled..])
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((0, false)),
                 Err(error) => Err(error),
             })?;
             (filled, has_ended) = (filled + count, is_end);
+        }
+        if extent == Extent::Least && self.records.partial_bytes() == 0 {
+            // rustls shrinks an empty read buffer only when it is about to read.
+            drop(self.connection.read_tls(&mut NothingYet));
         }
         self.has_buffered = filled == room.len() || has_ended;
         if filled > 0 || has_ended { Ok(filled) } else { Err(io::ErrorKind::WouldBlock.into()) }
@@ -153,6 +192,7 @@ impl TlsSession {
                     let count = plaintext.len().min(room.len() - filled);
                     room[filled..filled + count].copy_from_slice(&plaintext[..count]);
                     reader.consume(count);
+                    self.plaintext_bytes = self.plaintext_bytes.saturating_sub(count);
                     filled += count;
                 }
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
@@ -168,22 +208,39 @@ impl TlsSession {
     }
 
     fn process(&mut self, stream: &Stream) -> io::Result<()> {
-        self.connection.process_new_packets().map(drop).map_err(|error| {
+        let state = self.connection.process_new_packets().map_err(|error| {
             // The alert tells the peer why.
             drop(self.try_flush(stream));
             milena_security::tls::explain(io::Error::new(io::ErrorKind::InvalidData, error))
-        })
+        })?;
+        self.plaintext_bytes = state.plaintext_bytes_to_read();
+        Ok(())
     }
 }
 
-/// The non-blocking calls of a stream, as rustls expects them.
-struct Socket<'a>(&'a Stream);
+/// The non-blocking reads of a handshake, as rustls expects them.
+struct Incoming<'a> {
+    stream: &'a Stream,
+    records: &'a mut RecordCursor,
+}
 
-impl io::Read for Socket<'_> {
+impl io::Read for Incoming<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(bytes)
+        self.stream.try_read(bytes).inspect(|count| self.records.advance(&bytes[..*count]))
     }
 }
+
+/// A socket that has received nothing.
+struct NothingYet;
+
+impl io::Read for NothingYet {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+}
+
+/// The non-blocking writes of a stream, as rustls expects them.
+struct Socket<'a>(&'a Stream);
 
 impl Write for Socket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -4,7 +4,7 @@ use std::io;
 
 use milena_os::net::Stream;
 
-use super::tls::{CHUNK_BYTES, TlsSession};
+use super::tls::{CHUNK_BYTES, Extent, TlsSession};
 
 #[derive(Debug)]
 pub(crate) struct Transport {
@@ -27,15 +27,19 @@ impl Transport {
 
     /// As [`Stream::try_read`].
     pub(crate) fn try_read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        self.try_read_with(Extent::Ample, room)
+    }
+
+    pub(crate) fn try_read_with(&mut self, extent: Extent, room: &mut [u8]) -> io::Result<usize> {
         match &mut self.tls {
             None => self.stream.try_read(room),
-            Some(tls) => tls.try_read(&self.stream, room),
+            Some(tls) => tls.try_read(&self.stream, extent, room),
         }
     }
 
-    /// The bytes that are certain to be readable. With TLS, only decrypting them would tell.
+    /// The bytes that have arrived and are not read yet. With TLS, that includes the overhead of their records.
     pub(crate) fn unread_bytes(&self) -> usize {
-        if self.tls.is_some() { 0 } else { self.stream.unread_bytes() }
+        self.stream.unread_bytes() + self.tls.as_ref().map_or(0, |tls| tls.unread_bytes())
     }
 
     /// As [`Stream::read_exact`].

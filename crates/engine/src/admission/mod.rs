@@ -3,6 +3,9 @@
 //! A connection reads the first [`HEAD_BYTES`] of any request freely. It then asks a [`Queue`] for the whole request, and reads on once that is
 //! granted. The rest of a waiting request stays in its socket.
 //!
+//! A grant lasts as long as its client's link needs for the request. A waiter of up to [`SMALL_BYTES`] whose socket holds the whole request
+//! therefore moves to a queue of such requests, whose grants depend on no link.
+//!
 //! Invariants
 //! - A1: requests are granted whole, in arrival order.
 //! - A2: a queue with a waiter has a grant out, so a request of any size is granted in the end.
@@ -15,12 +18,19 @@ use std::time::Duration;
 
 /// The size field and 16 KiB. A request that is no longer needs no grant.
 pub const HEAD_BYTES: usize = 4 + 16 * 1024;
-/// A waiter is disconnected if its queue grants nothing for this long. By then its client has given up (`request.timeout.ms`).
-pub const STANDSTILL: Duration = Duration::from_secs(30);
-/// The progress of a granted upload is judged after each period of this length.
-pub const UPLOAD_PERIOD: Duration = Duration::from_secs(5);
-/// An upload that needs more periods would exceed its client's default timeout.
-const UPLOAD_PERIODS_MAX: usize = 6;
+/// The size field and 256 KiB, which is about the most that a socket is asked to hold.
+pub const SMALL_BYTES: usize = 4 + 256 * 1024;
+/// A large request is judged after each period of this length. A waiter is disconnected if its queue has neither granted a request nor
+/// received a byte of one for a whole period. By then its client has given up (`request.timeout.ms`).
+pub const PERIOD: Duration = Duration::from_secs(30);
+/// An upload that makes progress is disconnected once it has held its grant for this long while other requests wait.
+pub const CONTENDED_MAX: Duration = Duration::from_secs(600);
+
+/// When a waiter looks again whether its socket holds the whole request. The intervals grow with the wait, so that many slow clients
+/// cost little.
+pub fn next_look(waited: Duration) -> Duration {
+    (waited / 2).clamp(Duration::from_millis(1), Duration::from_secs(1))
+}
 
 /// One request of a queue. Tickets are ordered by size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +42,8 @@ pub struct Ticket {
 /// The state of a queue at one moment, against which its progress is measured later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
-    arrivals: u64,
-    grants: u64,
+    /// Counts grants, and reads of granted requests.
+    advances: u64,
 }
 
 /// The requests that share one budget.
@@ -44,20 +54,26 @@ pub struct Queue {
     waiting: VecDeque<Ticket>,
     granted: BTreeSet<Ticket>,
     granted_bytes: usize,
+    arrivals: u64,
     so_far: Mark,
 }
 
 impl Queue {
     pub fn new(budget: usize) -> Self {
-        Self { budget, waiting: VecDeque::new(), granted: BTreeSet::new(), granted_bytes: 0, so_far: Mark { arrivals: 0, grants: 0 } }
+        Self { budget, waiting: VecDeque::new(), granted: BTreeSet::new(), granted_bytes: 0, arrivals: 0, so_far: Mark { advances: 0 } }
     }
 
     /// The head of a request of `bytes` has arrived. Call [`Queue::next_grant`] afterwards.
     pub fn on_arrived(&mut self, bytes: usize) -> Ticket {
-        let ticket = Ticket { bytes, number: self.so_far.arrivals };
-        self.so_far.arrivals += 1;
+        let ticket = Ticket { bytes, number: self.arrivals };
+        self.arrivals += 1;
         self.waiting.push_back(ticket);
         ticket
+    }
+
+    /// More bytes of a granted request have been read.
+    pub fn on_received(&mut self) {
+        self.so_far.advances += 1;
     }
 
     /// The request is done, or its connection has ended. Call [`Queue::next_grant`] afterwards.
@@ -83,7 +99,7 @@ impl Queue {
         self.waiting.pop_front();
         self.granted.insert(next);
         self.granted_bytes += next.bytes;
-        self.so_far.grants += 1;
+        self.so_far.advances += 1;
         assert!(self.granted_bytes - self.granted.last().map_or(0, |largest| largest.bytes) <= self.budget, "A3");
         Some(next)
     }
@@ -104,16 +120,9 @@ impl Queue {
         self.so_far
     }
 
-    /// Whether a waiter that took `mark` a [`STANDSTILL`] ago is to be disconnected.
+    /// Whether a waiter that took `mark` a [`PERIOD`] ago is to be disconnected.
     pub fn stands_still_since(&self, mark: Mark) -> bool {
-        self.so_far.grants == mark.grants
-    }
-
-    /// Whether a granted upload is to be disconnected. It took `mark` an [`UPLOAD_PERIOD`] ago, and has `received` bytes since. A slow upload
-    /// is left alone unless another request has waited for that whole period.
-    pub fn is_held_up_by(&self, upload: Ticket, received: usize, mark: Mark) -> bool {
-        let has_old_waiter = self.waiting.front().is_some_and(|oldest| oldest.number < mark.arrivals);
-        has_old_waiter && received.saturating_mul(UPLOAD_PERIODS_MAX) < upload.bytes
+        self.so_far == mark
     }
 }
 

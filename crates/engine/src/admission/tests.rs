@@ -18,20 +18,19 @@ fn one_request_larger_than_the_budget_blocks_nobody() {
 }
 
 #[test]
-fn only_an_upload_that_is_slow_while_another_request_waits_is_disconnected() {
+fn a_queue_stands_still_only_without_a_grant_and_without_an_upload_that_progresses() {
     let mut queue = Queue::new(BUDGET);
-    let [upload, _] = [1200, 900].map(|bytes| queue.on_arrived(bytes));
+    let [upload, _, waiter] = [1200, 900, 900].map(|bytes| queue.on_arrived(bytes));
     grant_all(&mut queue, 0);
-    let without_waiter = queue.mark();
-    let waiter = queue.on_arrived(900);
-    let with_waiter = queue.mark();
-    assert!(grant_all(&mut queue, 0).is_empty() && queue.stands_still_since(with_waiter));
-    assert!(!queue.is_held_up_by(upload, 0, without_waiter), "the waiter has come during the period");
-    assert!(!queue.is_held_up_by(upload, 200, with_waiter), "the upload ends within six periods");
-    assert!(queue.is_held_up_by(upload, 199, with_waiter));
+    let mark = queue.mark();
+    queue.on_arrived(900);
+    assert!(grant_all(&mut queue, 0).is_empty() && queue.stands_still_since(mark));
+    queue.on_received();
+    assert!(!queue.stands_still_since(mark));
+    let mark = queue.mark();
     queue.on_ended(upload);
     assert_eq!(grant_all(&mut queue, 0), [waiter]);
-    assert!(!queue.stands_still_since(with_waiter));
+    assert!(!queue.stands_still_since(mark));
 }
 
 #[derive(Debug, Clone)]

@@ -45,8 +45,12 @@ pub(super) const AUDIT: Gate =
     Gate { feature: "milena.audit.version", level: 1, title: "the audit log", releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0"] };
 /// Release 0.3.0 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
 /// is therefore in use while a topic enables validation, and a node that advertises tiered storage passes it.
-const VALIDATION: Gate =
-    Gate { feature: "milena.validation.version", level: 1, title: "schema validation", releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"] };
+const VALIDATION: Gate = Gate {
+    feature: "milena.validation.version",
+    level: 1,
+    title: "schema validation",
+    releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
+};
 
 /// Every gated feature. `tests/system/cluster/releases.py` starts the earlier releases against each row.
 pub const GATES: &[Gate] = &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT];

@@ -300,6 +300,8 @@ struct PipeState {
     bytes: VecDeque<u8>,
     /// How many of `bytes` the reader can see.
     arrived: usize,
+    /// The most that `bytes` holds.
+    capacity: usize,
     /// When the last packet is due; later packets must not overtake it.
     last_due: Duration,
     /// The writer has ended its side.
@@ -329,6 +331,7 @@ impl Pipe {
         let state = PipeState {
             bytes: VecDeque::new(),
             arrived: 0,
+            capacity: CAPACITY,
             last_due: Duration::ZERO,
             shut_down: false,
             closed: false,
@@ -407,7 +410,7 @@ impl Pipe {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         let offered: usize = slices.iter().map(|slice| slice.len()).sum();
-        let free = CAPACITY.saturating_sub(state.bytes.len());
+        let free = state.capacity.saturating_sub(state.bytes.len());
         if free == 0 && offered > 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -451,7 +454,7 @@ impl MemoryStream {
 
     pub(super) fn poll_writable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = lock(&self.outgoing.state);
-        if state.bytes.len() < CAPACITY || state.shut_down || state.reader_gone || state.reset {
+        if state.bytes.len() < state.capacity || state.shut_down || state.reader_gone || state.reset {
             return Poll::Ready(Ok(()));
         }
         register(&mut state.writers, context.waker());
@@ -464,6 +467,11 @@ impl MemoryStream {
 
     pub(super) fn unread_bytes(&self) -> usize {
         lock(&self.incoming.state).arrived
+    }
+
+    pub(super) fn make_room_to_receive(&self, bytes: usize) {
+        // Like the kernel, it leaves some room for the overhead of TLS.
+        self.incoming.change(|state| state.capacity = state.capacity.max(bytes + bytes / 4));
     }
 
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {

@@ -168,6 +168,20 @@ pub(crate) unsafe fn lock_on_use(start: *mut c_void, len: usize) -> bool {
     unsafe { mlock_with(start, len, MlockFlags::ONFAULT) }.is_ok()
 }
 
+/// Linux grows an autotuned receive buffer to fit the socket's low-water mark, and does not shrink it when the mark is lowered again.
+pub(crate) fn grow_receive_buffer(socket: impl AsFd, bytes: usize) {
+    let set_mark = |mark: libc::c_int| {
+        let length = libc::socklen_t::try_from(size_of_val(&mark)).expect("four bytes");
+        // SAFETY: the pointer and the length describe `mark`, which outlives the call.
+        unsafe { libc::setsockopt(socket.as_fd().as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, (&raw const mark).cast(), length) }
+    };
+    // The kernel only estimates its overhead for each packet.
+    set_mark(libc::c_int::try_from(bytes + bytes / 2).unwrap_or(libc::c_int::MAX));
+    set_mark(1);
+    // A read announces the larger window. Otherwise, the peer learns of it only from its next probe, after 200 ms.
+    let _ = rustix::net::recv(socket, &mut [0_u8; 1], rustix::net::RecvFlags::PEEK | rustix::net::RecvFlags::DONTWAIT);
+}
+
 fn checked(result: libc::c_long) -> io::Result<libc::c_long> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }

@@ -111,3 +111,6 @@ pub(crate) unsafe fn release_mapped_pages(_start: *mut c_void, _len: usize) -> i
 pub(crate) unsafe fn lock_on_use(_start: *mut c_void, _len: usize) -> bool {
     false
 }
+
+/// The receive buffer keeps its size.
+pub(crate) fn grow_receive_buffer(_socket: impl std::os::fd::AsFd, _bytes: usize) {}

@@ -69,10 +69,10 @@ pub enum End {
     Idle,
     #[error("a request of {frame} bytes held memory and received no data for {limit:?}")]
     Stalled { frame: usize, limit: Duration },
-    #[error("a request of {frame} bytes waited for memory, and no request got any for {limit:?}")]
+    #[error("a request of {frame} bytes waited for memory, and no request got any or made progress for {limit:?}")]
     NoMemory { frame: usize, limit: Duration },
-    #[error("a request of {frame} bytes received only {received} in {period:?}, while other requests waited for its memory")]
-    SlowUpload { frame: usize, received: usize, period: Duration },
+    #[error("a request of {frame} bytes was still incomplete after other requests had waited for memory for {limit:?}")]
+    SlowUpload { frame: usize, limit: Duration },
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]

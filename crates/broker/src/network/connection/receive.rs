@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use milena_engine::admission::HEAD_BYTES;
+use milena_engine::admission::{HEAD_BYTES, SMALL_BYTES};
 use milena_protocol::api::ApiKey;
 
 use crate::network::buffer_pool::{self, BUFFER_SIZE};
@@ -67,7 +67,7 @@ pub struct Receive {
     max_frame: usize,
     /// The shared buffer if its length is `BUFFER_SIZE`, and otherwise a private one.
     buffer: Vec<u8>,
-    /// An empty private buffer of at most `HEAD_BYTES`, kept while the shared one is in use.
+    /// An empty private buffer of at most `HEAD_BYTES`, kept while the shared one is in use and memory is plentiful.
     spare: Vec<u8>,
     /// Bytes of `buffer` that are filled, and of those the ones that were taken.
     filled: usize,
@@ -133,11 +133,8 @@ impl Receive {
         self.drop_taken();
         let needed = if self.has_unread_head { LABEL_BYTES } else { HEAD_BYTES };
         let Some(whole) = self.unfinished()?.filter(|whole| *whole > HEAD_BYTES && self.filled >= needed) else { return Ok(()) };
-        let is_produce = self.buffer.get(4..6) == Some(&ApiKey::Produce.code().to_be_bytes());
-        let class = if is_produce { Class::Produce } else { Class::Other };
-        // From `CARRY_MAX` on, a frame keeps the shared buffer.
-        let bytes = if whole > CARRY_MAX { whole.max(BUFFER_SIZE) } else { whole };
-        let grant = self.grant.get_or_insert_with(|| self.admission.ask(class, bytes));
+        let class = if self.is_request_of(ApiKey::Produce) { Class::Produce } else { Class::Other };
+        let grant = self.grant.get_or_insert_with(|| self.admission.ask(class, memory_for(whole)));
         grant.refresh();
         if !grant.is_waiting() {
             self.charge = None;
@@ -145,15 +142,42 @@ impl Receive {
         Ok(())
     }
 
-    /// The grant of the frame under way, which may still be waiting, and the bytes of the frame that have arrived.
-    pub(super) fn upload(&self) -> Option<(&Grant, usize)> {
-        self.grant.as_ref().filter(|_| !self.has_whole_frame()).map(|grant| (grant, self.filled))
+    /// The unread bytes of a waiting frame that may move to [`Class::Arrived`] once its socket holds them. Only produce and fetch
+    /// requests may, because the other requests keep their grants while they wait for other clients.
+    pub(super) fn rest_of_small_waiter(&self) -> Option<usize> {
+        self.upload().filter(|grant| grant.is_waiting() && grant.class() != Class::Arrived)?;
+        let whole = self.frame_under_way();
+        let may_move = whole <= SMALL_BYTES && (self.is_request_of(ApiKey::Produce) || self.is_request_of(ApiKey::Fetch));
+        may_move.then(|| whole - self.filled)
+    }
+
+    /// The socket holds the [rest](Receive::rest_of_small_waiter) of the waiting frame.
+    pub(super) fn on_rest_arrived(&mut self) {
+        self.grant = Some(self.admission.ask(Class::Arrived, memory_for(self.frame_under_way())));
+    }
+
+    /// Of the frame at the start of `buffer`.
+    fn is_request_of(&self, key: ApiKey) -> bool {
+        self.buffer.get(4..LABEL_BYTES) == Some(&key.code().to_be_bytes())
+    }
+
+    /// The grant of the frame under way, which may still be waiting.
+    pub(super) fn upload(&self) -> Option<&Grant> {
+        self.grant.as_ref().filter(|_| !self.has_whole_frame())
+    }
+
+    /// Whether a read must take no more from the socket than it has room for.
+    pub(super) fn is_memory_short(&self) -> bool {
+        self.admission.is_tight()
     }
 
     /// `count` bytes were read into the room.
     pub fn filled(&mut self, count: usize) {
         self.filled += count;
         assert!(self.filled <= self.buffer.len(), "no more is read than there was room for");
+        if let Some(grant) = &self.grant {
+            grant.on_received();
+        }
     }
 
     /// The place of the next whole frame's content (without its size) in `bytes`, which counts as taken.
@@ -285,13 +309,18 @@ impl Receive {
         let mut former = std::mem::replace(&mut self.buffer, buffer);
         self.filled -= self.taken;
         self.taken = 0;
-        if former.capacity() <= HEAD_BYTES {
+        if former.capacity() <= HEAD_BYTES && !self.admission.is_tight() {
             former.clear();
             self.spare = former;
         } else {
             buffer_pool::give_back(former);
         }
     }
+}
+
+/// From `CARRY_MAX` on, a frame keeps the shared buffer.
+fn memory_for(frame: usize) -> usize {
+    if frame > CARRY_MAX { frame.max(BUFFER_SIZE) } else { frame }
 }
 
 impl Drop for Receive {

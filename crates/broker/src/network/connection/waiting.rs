@@ -3,11 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use milena_engine::admission::{Mark, STANDSTILL, UPLOAD_PERIOD};
+use milena_engine::admission::{CONTENDED_MAX, Mark, PERIOD, next_look};
 use milena_engine::types::Monotonic;
 
 use super::receive::Room;
 use super::{Connection, End, Pending, RING_MAX};
+use crate::runtime::tls::Extent;
 
 /// A stretch of time at whose end the progress of a large request is judged (`engine/admission`).
 #[derive(Debug, Clone, Copy)]
@@ -15,9 +16,12 @@ pub(super) struct Period {
     ends: Monotonic,
     /// Whether the request was waiting for its grant.
     is_waiting: bool,
-    /// The state of its queue, and the bytes of the request that had arrived, when the period began.
+    /// The state of its queue when the period began.
     mark: Mark,
-    received: usize,
+    /// When the request began to wait, or was granted.
+    since: Monotonic,
+    /// The length of the last periods that all ended with a waiter in the queue.
+    contended: Duration,
 }
 
 impl Connection {
@@ -36,8 +40,8 @@ impl Connection {
             return Err(End::Stopping);
         }
         self.update_period();
-        if self.period.is_some_and(|period| period.is_waiting) {
-            return self.wait_for_memory().await;
+        if let Some(period) = self.period.filter(|period| period.is_waiting) {
+            return self.wait_for_memory(period.since).await;
         }
         let may_read = self.is_uploading() || (self.may_read() && !is_muted);
         let deadline = self.next_deadline();
@@ -77,14 +81,15 @@ impl Connection {
 
     /// Whether a granted request is incomplete, and the connection listens for the rest.
     fn is_uploading(&self) -> bool {
-        self.ring.len() < RING_MAX && self.receive.upload().is_some_and(|(grant, _)| !grant.is_waiting())
+        self.ring.len() < RING_MAX && self.receive.upload().is_some_and(|grant| !grant.is_waiting())
     }
 
     fn read(&mut self) -> Result<(), End> {
         self.produced = false;
         self.receive.look_for_head(|| self.stream.unread_bytes());
+        let extent = if self.receive.is_memory_short() { Extent::Least } else { Extent::Ample };
         let Room::Bytes(room) = self.receive.room()? else { return Ok(()) };
-        match self.stream.try_read(room) {
+        match self.stream.try_read_with(extent, room) {
             Ok(0) => return Err(End::ClosedByClient),
             Ok(count) => {
                 self.receive.filled(count);
@@ -101,7 +106,7 @@ impl Connection {
 
     /// Begins a period if the large request under way has none, or has been granted since its period began.
     fn update_period(&mut self) {
-        let Some((grant, received)) = self.receive.upload().filter(|(grant, _)| grant.is_waiting() || self.is_uploading()) else {
+        let Some(grant) = self.receive.upload().filter(|grant| grant.is_waiting() || self.is_uploading()) else {
             self.period = None;
             return;
         };
@@ -112,18 +117,30 @@ impl Connection {
         let now = self.node.monotonic();
         if is_waiting {
             self.node.metrics.request_memory_waits.increment();
+            if let Some(rest) = self.receive.rest_of_small_waiter() {
+                self.stream.stream.make_room_to_receive(rest);
+            }
         } else {
             // The client was not silent while its bytes were left in the socket.
             self.last_heard = now;
         }
-        let ends = now + if is_waiting { STANDSTILL } else { UPLOAD_PERIOD };
-        self.period = Some(Period { ends, is_waiting, mark: grant.mark(), received });
+        self.period = Some(Period { ends: now + PERIOD, is_waiting, mark: grant.mark(), since: now, contended: Duration::ZERO });
     }
 
-    /// Waits until the request under way is granted, or until the first pending request may be answered.
-    async fn wait_for_memory(&mut self) -> Result<(), End> {
-        let deadline = self.reply_deadline().min(self.period_end());
-        let Some((grant, _)) = self.receive.upload() else { return Ok(()) };
+    /// Waits until the request under way is granted or may have wholly arrived, or until the first pending request may be answered.
+    async fn wait_for_memory(&mut self, since: Monotonic) -> Result<(), End> {
+        let mut deadline = self.reply_deadline().min(self.period_end());
+        if let Some(rest) = self.receive.rest_of_small_waiter() {
+            if self.stream.unread_bytes() >= rest {
+                self.receive.on_rest_arrived();
+                self.period = self.period.zip(self.receive.upload()).map(|(period, grant)| Period { mark: grant.mark(), ..period });
+                return Ok(());
+            }
+            // A socket that is not read stays readable, so only a timer can report further bytes.
+            let now = self.node.monotonic();
+            deadline = deadline.min((now + next_look(now - since)).0);
+        }
+        let Some(grant) = self.receive.upload() else { return Ok(()) };
         tokio::select! {
             biased;
             _ = self.scope.stopping(&self.node).begun() => return Err(End::Stopping),
@@ -134,21 +151,21 @@ impl Connection {
         self.judge_period()
     }
 
-    /// Ends the connection if its period is over and has shown too little progress. Otherwise, the next period follows.
+    /// Ends the connection if its period is over, and its request has waited or kept others waiting for too long. Otherwise, the next
+    /// period follows.
     fn judge_period(&mut self) -> Result<(), End> {
         let now = self.node.monotonic();
         let Some(period) = self.period.filter(|period| period.ends <= now) else { return Ok(()) };
-        let Some((grant, so_far)) = self.receive.upload() else { return Ok(()) };
+        let Some(grant) = self.receive.upload() else { return Ok(()) };
         let frame = self.receive.frame_under_way();
-        let received = so_far.saturating_sub(period.received);
         if period.is_waiting && grant.queue_stands_still(period.mark) {
-            return Err(End::NoMemory { frame, limit: STANDSTILL });
+            return Err(End::NoMemory { frame, limit: PERIOD });
         }
-        if !period.is_waiting && grant.holds_up_queue(received, period.mark) {
-            return Err(End::SlowUpload { frame, received, period: UPLOAD_PERIOD });
+        let contended = if grant.queue_has_waiters() { period.contended + PERIOD } else { Duration::ZERO };
+        if !period.is_waiting && contended >= CONTENDED_MAX {
+            return Err(End::SlowUpload { frame, limit: CONTENDED_MAX });
         }
-        let ends = now + if period.is_waiting { STANDSTILL } else { UPLOAD_PERIOD };
-        self.period = Some(Period { ends, mark: grant.mark(), received: so_far, ..period });
+        self.period = Some(Period { ends: now + PERIOD, mark: grant.mark(), contended, ..period });
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_engine::repairs::Repair;
 use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_os::disk::sim::{Crash, Faults, Operation, SimDisk};
@@ -138,37 +137,6 @@ async fn a_start_reads_what_the_journal_holds_and_little_more() {
         assert_eq!(produce(&mut client, "a", batches::of_values(1000, &[b"z"])).await, 52);
         server.shutdown(Duration::from_secs(10)).await;
     }
-}
-
-/// A slow disk at its limit makes the journal compress. The power then takes the segments' pages, so recovery must decompress.
-#[tokio::test(start_paused = true)]
-async fn a_compressed_journal_outlives_the_power() {
-    const BATCHES: u8 = 12;
-    let settings = [POWER_SAFE, ("milena.journal.bypass.bytes", "1073741824")];
-    let value = |number: u8| format!("record {number} ").repeat(10_000).into_bytes();
-    let mut replayed = 0;
-    for seed in 0..8 {
-        let disk = SimDisk::new(seed, Faults::WRITE_BACK);
-        let set_latency = |millis| disk.set_latency(Duration::from_millis(millis)..=Duration::from_millis(millis));
-        set_latency(1);
-        let (server, mut client) = broker(&on(&disk), &settings).await;
-        create(&mut client, "one", 1, &[]).await;
-        for number in 0..BATCHES {
-            set_latency(if number < 2 { 1 } else { 60 });
-            assert_eq!(produce(&mut client, "one", batches::of_values(1000, &[&value(number)])).await, i64::from(number));
-        }
-        assert!(server.broker().metrics.journal_saved_bytes.get() > 500_000, "seed {seed}: the journal did not compress");
-        disk.crash(Crash::Power);
-        drop((server, client));
-        set_latency(1);
-        let (server, mut client) = broker(&on(&disk), &settings).await;
-        replayed += server.broker().log_directories.repairs().iter().filter(|(met, _)| *met == Repair::JournalReplayed).count();
-        for number in 0..BATCHES {
-            assert!(values(&mut client, "one", number.into()).await.first() == Some(&value(number)), "seed {seed}: record {number}");
-        }
-        server.shutdown(Duration::from_secs(10)).await;
-    }
-    assert!(replayed > 0, "no power loss took a record from a segment");
 }
 
 /// A frame so large that only the file with the newest frames takes it: what is left of those behind a torn beginning is no damage.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use milena_broker::server::Server;
 use milena_os::Os;
 use milena_os::net::Net;
+use milena_protocol::Encoder;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::join_group_request::JoinGroupRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::produce_request::ProduceRequest;
 use milena_protocol::messages::request_header::RequestHeader;
-use milena_protocol::{Encoder, Message};
 use milena_testkit::{Client, batches, requests};
 use tokio::task::JoinSet;
 
@@ -96,7 +96,7 @@ async fn send_slowly(os: &Os, client: &Client, bytes: &[u8], rate: usize) -> boo
 
 #[tokio::test(start_paused = true)]
 async fn uploads_that_make_progress_give_way_only_after_others_have_waited_for_ten_minutes() {
-    let (os, server, mut client) = start().await;
+    let (os, server, _) = start().await;
     let mut uploads = JoinSet::new();
     for _ in 0..2 {
         let (os, uploader) = (os.clone(), connect(&server, &os).await);
@@ -105,6 +105,7 @@ async fn uploads_that_make_progress_give_way_only_after_others_have_waited_for_t
     }
     os.clock.sleep(Duration::from_secs(900)).await;
     assert_eq!(server.broker().metrics.request_memory_disconnects.get(), 0, "nothing waits");
+    let mut client = connect(&server, &os).await;
     let waited = time(&os, produce_large(&mut client)).await;
     assert!((570..=630).contains(&waited.as_secs()), "{waited:?}");
     let disconnected = uploads.join_all().await.into_iter().filter(|lasted| !lasted).count();
@@ -167,7 +168,7 @@ async fn slow_links_all_finish_and_delay_no_small_request_of_a_fast_client() {
         while !uploads.is_empty() {
             os.clock.sleep(Duration::from_secs(2)).await;
             let batch = batches::of_values(0, &[&vec![7; sizes.next().unwrap()]]);
-            let waited = time(&os, async { drop(produce(&mut client, "orders", batch).await) }).await;
+            let waited = time(&os, async { _ = produce(&mut client, "orders", batch).await }).await;
             assert!(waited < Duration::from_millis(20), "{remote:?}: a small request waited for {waited:?}");
             assert!(os.clock.monotonic() - began < Duration::from_secs(300), "{remote:?}: {} uploads starve", uploads.len());
             while uploads.try_join_next().map(Result::unwrap).is_some() {}

@@ -6,10 +6,15 @@ use milena_engine::log::Effects;
 
 use milena_engine::journal::fences::Fences;
 use milena_engine::journal::frame;
+use milena_engine::repairs::Repair;
+use milena_engine::replica::fetch_session::Want;
+use milena_engine::replica::view::Isolation;
+use milena_os::disk::sim::{Crash, Faults, SimDisk};
 
 use super::staging::entry_of;
 use super::*;
 use crate::replica::partition::committed::Uncommitted;
+use crate::replica::partition::read::Ask;
 use crate::replica::partition::tests::{append, first, start, with_orders};
 use crate::replica::partition::turn::Turns;
 
@@ -49,6 +54,45 @@ async fn what_is_staged_is_charged_and_written_in_frames() {
     assert_eq!((broker.node.admission.held(), partition.high_watermark()), (0, Offset(BATCHES as i64)));
     assert!(journal.has_room());
     server.shutdown(Duration::from_secs(10)).await;
+}
+
+/// The power takes the segments' pages, so recovery must decompress the journal's entries.
+#[tokio::test]
+async fn a_compressed_journal_outlives_the_power() {
+    const BATCHES: i64 = 12;
+    const VALUE_BYTES: usize = 20_000;
+    let mut replays = 0;
+    for seed in 0..8 {
+        let disk = SimDisk::new(seed, Faults::WRITE_BACK);
+        let os = || Os { disk: Disk::Sim(Arc::clone(&disk)), ..Os::in_memory() };
+        let (server, partition) = with_orders(&os(), &[]).await;
+        let broker = server.broker();
+        for _ in 0..BATCHES {
+            // Each write clears the flag again, because a simulated disk is never the limit.
+            partition.site().journal.as_ref().expect("power-safe").compresses.store(true, Ordering::Relaxed);
+            let mut turns = Turns::of_client(&broker.replicas);
+            append(&broker.node, &partition, Waiter(u64::MAX), VALUE_BYTES, &mut turns);
+            turns.perform(&[], &broker.replicas);
+        }
+        assert_eq!(partition.high_watermark(), Offset(BATCHES));
+        assert!(broker.node.metrics.journal_saved_bytes.get() > 200_000, "seed {seed}: the journal did not compress");
+        let acknowledged = stored_bytes(&broker.replicas, &partition).await;
+        assert!(acknowledged.len() > 12 * VALUE_BYTES);
+        disk.crash(Crash::Power);
+        drop((server, partition));
+        let server = start(&os(), &[]).await;
+        let broker = server.broker();
+        replays += broker.replicas.log_directories.repairs().iter().filter(|(met, _)| *met == Repair::JournalReplayed).count();
+        assert!(stored_bytes(&broker.replicas, &first(&broker.replicas, "orders")).await == acknowledged, "seed {seed}");
+        server.shutdown(Duration::from_secs(10)).await;
+    }
+    assert!(replays > 0, "no power loss took a record from a segment");
+}
+
+async fn stored_bytes(replicas: &Replicas, partition: &Arc<Partition>) -> Vec<u8> {
+    let want = Want { fetch_offset: Offset::ZERO, max_bytes: i32::MAX, current_leader_epoch: -1, last_fetched_epoch: -1 };
+    let ask = Ask { isolation: Isolation::ReadUncommitted, want, max_bytes: 1 << 20, one_at_least: true };
+    partition.read_bytes(replicas, ask).await.expect("readable").0
 }
 
 /// With acks=1 a producer has his answer before the journal has his records.

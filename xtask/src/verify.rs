@@ -39,6 +39,17 @@ const SWEEPS: [&str; 18] = [
     "undelete::model::",
 ];
 
+/// The entries of [`SWEEPS`] that stand only for their tests in [`SLOW_TESTS`]. The other tests of these modules are ordinary tests.
+const PARTLY_SLOW: [&str; 2] = ["repair::", "tiering::"];
+
+/// The names of integration tests, one on each line.
+const SLOW_TESTS: &str = include_str!("slow_tests.txt");
+
+/// The filters that select the tests of an entry of [`SWEEPS`].
+fn filters(sweep: &str) -> Vec<&str> {
+    if PARTLY_SLOW.contains(&sweep) { SLOW_TESTS.lines().filter(|test| test.starts_with(sweep)).collect() } else { vec![sweep] }
+}
+
 /// Runs every step in order and ends with the first that fails.
 pub fn run(root: &Path) -> Result<()> {
     step("format", || cargo(root, &["fmt", "--all", "--check"]))?;
@@ -57,7 +68,7 @@ pub fn clippy(root: &Path) -> Result<()> {
 
 /// Runs the tests of every crate except the sweeps. Cargo reports its progress, because the first build takes minutes.
 pub fn test(root: &Path) -> Result<()> {
-    let skips: Vec<&str> = SWEEPS.into_iter().flat_map(|sweep| ["--skip", sweep]).collect();
+    let skips: Vec<&str> = SWEEPS.into_iter().flat_map(filters).flat_map(|filter| ["--skip", filter]).collect();
     // Naming the kinds of targets leaves out the examples, which clippy checks.
     let run = |targets| test_crates(root, &[&[targets, "--", "--quiet"], &skips[..]].concat());
     let tests = run("--tests");
@@ -92,10 +103,15 @@ pub fn named_sweeps(root: &Path, names: &[&str]) -> Result<()> {
     if let Some(unknown) = names.iter().find(|name| !SWEEPS.contains(name)) {
         bail!("no sweep is called {unknown}; the sweeps are {}", SWEEPS.join(", "));
     }
-    // One command for each, because the test programs that use `libtest-mimic` accept only one filter.
-    let failed: Vec<&str> = names.iter().copied().filter(|sweep| test_crates(root, &["--tests", "--quiet", sweep]).is_err()).collect();
+    let failed: Vec<&str> = names.iter().copied().filter(|sweep| run_sweep(root, sweep).is_err()).collect();
     ensure!(failed.is_empty(), "these sweeps failed: {}", failed.join(", "));
     Ok(())
+}
+
+/// Each sweep has its own command, because the test programs that use `libtest-mimic` accept only one filter.
+fn run_sweep(root: &Path, sweep: &str) -> Result<()> {
+    let targets: &[&str] = if PARTLY_SLOW.contains(&sweep) { &["--test", "it"] } else { &["--tests"] };
+    test_crates(root, &[targets, &["--quiet", "--"], &filters(sweep)].concat())
 }
 
 fn test_crates(root: &Path, arguments: &[&str]) -> Result<()> {

@@ -8,6 +8,7 @@ use milena_protocol::batch::Codec;
 use super::partitioner::{CustomPartitioner, PartitionRequest, Partitioner};
 use crate::config::dialect::{self, Role};
 use crate::config::property::{Expected, Property, boolean, choice, int32, integer, millis, size};
+use crate::config::text;
 use crate::{ClientConfig, Error, ErrorKind, Result};
 
 /// A broker remembers this many batches of a producer for each partition, to recognize retries.
@@ -73,6 +74,8 @@ pub struct ProducerConfig {
     pub(super) halts_partitions: bool,
     pub(super) adaptive_partitioning: bool,
     pub(super) ignore_keys: bool,
+    rack: Option<String>,
+    rack_aware: bool,
     pub(super) round_robin: bool,
     pub(super) metadata_max_idle: Duration,
     pub(super) transactional_id: Option<String>,
@@ -105,6 +108,8 @@ const PROPERTIES: &[Property<ProducerConfig>] = &[
     ("compression.gzip.level", |c, v| if v == "-1" { Ok(-1) } else { int32(v, 1..=9) }.map(|v| c.gzip_level = v)),
     ("compression.zstd.level", |c, v| int32(v, -131_072..=22).map(|v| c.zstd_level = v)),
     ("partitioner.adaptive.partitioning.enable", |c, v| boolean(v).map(|v| c.adaptive_partitioning = v)),
+    ("client.rack", |c, v| text(v).map(|v| c.rack = Some(v).filter(|v| !v.is_empty()))),
+    ("partitioner.rack.aware", |c, v| boolean(v).map(|v| c.rack_aware = v)),
     ("partitioner.ignore.keys", |c, v| boolean(v).map(|v| c.ignore_keys = v)),
     ("partitioner.class", |c, v| if v.is_empty() { Ok(false) } else { choice(v, PARTITIONERS) }.map(|v| c.round_robin = v)),
     ("metadata.max.idle.ms", |c, v| millis(v).map(|v| c.metadata_max_idle = v)),
@@ -164,6 +169,8 @@ impl From<ClientConfig> for ProducerConfig {
             halts_partitions: false,
             adaptive_partitioning: true,
             ignore_keys: false,
+            rack: None,
+            rack_aware: false,
             round_robin: false,
             metadata_max_idle: Duration::from_secs(300),
             transactional_id: None,
@@ -252,6 +259,19 @@ impl ProducerConfig {
         self
     }
 
+    /// `client.rack` with `partitioner.rack.aware`: records without a key go to the partitions whose leaders are in `rack`, if there are
+    /// any (KIP-1123). Default: they go to all partitions.
+    #[must_use]
+    pub fn prefer_rack(mut self, rack: impl Into<String>) -> Self {
+        self.rack = Some(rack.into()).filter(|rack| !rack.is_empty());
+        self.rack_aware = true;
+        self
+    }
+
+    pub(super) fn preferred_rack(&self) -> Option<&str> {
+        self.rack.as_deref().filter(|_| self.rack_aware)
+    }
+
     /// librdkafka's `partitioner`: how a key is hashed. Default: as in the Java client.
     #[must_use]
     pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
@@ -320,6 +340,9 @@ impl ProducerConfig {
         }
         if self.partitioner.is_some() && (self.round_robin || self.ignore_keys) {
             return invalid("partitioner cannot be combined with partitioner.class or partitioner.ignore.keys; remove one of them");
+        }
+        if self.rack_aware && (self.rack.is_none() || self.round_robin) {
+            return invalid("partitioner.rack.aware needs client.rack, and cannot be combined with partitioner.class");
         }
         if let Some(timeout) = self.delivery_timeout.filter(|_| self.caps_request_timeout) {
             if timeout <= self.linger {
@@ -443,6 +466,7 @@ mod tests {
             assert!(validated(&[("transactional.id", "t"), conflict]).is_err(), "{conflict:?}");
         }
         assert!(validated(&[("partitioner.class", "com.example.Custom")]).is_err());
+        assert!(validated(&[("partitioner.rack.aware", "true")]).is_err() && validated(&[("client.rack", "a")]).is_ok());
         assert_eq!(
             validated(&[("linger.msec", "1")]).unwrap().warnings(),
             ["ignoring unknown property linger.msec; did you mean linger.ms?"]

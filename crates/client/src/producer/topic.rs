@@ -15,7 +15,7 @@ pub(super) struct Topic {
     pub(super) queues: Vec<Queue>,
     /// 0 until metadata has arrived.
     pub(super) partition_count: usize,
-    /// The partitions that have a leader, or all of them if none has.
+    /// The partitions that have a leader in the preferred rack, or else those that have a leader, or else all of them.
     available: Vec<usize>,
     /// Why the last metadata request did not describe the topic.
     pub(super) error: Option<Error>,
@@ -52,6 +52,12 @@ impl Topic {
             self.queues.push(Queue::new(TopicPartition { topic: name.clone(), partition }, config));
         }
         self.available = (0..partitions.len()).filter(|index| metadata.nodes.contains_key(&partitions[*index].leader)).collect();
+        if let Some(rack) = config.preferred_rack() {
+            let is_near = |index: &usize| metadata.nodes[&partitions[*index].leader].rack.as_deref() == Some(rack);
+            if self.available.iter().any(is_near) {
+                self.available.retain(is_near);
+            }
+        }
         if self.available.is_empty() {
             self.available.extend(0..partitions.len());
         }

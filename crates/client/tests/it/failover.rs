@@ -96,3 +96,27 @@ async fn a_consumer_reads_from_the_follower_in_its_rack() {
     assert!(matches!(last_fetch.request, AnyRequest::Fetch(fetch) if fetch.rack_id.ends_with(&follower.to_string())));
     assert!(proxy.address.split(',').nth(follower as usize - 1).unwrap().ends_with(&format!(":{}", last_fetch.port)));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rack_aware_producer_writes_to_the_leaders_in_its_rack_if_there_are_any() {
+    let mut builder = TestCluster::builder().combined(3).loopback();
+    for (id, rack) in [(1, "a"), (2, "b"), (3, "c")] {
+        builder = builder.node_options(id, &[("broker.rack", rack)]);
+    }
+    let cluster = builder.start().await;
+    cluster.create_topic("t", 6, 3, &[]).await;
+    let mut leaders = Vec::new();
+    for partition in 0..6 {
+        leaders.push(cluster.wait_for_leader("t", partition).await);
+    }
+    for (rack, expected) in [("b", vec![2]), ("elsewhere", vec![1, 2, 3])] {
+        let options = [("client.rack", rack), ("partitioner.rack.aware", "true"), ("batch.size", "100"), ("linger.ms", "0")];
+        let producer = producer(&cluster.bootstrap(), &options);
+        let mut used = std::collections::BTreeSet::new();
+        for _ in 0..100 {
+            let delivery = producer.send(ProducerRecord::new("t").value(&"x".repeat(200))).await.unwrap();
+            used.insert(leaders[delivery.await.unwrap().partition as usize]);
+        }
+        assert_eq!(Vec::from_iter(used), expected, "{rack}");
+    }
+}

@@ -3,11 +3,12 @@
 //! A broker registers once per process. If the controller no longer knows that registration, another process has taken the node id or an
 //! operator has removed it, and the broker stops.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use milena_admin::health::BrokenLink;
+use milena_config::broker::{BROKER_SESSION_TIMEOUT_MS, CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS, CONTROLLER_QUORUM_FETCH_TIMEOUT_MS};
 use milena_engine::metadata::{
     BrokerEpochError, BrokerStatus, DirectoryId, Heartbeat, Image, ImpairedReplica, LoadReport, LogPosition, RegisterBroker,
     RegisterBrokerError, Suspicion, WantedState,
@@ -38,6 +39,8 @@ pub(super) struct Standing {
     suspicions: Mutex<Vec<Suspicion>>,
     /// The brokers that this one cannot connect to, with their epochs.
     cuts: Mutex<Vec<(BrokenLink, i64)>>,
+    /// Since when each of those has been reported without a pause.
+    cut_since: Mutex<BTreeMap<BrokerId, Monotonic>>,
     /// For the next heartbeat only.
     load: Mutex<Option<LoadReport>>,
     changed: Notify,
@@ -52,6 +55,7 @@ impl Default for Standing {
             acknowledged: watch::Sender::default(),
             suspicions: Mutex::default(),
             cuts: Mutex::default(),
+            cut_since: Mutex::default(),
             load: Mutex::default(),
             changed: Notify::new(),
         }
@@ -172,9 +176,24 @@ impl Cluster {
     pub(crate) fn report_cuts(&self, cuts: Vec<(BrokenLink, i64)>) {
         let before = self.cut_brokers();
         *self.standing.cuts.lock().unwrap_or_else(PoisonError::into_inner) = cuts;
-        if self.cut_brokers() != before {
+        let after = self.cut_brokers();
+        let now = Monotonic(self.os.clock.monotonic());
+        let mut cut_since = self.standing.cut_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *cut_since = after.iter().map(|(broker, _)| (*broker, cut_since.get(broker).copied().unwrap_or(now))).collect();
+        if after != before {
             self.heartbeat_now();
         }
+    }
+
+    /// Whether this node has been cut from `broker` for longer than the election of a controller and the failover of a broker take.
+    /// The cluster then keeps that broker, so others can probably reach it.
+    pub(crate) fn is_lastingly_cut_from(&self, broker: BrokerId) -> bool {
+        let Some(since) = self.standing.cut_since.lock().unwrap_or_else(PoisonError::into_inner).get(&broker).copied() else {
+            return false;
+        };
+        let steps = [CONTROLLER_QUORUM_FETCH_TIMEOUT_MS, CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS, BROKER_SESSION_TIMEOUT_MS];
+        let failover_ms: u64 = steps.into_iter().map(|option| u64::from(self.config.settings.get(option).unsigned_abs())).sum();
+        Monotonic(self.os.clock.monotonic()) - since >= Duration::from_millis(failover_ms)
     }
 
     pub(crate) fn cut_brokers(&self) -> Vec<(BrokerId, i64)> {

@@ -159,14 +159,14 @@ fn a_leader_hands_over_only_if_its_disk_alone_is_slow() {
 }
 
 #[test]
-fn a_follower_that_is_cut_from_its_leader_sends_consumers_back() {
+fn a_follower_that_stays_cut_from_its_leader_sends_consumers_back() {
     simulate(7, async {
         let cluster = TestCluster::builder().controllers(1).brokers(3).start().await;
         create(&cluster, &[2, 3, 4], "2").await;
         sleep(&cluster, 1).await;
         assert_eq!(fetch_error(&cluster, 3, 1).await, 0);
         cluster.block(3, 2);
-        sleep(&cluster, 4).await;
+        sleep(&cluster, 16).await;
         assert_eq!(fetch_error(&cluster, 3, 1).await, ErrorCode::NotLeaderOrFollower.code());
     });
 }

@@ -21,9 +21,10 @@ impl Partition {
         self.lock().is_ok_and(|state| state.replica.may_be_replaced(now, silence, published))
     }
 
-    /// Whether newer records may exist that this replica will not get.
+    /// Whether newer records may exist that this replica will not get. A follower whose leader is gone soon has a new one, and a consumer
+    /// that it sent away meanwhile would wait for the lost leader until its own timeout.
     pub(crate) fn is_cut_off(&self, replicas: &Replicas) -> bool {
-        let is_cut = |leader: BrokerId| replicas.node.cluster.cut_brokers().iter().any(|(id, _)| *id == leader);
+        let is_cut = |leader: BrokerId| replicas.node.cluster.is_lastingly_cut_from(leader);
         if self.is_leader() { self.is_in_doubt() } else { self.following().is_some_and(is_cut) }
     }
 

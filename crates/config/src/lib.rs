@@ -35,6 +35,7 @@ pub mod print;
 pub mod properties;
 pub mod property;
 pub mod providers;
+pub mod racks;
 mod reasons;
 pub mod registry;
 pub mod releases;

@@ -98,6 +98,9 @@ options! { OWN:
     VALUE_SCHEMA_VALIDATION: boolean "confluent.value.schema.validation" = "false", Any, Medium, OnResource, Works, own;
     /// How schema validation names the subject of a value.
     VALUE_SUBJECT_NAME_STRATEGY: string "confluent.value.subject.name.strategy" = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, OnResource, Works, own;
+    /// The racks whose replicas are the preferred leaders, such as the zone of the producers. It applies to new partitions at once, and to
+    /// existing ones through `milena cluster rebalance` or the balancer. Any replica in sync still takes over after a failure.
+    LEADER_RACKS: list "milena.leader.racks" = "", NoEmptyElement, Medium, OnResource, Works, own;
     /// Whether the topic refuses deletion, DeleteRecords and every change that shortens its retention, until this option is removed.
     PROTECTION: boolean "milena.protection.enable" = "false", Any, Medium, OnResource, Works, own;
     /// The time, in milliseconds since 1970, before which retention deletes no record. A restore sets it on topics with old records.

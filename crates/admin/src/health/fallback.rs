@@ -92,7 +92,7 @@ async fn topics(admin: &Admin) -> Result<Vec<TopicView>, Gap> {
             isr: it.isr,
             ..PartitionView::default()
         });
-        topics.push(TopicView { name, partitions: partitions.collect() });
+        topics.push(TopicView { name, partitions: partitions.collect(), ..TopicView::default() });
     }
     Ok(topics)
 }

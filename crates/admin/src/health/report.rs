@@ -1,6 +1,6 @@
 //! The JSON that nodes send for the health model. Every field has a default, so that different releases understand each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,12 @@ pub struct NodeReport {
     /// The node's release, such as `0.5.0`. `None` for Kafka, and for releases before 0.5.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The node's `broker.rack`. Releases before 0.8.0 report none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
+    /// The racks that its `milena.client.racks` names.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub client_racks: BTreeSet<String>,
     /// `None` for a dedicated controller, Kafka and older Milena releases.
     pub storage: Option<StorageReport>,
     pub disks: Vec<DiskReport>,
@@ -140,6 +146,9 @@ pub struct Registration {
     /// It is fenced or in controlled shutdown.
     pub is_fenced: bool,
     pub in_maintenance: bool,
+    /// Releases before 0.8.0 report none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
 }
 
 /// What a node has learned about a voter.

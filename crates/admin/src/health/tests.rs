@@ -8,7 +8,11 @@ fn cluster(size: i32) -> ClusterView {
     let ids: Vec<i32> = (1..=size).collect();
     let min_isr = if size >= 3 { 2 } else { 1 };
     let partition = PartitionView { leader: Some(1), replicas: ids.clone(), isr: ids.clone(), min_isr, ..PartitionView::default() };
-    let topics = ["__consumer_offsets", "t"].map(|name| TopicView { name: name.to_owned(), partitions: vec![partition.clone()] });
+    let topics = ["__consumer_offsets", "t"].map(|name| TopicView {
+        name: name.to_owned(),
+        partitions: vec![partition.clone()],
+        ..TopicView::default()
+    });
     let mut view =
         ClusterView { quorum: Some(QuorumView { leader: Some(1), epoch: 1 }), topics: Some(topics.into()), ..Default::default() };
     for id in ids {
@@ -300,4 +304,45 @@ fn a_cluster_link_that_needs_attention_is_a_warning() {
     report(&mut view, 1).cluster_links.insert("old".to_owned(), "orders-0: stopped".to_owned());
     let health = assess(&view);
     assert_eq!((health.status, codes(&health.findings)), (Status::Healthy, vec!["cluster_link_failing"]));
+}
+
+/// One node for each letter, which is its rack unless it is `-`. The first three are the voters, and `t` has these replicas.
+fn in_racks(racks: &str, replicas: &[i32], min_isr: usize) -> ClusterView {
+    let mut view = cluster(i32::try_from(racks.len()).unwrap());
+    for (id, rack) in (1..).zip(racks.chars()) {
+        broker(&mut view, id).rack = (rack != '-').then(|| rack.to_string());
+        view.node(id).voter.take_if(|_| id > 3);
+    }
+    *partition(&mut view) =
+        PartitionView { leader: Some(1), replicas: replicas.to_vec(), isr: replicas.to_vec(), min_isr, ..PartitionView::default() };
+    view
+}
+
+#[test]
+fn a_rack_that_can_stop_the_cluster_is_only_advice() {
+    let cases: [(&str, &[i32], usize, &[&str]); 8] = [
+        ("abc", &[1, 2, 3], 2, &[]),
+        ("---", &[1, 2, 3], 2, &[]),
+        ("aaa", &[1, 2, 3], 2, &[]),
+        ("abc", &[1], 1, &[]),
+        ("abcabc", &[1, 4, 2], 1, &[]),
+        ("abcabc", &[1, 4, 2], 2, &["rack_holds_partitions"]),
+        ("aabbcc", &[1, 3, 5], 2, &["rack_holds_quorum"]),
+        ("aab", &[1, 2, 3], 2, &["rack_holds_quorum", "rack_holds_partitions"]),
+    ];
+    for (racks, replicas, min_isr, expected) in cases {
+        let health = assess(&in_racks(racks, replicas, min_isr));
+        assert_eq!(health.findings.iter().map(|finding| finding.code).collect::<Vec<_>>(), expected, "{racks} {replicas:?}");
+        assert!(health.status == Status::Healthy && health.findings.iter().all(|finding| finding.message.contains("rack a ")));
+    }
+}
+
+#[test]
+fn a_rack_without_a_broker_is_reported() {
+    let mut view = in_racks("abc", &[1, 2, 3], 2);
+    view.topics.as_mut().unwrap()[1].leader_racks = vec!["a".to_owned(), "d".to_owned()];
+    report(&mut view, 2).client_racks = ["b", "e"].map(str::to_owned).into();
+    let messages: Vec<String> = assess(&view).findings.into_iter().map(|finding| finding.message).collect();
+    assert_eq!(messages[0], "no broker is in rack d, which milena.leader.racks names for 1 topic (t)");
+    assert!(messages.len() == 2 && messages[1].contains("1 rack (e)"), "{messages:?}");
 }

@@ -132,6 +132,9 @@ pub enum Contact {
 pub struct TopicView {
     pub name: String,
     pub partitions: Vec<PartitionView>,
+    /// Its `milena.leader.racks`. Kafka and releases before 0.8.0 report none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leader_racks: Vec<String>,
 }
 
 /// A partition as the metadata describes it.
@@ -211,6 +214,7 @@ impl ClusterView {
         for (id, registration) in report.brokers {
             let broker = self.node(id).broker.get_or_insert_default();
             (broker.is_fenced, broker.in_maintenance) = (registration.is_fenced, registration.in_maintenance);
+            broker.rack = registration.rack.or(broker.rack.take());
         }
         for (id, probe) in report.voters {
             let node = self.node(id);
@@ -278,6 +282,12 @@ impl NodeView {
     /// The node's release. `None` if it did not respond, or does not report one.
     pub fn version(&self) -> Option<&str> {
         self.report.as_ref()?.version.as_deref()
+    }
+
+    /// The node's `broker.rack`. That of a dedicated controller is known only from its report.
+    pub(super) fn rack(&self) -> Option<&str> {
+        let registered = self.broker.as_ref().and_then(|broker| broker.rack.as_deref());
+        registered.or_else(|| self.report.as_ref()?.rack.as_deref())
     }
 
     /// Stores the node's report and takes its incarnation.

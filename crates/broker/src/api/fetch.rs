@@ -17,7 +17,7 @@
 //!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
 //! - A Milena follower may pipeline its fetches (`replica/pipeline`). A follower's idle partitions are left out (`idle`).
 //! - From version 11, followers serve consumers up to their own high watermark, and with the rack-aware selector the leader directs a consumer
-//!   to one in its rack. Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
+//!   to one in its rack (`racks`). Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
 //! - A consumer needs Read on each topic. A follower needs ClusterAction, or each partition gets TOPIC_AUTHORIZATION_FAILED.
 //! - A consumer whose records would exceed `consumer_byte_rate` gets an empty response with a throttle time. Followers have no quota.
 //! - Aborted transactions: null for read_uncommitted, a list (empty if none) for read_committed.
@@ -32,6 +32,7 @@
 //! Source: semantics rules 23-28, 31-34, 72, 85-87, 91-93; observed 12, 14.
 
 mod idle;
+mod racks;
 mod replicas;
 mod tiered;
 
@@ -54,11 +55,13 @@ use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffs
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
 
 pub(crate) use self::idle::IdlePartitions;
+pub(crate) use self::racks::{Client, InferredRack};
 use super::access::{Caller, Operation, Resource};
 use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};
+use crate::observability::metrics::racks::{Flow, Proximity};
 use crate::observability::traffic::Traffic;
 use crate::replica::Replicas;
 use crate::replica::cold_reads::Searching;
@@ -68,6 +71,7 @@ use crate::replica::partition::verifying::{Access, Sought};
 use crate::replica::partition::{OutOfService, Partition};
 use crate::replica::pipeline::{self, FetchMode};
 use crate::runtime::admission::Charge;
+use crate::runtime::compression;
 use crate::runtime::waiters::Signal;
 
 /// What a request for more partitions than this has needed is given up once it is answered.
@@ -83,7 +87,7 @@ pub(crate) struct Request<'a> {
     pub reply: ReplyHead,
     pub body: &'a [u8],
     pub by: Waiter,
-    pub peer: &'a SocketAddr,
+    pub client: Client<'a>,
     /// What `by` raises.
     pub signal: &'a Arc<Signal>,
     /// The connection keeps them between requests.
@@ -144,6 +148,8 @@ struct Follower {
     serves_consumers: bool,
     /// `None` for a follower that does not know pipelining.
     mode: Option<FetchMode>,
+    /// Both ends want the responses to be compressed.
+    is_compressed: bool,
 }
 
 /// A fetch request that has begun.
@@ -155,6 +161,7 @@ pub(crate) struct PendingFetch {
     error: Option<ErrorCode>,
     isolation: Option<Isolation>,
     follower: Option<Follower>,
+    proximity: Proximity,
     idle: Option<Box<IdlePartitions>>,
     max_bytes: u64,
     min_bytes: u64,
@@ -251,10 +258,11 @@ impl PendingFetch {
 pub(crate) fn begin(
     broker: &Broker,
     caller: &mut Caller,
-    Request { reply, body, by, peer, signal, idle }: Request<'_>,
+    Request { reply, body, by, client, signal, idle }: Request<'_>,
     scratch: &mut Scratch,
 ) -> Result<Box<PendingFetch>, DecodeError> {
     let request = FetchRequestView::decode(&mut limits::cursor(&broker.node, body), reply.version)?;
+    let peer = &client.facts.peer;
     let is_follower = replica_id(&request) >= 0 && caller.allows(broker, peer, Operation::ClusterAction, Resource::CLUSTER);
     let quota_limit = if is_follower { RECORDS_MAX } else { caller.meters().fetch_limit(broker).min(RECORDS_MAX) };
     let mut pending = scratch.idle.take();
@@ -298,7 +306,9 @@ pub(crate) fn begin(
     if is_follower {
         let id = BrokerId(replica_id(&request));
         let mode = FetchMode::from_rack(request.rack_id);
-        pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas, mode });
+        let is_compressed = client.id == compression::CLIENT_ID.as_bytes() && broker.node.compresses_replication_with(id);
+        pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas, mode, is_compressed });
+        pending.proximity = broker.node.proximity_of_broker(id);
         if pending.session.is_some() && reply.version >= 13 {
             pending.idle = Some(idle.take().unwrap_or_else(|| Box::new(IdlePartitions::new(Arc::clone(signal), by))));
         }
@@ -307,9 +317,7 @@ pub(crate) fn begin(
         pending.items.iter_mut().for_each(|item| item.place = Err(ErrorCode::TopicAuthorizationFailed));
     } else {
         deny_unreadable(broker, caller, peer, &mut pending);
-        if broker.replicas.selects_replicas && !request.rack_id.is_empty() {
-            replicas::prefer_rack(&broker.node, request.rack_id, &mut pending.items);
-        }
+        racks::locate(&broker.replicas, client, &request, &mut pending);
     }
     look_again(&broker.replicas, &mut pending, by);
     Ok(pending)
@@ -760,6 +768,9 @@ pub(crate) fn finish(
     let Some(reply) = pending.reply else { return Ok(()) };
     unpark(&mut pending, by);
     let header = wire::response_header_version(ApiKey::Fetch, reply.version);
+    if pending.follower.is_some_and(|follower| follower.is_compressed) {
+        output.try_to_compress(&broker.node.admission, pending.proximity);
+    }
     output.begin_frame(reply.correlation_id, header);
     scratch.response.error_code = pending.error.map_or(0, ErrorCode::code);
     scratch.response.session_id = 0;
@@ -791,6 +802,8 @@ pub(crate) fn finish(
     }
     let encoded = scratch.response.encode(output.encoder(), reply.version);
     output.end_frame();
+    let flow = if pending.follower.is_some() { Flow::Replication } else { Flow::Fetch };
+    broker.node.metrics.rack_bytes.of(flow, pending.proximity).add(output.note_plain_frame());
     for mut topic in scratch.response.responses.drain(..) {
         topic.partitions.clear();
         scratch.topics.give(topic);

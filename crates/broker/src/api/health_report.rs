@@ -67,6 +67,7 @@ fn node_report(broker: &Broker) -> NodeReport {
         report.retention_waits = broker.maintenance.housekeeping.waits.report();
         report.retention_defaults = retention_defaults(&broker.node.options.config().topic_defaults());
         report.cluster_links = broker.links.troubled(&broker.node);
+        report.client_racks = broker.node.client_racks.racks().map(str::to_owned).collect();
         report.disks = disks(&broker.replicas);
         report.offsets_replication_factor = usize::try_from(cluster.topic_on_first_use(OFFSETS_TOPIC).replication_factor).ok();
         for (partition, has_failed) in broker.coordinator.unloaded() {
@@ -139,6 +140,7 @@ fn registration(image: &Image, id: BrokerId) -> Registration {
     let mut registration = Registration::default();
     registration.is_fenced = !image.is_live(id);
     registration.in_maintenance = image.is_in_maintenance(id);
+    registration.rack = image.broker(id).and_then(|broker| broker.rack.clone());
     registration
 }
 
@@ -154,5 +156,6 @@ fn topic_view(image: &Image, topic: &Topic, settings: &Settings) -> TopicView {
     });
     let mut view = TopicView::default();
     (view.name, view.partitions) = (topic.name.to_string(), partitions.collect());
+    view.leader_racks = image.leader_racks(&topic.name);
     view
 }

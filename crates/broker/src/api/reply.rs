@@ -7,6 +7,8 @@
 //!
 //! Budget: no allocation once warm; one write for all replies of one turn that have no file bytes.
 
+mod compressed;
+
 use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use milena_engine::types::Monotonic;
 use milena_os::net::Stream;
 use milena_protocol::Encoder;
 
+use self::compressed::Compression;
 use crate::api::context::Broker;
 use crate::log::FileSlice;
 use crate::replica::Replicas;
@@ -67,6 +70,8 @@ pub struct Output {
     frame_first_splice: usize,
     sent: usize,
     sent_splices: usize,
+    /// Only on the connection of a follower that has asked for it.
+    compression: Option<Box<Compression>>,
 }
 
 impl Output {
@@ -226,6 +231,9 @@ impl Output {
 
     /// As [`Output::send_now`] on a connection that may have TLS.
     pub(crate) fn send_now_on(&mut self, transport: &mut Transport) -> io::Result<()> {
+        if self.is_compressed() {
+            return Ok(());
+        }
         let Some(tls) = &mut transport.tls else { return self.send_now(&transport.stream) };
         if !self.is_empty() && self.encoder.splices.is_empty() && self.len() <= CHUNK_BYTES {
             tls.encrypt(&self.encoder.buf[self.sent..])?;
@@ -239,6 +247,9 @@ impl Output {
 
     /// As [`Output::send_piece`] on a connection that may have TLS. With TLS, file bytes are read and encrypted chunk by chunk.
     pub(crate) async fn send_piece_on(&mut self, transport: &mut Transport, replicas: &Replicas) -> io::Result<()> {
+        if self.is_compressed() {
+            return Box::pin(self.send_compressed_piece(transport, replicas)).await;
+        }
         let Transport { stream, tls } = transport;
         let Some(tls) = tls else { return self.send_plaintext_piece(stream, replicas).await };
         let next = self.encoder.splices.get(self.sent_splices);

@@ -31,6 +31,7 @@ use super::share_groups::to_wire;
 use crate::api::context::Context;
 use crate::coordinator::queues::fetch::{self, Limits, Part};
 use crate::coordinator::queues::sessions::{CLOSING_EPOCH, OPENING_EPOCH, PARTITIONS_MAX, Session, SessionId, TopicPartition};
+use crate::observability::metrics::racks::Flow;
 use crate::runtime::refusal::Refusal;
 
 /// How long a client that finds no free session waits for its error, because it retries at once.
@@ -196,6 +197,8 @@ fn respond(context: &Context<'_>, fetched: Fetched, acknowledged: &Acknowledged)
         }
     }
     context.node.metrics.fetch_bytes.add(bytes as u64);
+    let rack = context.node.client_racks.rack_of(context.facts.peer.ip()).map(|rack| &**rack);
+    context.node.metrics.rack_bytes.of(Flow::Fetch, context.node.proximity_of(rack)).add(bytes as u64);
     let delay = context.caller.lock_meters().charge(context.node, QuotaKind::Fetch, bytes);
     ShareFetchResponse { throttle_time_ms: i32::try_from(delay.as_millis()).unwrap_or(i32::MAX), ..response }
 }

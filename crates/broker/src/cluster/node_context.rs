@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
+use milena_config::broker::REPLICATION_COMPRESSION;
+use milena_config::racks::ClientRacks;
 use milena_engine::metadata::Image;
 use milena_engine::types::{BrokerId, Monotonic, Now, Timestamp};
 use milena_os::Os;
 
 use super::Cluster;
 use crate::observability::metrics::Metrics;
+use crate::observability::metrics::racks::Proximity;
 use crate::runtime::admission::Admission;
 use crate::runtime::letter_case;
 use crate::runtime::options::Options;
@@ -34,12 +37,17 @@ pub struct NodeContext {
     pub(crate) ignores_letter_case: bool,
     /// For the requests between replicas (`replica/peers`).
     pub(crate) idle_peers: Arc<IdlePeers>,
+    pub(crate) client_racks: ClientRacks,
+    compresses_replication: bool,
 }
 
 impl NodeContext {
     pub(crate) fn new(config: Arc<BrokerConfig>, os: Os, cluster: Cluster, admission: Admission) -> Self {
         Self {
             ignores_letter_case: letter_case::is_ignored(&os.disk, &config),
+            // Loading the configuration has refused an invalid value.
+            client_racks: ClientRacks::of(&config.settings).unwrap_or_default(),
+            compresses_replication: config.settings.get(REPLICATION_COMPRESSION) == "zstd",
             options: Options::new(Arc::clone(&config)),
             config,
             os,
@@ -49,6 +57,19 @@ impl NodeContext {
             stopping: Stopping::default(),
             cluster,
         }
+    }
+
+    pub(crate) fn proximity_of(&self, rack: Option<&str>) -> Proximity {
+        Proximity::between(self.config.rack.as_deref(), rack)
+    }
+
+    pub(crate) fn proximity_of_broker(&self, broker: BrokerId) -> Proximity {
+        self.proximity_of(self.image().broker(broker).and_then(|known| known.rack.as_deref()))
+    }
+
+    /// Whether this node wants its replication with `broker` to be compressed.
+    pub(crate) fn compresses_replication_with(&self, broker: BrokerId) -> bool {
+        self.compresses_replication && self.proximity_of_broker(broker) != Proximity::SameRack
     }
 
     pub(crate) fn id(&self) -> BrokerId {

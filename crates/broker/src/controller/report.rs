@@ -45,6 +45,7 @@ impl Controller {
         let (origin, mut report) = (&self.quorum.origin, NodeReport::default());
         report.incarnation = Some(self.quorum.incarnation().to_string());
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
+        report.rack.clone_from(&self.quorum.config.rack);
         report.certificates = origin.dialer.security().certificate_lifetimes();
         report.revocation_lists = origin.dialer.security().due_revocation_lists();
         report

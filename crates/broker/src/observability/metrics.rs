@@ -12,6 +12,7 @@
 //!
 //! Reading order: this file, `metrics/versions`, `metrics/series`.
 
+pub(crate) mod racks;
 pub mod series;
 pub mod versions;
 
@@ -25,6 +26,7 @@ use milena_http::prometheus::{write_family, write_sample};
 use milena_protocol::api::ApiKey;
 use milena_protocol::errors::ErrorCode;
 
+use self::racks::ByRack;
 use self::series::{
     ByClient, ByDirectory, ByFinding, ByGroup, ByGroupAndTopic, ByGroupKind, ByGroupPartition, ByGroupState, ByLink, ByPartition, ByStore,
     ByTopic, ByTransaction, ByUser, Counts, Numbers, Series,
@@ -184,6 +186,11 @@ metrics! {
     replication_fetched_bytes: Counter = "milena_replication_fetched_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec";
     /// Bytes of record batches that this broker sent to followers.
     replication_sent_bytes: Counter = "milena_replication_sent_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec";
+    /// Bytes of produce requests, of fetch responses and of responses to followers, as they are on the wire without TLS. `traffic` is
+    /// `produce`, `fetch` or `replication`, and `peer` says whether the other end is in the `same` rack, in an `other` one or in an `unknown` one.
+    rack_bytes: ByRack = "milena_rack_bytes_total";
+    /// Bytes that `milena.replication.compression` has saved in responses to followers.
+    replication_saved_bytes: Counter = "milena_replication_saved_bytes_total";
     /// Times that a follower on this broker truncated its log to match the leader's.
     replica_truncations: Counter = "milena_replication_truncations_total";
     /// Times that this broker, as leader, removed lagging followers from an ISR.

@@ -36,6 +36,7 @@ use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::pipeline::{FetchMode, held_in, is_interruptible};
+use crate::runtime::compression::{self, Decompressor};
 use crate::runtime::peer::{Peer, PeerError, Pipelined};
 use crate::runtime::waiters::{Registration, Signal};
 
@@ -289,9 +290,12 @@ impl Fetcher {
             None => {
                 // A firewall that drops packets never refuses the connection.
                 silence.set_unreachable(!patience.is_raised());
-                let peer = Peer::new(replicas.node.cluster.security.to_brokers(), address, "replica-fetcher");
+                let is_compressed = replicas.node.compresses_replication_with(self.leader);
+                let decompressor = is_compressed.then(|| Decompressor::new(&replicas.node.admission)).flatten().map(Box::new);
+                let client_id = if decompressor.is_some() { compression::CLIENT_ID } else { "replica-fetcher" };
+                let peer = Peer::new(replicas.node.cluster.security.to_brokers(), address, client_id);
                 let timeout = if patience.is_raised() { timeout } else { self.config.socket_timeout };
-                let connection = Box::pin(Pipelined::open(peer, timeout)).await?;
+                let connection = Box::pin(Pipelined::open(peer, timeout, decompressor)).await?;
                 silence.set_unreachable(false);
                 Ok(connection)
             }

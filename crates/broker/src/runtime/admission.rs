@@ -21,6 +21,8 @@ use super::waiters::Signal;
 const RESERVE_DIVISOR: usize = 4;
 /// The requests that have wholly arrived have this fraction in addition.
 const ARRIVED_DIVISOR: usize = 8;
+/// The compression of replication may enter this fraction of the budget.
+const STREAMS_DIVISOR: usize = 4;
 
 /// The queue that a request waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(crate) enum Class {
 pub struct Admission {
     total: usize,
     entered: AtomicUsize,
+    /// The part of `entered` that compressed streams hold.
+    streams: AtomicUsize,
     produce: Lane,
     other: Lane,
     arrived: Lane,
@@ -80,7 +84,15 @@ impl Admission {
     pub fn new(bytes: usize) -> Self {
         let other = Lane::new(bytes / RESERVE_DIVISOR);
         let arrived = Lane::new(bytes / ARRIVED_DIVISOR);
-        Self { total: bytes, entered: AtomicUsize::new(0), produce: Lane::new(bytes), other, arrived, freed: Notify::new() }
+        Self {
+            total: bytes,
+            entered: AtomicUsize::new(0),
+            streams: AtomicUsize::new(0),
+            produce: Lane::new(bytes),
+            other,
+            arrived,
+            freed: Notify::new(),
+        }
     }
 
     /// Bytes that requests in flight hold.
@@ -116,6 +128,13 @@ impl Admission {
         let mut charge = Charge { admission: Arc::clone(self), bytes: 0 };
         charge.enter_more(bytes);
         charge
+    }
+
+    /// Enters the memory of a compressed stream. `None` if the streams would exceed their share.
+    pub(crate) fn charge_stream(self: &Arc<Self>, bytes: usize) -> Option<StreamCharge> {
+        let add = |held: usize| Some(held + bytes).filter(|sum| *sum <= self.total / STREAMS_DIVISOR);
+        self.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(StreamCharge(self.enter(bytes)))
     }
 
     /// Asks for the memory of a whole request.
@@ -177,6 +196,16 @@ impl Drop for Charge {
         if admission.produce.has_waiters() {
             admission.advance(Class::Produce, &mut admission.produce.lock());
         }
+    }
+}
+
+/// The entered bytes of a compressed stream.
+#[derive(Debug)]
+pub(crate) struct StreamCharge(Charge);
+
+impl Drop for StreamCharge {
+    fn drop(&mut self) {
+        self.0.admission.streams.fetch_sub(self.0.bytes, Ordering::Relaxed);
     }
 }
 

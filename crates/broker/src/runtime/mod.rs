@@ -3,6 +3,7 @@
 pub mod admission;
 pub(crate) mod background;
 pub(crate) mod caught;
+pub(crate) mod compression;
 pub(crate) mod dirty_flag;
 pub mod image;
 pub(crate) mod interval;

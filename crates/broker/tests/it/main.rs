@@ -41,6 +41,7 @@ mod public_paths;
 mod quorum;
 mod quorum_addresses;
 mod quotas;
+mod racks;
 mod repair;
 mod replication;
 mod request_limits;

@@ -159,6 +159,9 @@ async fn prepare(admin: &Admin, goal: Goal) -> anyhow::Result<(Snapshot, Vec<Mov
         );
     }
     let snapshot = Snapshot::take(admin).await?.with_restrictions(admin).await?;
+    // Without racks, the option has no effect.
+    let has_racks = snapshot.brokers.values().any(|broker| broker.rack.is_some());
+    let snapshot = if has_racks { snapshot.with_leader_racks(&milena_admin::health::collect(admin).await)? } else { snapshot };
     let moves = snapshot.plan(goal)?;
     let offline: Vec<_> = moves.iter().map(moves::partition_of).filter(|name| snapshot.partitions[name].leader.is_none()).collect();
     ensure!(offline.is_empty(), "cannot move {} without a leader: start a broker that has the data", summary(offline.iter().collect()));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
-use milena_admin::health::collect;
+use milena_admin::health::{ClusterView, collect};
 use milena_client::admin::{Admin, ConfigResource, LogDir};
 use milena_client::{Error, ErrorCode, ErrorKind, TopicPartition};
 use milena_config::broker::BALANCER_PINNED_TOPICS;
@@ -24,6 +24,8 @@ pub(super) struct Snapshot {
     pub(super) partitions: Partitions,
     /// `milena.balancer.pinned.topics`.
     pinned: Vec<String>,
+    /// `milena.leader.racks`, for the topics that have it.
+    leader_racks: BTreeMap<String, Vec<String>>,
     pub(super) in_maintenance: BTreeSet<i32>,
 }
 
@@ -70,7 +72,15 @@ impl Snapshot {
             .into_iter()
             .map(|node| (node.id, Broker { rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) }));
         let (brokers, partitions) = (brokers.collect(), partitions(admin).await?);
-        Ok(Self { brokers, partitions, pinned: Vec::new(), in_maintenance: BTreeSet::new() })
+        Ok(Self { brokers, partitions, pinned: Vec::new(), leader_racks: BTreeMap::new(), in_maintenance: BTreeSet::new() })
+    }
+
+    /// Takes the topics' `milena.leader.racks` from `view`, which unlike their options needs no permission on the topics.
+    pub(super) fn with_leader_racks(mut self, view: &ClusterView) -> anyhow::Result<Self> {
+        let topics = view.topics.as_ref().context("cannot read the topics' milena.leader.racks; run `milena cluster status`")?;
+        let listed = topics.iter().filter(|topic| !topic.leader_racks.is_empty());
+        self.leader_racks = listed.map(|topic| (topic.name.clone(), topic.leader_racks.clone())).collect();
+        Ok(self)
     }
 
     /// Reads the pinned topics and the brokers in maintenance, which a plan must respect.
@@ -106,6 +116,7 @@ impl Snapshot {
             let mut input = plan::Partition::new(name.topic().into(), name.partition(), partition.replicas.clone());
             (input.internal, input.load) = (partition.internal, plan::Load::new(self.size(name), 0, 0));
             input.is_fixed = matches!(goal, plan::Goal::Balance { .. }) && plan::is_pinned(&self.pinned, name.topic());
+            input.leader_racks = self.leader_racks.get(name.topic()).cloned().unwrap_or_default();
             input
         });
         plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal)
@@ -118,7 +129,8 @@ impl Snapshot {
         let short = self.brokers.iter().filter(|(_, broker)| is_short(broker)).map(|(id, _)| format!("the free space of broker {id}"));
         let paused = self.in_maintenance.iter().map(|id| format!("the maintenance of broker {id}"));
         let down = self.brokers.iter().filter(|(_, broker)| broker.storage.is_none()).map(|(id, _)| format!("broker {id} is down"));
-        down.chain(short).chain(paused).chain(self.pinned.iter().map(|pattern| format!("the pin on {pattern}"))).collect()
+        let led = self.leader_racks.keys().map(|topic| format!("the milena.leader.racks of {topic}"));
+        down.chain(short).chain(paused).chain(led).chain(self.pinned.iter().map(|pattern| format!("the pin on {pattern}"))).collect()
     }
 
     /// The size of the partition's largest replica, in bytes.

@@ -79,7 +79,8 @@ async fn print(admin: &Admin, view: &ClusterView, health: &Health, registries: &
     if !moving.is_empty() {
         println!("Being reassigned: {}", summary(moving.iter().collect()));
     } else if health.status == Status::Healthy {
-        match Snapshot::take(admin).await.and_then(|snapshot| Ok(snapshot.plan(Goal::Balance { replication_factor: None })?)) {
+        let snapshot = Snapshot::take(admin).await.and_then(|snapshot| snapshot.with_leader_racks(view));
+        match snapshot.and_then(|snapshot| Ok(snapshot.plan(Goal::Balance { replication_factor: None })?)) {
             Ok(moves) if moves.is_empty() => {}
             Ok(moves) => println!("`milena cluster rebalance` would change {}.", count(moves.len(), "partition")),
             Err(error) => eprintln!("milena: warning: the balance was not checked: {error:#}"),

@@ -74,6 +74,13 @@ options! { MILENA_ROWS:
     /// How long a frozen leader or a slow follower may hold up `acks=all` before the cluster routes around it. 0 leaves that to
     /// `broker.session.timeout.ms` and `replica.lag.time.max.ms`. Values below 1000 count as 1000.
     PEER_STALL_TIMEOUT_MS: int "milena.peer.stall.timeout.ms" = "2000", AtLeast(0), Medium, ReadOnly, Works, own;
+    /// The racks of clients that name none, as `RANGE=RACK` entries such as `10.0.0.0/20=a,10.0.16.0/20=b`. A range is an IPv4 or IPv6
+    /// address with a prefix length, and the longest match wins. A consumer's own `client.rack` wins over it. With the rack-aware
+    /// `replica.selector.class`, such consumers read from a replica in their rack.
+    CLIENT_RACKS: list "milena.client.racks" = "", Any, Medium, ReadOnly, Works, own;
+    /// With `zstd`, replication is compressed between two brokers that both have this value, unless they have the same `broker.rack`. Logs
+    /// keep the producers' bytes.
+    REPLICATION_COMPRESSION: string "milena.replication.compression" = "none", OneOf(&["none", "zstd"]), Medium, ReadOnly, Works, own;
     /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit.
     /// If not set, the default is lowered to an eighth of the cgroup memory limit, but not below 16 MiB. The value in effect, clamped to between
     /// 128 MiB and 1 GiB, also limits a single request to one array element (such as a topic or partition) per KiB.

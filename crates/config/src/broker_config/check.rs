@@ -14,6 +14,7 @@ pub(super) fn relations(settings: &Settings, faults: &mut Vec<Fault>) {
     directories(settings, faults);
     network::connections(settings, faults);
     network::connections_per_ip(settings, faults);
+    faults.extend(crate::racks::ClientRacks::of(settings).err());
     faults.extend(crate::tiering::StoreConfig::of(settings).err());
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Placement {
     pub replicas: Vec<usize>,
     pub load: Load,
     pub is_fixed: bool,
+    /// The racks whose replicas should lead. Empty: any.
+    pub leader_racks: Vec<usize>,
     /// Of the first change.
     pub reason: Option<Reason>,
 }
@@ -68,11 +70,13 @@ impl Layout {
         let first_in_rack = |broker: &Broker| brokers.iter().position(|other| other.rack == broker.rack).expect("it is in the list");
         let position = |id: &i32| brokers.binary_search_by_key(id, |broker| broker.id).expect("every replica's broker is listed");
         let (mut topics, mut placements) = (BTreeMap::new(), Vec::with_capacity(partitions.len()));
-        for Partition { topic, replicas, load, is_fixed, .. } in partitions {
+        for Partition { topic, replicas, load, is_fixed, leader_racks, .. } in partitions {
             let next = topics.len();
             let (topic, replicas): (usize, Vec<usize>) = (*topics.entry(topic).or_insert(next), replicas.iter().map(position).collect());
             let is_fixed = *is_fixed || replicas.is_empty();
-            placements.push(Placement { topic, before: replicas.clone(), replicas, load: *load, is_fixed, reason: None });
+            let leader_racks =
+                leader_racks.iter().filter_map(|rack| brokers.iter().position(|it| it.rack.as_ref() == Some(rack))).collect();
+            placements.push(Placement { topic, before: replicas.clone(), replicas, load: *load, is_fixed, leader_racks, reason: None });
         }
         let is_target: Vec<bool> = brokers.iter().zip(leaving).map(|(it, leaves)| it.state == BrokerState::Active && !leaves).collect();
         let mut layout = Self {
@@ -131,8 +135,23 @@ impl Layout {
         self.keeps_racks(partition, source, destination) && self.accepts(destination, partition)
     }
 
+    /// Whether a transfer keeps the spread over racks, and a replica in the partition's leader racks unless a disk is nearly full.
     pub(super) fn keeps_racks(&self, partition: usize, source: usize, destination: usize) -> bool {
-        self.racks[destination] == self.racks[source] || self.in_rack(partition, destination) < self.in_rack(partition, source)
+        let is_listed = |broker: &usize| self.is_in_leader_rack(partition, *broker);
+        let mut others = self.placements[partition].replicas.iter().filter(|broker| **broker != source);
+        let keeps_leader = !is_listed(&source) || is_listed(&destination) || others.any(is_listed) || self.disks[source].excess > 0;
+        let is_same_rack = self.racks[destination] == self.racks[source];
+        keeps_leader && (is_same_rack || self.in_rack(partition, destination) < self.in_rack(partition, source))
+    }
+
+    /// Whether the replica on `broker` is in the partition's leader racks, or no replica that may lead is.
+    pub(super) fn may_lead(&self, partition: usize, broker: usize) -> bool {
+        let is_preferred = |broker: &usize| self.is_target[*broker] && self.is_in_leader_rack(partition, *broker);
+        self.is_in_leader_rack(partition, broker) || !self.placements[partition].replicas.iter().any(is_preferred)
+    }
+
+    fn is_in_leader_rack(&self, partition: usize, broker: usize) -> bool {
+        self.placements[partition].leader_racks.contains(&self.racks[broker])
     }
 
     /// The number of the partition's replicas in the rack of `broker`.

@@ -12,6 +12,7 @@ type Handovers = Vec<BTreeMap<usize, BTreeSet<usize>>>;
 /// Balances the preferred leaders of the partitions that `may_change` selects.
 pub(super) fn balance(layout: &mut Layout, precision: Precision, may_change: impl Fn(&Placement) -> bool) {
     let is_open: Vec<bool> = layout.placements.iter().map(|placement| !placement.is_fixed && may_change(placement)).collect();
+    (0..is_open.len()).filter(|partition| is_open[*partition]).for_each(|partition| lead_from_listed_rack(layout, partition));
     level(layout, Measure::LeaderTraffic, &[], |_, partition, _| is_open[partition]);
     if precision.is_met(layout, Measure::Leaders) {
         return;
@@ -22,7 +23,8 @@ pub(super) fn balance(layout: &mut Layout, precision: Precision, may_change: imp
     for pass in counts.passes(&layout.targets) {
         for &partition in &open {
             let Placement { topic, replicas, .. } = &layout.placements[partition];
-            let is_allowed = |follower: usize| layout.is_target[follower] && traffic.allows(layout, partition, replicas[0], follower);
+            let is_allowed =
+                |follower: usize| can_take_over(layout, partition, follower) && traffic.allows(layout, partition, replicas[0], follower);
             if let Some(leader) = counts.destination(pass, (*topic, replicas[0]), replicas[1..].iter().copied(), is_allowed) {
                 prefer(layout, &mut counts, partition, leader);
             }
@@ -32,6 +34,20 @@ pub(super) fn balance(layout: &mut Layout, precision: Precision, may_change: imp
     let is_quiet = traffic.is_negligible(layout);
     let idle = open.into_iter().filter(|partition| is_quiet || layout.placements[*partition].weight(Measure::LeaderTraffic) == 0).collect();
     pass_along_chains(layout, &mut counts, idle);
+}
+
+fn can_take_over(layout: &Layout, partition: usize, broker: usize) -> bool {
+    layout.is_target[broker] && layout.may_lead(partition, broker)
+}
+
+fn lead_from_listed_rack(layout: &mut Layout, partition: usize) {
+    let replicas = &layout.placements[partition].replicas;
+    if layout.may_lead(partition, replicas[0]) {
+        return;
+    }
+    let candidates = replicas.iter().copied().filter(|broker| can_take_over(layout, partition, *broker));
+    let leader = candidates.min_by_key(|broker| layout.total(*broker, Measure::Leaders)).expect("otherwise every replica may lead");
+    layout.prefer(partition, leader);
 }
 
 /// An overloaded broker may share no partition with an underloaded one. Leadership then passes along a chain of brokers.
@@ -60,7 +76,7 @@ fn prefer(layout: &mut Layout, counts: &mut Counts, partition: usize, leader: us
 
 fn offer(handovers: &mut Handovers, layout: &Layout, partition: usize) {
     let replicas = &layout.placements[partition].replicas;
-    for follower in replicas[1..].iter().filter(|broker| layout.is_target[**broker]) {
+    for follower in replicas[1..].iter().filter(|broker| can_take_over(layout, partition, **broker)) {
         handovers[replicas[0]].entry(*follower).or_default().insert(partition);
     }
 }

@@ -123,7 +123,9 @@ impl Leveller<'_> {
         let ideal = if missing > 1 && mean > to { ideal.min((mean - to).div_ceil(missing)) } else { ideal };
         let is_allowed = |(_, partition): &&(u128, usize)| {
             let is_possible = match measure {
-                Measure::LeaderTraffic => layout.placements[*partition].replicas.contains(&destination),
+                Measure::LeaderTraffic => {
+                    layout.placements[*partition].replicas.contains(&destination) && layout.may_lead(*partition, destination)
+                }
                 _ => layout.may_transfer(*partition, source, destination),
             };
             is_possible && self.guards.iter().all(|guard| guard.allows(layout, *partition, source, destination))

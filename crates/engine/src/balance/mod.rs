@@ -1,7 +1,7 @@
 //! Plans replica moves, for `milena cluster rebalance` and for the controller's balancer. The same cluster gives the same plan.
 //!
 //! A plan pursues these aims, and a later one never pushes an earlier one out of its tolerance: the replication factor, racks, free
-//! disk space, bytes, write traffic, replica counts, leader traffic, leader counts. Every change strictly improves the first aim that
+//! disk space, bytes, write traffic, replica counts, the racks of leaders, leader traffic, leader counts. Every change strictly improves the first aim that
 //! it affects. So under a constant load, repeated planning ends with an empty plan.
 //!
 //! Invariants of a plan:
@@ -74,6 +74,8 @@ pub struct Partition {
     pub load: Load,
     /// It counts as load, and stays where it is.
     pub is_fixed: bool,
+    /// The racks whose replicas should lead. Empty: any.
+    pub leader_racks: Vec<String>,
 }
 
 /// The size of one replica in bytes, and the bytes per second that clients write to the partition and read from it.
@@ -154,7 +156,7 @@ impl Disk {
 impl Partition {
     /// An empty partition that may move.
     pub fn new(topic: Arc<str>, index: i32, replicas: Vec<i32>) -> Self {
-        Self { topic, index, internal: false, replicas, load: Load::default(), is_fixed: false }
+        Self { topic, index, internal: false, replicas, load: Load::default(), is_fixed: false, leader_racks: Vec::new() }
     }
 
     fn name(&self) -> String {

@@ -312,6 +312,37 @@ fn repeated_planning_ends_and_respects_disks_racks_and_fixed_partitions() {
     }
 }
 
+#[test]
+fn leaders_end_in_their_racks_and_stay_there_at_no_cost_to_the_spread() {
+    for seed in 0..300 {
+        let mut random = Random::new(seed);
+        let brokers = brokers(["abc", "aabbcc", "aaabbc", "abab"][below(&mut random, 4)]);
+        let factor = 1 + below(&mut random, 3);
+        let mut partitions = random_partitions(&mut random, &brokers, factor);
+        add_random_load(&mut random, &mut partitions);
+        for partition in &mut partitions {
+            partition.leader_racks = milena_config::racks::leader_racks(["", "a", "a", "b,c", "absent"][below(&mut random, 5)]);
+        }
+        let is_listed =
+            |partition: &Partition, id: &i32| partition.leader_racks.iter().any(|it| brokers[*id as usize - 1].rack.as_ref() == Some(it));
+        let has_listed = |partition: &Partition| partition.replicas.iter().any(|id| is_listed(partition, id));
+        let goal = [Goal::Maintain, BALANCE][below(&mut random, 2)];
+        for round in 0.. {
+            let moves = plan(&brokers, &partitions, goal).unwrap();
+            let after = applied(&partitions, &moves);
+            for (old, new) in partitions.iter().zip(&after) {
+                assert!(!has_listed(old) || is_listed(new, &new.replicas[0]), "seed {seed}: {old:?} to {new:?}");
+                assert!(racks_of(&brokers, &new.replicas) >= racks_of(&brokers, &old.replicas), "seed {seed}");
+            }
+            if moves.is_empty() {
+                break;
+            }
+            assert!(round < 20, "seed {seed}");
+            partitions = after;
+        }
+    }
+}
+
 /// `count` partitions with three replicas each, in three racks, on all brokers but the last `empty`.
 fn grown_cluster(brokers: usize, empty: usize, count: usize) -> (Vec<Broker>, Vec<Partition>) {
     let (all, mut random) = (self::brokers(&"abc".repeat(brokers)[..brokers]), Random::new(7));

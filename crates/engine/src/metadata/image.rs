@@ -240,6 +240,12 @@ impl Image {
         self.configs(&ConfigResource::topic(topic))
     }
 
+    /// The topic's `milena.leader.racks`.
+    pub fn leader_racks(&self, topic: &str) -> Vec<String> {
+        let value = self.topic_configs(topic).and_then(|options| options.get(milena_config::topic::LEADER_RACKS.row.name));
+        value.map(|value| milena_config::racks::leader_racks(value)).unwrap_or_default()
+    }
+
     /// Every resource with settings of its own.
     pub fn all_configs(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<String, String>>)> {
         self.configs.iter()

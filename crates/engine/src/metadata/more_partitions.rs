@@ -113,7 +113,8 @@ impl Metadata {
         }
         let placed = match &ask.assignments {
             None => {
-                let wanted = Wanted { count: added, factor: i16::try_from(factor).unwrap_or(i16::MAX), start };
+                let leader_racks = &image.leader_racks(&topic.name);
+                let wanted = Wanted { count: added, factor: i16::try_from(factor).unwrap_or(i16::MAX), start, leader_racks };
                 place(image, wanted, |broker| self.is_cordoned(broker))?
             }
             Some(assigned) => {

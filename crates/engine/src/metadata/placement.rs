@@ -4,6 +4,8 @@
 //! one broker do not all fail over to the same next one. A rack is used twice only when every rack has been used. Fenced brokers
 //! come last and never lead; those with all log directories cordoned take nothing (KIP-1066). Where the round begins is handed in: with it at random many small topics spread as well as one
 //! large one.
+//!
+//! With `milena.leader.racks`, the leaders go round the live brokers of those racks, if there are any.
 
 use crate::metadata::Image;
 use crate::types::BrokerId;
@@ -24,16 +26,21 @@ struct Candidate<'a> {
 
 /// What a new partition needs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct Wanted<'a> {
     pub count: i32,
     pub factor: i16,
     /// Where the round begins: any number, best a random one.
     pub start: u64,
+    pub leader_racks: &'a [String],
 }
 
 /// The replicas of new partitions, the preferred leader first. `is_cordoned`: whether a broker takes none.
-pub(super) fn place(image: &Image, wanted: Wanted, is_cordoned: impl Fn(BrokerId) -> bool) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-    let Wanted { count, factor, start } = wanted;
+pub(super) fn place(
+    image: &Image,
+    wanted: Wanted<'_>,
+    is_cordoned: impl Fn(BrokerId) -> bool,
+) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
+    let Wanted { count, factor, start, leader_racks } = wanted;
     let (live, fenced) = (candidates(image, true, &is_cordoned), candidates(image, false, &is_cordoned));
     if live.is_empty() {
         return Err(PlacementError::NoneUsable);
@@ -44,10 +51,15 @@ pub(super) fn place(image: &Image, wanted: Wanted, is_cordoned: impl Fn(BrokerId
         return Err(PlacementError::TooFewBrokers { asked: factor, brokers });
     }
     // The start also selects the followers' shift, so the small topics of one leader do not all fail over to the same broker.
-    let turns = live.len() * (live.len() - 1).max(1);
+    let is_listed = |place: &usize| leader_racks.iter().any(|rack| live[*place].rack == Some(rack));
+    let mut leaders: Vec<usize> = (0..live.len()).filter(is_listed).collect();
+    if leaders.is_empty() {
+        leaders.extend(0..live.len());
+    }
+    let turns = leaders.len() * (live.len() - 1).max(1);
     let start = usize::try_from(start % turns as u64).unwrap_or(0);
     let count = usize::try_from(count).unwrap_or(0);
-    Ok((0..count).map(|partition| replicas(&live, &fenced, wanted, start + partition)).collect())
+    Ok((0..count).map(|partition| replicas(&live, &fenced, &leaders, wanted, start + partition)).collect())
 }
 
 /// Brokers in an order that goes round the racks.
@@ -62,11 +74,11 @@ fn candidates(image: &Image, live: bool, is_cordoned: impl Fn(BrokerId) -> bool)
     found.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
-/// The leader is number `turn` of the live, going round; then the live that follow at the round's distance, then the fenced.
-fn replicas(live: &[Candidate<'_>], fenced: &[Candidate<'_>], wanted: usize, turn: usize) -> Vec<BrokerId> {
-    let leader = turn % live.len();
+/// The leader is number `turn` of `leaders`, which are places in `live`, going round; then the live that follow at the round's distance, then the fenced.
+fn replicas(live: &[Candidate<'_>], fenced: &[Candidate<'_>], leaders: &[usize], wanted: usize, turn: usize) -> Vec<BrokerId> {
+    let leader = leaders[turn % leaders.len()];
     let others = live.len() - 1;
-    let shift = if others == 0 { 0 } else { (turn / live.len()) % others };
+    let shift = if others == 0 { 0 } else { (turn / leaders.len()) % others };
     let mut order = vec![&live[leader]];
     order.extend((0..others).map(|step| &live[(leader + 1 + (shift + step) % others) % live.len()]));
     order.extend(fenced);
@@ -98,14 +110,14 @@ mod tests {
     }
 
     fn placed(metadata: &crate::metadata::Metadata, count: i32, factor: i16, start: u64) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-        place(metadata.image(), Wanted { count, factor, start }, |_| false)
+        place(metadata.image(), Wanted { count, factor, start, leader_racks: &[] }, |_| false)
     }
 
     #[test]
     fn cordoned_brokers_take_nothing() {
         let metadata = with_brokers(&[1, 2, 3]);
         let around = |cordoned: &[i32], factor| {
-            place(metadata.image(), Wanted { count: 2, factor, start: 0 }, |id| cordoned.contains(&id.get()))
+            place(metadata.image(), Wanted { count: 2, factor, start: 0, leader_racks: &[] }, |id| cordoned.contains(&id.get()))
                 .map(|found| found.iter().map(|replicas| ids(replicas)).collect::<Vec<_>>())
         };
         assert_eq!(around(&[2], 2), Ok(vec![vec![1, 3], vec![3, 1]]));
@@ -120,6 +132,25 @@ mod tests {
         let found: Vec<_> = found.iter().map(|replicas| ids(replicas)).collect();
         assert_eq!(found, [[1, 2], [2, 3], [3, 1], [1, 3], [2, 1], [3, 2]]);
         assert_eq!(ids(&placed(&metadata, 1, 1, 4).expect("three brokers")[0]), [2], "the start is handed in");
+    }
+
+    #[test]
+    fn leaders_come_from_the_listed_racks_and_the_replicas_still_spread() {
+        let mut metadata = with_brokers(&[]);
+        for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")] {
+            step(&mut metadata, Request::RegisterBroker(RegisterBroker { rack: Some(rack.to_owned()), ..start(id, 1) }));
+        }
+        for (listed, leaders) in [("a", vec![1, 2]), ("c,absent,b", vec![3, 4, 5, 6]), ("absent", vec![1, 2, 3, 4, 5, 6])] {
+            let leader_racks = &milena_config::racks::leader_racks(listed);
+            let placed = place(metadata.image(), Wanted { count: 60, factor: 3, start: 7, leader_racks }, |_| false).unwrap();
+            for id in 1..=6 {
+                let led = placed.iter().filter(|replicas| replicas[0].get() == id).count();
+                assert_eq!(led, if leaders.contains(&id) { 60 / leaders.len() } else { 0 }, "{listed}: broker {id}");
+                let held = placed.iter().filter(|replicas| replicas.contains(&BrokerId(id))).count();
+                assert!((27..=33).contains(&held), "{listed}: broker {id} has {held} replicas");
+            }
+            assert!(placed.iter().all(|replicas| replicas.iter().map(|id| (id.get() - 1) / 2).collect::<BTreeSet<_>>().len() == 3));
+        }
     }
 
     #[test]

@@ -293,7 +293,9 @@ impl Metadata {
         if i64::from(count) > left {
             return Err(CreateTopicError::TooManyPartitions);
         }
-        Ok(place(image, Wanted { count, factor, start }, |broker| self.is_cordoned(broker))?)
+        let listed = ask.configs.iter().find(|setting| setting.name == milena_config::topic::LEADER_RACKS.row.name);
+        let leader_racks = &milena_config::racks::leader_racks(listed.and_then(|setting| setting.value.as_deref()).unwrap_or_default());
+        Ok(place(image, Wanted { count, factor, start, leader_racks }, |broker| self.is_cordoned(broker))?)
     }
 
     pub(super) fn delete_topics(&self, now: Timestamp, ask: &DeleteTopics) -> (Vec<Record>, Reply) {

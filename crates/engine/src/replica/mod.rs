@@ -15,6 +15,7 @@
 //! `pipeline`, `throttle`.
 
 pub mod compare;
+pub mod compression;
 pub mod fetch_session;
 pub mod follower;
 pub mod integrity;

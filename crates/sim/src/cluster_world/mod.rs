@@ -54,7 +54,7 @@ pub const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// Runs the world of `seed`.
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
-    let plan = Plan::new(&mut random);
+    let plan = Plan::new(&mut random, seed % 2 == 1);
     simulate(random.next_u64(), async { LocalSet::new().run_until(Box::pin(run_plan(&plan, random))).await })
 }
 

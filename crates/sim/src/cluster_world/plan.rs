@@ -42,6 +42,8 @@ pub(super) struct Plan {
     pub(super) has_dynamic_quorum: bool,
     /// A short time makes the balancer replace brokers that are about to return.
     lost_after_ms: u64,
+    /// The nodes are in three racks, and compress the replication between those.
+    has_racks: bool,
 }
 
 /// The durability setting, and which faults stay within its promise.
@@ -56,7 +58,7 @@ pub(super) enum Mode {
 }
 
 impl Plan {
-    pub(super) fn new(random: &mut Random) -> Self {
+    pub(super) fn new(random: &mut Random, has_racks: bool) -> Self {
         let (combined, controllers, brokers) = match random.below(10) {
             0..4 => (3, 0, 0),
             4..7 => (3, 0, 1),
@@ -90,6 +92,7 @@ impl Plan {
             has_two_directories: pick(&[0, 0, 1]) == 1,
             has_dynamic_quorum: pick(&[0, 0, 0, 1]) == 1 && combined + controllers == 3,
             lost_after_ms: pick(&[300, 3000]),
+            has_racks,
         }
     }
 
@@ -147,6 +150,11 @@ impl Plan {
             ("log.segment.delete.delay.ms", "1000"),
         ];
         let nodes = TestCluster::builder().combined(self.combined).controllers(self.controllers).brokers(self.brokers);
-        nodes.options(&options).disk_latency(self.disk_latency.clone())
+        let nodes = nodes.options(&options).disk_latency(self.disk_latency.clone());
+        let racked = if self.has_racks { self.combined + self.controllers + self.brokers } else { 0 };
+        let in_rack = |nodes: ClusterBuilder, (id, rack)| {
+            nodes.node_options(id, &[("broker.rack", rack), ("milena.replication.compression", "zstd")])
+        };
+        (1..).zip(["a", "b", "c"].into_iter().cycle()).take(racked).fold(nodes, in_rack)
     }
 }

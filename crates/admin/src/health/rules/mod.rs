@@ -7,6 +7,7 @@ pub(super) mod links;
 mod options;
 mod partitions;
 pub(super) mod quorum;
+mod racks;
 pub(super) mod resources;
 mod retention;
 
@@ -42,6 +43,7 @@ pub fn assess(view: &ClusterView) -> Health {
     findings.extend(options::unknown(view));
     findings.extend(retention::differing_defaults(view));
     findings.extend(partitions::findings(view, !links.is_empty()));
+    findings.extend(racks::findings(view));
     findings.extend(unknowns(view));
     findings.sort_by_key(|finding| finding.severity);
     let status = match findings.first().map(|finding| finding.severity) {

@@ -29,13 +29,14 @@ const DATA_OPTIONS: [&str; 11] = [
     "segment.ms",
 ];
 /// The starts of the names of the options that describe a cluster's own brokers and disks, or that Kafka has removed.
-const LOCAL_OPTIONS: [&str; 9] = [
+const LOCAL_OPTIONS: [&str; 10] = [
     "durability",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     "local.retention.",
     "message.downconversion.enable",
     "message.format.version",
+    "milena.leader.racks",
     "milena.retention.paused.until.ms",
     "min.insync.replicas",
     "remote.",

@@ -1,4 +1,4 @@
-//! The parts of a fetch that concern other brokers: follower progress, preferred read replicas and leader hints.
+//! The parts of a fetch that concern other brokers: follower progress and leader hints.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use milena_protocol::messages::fetch_request::FetchRequestView;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::messages::fetch_response::{FetchResponse, LeaderIdAndEpoch, NodeEndpoint};
 
-use super::{Item, PendingFetch};
+use super::PendingFetch;
 use crate::api::context::Facts;
 use crate::api::leader_hint::LeaderHint;
 use crate::cluster::NodeContext;
@@ -102,20 +102,6 @@ pub(super) fn report_compaction(partition: &Partition, want: Want, data: &mut Pa
     if data.error_code == 0 && want.fetch_offset < compacted_below {
         let end = compacted_below.min(partition.log_end()).get().to_be_bytes();
         data.unknown_tagged_fields.push(extensions::COMPACTED_TO.with(end.to_vec()));
-    }
-}
-
-/// Directs a consumer to the most advanced in-sync follower in its rack that has its offset (KIP-392).
-pub(super) fn prefer_rack(node: &NodeContext, rack: &str, items: &mut [Item]) {
-    if node.config.rack.as_deref() == Some(rack) {
-        return;
-    }
-    let image = node.image();
-    let is_near = |replica| image.is_live(replica) && image.broker(replica).is_some_and(|known| known.rack.as_deref() == Some(rack));
-    for item in items {
-        let followers = item.place.iter().flat_map(|partition| partition.followers());
-        let usable = followers.filter(|it| it.in_sync && is_near(it.replica) && (it.log_start..=it.end).contains(&item.want.fetch_offset));
-        item.preferred = usable.max_by_key(|follower| follower.end).map(|follower| follower.replica);
     }
 }
 

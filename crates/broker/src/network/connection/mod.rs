@@ -45,6 +45,7 @@ use crate::api::reply::{Output, ReplyHead};
 use crate::api::{self, fetch, offset_commit, produce};
 use crate::cluster::NodeContext;
 use crate::controller::is_quorum_request;
+use crate::observability::metrics::racks::Flow;
 use crate::replica::partition::turn::Turns;
 use crate::runtime::shutdown::Stopping;
 use crate::runtime::transport::Transport;
@@ -166,6 +167,7 @@ pub(crate) struct Connection {
     ring: VecDeque<Pending>,
     /// Of the follower that fetches on this connection.
     idle: Option<Box<fetch::IdlePartitions>>,
+    rack: fetch::InferredRack,
     turns: Turns,
     verifier: produce::Verifier,
     refusals: milena_engine::log::overtaking::Refusals<milena_protocol::ErrorCode>,
@@ -196,6 +198,7 @@ impl Connection {
         let turns = Turns::of_client(&broker.replicas);
         let alarm = Alarm::new(broker.node.os.clock.clone());
         Self {
+            rack: fetch::InferredRack::of(&broker.node, facts.peer.ip()),
             node: Arc::clone(&broker.node),
             broker,
             scope,
@@ -364,6 +367,7 @@ impl Connection {
                     return Ok(Stopped::AtVerification(plan));
                 }
                 let (number, peer, verified) = (self.produce_requests.unwrap_or(0), &self.facts.peer, self.verifier.take());
+                self.node.metrics.rack_bytes.of(Flow::Produce, self.rack.proximity()).add(frame.len() as u64);
                 let refusals = &mut self.refusals;
                 let request = produce::Request { reply, now, admin, number, frame, body, at: range.start, by, peer, verified, refusals };
                 let pending = produce::begin(&self.broker, &mut self.caller, request, &mut scratch.produce, &mut self.turns)
@@ -383,8 +387,8 @@ impl Connection {
                 break;
             } else if key == ApiKey::Fetch {
                 self.caller.begin_request(&self.broker, head.client_id);
-                let (peer, signal, idle) = (&self.facts.peer, &self.signal, &mut self.idle);
-                let request = fetch::Request { reply, body: &frame[body..], by, peer, signal, idle };
+                let client = fetch::Client { id: head.client_id, facts: &self.facts, inferred: &mut self.rack };
+                let request = fetch::Request { reply, body: &frame[body..], by, client, signal: &self.signal, idle: &mut self.idle };
                 let pending = fetch::begin(&self.broker, &mut self.caller, request, &mut scratch.fetch).map_err(|error| End::Decode {
                     key,
                     version,

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use milena_client::wire::{self, Header, Request};
 
 use super::{Address, Peer, PeerError, READ_STEP_BYTES, REUSED_FROM_BYTES};
+use crate::runtime::compression::{Decompressor, PIECE_CONTENT_MAX};
 use crate::runtime::transport::Transport;
 
 const SIZE_BYTES: usize = 4;
@@ -34,14 +35,16 @@ struct Incoming {
     /// The buffer of the last response, reused once the caller has dropped it.
     spare: Bytes,
     complete: VecDeque<Bytes>,
+    /// If the other node has been asked for compressed responses.
+    decompressor: Option<Box<Decompressor>>,
 }
 
 impl Pipelined {
-    /// Connects and logs in.
-    pub(crate) async fn open(mut peer: Peer, timeout: Duration) -> Result<Self, PeerError> {
+    /// Connects and logs in. Without a `decompressor`, a compressed response is an error.
+    pub(crate) async fn open(mut peer: Peer, timeout: Duration, decompressor: Option<Box<Decompressor>>) -> Result<Self, PeerError> {
         peer.open(timeout).await?;
         let stream = peer.stream.take().expect("`open` has connected");
-        Ok(Self { peer, stream, in_flight: VecDeque::new(), incoming: Incoming::default() })
+        Ok(Self { peer, stream, in_flight: VecDeque::new(), incoming: Incoming { decompressor, ..Incoming::default() } })
     }
 
     pub(crate) fn address(&self) -> &Address {
@@ -96,6 +99,9 @@ impl Pipelined {
                 self.peer.dialer.report(&self.peer.address, error);
             }
             read?;
+            if self.incoming.is_inside_compressed_response() {
+                tokio::task::yield_now().await;
+            }
         };
         let header = self.in_flight.pop_front().expect("the caller has sent a request");
         Ok((wire::decode_response::<R>(&frame, &header)?, frame))
@@ -110,7 +116,7 @@ impl Incoming {
                 self.buffer = std::mem::take(&mut self.spare).try_into_mut().unwrap_or_default();
             }
             // Asking for more than the frame gives a short read, which shows without another call that the socket is empty.
-            let end = match frame_end(&self.buffer[..self.filled])? {
+            let end = match self.frame_end(&self.buffer[..self.filled])? {
                 Some(end) => (end + SIZE_BYTES).min(self.filled + READ_STEP_BYTES),
                 None => self.buffer.len().clamp(*FIRST_READ_BYTES.start(), *FIRST_READ_BYTES.end()),
             };
@@ -121,7 +127,7 @@ impl Incoming {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
-            if frame_end(&self.buffer[..self.filled])?.is_some_and(|end| end <= self.filled) {
+            if self.frame_end(&self.buffer[..self.filled])?.is_some_and(|end| end <= self.filled) {
                 return self.finish();
             }
         }
@@ -131,8 +137,13 @@ impl Incoming {
     fn finish(&mut self) -> Result<(), PeerError> {
         let (buffer, filled) = (std::mem::take(&mut self.buffer).freeze(), std::mem::take(&mut self.filled));
         let mut rest = buffer.slice(..filled);
-        while let Some(end) = frame_end(&rest)?.filter(|end| *end <= rest.len()) {
-            self.complete.push_back(rest.split_to(end).slice(SIZE_BYTES..));
+        while let Some(end) = self.frame_end(&rest)?.filter(|end| *end <= rest.len()) {
+            let is_piece = rest[0].cast_signed() < 0;
+            let content = rest.split_to(end).slice(SIZE_BYTES..);
+            match self.decompressor.as_mut().filter(|_| is_piece) {
+                Some(decompressor) => decompressor.decompress(&content, |response| self.complete.push_back(response))?,
+                None => self.complete.push_back(content),
+            }
         }
         (self.buffer, self.filled) = (BytesMut::from(&rest[..]), rest.len());
         // A small response releases the buffer, so that an idle connection holds no memory.
@@ -141,12 +152,19 @@ impl Incoming {
         }
         Ok(())
     }
-}
 
-/// Where the frame at the start of `bytes` ends. `None` if its size is incomplete.
-fn frame_end(bytes: &[u8]) -> Result<Option<usize>, PeerError> {
-    let end = |size| usize::try_from(size).map(|length| SIZE_BYTES + length).map_err(|_| PeerError::FrameSize(size));
-    bytes.first_chunk().map(|size| end(i32::from_be_bytes(*size))).transpose()
+    fn is_inside_compressed_response(&self) -> bool {
+        self.decompressor.as_ref().is_some_and(|decompressor| decompressor.is_inside_response())
+    }
+
+    /// Where the response or the compressed piece at the start of `bytes` ends. `None` if its size is incomplete.
+    fn frame_end(&self, bytes: &[u8]) -> Result<Option<usize>, PeerError> {
+        let Some(size) = bytes.first_chunk().map(|size| i32::from_be_bytes(*size)) else { return Ok(None) };
+        let length = size.unsigned_abs() as usize;
+        let is_expected =
+            if size < 0 { self.decompressor.is_some() && length <= PIECE_CONTENT_MAX } else { !self.is_inside_compressed_response() };
+        if is_expected { Ok(Some(SIZE_BYTES + length)) } else { Err(PeerError::FrameSize(size)) }
+    }
 }
 
 #[cfg(test)]
@@ -185,6 +203,25 @@ mod tests {
         for before in [Vec::new(), framed(b"valid")] {
             let arrived = [before, (-2_i32).to_be_bytes().to_vec()].concat();
             assert!(matches!(deliver(&mut Incoming::default(), &arrived), Err(PeerError::FrameSize(-2))));
+        }
+    }
+
+    #[test]
+    fn plain_responses_may_stand_between_compressed_ones_but_not_inside_one() {
+        let admission = std::sync::Arc::new(crate::runtime::admission::Admission::new(64 << 20));
+        for (order, is_valid) in [([0, 1, 2, 3], true), ([1, 0, 2, 3], false), ([1, 2, 0, 3], true)] {
+            let mut compressor = crate::runtime::compression::Compressor::new(&admission).unwrap();
+            let compressed = framed(b"compressed");
+            let mut piece = |plain: &[u8]| {
+                let mut piece = Vec::new();
+                compressor.compress(plain, &mut piece).map(|()| piece).unwrap()
+            };
+            let parts = [framed(b"plain"), piece(&compressed[..7]), piece(&compressed[7..]), piece(&compressed)];
+            let stream = order.map(|place| parts[place].clone()).concat();
+            let mut incoming = Incoming { decompressor: Decompressor::new(&admission).map(Box::new), ..Incoming::default() };
+            let lengths = deliver(&mut incoming, &stream).ok().map(|(frames, _)| frames.iter().map(Vec::len).sum::<usize>());
+            assert_eq!(lengths, is_valid.then_some(25), "{order:?}");
+            assert!(deliver(&mut Incoming::default(), &stream).is_err(), "it has not asked for compression");
         }
     }
 

@@ -180,6 +180,7 @@ impl Tick<'_> {
         let (mut partitions, mut incoming) = (Vec::new(), BTreeMap::<BrokerId, u64>::new());
         for topic in self.metadata.image.topics() {
             let is_pinned = is_pinned(&self.rules.pinned, &topic.name);
+            let leader_racks = self.metadata.image.leader_racks(&topic.name);
             for (index, partition) in &topic.partitions {
                 let load = self.balancer.loads.of((topic.id, *index));
                 let cooldown = self.balancer.cooling.get(&(topic.id, *index));
@@ -196,6 +197,7 @@ impl Tick<'_> {
                 let is_stuck = load.is_none() || partition.leader.is_none() || is_moving(partition);
                 let mut input = balance::Partition::new(Arc::clone(&topic.name), index.get(), target_of(partition));
                 (input.load, input.is_fixed) = (load.unwrap_or_default(), is_pinned || is_stuck || is_busy);
+                input.leader_racks.clone_from(&leader_racks);
                 for added in &partition.adding {
                     let sum = incoming.entry(*added).or_default();
                     *sum = sum.saturating_add(input.load.bytes);

@@ -1,0 +1,78 @@
+//! Advice about racks: whether the loss of one would stop the cluster, and whether an option names a rack that no broker has.
+
+use std::collections::BTreeSet;
+
+use crate::health::finding::Finding;
+use crate::health::view::{ClusterView, NodeView, PartitionView};
+use crate::health::wording::{count, partitions, summary};
+
+pub(super) fn findings(view: &ClusterView) -> Vec<Finding> {
+    let of_brokers: BTreeSet<&str> = view.brokers().filter_map(|(node, _)| node.rack()).collect();
+    let of_nodes: BTreeSet<&str> = view.nodes.values().filter_map(NodeView::rack).collect();
+    let mut findings = Vec::new();
+    // A cluster in one rack is not meant to survive its loss.
+    if of_brokers.len() > 1 {
+        findings.extend(of_nodes.iter().filter_map(|rack| holds_quorum(view, rack)));
+        findings.extend(of_brokers.iter().filter_map(|rack| holds_partitions(view, rack, of_brokers.len())));
+    }
+    findings.extend(unknown_leader_racks(view, &of_brokers));
+    findings.extend(unknown_client_racks(view, &of_brokers));
+    findings
+}
+
+fn holds_quorum(view: &ClusterView, rack: &str) -> Option<Finding> {
+    let inside: Vec<String> = view.voters().filter(|(node, _)| node.rack() == Some(rack)).map(|(node, _)| node.id.to_string()).collect();
+    let voters = view.voters().count();
+    if inside.is_empty() || voters - inside.len() >= view.majority() {
+        return None;
+    }
+    let message = format!(
+        "the loss of rack {rack} would stop the metadata quorum, and so every failover: the rack has {} of {} ({})",
+        inside.len(),
+        count(voters, "voter"),
+        inside.join(", ")
+    );
+    let remedy = "Run the voters in three racks, with fewer than half of them in each. Move a voter to a node in another rack with \
+                  `milena quorum add-controller` and `remove-controller`.";
+    Some(Finding::warning("rack_holds_quorum", message, remedy))
+}
+
+/// A partition that the loss of one broker stops as well has a low replication factor, which is no matter of racks.
+fn holds_partitions(view: &ClusterView, rack: &str, racks: usize) -> Option<Finding> {
+    let is_stopped = |partition: &PartitionView| {
+        let kept = || partition.replicas.iter().filter(|id| !partition.removing.contains(id));
+        let outside = kept().filter(|id| view.nodes.get(id).and_then(NodeView::rack) != Some(rack)).count();
+        let needed = partition.min_isr.max(1);
+        outside < needed && kept().count() > needed
+    };
+    let stopped = partitions(view, |_, partition| is_stopped(partition))?;
+    let message = format!("the loss of rack {rack} would leave {stopped} with fewer replicas than min.insync.replicas");
+    let remedy = if racks > 2 {
+        "Run `milena cluster rebalance`, which spreads the replicas over the racks."
+    } else {
+        "Add a broker in a third rack, and run `milena cluster rebalance`, which spreads the replicas over the racks."
+    };
+    Some(Finding::warning("rack_holds_partitions", message, remedy))
+}
+
+fn unknown_leader_racks(view: &ClusterView, known: &BTreeSet<&str>) -> Vec<Finding> {
+    let topics = || view.topics.iter().flatten();
+    let unknown: BTreeSet<&String> = topics().flat_map(|topic| &topic.leader_racks).filter(|rack| !known.contains(rack.as_str())).collect();
+    let warning = |rack: &String| {
+        let naming = summary("topic", topics().filter(|topic| topic.leader_racks.contains(rack)), |topic| topic.name.clone())?;
+        let message = format!("no broker is in rack {rack}, which milena.leader.racks names for {naming}");
+        let remedy = "Compare the option with the brokers' broker.rack. Correct it with `milena configs --alter --topic NAME --add-config \
+                      milena.leader.racks=RACK`, and run `milena cluster rebalance`.";
+        Some(Finding::warning("leader_rack_unknown", message, remedy))
+    };
+    unknown.into_iter().filter_map(warning).collect()
+}
+
+fn unknown_client_racks(view: &ClusterView, known: &BTreeSet<&str>) -> Option<Finding> {
+    let named = view.nodes.values().filter_map(|node| node.report.as_ref()).flat_map(|report| &report.client_racks);
+    let unknown: BTreeSet<&String> = named.filter(|rack| !known.contains(rack.as_str())).collect();
+    let racks = summary("rack", unknown, String::clone)?;
+    let message = format!("milena.client.racks names {racks} without a broker, so consumers there read from the leaders");
+    let remedy = "Compare the option with the brokers' broker.rack. If the name is right, no change is needed.";
+    Some(Finding::warning("client_rack_unknown", message, remedy))
+}

@@ -1,0 +1,97 @@
+//! Directs consumers to a replica in their rack (KIP-392), which they name or which `milena.client.racks` gives their address.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_engine::journal::Key;
+use milena_engine::types::Monotonic;
+use milena_protocol::messages::fetch_request::FetchRequestView;
+
+use super::{Item, PendingFetch};
+use crate::api::context::Facts;
+use crate::cluster::NodeContext;
+use crate::observability::metrics::racks::Proximity;
+use crate::replica::Replicas;
+
+/// The client ID of a cluster link, in every release.
+const LINK_CLIENT_ID: &[u8] = b"milena-link";
+/// The first version whose response can name a preferred replica.
+const REDIRECTS_FROM: i16 = 11;
+/// A client that has named no rack may not know how to follow a redirection. If it asks again within this time, the leader serves it.
+const SERVED_AFTER_REDIRECTION: Duration = Duration::from_secs(10);
+
+/// The rack that a connection's address belongs to.
+#[derive(Debug, Default)]
+pub(crate) struct InferredRack {
+    rack: Option<Arc<str>>,
+    proximity: Proximity,
+    /// When each partition was last redirected because of this rack.
+    redirected: BTreeMap<Key, Monotonic>,
+}
+
+impl InferredRack {
+    pub(crate) fn of(node: &NodeContext, address: IpAddr) -> Self {
+        let rack = node.client_racks.rack_of(address).cloned();
+        Self { proximity: node.proximity_of(rack.as_deref()), rack, redirected: BTreeMap::new() }
+    }
+
+    pub(crate) fn proximity(&self) -> Proximity {
+        self.proximity
+    }
+}
+
+/// The sender of a consumer's fetch.
+#[derive(Debug)]
+pub(crate) struct Client<'a> {
+    pub id: &'a [u8],
+    pub facts: &'a Facts,
+    pub inferred: &'a mut InferredRack,
+}
+
+impl Client<'_> {
+    /// Cluster links, lag searches, undelete and replica verification must read from the leader, and ignore a preferred replica.
+    fn is_consumer(&self, request: &FetchRequestView<'_>) -> bool {
+        let has_session = request.session_epoch >= 0;
+        let is_own_tool = !has_session && (self.facts.is_milena_client() || request.min_bytes == 0);
+        request.replica_id == -1 && self.id != LINK_CLIENT_ID && !is_own_tool
+    }
+}
+
+/// Notes where the consumer is, and which of its partitions it is to read elsewhere.
+pub(super) fn locate(replicas: &Replicas, client: Client<'_>, request: &FetchRequestView<'_>, pending: &mut PendingFetch) {
+    let node = &replicas.node;
+    let is_named = !request.rack_id.is_empty();
+    pending.proximity = if is_named { node.proximity_of(Some(request.rack_id)) } else { client.inferred.proximity };
+    let Some(reply) = pending.reply.filter(|_| replicas.selects_replicas && pending.proximity != Proximity::SameRack) else { return };
+    if is_named {
+        return prefer_rack(node, request.rack_id, &mut pending.items);
+    }
+    let is_consumer = reply.version >= REDIRECTS_FROM && client.is_consumer(request);
+    let InferredRack { rack: Some(rack), redirected, .. } = client.inferred else { return };
+    if !is_consumer {
+        return;
+    }
+    prefer_rack(node, rack, &mut pending.items);
+    redirected.retain(|_, at| reply.began - *at < SERVED_AFTER_REDIRECTION);
+    for item in pending.items.iter_mut().filter(|item| item.preferred.is_some()) {
+        let Ok(partition) = &item.place else { continue };
+        if redirected.contains_key(&partition.key()) {
+            item.preferred = None;
+        } else {
+            redirected.insert(partition.key(), reply.began);
+        }
+    }
+}
+
+/// Chooses the most advanced in-sync follower in `rack` that has the consumer's offset.
+fn prefer_rack(node: &NodeContext, rack: &str, items: &mut [Item]) {
+    let image = node.image();
+    let is_near = |replica| image.is_live(replica) && image.broker(replica).is_some_and(|known| known.rack.as_deref() == Some(rack));
+    for item in items {
+        let followers = item.place.iter().flat_map(|partition| partition.followers());
+        let usable = followers.filter(|it| it.in_sync && is_near(it.replica) && (it.log_start..=it.end).contains(&item.want.fetch_offset));
+        item.preferred = usable.max_by_key(|follower| follower.end).map(|follower| follower.replica);
+    }
+}

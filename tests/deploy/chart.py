@@ -49,6 +49,10 @@ def values(work: Path) -> None:
         "httpProxy.enabled=true": "http.proxy.listener=:8082",
     }.items():
         check(expected in run(*template, "--set", setting) and expected not in run(*template), f"{setting} has no effect")
+    in_racks = run(*template, "--set", "rack.enabled=true")
+    check("RackAwareReplicaSelector" in in_racks and "- events-2\n" in in_racks, "racks neither select replicas nor spread the voters")
+    own_selector = run(*template, "--set", r"rack.enabled=true,config.replica\.selector\.class=")
+    check("RackAwareReplicaSelector" not in own_selector, "the chart replaces the user's selector")
     # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.
     for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd"):
         reused = shutil.copytree(CHART, work / f"values-of-{release}")

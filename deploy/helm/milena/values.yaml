@@ -71,7 +71,8 @@ external:
   annotations: {}
   loadBalancerSourceRanges: []
 
-# Sets broker.rack to a label of the pod's node, and spreads the pods evenly over its values. Creates a ClusterRole that can get nodes.
+# Sets broker.rack to a label of the pod's node, spreads the pods evenly over its values, and lets consumers read from their own rack.
+# Creates a ClusterRole that can get nodes.
 rack:
   enabled: false
   label: topology.kubernetes.io/zone

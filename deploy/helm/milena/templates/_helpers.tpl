@@ -80,6 +80,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- $defaults := dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1)) -}}
 {{- if (.Values.registry).enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
 {{- if (.Values.httpProxy).enabled }}{{ $defaults = set $defaults "http.proxy.listener" ":8082" }}{{ end -}}
+{{- if (.Values.rack).enabled }}{{ $defaults = set $defaults "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" }}{{ end -}}
 {{- $protocols := .Values.protocols -}}
 log.dirs=/var/lib/milena/data
 metrics.listener=:9404

@@ -47,6 +47,20 @@ spec:
           whenUnsatisfiable: {{ .Values.rack.whenUnsatisfiable }}
           labelSelector:
             matchLabels: {{- include "milena.labels" . | nindent 14 }}
+        {{- /* Kubernetes accepts one constraint for each pair of key and policy. */}}
+        {{- if ne .Values.rack.whenUnsatisfiable "ScheduleAnyway" }}
+        - topologyKey: {{ quote .Values.rack.label }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchExpressions:
+              - key: statefulset.kubernetes.io/pod-name
+                operator: In
+                values:
+                  {{- range until (int .Values.controllers) }}
+                  - {{ $name }}-{{ . }}
+                  {{- end }}
+        {{- end }}
       initContainers:
         # Only this container has the service account's token.
         - name: rack

@@ -4,6 +4,7 @@
 //! so a sink never gets a record that does not fit its copy (D6). The exception is a *stale* table, which lacks some changes but has kept
 //! its columns: its other changes go on. This file reads no clock and does no I/O besides logging; `output::repair` reads and sends.
 
+mod outdated;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -11,10 +12,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_connect_api::support::REST_FACTOR;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
+use self::outdated::{Damage, Outdated, StoredOutdated};
 pub(crate) use self::status::Uncovered;
 use super::outline::{Fit, Outline};
 use super::table::{Table, TableName};
@@ -22,11 +23,6 @@ use super::{LOG_TARGET, Remedy};
 
 /// Under DDL that never pauses, a table waits this many times `repair.delay.ms`.
 const MAX_DELAYS: u32 = 12;
-/// The first failure of a snapshot is often caused by a migration.
-const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
-const RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Bounds the size of the offset.
-const MAX_REASON_CHARS: usize = 160;
 const NEW: &str = "it has no copy yet";
 const CHANGED: &str = "its columns or its key have changed";
 
@@ -66,57 +62,12 @@ pub(crate) struct Copies {
     pub(super) is_dirty: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Outdated {
-    reason: String,
-    /// Whether a snapshot has begun since it was found.
-    #[serde(default)]
-    is_copying: bool,
-    /// Whether the copies can have rows that the table has lost.
-    #[serde(default)]
-    needs_truncation: bool,
-    /// Whether its changes still fit its copies, and are sent.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_stale: bool,
-    /// Why it will be stale again after the running snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    next_reason: Option<String>,
-    /// `None` after a restart.
-    #[serde(skip)]
-    found_at: Option<Duration>,
-    /// When the current attempt first read the table.
-    #[serde(skip)]
-    started_at: Option<Duration>,
-    /// `Copies::streamed_ms` when its snapshot began.
-    #[serde(skip)]
-    snapshot_ms: Option<i64>,
-    /// The same for its last complete snapshot, during which it became stale.
-    #[serde(skip)]
-    current_at_ms: Option<i64>,
-    /// Whether it may have a row that cannot be read.
-    #[serde(skip)]
-    needs_trial: bool,
-    #[serde(skip)]
-    has_failed: bool,
-    /// Until the next snapshot begins.
-    #[serde(skip)]
-    failure: Option<Failure>,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-struct Failure {
-    error: String,
-    retry_at: Duration,
-    /// Whether a repair is about to try again for the first time. The status does not report that yet.
-    may_pass: bool,
-}
-
 /// The part that the offset has.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct StoredCopies {
     outlines: Vec<(TableName, Outline)>,
-    outdated: Vec<(TableName, Outdated)>,
+    outdated: Vec<(TableName, StoredOutdated)>,
     published: BTreeSet<TableName>,
     request: Option<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -138,7 +89,7 @@ impl Copies {
         let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades } = stored;
         let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
         let suspects = outlines.keys().cloned().collect();
-        let outdated = outdated.into_iter().collect();
+        let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect();
         let has_followed_cascades = has_followed_cascades && delay.is_some();
         Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, ..Self::default() }
     }
@@ -146,7 +97,7 @@ impl Copies {
     pub(super) fn store(&self) -> Option<StoredCopies> {
         let stored = StoredCopies {
             outlines: self.outlines.clone().into_iter().collect(),
-            outdated: self.outdated.clone().into_iter().collect(),
+            outdated: self.outdated.iter().map(|(table, outdated)| (table.clone(), outdated.store())).collect(),
             published: self.published.clone(),
             request: self.request.clone(),
             staged: self.staged.clone(),
@@ -194,42 +145,41 @@ impl Copies {
     /// The copies of `table` may no longer fit its changes. A running snapshot starts again.
     pub(super) fn outdate(&mut self, table: &TableName, reason: &str, needs_truncation: bool) {
         self.is_dirty = true;
-        let needs_truncation = needs_truncation || self.outdated.get(table).is_some_and(|it| it.needs_truncation);
-        if let Some(waiting) = self.outdated.get_mut(table).filter(|it| !it.is_copying && !it.is_stale) {
-            waiting.needs_truncation = needs_truncation;
-            return;
+        let needs_truncation = needs_truncation || self.outdated.get(table).is_some_and(Outdated::needs_truncation);
+        let damage = if needs_truncation { Damage::Wrong } else { Damage::Incomplete };
+        match self.outdated.get_mut(table).filter(|outdated| outdated.holds_changes()) {
+            Some(waiting) => waiting.set_damage(damage),
+            None => self.plan(table, reason, damage),
         }
-        let outdated = Outdated { needs_truncation, ..self.plan(table, reason) };
-        self.outdated.insert(table.clone(), outdated);
     }
 
     /// The topic of `table` lacks a change of its rows. A running snapshot goes on, and another follows it.
     pub(crate) fn on_missed_change(&mut self, table: &TableName, reason: &str) {
         assert!(self.delay.is_some(), "only a repair makes up for a missed change");
-        match self.outdated.get_mut(table) {
-            Some(copying) if copying.is_copying && copying.next_reason.is_none() => copying.next_reason = Some(shorten(reason)),
-            Some(_) => return,
-            None => {
-                let stale = Outdated { needs_truncation: true, is_stale: self.outlines.contains_key(table), ..self.plan(table, reason) };
-                self.outdated.insert(table.clone(), stale);
-            }
-        }
-        self.is_dirty = true;
+        let Some(outdated) = self.outdated.get_mut(table) else {
+            let damage = if self.outlines.contains_key(table) { Damage::Stale } else { Damage::Wrong };
+            return self.plan(table, reason, damage);
+        };
+        self.is_dirty |= outdated.on_missed_change(reason);
     }
 
     /// A change cannot be read. Without `table`, it may belong to any.
     pub(super) fn on_unreadable(&mut self, table: Option<&TableName>, reason: &str) {
         for name in table.map_or_else(|| Vec::from_iter(self.outlines.keys().cloned()), |table| vec![table.clone()]) {
             self.on_missed_change(&name, reason);
-            self.outdated.get_mut(&name).expect("it has missed a change").needs_trial |= table.is_some();
+        }
+        if let Some(outdated) = table.and_then(|table| self.outdated.get_mut(table)) {
+            outdated.require_trial();
         }
     }
 
-    fn plan(&self, table: &TableName, reason: &str) -> Outdated {
+    fn plan(&mut self, table: &TableName, reason: &str, damage: Damage) {
         if self.delay.is_some() {
             tracing::info!(target: LOG_TARGET, table = ?table.to_string(), reason, "table_repair_planned");
         }
-        Outdated { reason: shorten(reason), found_at: Some(self.now), ..Outdated::default() }
+        let overdue_at = self.now + self.delay.unwrap_or_default() * MAX_DELAYS;
+        self.outdated.insert(table.clone(), Outdated::new(reason, damage, overdue_at));
+        self.is_dirty = true;
     }
 
     /// Applies `repair.request` once.
@@ -303,19 +253,19 @@ impl Copies {
         if self.is_copying(table) {
             self.outdate(table, "its snapshot was interrupted", true);
         }
-        self.outdated.get(table).is_some_and(|outdated| outdated.needs_trial)
+        self.outdated.get(table).is_some_and(Outdated::needs_trial)
     }
 
     /// A repair is about to read rows of `table`.
     pub(super) fn on_reading(&mut self, table: &TableName) {
         if let Some(outdated) = self.outdated.get_mut(table) {
-            outdated.started_at.get_or_insert(self.now);
+            outdated.on_reading(self.now);
         }
     }
 
     /// A truncation with the columns of `table` is about to be sent.
     pub(super) fn on_truncating(&mut self, table: &Table) {
-        let is_stale = self.outdated.get(&table.name).is_some_and(|outdated| outdated.is_stale && !outdated.is_copying);
+        let is_stale = self.outdated.get(&table.name).is_some_and(|outdated| outdated.is_stale() && !outdated.is_copying());
         if !is_stale || self.outlines.get(&table.name) != Some(&table.outline) {
             self.outdate(&table.name, "a new copy was requested", true);
         }
@@ -323,14 +273,9 @@ impl Copies {
 
     /// A snapshot of all rows begins.
     pub(super) fn on_begun(&mut self, table: &TableName, is_truncated: bool) {
-        let is_enough = |outdated: &&mut Outdated| is_truncated || self.delay.is_none() && !outdated.needs_truncation;
+        let is_enough = |outdated: &&mut Outdated| is_truncated || self.delay.is_none() && !outdated.needs_truncation();
         if let Some(outdated) = self.outdated.get_mut(table).filter(is_enough) {
-            outdated.is_copying = true;
-            outdated.needs_trial = false;
-            outdated.next_reason = None;
-            outdated.failure = None;
-            outdated.snapshot_ms = self.streamed_ms;
-            outdated.started_at.get_or_insert(self.now);
+            outdated.on_begun(self.now, self.streamed_ms);
             self.is_dirty = true;
         }
     }
@@ -349,11 +294,9 @@ impl Copies {
         let copied = self.outdated.remove(table).expect("it is being copied");
         self.is_dirty = true;
         self.rests_until.insert(table.clone(), self.now + copied.rest(self.now).max(self.delay.unwrap_or_default()));
-        if let Some(reason) = copied.next_reason.filter(|_| self.delay.is_some()) {
-            self.on_missed_change(table, &reason);
-            let stale = self.outdated.get_mut(table).expect("it has missed a change");
-            stale.current_at_ms = copied.snapshot_ms;
-            stale.needs_trial = copied.needs_trial;
+        if let Some(reason) = copied.next_reason().filter(|_| self.delay.is_some()) {
+            self.on_missed_change(table, reason);
+            self.outdated.get_mut(table).expect("it has missed a change").follow(&copied);
         }
         self.staged.remove(table)
     }
@@ -363,22 +306,21 @@ impl Copies {
         self.is_listed = false;
         let Some(outdated) = self.outdated.get_mut(table) else { return };
         // The stream stands still during the snapshot of a table without a key, so its staged copy has taken no change.
-        let is_intact = !outdated.is_copying || self.keyless.contains(table) && self.staged.contains(table);
-        let is_first = !outdated.has_failed && !is_unreadable;
-        let pause = outdated.rest(self.now).max(if is_first { FIRST_RETRY_DELAY } else { RETRY_DELAY });
-        let may_pass = is_first && pause <= RETRY_DELAY && self.delay.is_some();
-        outdated.failure = Some(Failure { error, retry_at: self.now + pause, may_pass });
-        outdated.has_failed = true;
-        outdated.is_stale &= is_intact;
-        outdated.is_copying = false;
-        outdated.needs_trial |= is_unreadable;
-        outdated.started_at = None;
+        let has_sent_no_change = self.keyless.contains(table) && self.staged.contains(table);
+        if outdated.is_stale() && outdated.is_copying() && !has_sent_no_change {
+            outdated.set_damage(Damage::Wrong);
+        }
+        if is_unreadable {
+            outdated.on_unreadable_row(self.now, error);
+        } else {
+            outdated.on_failed(self.now, error);
+        }
         self.is_dirty = true;
     }
 
     /// The tables whose staged rows will never be complete. The caller sends their end markers.
     pub(super) fn take_abandoned(&mut self) -> Vec<TableName> {
-        let is_abandoned = |table: &TableName| !self.outdated.get(table).is_some_and(|outdated| outdated.is_copying);
+        let is_abandoned = |table: &TableName| !self.outdated.get(table).is_some_and(Outdated::is_copying);
         let abandoned = Vec::from_iter(self.staged.extract_if(.., is_abandoned));
         self.is_dirty |= !abandoned.is_empty();
         abandoned
@@ -386,7 +328,7 @@ impl Copies {
 
     /// Whether the changes of `table` are held back until its repair.
     pub(super) fn is_waiting(&self, table: &TableName) -> bool {
-        self.outdated.get(table).is_some_and(|outdated| !outdated.is_copying && !outdated.is_stale)
+        self.outdated.get(table).is_some_and(Outdated::holds_changes)
     }
 
     #[cfg(feature = "mysql")]
@@ -395,7 +337,7 @@ impl Copies {
     }
 
     pub(super) fn is_copying(&self, table: &TableName) -> bool {
-        self.outdated.get(table).is_some_and(|outdated| outdated.is_copying)
+        self.outdated.get(table).is_some_and(Outdated::is_copying)
     }
 
     pub(super) fn take_suspects(&mut self) -> BTreeSet<TableName> {
@@ -407,24 +349,11 @@ impl Copies {
         let Some(delay) = self.delay else { return Vec::new() };
         let is_quiet = self.last_ddl.is_none_or(|at| self.now >= at + delay);
         let is_due = |table: &TableName, outdated: &Outdated| {
-            let has_waited = is_quiet || outdated.found_at.is_none_or(|at| self.now >= at + delay * MAX_DELAYS);
+            let has_waited = is_quiet || outdated.is_overdue(self.now);
             // A table whose changes are held back must not wait for a multiple of its first copy's time.
-            let has_rested = !outdated.is_stale || self.rests_until.get(table).is_none_or(|until| self.now >= *until);
-            has_waited && has_rested && outdated.failure.as_ref().is_none_or(|failure| self.now >= failure.retry_at)
+            let has_rested = !outdated.is_stale() || self.rests_until.get(table).is_none_or(|until| self.now >= *until);
+            has_waited && has_rested && outdated.may_retry(self.now)
         };
         self.outdated.iter().filter(|(table, outdated)| is_due(table, outdated)).map(|(table, _)| table.clone()).collect()
     }
-}
-
-impl Outdated {
-    /// The pause after an attempt that ends `now`.
-    fn rest(&self, now: Duration) -> Duration {
-        self.started_at.map_or(Duration::ZERO, |started_at| now.saturating_sub(started_at) * REST_FACTOR)
-    }
-}
-
-/// The start of `reason`, on one line.
-fn shorten(reason: &str) -> String {
-    let words = Vec::from_iter(reason.split_whitespace());
-    words.join(" ").chars().take(MAX_REASON_CHARS).collect()
 }

@@ -37,7 +37,7 @@ impl Copies {
             let is_in_doubt = self.suspects.contains(table) || self.doubted.contains(table) || lacks_columns(table);
             let current_at_ms = match self.outdated.get(table) {
                 _ if is_in_doubt || self.uncovered.contains_key(table) => None,
-                Some(outdated) => outdated.current_at_ms.map(|copied_ms| copied_ms.min(time_ms)),
+                Some(outdated) => outdated.current_at_ms().map(|copied_ms| copied_ms.min(time_ms)),
                 None => Some(time_ms),
             };
             assert!(current_at_ms.is_none() || self.outlines.contains_key(table), "{table} is current without a copy");
@@ -48,14 +48,10 @@ impl Copies {
     }
 
     pub(in crate::capture) fn status(&self) -> Vec<OutdatedTable> {
-        let describe = |(table, outdated): (&TableName, &Outdated)| {
-            let outlook = match outdated.failure.as_ref().filter(|failure| !failure.may_pass) {
-                Some(failure) => Outlook::Failed(failure.error.clone()),
-                None if outdated.is_copying => Outlook::Copying,
-                None if self.delay.is_some() => Outlook::Planned,
-                None => Outlook::NeedsSignal { truncates: outdated.needs_truncation },
-            };
-            OutdatedTable { table: table.to_string(), cause: outdated.reason.clone(), outlook }
+        let describe = |(table, outdated): (&TableName, &Outdated)| OutdatedTable {
+            table: table.to_string(),
+            cause: outdated.reason().to_owned(),
+            outlook: outdated.outlook(self.delay.is_some()),
         };
         let uncovered = self.uncovered.iter().map(|(table, uncovered)| OutdatedTable {
             table: table.to_string(),

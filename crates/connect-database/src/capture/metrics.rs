@@ -1,13 +1,8 @@
 //! The metrics of a capture task.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use milena_connect_api::support::{Checkpoint, OutdatedTable, SourceMetrics, SourceSample};
-use tokio::time::Instant;
-
-use super::checkpoints::Checkpoints;
-use super::copies::Copies;
+use milena_connect_api::support::SourceSample;
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
@@ -22,37 +17,13 @@ pub(crate) struct Metrics {
     pub(crate) signals_failed: Metric,
     pub(crate) changes_skipped: Metric,
     pub(crate) values_dropped: Metric,
-    copies: Mutex<Copies>,
-    /// The origin of `Copies::now`.
-    started: OnceLock<Instant>,
-    checkpoints: Mutex<Checkpoints>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Metric(AtomicU64);
 
 impl Metrics {
-    pub(super) fn copies(&self) -> MutexGuard<'_, Copies> {
-        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
-        copies.now = self.started.get_or_init(Instant::now).elapsed();
-        copies
-    }
-
-    pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl SourceMetrics for Metrics {
-    fn outdated_tables(&self) -> Vec<OutdatedTable> {
-        self.copies().status()
-    }
-
-    fn checkpoint(&self) -> Option<Checkpoint> {
-        self.checkpoints().latest()
-    }
-
-    fn samples(&self) -> Vec<SourceSample> {
+    pub(super) fn samples(&self) -> Vec<SourceSample> {
         let rows = [
             ("capture_lag_milliseconds", "The age of the last change when it was read; 0 once the log is idle.", &self.lag_millis),
             ("capture_log_lag_bytes", "Bytes of the database's log after the committed offset.", &self.lag_bytes),
@@ -65,12 +36,7 @@ impl SourceMetrics for Metrics {
             ("capture_changes_skipped_total", "Unreadable changes and rows that were skipped.", &self.changes_skipped),
             ("capture_values_dropped_total", "Values that could not be converted and became null.", &self.values_dropped),
         ];
-        let mut samples = Vec::from(rows.map(|(name, help, metric)| SourceSample { name, help, value: metric.get() }));
-        let value = self.outdated_tables().len() as u64;
-        samples.push(SourceSample { name: "capture_tables_outdated", help: "Tables that the task's status names as out of date.", value });
-        let help = "With repair.enabled, the tables that have a copy. It is absent while capture checks them.";
-        samples.extend(self.copies().count().map(|count| SourceSample { name: "capture_tables", help, value: count as u64 }));
-        samples
+        Vec::from(rows.map(|(name, help, metric)| SourceSample { name, help, value: metric.get() }))
     }
 }
 

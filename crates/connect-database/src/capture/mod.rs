@@ -5,7 +5,7 @@
 //!
 //! Reading order: this file; `options`, `settings` and `selection`; `offset` and `progress` (resuming); `mapping`, `inexact`, `table`,
 //! `rewrite`, `naming`, `source` and `transaction` (the parts of a record); `outbox`; `output`; `signal` and `signal_topic`;
-//! `outline` and `copies` (outdated tables); `topics`; `checkpoints` (how current the topics are); `metrics`.
+//! `outline` and `copies` (outdated tables); `topics`; `checkpoints` (how current the topics are); `task_state`; `metrics`.
 
 mod checkpoints;
 pub(super) mod copies;
@@ -26,6 +26,7 @@ pub(super) mod signal;
 mod signal_topic;
 mod source;
 pub(super) mod table;
+mod task_state;
 mod topics;
 pub(super) mod transaction;
 
@@ -279,7 +280,7 @@ impl<D: Database> Source for Task<D> {
             Ok(Some(batch)) => {
                 self.resume = batch.offsets.get(&self.settings.partition).cloned();
                 self.last_batch_incomplete = batch.incomplete;
-                self.settings.metrics.checkpoints().on_polled(batch.records.len());
+                self.settings.state.checkpoints().on_polled(batch.records.len());
                 Ok(batch)
             }
             Ok(None) => {
@@ -291,7 +292,7 @@ impl<D: Database> Source for Task<D> {
     }
 
     async fn committed(&mut self, offsets: &SourceOffsets) -> Result<()> {
-        self.settings.metrics.checkpoints().on_committed();
+        self.settings.state.checkpoints().on_committed();
         if let Some(offset) = offsets.get(&self.settings.partition) {
             self.durable.send_replace(Some(Offset::parse(offset)?.position));
         }
@@ -299,7 +300,7 @@ impl<D: Database> Source for Task<D> {
     }
 
     fn metrics(&self) -> Option<Arc<dyn SourceMetrics>> {
-        Some(self.settings.metrics.clone())
+        Some(self.settings.state.clone())
     }
 }
 
@@ -375,7 +376,7 @@ async fn read<D: Database>(
 ) -> Result<()> {
     let mut resume = resume.as_ref().map(Offset::<D::Position>::parse).transpose()?;
     settings.definitions.set(resume.as_ref().and_then(|offset| offset.definitions.clone()));
-    settings.metrics.checkpoints().on_new_reader();
+    settings.state.checkpoints().on_new_reader();
     let topics = resume.as_ref().map(|offset| offset.topics.clone()).unwrap_or_default();
     restore_copies(&settings, resume.as_mut().and_then(|offset| offset.copies.take()), topics)?;
     let mut abandoned = None;

@@ -262,7 +262,7 @@ impl<P: Position> Output<P> {
         let commit = !incomplete && if self.settings.connector_boundaries { !self.in_transaction } else { commit };
         let mut batch = SourceBatch::default();
         batch.records = std::mem::take(&mut self.records);
-        self.settings.metrics.checkpoints().on_sending(batch.records.len());
+        self.settings.state.checkpoints().on_sending(batch.records.len());
         batch.commit = commit;
         batch.incomplete = incomplete;
         batch.offsets.set(self.settings.partition.clone(), offset.to_json()?);

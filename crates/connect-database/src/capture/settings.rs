@@ -14,6 +14,7 @@ use super::offset::{Definitions, Format};
 use super::rewrite::{BinaryText, Mask};
 use super::selection::{Filter, Selection};
 use super::table::{TableName, is_topic_character};
+use super::task_state::TaskState;
 use super::topics::{StoredTopics, Topics};
 use crate::faithful::{ATOMIC, REPAIR, UNIQUE_TOPICS};
 
@@ -21,6 +22,7 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     pub(crate) modes: Modes,
     pub(crate) metrics: Arc<Metrics>,
+    pub(super) state: Arc<TaskState>,
     pub(crate) definitions: Definitions,
     pub(super) format: Format,
     pub(super) exactly_once: bool,
@@ -109,7 +111,7 @@ pub(super) fn requested_tables(config: &Config) -> Result<Option<Regex>> {
 
 impl Settings {
     pub(crate) fn copies(&self) -> MutexGuard<'_, Copies> {
-        self.metrics.copies()
+        self.state.copies()
     }
 
     pub(crate) fn is_faithful(&self) -> bool {
@@ -132,9 +134,11 @@ impl Settings {
         let mut masks = config.iter().filter_map(|(name, _)| Mask::parse(&config, name)).collect::<Result<Vec<_>>>()?;
         masks.sort_by_key(|(_, mask)| mask.rank());
         let signal_table = config.get("signal.data.collection").filter(|_| config.list("signal.enabled.channels").contains(&"source"));
+        let metrics = Arc::<Metrics>::default();
         Ok(Self {
             modes: Modes::new(&config, format),
-            metrics: Arc::default(),
+            state: Arc::new(TaskState::new(metrics.clone())),
+            metrics,
             definitions: Definitions::default(),
             repairs: config.flag(REPAIR.name),
             topics: config.flag(UNIQUE_TOPICS.name).then(Mutex::default),

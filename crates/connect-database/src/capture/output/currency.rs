@@ -54,7 +54,7 @@ impl<P: Position> Output<P> {
         let checkpoint = self.settings.copies().checkpoint(lacks_columns, |table| self.settings.topic_of(table));
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| Some(checkpoint.time_ms) != self.probes.offered_ms) {
             self.probes.offered_ms = Some(checkpoint.time_ms);
-            self.settings.metrics.checkpoints().offer(checkpoint, self.records.len());
+            self.settings.state.checkpoints().offer(checkpoint, self.records.len());
         }
     }
 }

@@ -100,7 +100,6 @@ impl Address {
                 ("slot.name", name),
                 ("publication.name", name),
                 ("publication.autocreate.mode", "filtered"),
-                ("publication.managed", "true"),
                 ("time.offsets.kept", "true"),
                 ("message.prefix.exclude.list", ".*"),
             ]),
@@ -117,6 +116,23 @@ impl Address {
         });
         options.retain(|_, value| !value.is_empty());
         Ok(options)
+    }
+
+    /// Adds the options of capture that depend on the user's own.
+    pub fn complete_capture_options(&self, options: &mut Properties) {
+        if !self.is_postgres() {
+            return;
+        }
+        let config = Config::new(options.clone(), &[]);
+        let has_own_name = config.get("publication.name") == config.get("topic.prefix");
+        let managed = if config.is("publication.autocreate.mode", "disabled") {
+            "false"
+        } else if has_own_name && config.is("publication.autocreate.mode", "filtered") {
+            "true"
+        } else {
+            "selected"
+        };
+        options.entry("publication.managed".to_owned()).or_insert_with(|| managed.to_owned());
     }
 
     /// The options of the SQL sink of a copy.
@@ -201,6 +217,26 @@ mod tests {
         }
         for refused in ["sslmode=disable&channel_binding=require", "target_session_attrs=standby", "sslmode=sure", "unknown=1"] {
             assert!(Address::parse(&format!("postgres://app@db/shop?{refused}"), "PASSWORD", |_| None).is_err(), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_copy_manages_only_what_is_its_own_in_a_publication() {
+        let address = Address::parse("postgres://app@db/shop", "", |_| None).unwrap();
+        let shared = ("publication.name", "cdc");
+        let cases: [(&[(&str, &str)], &str); 6] = [
+            (&[], "true"),
+            (&[shared], "selected"),
+            (&[("publication.autocreate.mode", "all_tables")], "selected"),
+            (&[shared, ("publication.autocreate.mode", "disabled")], "false"),
+            (&[shared, ("publication.managed", "true")], "true"),
+            (&[("publication.managed", "false")], "false"),
+        ];
+        for (own, expected) in cases {
+            let mut options = address.capture_options("copy").unwrap();
+            options.extend(properties(own));
+            address.complete_capture_options(&mut options);
+            assert_eq!(options["publication.managed"], expected, "{own:?}");
         }
     }
 

@@ -96,7 +96,15 @@ impl Databases {
         Ok(count)
     }
 
-    /// Drops the replication slot and the publication, and names those that existed.
+    /// The publication that the copy reads, if it is not the copy's own. Others may read it too.
+    pub fn foreign_publication(&self) -> Option<&str> {
+        let config = &self.settings.config;
+        let name = config.get("publication.name").filter(|_| self.has_slot())?;
+        let is_created = name == self.settings.prefix && !config.is("publication.autocreate.mode", "disabled");
+        (!is_created && !config.flag("publication.managed")).then_some(name)
+    }
+
+    /// Drops the replication slot and the copy's own publication, and names those that existed.
     pub async fn remove(&self) -> Result<Vec<String>> {
         if self.source.dialect() == Dialect::MySql {
             return Ok(Vec::new());
@@ -110,7 +118,7 @@ impl Databases {
         if !source.rows(&format!("SELECT pg_drop_replication_slot(slot_name) FROM {slots}")).await?.is_empty() {
             removed.push(format!("the replication slot {slot}"));
         }
-        if self.has_publication(&mut source).await? {
+        if self.foreign_publication().is_none() && self.has_publication(&mut source).await? {
             source.run(&format!("DROP PUBLICATION {}", quoting::postgres(publication)?)).await?;
             removed.push(format!("the publication {publication}"));
         }

@@ -1,4 +1,6 @@
-//! With `publication.managed`, the publication belongs to one connector, which keeps it from making the application's statements fail.
+//! With `publication.managed`, the connector keeps its publication from making the application's statements fail.
+//!
+//! With `true`, the publication belongs to that connector. With `selected`, others may read it, so their tables stay.
 
 use milena_connect_api::{Key, Kind, Result};
 
@@ -11,17 +13,19 @@ use crate::capture::table::TableName;
 
 pub(super) const MANAGED: Key = Key::with_default(
     "publication.managed",
-    Kind::Boolean,
+    Kind::Choice(&["true", "selected", "false"]),
     "false",
-    "Whether capture removes the tables from its publication that it does not select, or whose updates would fail.",
+    "Whether capture removes a table from its publication if its updates would fail. true also removes the unselected tables.",
 );
 /// The first version that can publish generated columns, and that refuses updates if a replica identity has an unpublished one.
 const GENERATED_COLUMNS_VERSION: i32 = 180_000;
-const LACKS_GENERATED_COLUMNS: &str = "SELECT FROM pg_publication WHERE pubname = $1 AND pubgencols <> 's'";
+/// Only the owner of a publication can change that.
+const LACKS_GENERATED_COLUMNS: &str =
+    "SELECT FROM pg_publication WHERE pubname = $1 AND pubgencols <> 's' AND pg_has_role(pubowner, 'USAGE')";
 
 impl Catalog {
     pub(super) fn is_managed(&self) -> bool {
-        self.settings.config.flag(MANAGED.name)
+        ["true", "selected"].iter().any(|choice| self.settings.config.is(MANAGED.name, choice))
     }
 
     /// A table with `REPLICA IDENTITY FULL` can then have stored generated columns. The records still leave them out.
@@ -37,7 +41,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Removes the tables that are not selected, and those that lack a usable replica identity and cannot be given one now.
+    /// Removes the tables that lack a usable replica identity and cannot be given one now, and from its own publication the unselected ones.
     pub(super) async fn withdraw_tables(&self) -> Result<()> {
         if !self.is_managed() {
             return Ok(());
@@ -46,7 +50,11 @@ impl Catalog {
         for row in self.client.query(MEMBERS, &[&publication]).await.map_err(error)? {
             let table = TableName::new(row.get::<_, &str>(0), row.get::<_, &str>(1));
             let has_identity: bool = row.get(2);
-            if self.settings.captures(&table) && (has_identity || self.identify_by_whole_rows(&table).await.is_ok()) {
+            let stays = match self.settings.captures(&table) {
+                true => has_identity || self.identify_by_whole_rows(&table).await.is_ok(),
+                false => self.settings.config.is(MANAGED.name, "selected"),
+            };
+            if stays {
                 continue;
             }
             let statement = format!("{BRIEFLY}; ALTER PUBLICATION {} DROP TABLE ONLY {}", quote(publication)?, quote_table(&table)?);

@@ -93,7 +93,9 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
     let is_slot_name = |name: &str| name.len() < 64 && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     let expect = |option, is_valid: bool, expected| (option, (!is_valid).then(|| config.invalid(option, expected)));
     let is_text = !config.get(PLACEHOLDER.name).is_some_and(|text| text.starts_with("hex:"));
-    let may_manage = config.flag(crate::faithful::REPAIR.name) && config.is("publication.autocreate.mode", "filtered");
+    let repairs = config.flag(crate::faithful::REPAIR.name);
+    let may_manage = repairs && config.is("publication.autocreate.mode", "filtered");
+    let may_protect = repairs && !config.is("publication.autocreate.mode", "disabled");
     let checks = [
         ("database.hostname", endpoint(config).err()),
         expect("slot.name", config.get("slot.name").is_some_and(is_slot_name), "1 to 63 lower-case letters, digits or underscores"),
@@ -102,6 +104,11 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
             MANAGED.name,
             !config.flag(MANAGED.name) || may_manage,
             "false without repair.enabled and publication.autocreate.mode=filtered",
+        ),
+        expect(
+            MANAGED.name,
+            !config.is(MANAGED.name, "selected") || may_protect,
+            "false without repair.enabled, or with publication.autocreate.mode=disabled",
         ),
         ("slot.stream.params", replication::stream_parameters(config).err()),
         ("replica.identity.autoset.values", publication::identities(config).err()),

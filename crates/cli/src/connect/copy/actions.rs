@@ -45,6 +45,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     let parts = runtime.block_on(setup.plan.remove(&setup.databases, |part| say(&format!("Removed {part}."))))?;
     ensure!(parts > 0, "there is no copy {}; give the same SOURCE, TARGET and --name as when it ran", setup.plan.name);
+    if let Some(publication) = setup.databases.foreign_publication() {
+        say(&format!("The publication {publication} stays, because others may read it."));
+    }
     say("The copied tables stay as they are.");
     Ok(())
 }

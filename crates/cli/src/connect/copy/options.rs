@@ -97,6 +97,7 @@ impl Setup {
             false => capture.insert("table.include.list".to_owned(), qualified(&arguments.tables).join(",")),
         };
         overlay(&mut capture, &arguments.source_option).context("invalid --source-option")?;
+        source.complete_capture_options(&mut capture);
 
         let mut sink = target.options;
         sink.extend(properties(

@@ -108,7 +108,8 @@ impl Copies {
 
     /// After a gap in the log, no copy counts. A sink that is staging rows still needs its end marker.
     pub(super) fn start_over(&mut self) {
-        *self = Self { delay: self.delay, staged: std::mem::take(&mut self.staged), ..Self::default() };
+        let Self { delay, staged, has_followed_cascades, .. } = std::mem::take(self);
+        *self = Self { delay, staged, has_followed_cascades, ..Self::default() };
     }
 
     /// For DDL that adds, removes or changes rows of a captured table, which the server does not log.

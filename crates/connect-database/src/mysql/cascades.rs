@@ -1,6 +1,7 @@
 //! Follows the foreign keys that change rows of captured tables. Before MySQL 9.6, the server does not log those rows.
 //!
-//! With repairs, a change that can cascade makes the tables that it reaches stale. Without them, it reports the tables that have such a key.
+//! With atomic repairs, a change that can cascade makes the tables that it reaches stale. Any other repair would empty their copies at each
+//! cascade, so it only reports the tables that have such a key, unless the connector has followed cascades before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ use super::{BinlogPosition, MySql, catalog, status};
 use crate::capture::Position;
 use crate::capture::copies::Uncovered;
 use crate::capture::table::TableName;
+use crate::faithful::ATOMIC;
 
 const LOG_TARGET: &str = "milena_connect::database::mysql::cascades";
 const NO_SUCH_TABLE: u16 = 1146;
@@ -23,7 +25,7 @@ const REMEDY: &str = "change these rows with statements of their own before thei
 
 #[derive(Clone, Default)]
 pub(super) struct Cascades {
-    /// The keys of the captured tables, and with repairs those of their ancestors. `None` if the user may not read the table.
+    /// The keys of the captured tables, and those of their ancestors if it follows them. `None` if the user may not read the table.
     definitions: BTreeMap<TableName, Option<Vec<ForeignKey>>>,
     /// The keys of `definitions`, and those that the catalog has lost while the stream was behind it.
     keys: Vec<ForeignKey>,
@@ -31,19 +33,23 @@ pub(super) struct Cascades {
     first_read_at: BinlogPosition,
     last_read_at: BinlogPosition,
     has_former_keys: bool,
+    /// Whether a cascade has its tables repaired.
+    pub(super) is_followed: bool,
 }
 
 impl Cascades {
     pub(super) async fn read(server: &MySql, connection: &mut Conn) -> Result<Self> {
-        let mut cascades = Self::default();
+        let is_atomic = server.settings.repairs && server.settings.config.flag(ATOMIC.name);
+        let is_followed = is_atomic || server.settings.copies().has_followed_cascades;
+        let mut cascades = Self { is_followed, ..Self::default() };
         let tables = catalog::captured_tables(server, connection).await?.into_keys().collect();
         cascades.load(server, connection, tables).await?;
         cascades.first_read_at = cascades.last_read_at.clone();
         let mut copies = server.settings.copies();
-        if server.settings.repairs && !std::mem::replace(&mut copies.has_followed_cascades, true) {
+        if is_followed && !std::mem::replace(&mut copies.has_followed_cascades, true) {
             let children = Vec::from_iter(cascades.keys.iter().map(|key| &key.child).filter(|table| copies.has_copy(table)));
             for table in children {
-                copies.on_missed_change(table, "its foreign key may have cascaded before this release followed it");
+                copies.on_missed_change(table, "its foreign key may have cascaded before capture followed it");
             }
         }
         Ok(cascades)
@@ -60,7 +66,7 @@ impl Cascades {
 
     /// A key that was dropped before the first reading may have cascaded since the offset.
     pub(super) fn on_dropped_constraint(&self, server: &MySql, table: &TableName, position: &BinlogPosition) {
-        if server.settings.repairs && !server.logs_cascades && !position.has_reached(&self.first_read_at) {
+        if self.is_followed && !server.logs_cascades && !position.has_reached(&self.first_read_at) {
             let tables = descendants(&self.keys, table).into_iter().chain([table.clone()]);
             mark_stale(server, tables, &format!("a foreign key of {table} may have cascaded before it was dropped"));
         }
@@ -94,11 +100,11 @@ impl Cascades {
             let keys = read_keys(server, connection, &table).await?;
             let own = keys.as_deref().unwrap_or_default();
             let had_keys = self.definitions.get(&table).is_some_and(|former| former.iter().flatten().next().is_some());
-            if !own.is_empty() && !had_keys && !server.settings.repairs {
+            if !own.is_empty() && !had_keys && !self.is_followed {
                 tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), risk = RISK, remedy = REMEDY, "table_cascades_not_logged");
             }
             let parents = own.iter().map(|key| &key.parent).filter(|parent| !self.definitions.contains_key(parent));
-            tables.extend(parents.filter(|_| server.settings.repairs).cloned());
+            tables.extend(parents.filter(|_| self.is_followed).cloned());
             self.keys.extend(Vec::from_iter(own.iter().filter(|key| !self.keys.contains(key)).cloned()));
             self.has_former_keys |= had_keys;
             self.definitions.insert(table, keys);
@@ -112,10 +118,11 @@ impl Cascades {
         let mut uncovered = BTreeMap::new();
         for (table, keys) in self.definitions.iter().filter(|_| server.settings.is_faithful()) {
             match keys {
-                Some(keys) if !keys.is_empty() && !server.settings.repairs => {
-                    uncovered.insert(table.clone(), Uncovered { cause: RISK.to_owned(), remedy: "set repair.enabled=true".to_owned() });
+                Some(keys) if !keys.is_empty() && !self.is_followed => {
+                    let options = if server.settings.repairs { "repair.atomic=true" } else { "repair.enabled=true and repair.atomic=true" };
+                    uncovered.insert(table.clone(), Uncovered { cause: RISK.to_owned(), remedy: format!("set {options}") });
                 }
-                None if server.settings.repairs => {
+                None if self.is_followed => {
                     let cause = format!("changes cascade to it from {table}, whose own foreign keys the user may not read");
                     let unknown =
                         Uncovered { cause, remedy: format!("grant SELECT on {table}, restart, and have this table copied again") };

@@ -391,7 +391,7 @@ impl Reader<'_> {
             None if rows.rows_data().is_empty() => false,
             None => return Err(Error::failed("its table map is missing; an offset must be at the start of a transaction")),
         };
-        if self.server.settings.repairs && rows.columns_before_image().is_some() && self.is_new() {
+        if self.cascades.is_followed && rows.columns_before_image().is_some() && self.is_new() {
             Box::pin(self.follow_cascades(rows)).await?;
         }
         self.current.has_unchecked_rows |= is_captured && !self.current.start.is_tentative;

@@ -15,8 +15,9 @@ const REPAIR_HEADER: &str = "milena.repair";
 
 /// A parameter of the row's schema: a JSON array with the names of the key's fields.
 const KEY_PARAMETER: &str = "milena.key";
-/// A parameter of the row's schema, if capture excludes columns: a JSON array with the names that their fields would have.
-const EXCLUDED_PARAMETER: &str = "milena.excluded";
+/// If capture excludes columns, a JSON array with the names that their fields would have. It is a parameter of the row's schema, or else a
+/// header of each truncation.
+const EXCLUDED: &str = "milena.excluded";
 
 #[derive(Debug, Clone, Copy)]
 pub struct TableDefinition<'a> {
@@ -32,13 +33,27 @@ impl<'a> TableDefinition<'a> {
 
     /// Adds to the definition `row` that its table also has the columns `excluded`, which capture leaves out.
     pub fn state_excluded(row: Schema, excluded: Vec<String>) -> Schema {
-        if excluded.is_empty() { row } else { row.with_parameter(EXCLUDED_PARAMETER, serde_json::Value::from(excluded).to_string()) }
+        if excluded.is_empty() { row } else { row.with_parameter(EXCLUDED, serde_json::Value::from(excluded).to_string()) }
     }
 
-    /// The columns that the source's table has and the row lacks.
-    pub fn excluded(self) -> crate::Result<Vec<String>> {
-        let Some(names) = self.row.parameters().get(EXCLUDED_PARAMETER) else { return Ok(Vec::new()) };
-        serde_json::from_str(names).map_err(|error| crate::Error::data(error).context(EXCLUDED_PARAMETER))
+    /// The same as a header for a truncation, which leaves the schema as it is.
+    pub fn excluded_header(excluded: Vec<String>) -> Option<Header> {
+        let header = |names: String| Header { name: EXCLUDED.to_owned(), value: Data::new(Schema::new(Type::String), names) };
+        (!excluded.is_empty()).then(|| header(serde_json::Value::from(excluded).to_string()))
+    }
+
+    /// The columns that the source's table has and the row lacks. `truncation` is the record with this definition.
+    pub fn excluded(self, truncation: &Record) -> crate::Result<Vec<String>> {
+        let header = truncation.headers.iter().find(|header| header.name == EXCLUDED).map(|header| &header.value.value);
+        let names = match (self.row.parameters().get(EXCLUDED), header) {
+            (None, None) => Ok(Vec::new()),
+            (Some(text), _) | (None, Some(Value::String(text))) => serde_json::from_str(text),
+            (None, Some(Value::Bytes(bytes))) => serde_json::from_slice(bytes),
+            // The default header converter parses JSON.
+            (None, Some(Value::Array(names))) => Ok(names.iter().map(Value::to_string).collect()),
+            (None, Some(other)) => return Err(crate::Error::data(format_args!("the header {EXCLUDED} is a {}", other.type_name()))),
+        };
+        names.map_err(|error| crate::Error::data(error).context(EXCLUDED))
     }
 
     /// `envelope` is the schema of a record's value.

@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_connect_api::Json;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,8 @@ pub(crate) struct Copies {
     rests_until: BTreeMap<TableName, Duration>,
     /// Whether the earlier runs have followed MySQL's cascades. Release 0.6.0 did not.
     pub(crate) has_followed_cascades: bool,
+    /// Whether the schema of a table lists its excluded columns. Otherwise a header of each truncation does.
+    pub(super) lists_excluded: bool,
     /// The stream has passed every change that the source had committed at this time.
     pub(crate) streamed_ms: Option<i64>,
     /// The same, and a reading of the catalog that began afterwards has been compared.
@@ -74,9 +77,20 @@ pub(super) struct StoredCopies {
     staged: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_followed_cascades: bool,
+    /// Releases before 0.8.0 did not store it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lists_excluded: Option<bool>,
 }
 
 impl StoredCopies {
+    /// Adds what an earlier release did without storing it. `definitions` is that part of the same offset.
+    pub(super) fn upgrade(&mut self, definitions: Option<&str>) {
+        // Release 0.7.0 began to store one of these two members, depending on the database.
+        let definitions: Json = serde_json::from_str(definitions.unwrap_or_default()).unwrap_or_default();
+        let is_since_0_7 = self.has_followed_cascades || definitions.get("is_complete").is_some();
+        self.lists_excluded.get_or_insert(is_since_0_7 && !self.outlines.is_empty());
+    }
+
     /// The tables that have a copy.
     pub(super) fn tables(&self) -> impl Iterator<Item = &TableName> {
         self.outlines.iter().map(|(table, _)| table)
@@ -86,12 +100,13 @@ impl StoredCopies {
 impl Copies {
     /// Without `delay`, it repairs nothing.
     pub(super) fn restore(stored: StoredCopies, delay: Option<Duration>) -> Self {
-        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades } = stored;
+        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades, lists_excluded } = stored;
         let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
         let suspects = outlines.keys().cloned().collect();
         let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect();
         let has_followed_cascades = has_followed_cascades && delay.is_some();
-        Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, ..Self::default() }
+        let lists_excluded = lists_excluded == Some(true) && delay.is_some();
+        Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, lists_excluded, ..Self::default() }
     }
 
     pub(super) fn store(&self) -> Option<StoredCopies> {
@@ -102,14 +117,15 @@ impl Copies {
             request: self.request.clone(),
             staged: self.staged.clone(),
             has_followed_cascades: self.has_followed_cascades,
+            lists_excluded: self.delay.map(|_| self.lists_excluded),
         };
         (stored != StoredCopies::default()).then_some(stored)
     }
 
     /// After a gap in the log, no copy counts. A sink that is staging rows still needs its end marker.
     pub(super) fn start_over(&mut self) {
-        let Self { delay, staged, has_followed_cascades, .. } = std::mem::take(self);
-        *self = Self { delay, staged, has_followed_cascades, ..Self::default() };
+        let Self { delay, staged, has_followed_cascades, lists_excluded, .. } = std::mem::take(self);
+        *self = Self { delay, staged, has_followed_cascades, lists_excluded, ..Self::default() };
     }
 
     /// For DDL that adds, removes or changes rows of a captured table, which the server does not log.

@@ -348,11 +348,15 @@ impl Remedy {
     }
 }
 
-fn restore_copies(settings: &Settings, stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
+fn restore_copies(settings: &Settings, mut stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
+    if let Some(stored) = &mut stored {
+        stored.upgrade(settings.definitions.get().as_deref());
+    }
     let delay = settings.config.millis("repair.delay.ms")?;
     let mixed = settings.restore_topics(topics, stored.as_ref());
     let mut copies = settings.copies();
     *copies = Copies::restore(stored.unwrap_or_default(), settings.repairs.then_some(delay));
+    copies.lists_excluded |= settings.config.flag(crate::faithful::ATOMIC.name);
     mixed.iter().for_each(|table| copies.outdate(table, "it has shared its topic with another table", true));
     copies.retain(|table| settings.captures(table));
     if !settings.exactly_once {

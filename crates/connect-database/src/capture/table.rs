@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use milena_connect_api::support::{EarlierValue, TableDefinition};
-use milena_connect_api::{Data, Error, ErrorKind, Field, Result, Schema, Struct, Type, Value};
+use milena_connect_api::{Data, Error, ErrorKind, Field, Header, Result, Schema, Struct, Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::Position;
@@ -61,6 +61,8 @@ pub(crate) struct Table {
     pub(super) outline: Outline,
     /// Whether it is an outbox whose key does not order its events.
     pub(super) is_unordered_outbox: bool,
+    /// The header of its truncations, if it has excluded columns that its schema does not list.
+    pub(super) excluded: Option<Header>,
     /// The schema of the record key, and the indexes of its columns.
     key: Option<(Schema, Vec<usize>)>,
     declared: Shape,
@@ -155,6 +157,9 @@ impl Table {
             let index = (0..columns.len()).find(|index| settings.is_faithful() && field_name(*index) == field.name)?;
             Some(rewrites[index].earlier(columns[index].earlier.clone()?))
         };
+        let is_defined = settings.repairs && !settings.is_signal_table(&name);
+        let excluded = Vec::from_iter((0..columns.len()).filter(|index| is_defined && !columns[*index].in_value).map(field_name));
+        let lists_excluded = settings.copies().lists_excluded;
         let shape = |is_lenient: bool| {
             let fields = (0..columns.len()).filter(|index| columns[*index].in_value).map(|index| {
                 let (column, schema) = (&columns[index], rewrites[index].schema(&columns[index], is_lenient));
@@ -165,10 +170,11 @@ impl Table {
                 )
             });
             let mut row = EarlierValue::state_in(Schema::structure(fields), earlier);
-            if settings.repairs && !settings.is_signal_table(&name) {
+            if is_defined {
                 row = TableDefinition::state_in(row, key.iter().copied().map(field_name).collect());
-                let excluded = (0..columns.len()).filter(|index| !columns[*index].in_value);
-                row = TableDefinition::state_excluded(row, excluded.map(field_name).collect());
+            }
+            if lists_excluded {
+                row = TableDefinition::state_excluded(row, excluded.clone());
             }
             Shape::new(row.with_name(schema_name("Value")), &source, schema_name("Envelope"))
         };
@@ -176,6 +182,7 @@ impl Table {
         let table = Self {
             declared: shape(legacy),
             lenient: shape(true),
+            excluded: TableDefinition::excluded_header(excluded).filter(|_| !lists_excluded),
             key: (!key.is_empty()).then(|| (key_schema.with_name(schema_name("Key")), key)),
             is_signal_table: settings.is_signal_table(&name),
             outline: Outline::of(&columns),

@@ -168,7 +168,7 @@ impl Rules {
 
     /// Removes the excluded columns from `layout`. A replacement then keeps them, like the columns that the user has added.
     pub(super) fn without_excluded(&self, record: &Record, mut layout: Layout) -> Result<Layout> {
-        let excluded = self.definition(record).map(TableDefinition::excluded).transpose()?.unwrap_or_default();
+        let excluded = self.definition(record).map(|definition| definition.excluded(record)).transpose()?.unwrap_or_default();
         layout.values.retain(|name, _| self.includes(&record.topic, name) && !excluded.contains(name));
         Ok(layout)
     }

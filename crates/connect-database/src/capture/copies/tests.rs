@@ -121,3 +121,35 @@ fn a_failed_trial_lets_the_changes_flow() {
     assert_eq!(copies.compare(&table), Fit::Same);
     assert!(!copies.status()[0].is_being_repaired());
 }
+
+/// The definitions of PostgreSQL's offsets.
+const OF_0_6: &str = r#"{"newest":7,"tables":{}}"#;
+const SINCE_0_7: &str = r#"{"newest":7,"is_complete":false,"tables":{}}"#;
+
+/// What a release before 0.8.0 has stored for a copied table.
+fn released(table: &Table) -> Json {
+    let mut stored = serde_json::to_value(copied(table).store()).unwrap();
+    stored.as_object_mut().unwrap().remove("lists_excluded");
+    stored["outlines"][0][1].as_object_mut().unwrap().remove("kept_forms");
+    stored
+}
+
+fn restart(stored: Json, definitions: Option<&str>) -> Copies {
+    let mut stored: StoredCopies = serde_json::from_value(stored).unwrap();
+    stored.upgrade(definitions);
+    Copies::restore(stored, Some(DELAY))
+}
+
+#[test]
+fn a_connector_keeps_the_place_of_its_excluded_columns() {
+    let mut of_mysql = released(&keyed());
+    assert!(!restart(of_mysql.clone(), None).lists_excluded);
+    of_mysql["has_followed_cascades"] = true.into();
+    assert!(restart(of_mysql, None).lists_excluded);
+    for (definitions, expected) in [(OF_0_6, false), (SINCE_0_7, true)] {
+        let mut upgraded = restart(released(&keyed()), Some(definitions));
+        assert_eq!(upgraded.lists_excluded, expected);
+        upgraded.start_over();
+        assert_eq!(restart(serde_json::to_value(upgraded.store()).unwrap(), Some(SINCE_0_7)).lists_excluded, expected);
+    }
+}

@@ -161,11 +161,12 @@ impl<P: Position> Output<P> {
         }
         if sends_row {
             let (block, operation) = (self.transaction_block(&table.name)?, if has_new_key { "c" } else { operation });
-            records.push(record(
-                table.envelope(operation, [before, after], source, block)?,
-                &new_key,
-                Some(("__debezium.oldkey", &old_key)),
-            ));
+            let value = table.envelope(operation, [before, after], source, block)?;
+            let mut row = record(value, &new_key, Some(("__debezium.oldkey", &old_key)));
+            if operation == "t" {
+                row.headers.extend(table.excluded.clone());
+            }
+            records.push(row);
         }
         self.push_rows(records, bytes);
         Ok(())

@@ -122,6 +122,7 @@ impl<P: Position> Output<P> {
         }
         let value = table.envelope("t", [None, None], self.source.build(self.incremental_mark(), origin)?, Value::Null)?;
         let mut record = Record::new(table.topic.clone(), value);
+        record.headers.extend(table.excluded.clone());
         self.settings.copies().on_begun(&table.name, true);
         if self.settings.repairs && self.settings.config.flag(ATOMIC.name) && self.settings.copies().is_copying(&table.name) {
             self.settings.copies().on_staged(&table.name);

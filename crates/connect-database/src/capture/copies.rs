@@ -25,7 +25,7 @@ use super::{LOG_TARGET, Remedy};
 /// Under DDL that never pauses, a table waits this many times `repair.delay.ms`.
 const MAX_DELAYS: u32 = 12;
 const NEW: &str = "it has no copy yet";
-const CHANGED: &str = "its columns or its key have changed";
+const CHANGED: &str = "its columns, its key or the form of its values have changed";
 
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
@@ -89,6 +89,9 @@ impl StoredCopies {
         let definitions: Json = serde_json::from_str(definitions.unwrap_or_default()).unwrap_or_default();
         let is_since_0_7 = self.has_followed_cascades || definitions.get("is_complete").is_some();
         self.lists_excluded.get_or_insert(is_since_0_7 && !self.outlines.is_empty());
+        for (_, outline) in self.outlines.iter_mut().filter(|_| !is_since_0_7) {
+            outline.kept_forms.get_or_insert_default();
+        }
     }
 
     /// The tables that have a copy.
@@ -249,6 +252,9 @@ impl Copies {
             self.last_ddl = Some(self.now);
         }
         let fit = known.unwrap_or(Fit::Changed);
+        if fit == Fit::Same && self.outlines[&table.name].kept_forms.is_none() {
+            self.on_columns_sent(table);
+        }
         if fit == Fit::Changed {
             self.is_listed = false;
             self.outdate(&table.name, if known.is_some() { CHANGED } else { NEW }, true);

@@ -14,6 +14,9 @@ pub(super) struct Outline {
     /// One for the name, the type and the role of each column.
     columns: BTreeSet<u32>,
     pub(super) has_key: bool,
+    /// Those of `columns` whose values keep the source's own form. `None` from release 0.7.0, until the table is first compared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept_forms: Option<BTreeSet<u32>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,12 +29,21 @@ pub(super) enum Fit {
 
 impl Outline {
     pub(super) fn of(columns: &[Column]) -> Self {
-        Self { columns: columns.iter().filter(|column| column.in_value).map(hash).collect(), has_key: columns.iter().any(|it| it.in_key) }
+        let copied = || columns.iter().filter(|column| column.in_value);
+        Self {
+            columns: copied().map(hash).collect(),
+            has_key: columns.iter().any(|column| column.in_key),
+            kept_forms: Some(copied().filter(|column| column.keeps_form).map(hash).collect()),
+        }
     }
 
     /// `later` is the outline of `columns`.
     pub(super) fn fit(&self, later: &Self, columns: &[Column]) -> Fit {
-        if self == later {
+        let later_forms = later.kept_forms.iter().flatten().filter(|column| self.columns.contains(column));
+        if self.kept_forms.as_ref().is_some_and(|forms| !forms.iter().eq(later_forms)) {
+            return Fit::Changed;
+        }
+        if self.columns == later.columns && self.has_key == later.has_key {
             return Fit::Same;
         }
         let mut added = columns.iter().filter(|column| column.in_value && !self.columns.contains(&hash(column)));

@@ -46,6 +46,8 @@ pub(crate) struct Column {
     pub(crate) length: Option<usize>,
     /// Whether its schema is to say that it is PostgreSQL's `jsonb`, or an array of that.
     pub(crate) is_jsonb: bool,
+    /// Whether `time.offsets.kept` or `decimal.scales.kept` applies to it. Its values then have another form under the same schema.
+    pub(crate) keeps_form: bool,
     in_record_key: bool,
 }
 
@@ -111,6 +113,7 @@ impl Column {
             earlier: None,
             length: None,
             is_jsonb: false,
+            keeps_form: false,
             in_record_key: settings.key_patterns(table).iter().any(|pattern| pattern.is_match(&name)),
             name,
         }

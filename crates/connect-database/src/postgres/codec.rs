@@ -42,6 +42,8 @@ pub(super) struct Codec {
     pub(super) length: Option<usize>,
     /// Whether Debezium gives the field a default.
     pub(super) has_default: bool,
+    /// Whether an option keeps the offset of a time or the scale of a decimal.
+    pub(super) keeps_form: bool,
     has_arrays: bool,
     syntax: Syntax,
     /// The scale of a decimal that is sent as text.
@@ -85,6 +87,7 @@ impl From<Mapping> for Codec {
             mapping,
             length: None,
             has_default: true,
+            keeps_form: false,
             has_arrays: true,
             syntax: Syntax::Legacy,
             scale: None,
@@ -135,15 +138,19 @@ impl Codec {
             _ => return Self { has_arrays: false, ..Self::of_figure(name, types) },
         };
         let lacks_default = ["money", "bytea", "timetz", "tsvector"].contains(&name) || PRINTED_TYPES.contains(&name);
+        let keeps_form = match name {
+            "timetz" => types.keeps_time_offsets,
+            "numeric" => types.keeps_decimal_scales && mapping == Mapping::VariableDecimal,
+            _ => false,
+        };
         Self {
+            keeps_form,
             length: usize::try_from(modifier.saturating_sub(4)).ok().filter(|_| TEXT_TYPES.contains(&name)),
             has_default: !lacks_default && mapping != Mapping::VariableDecimal,
             has_arrays: !WITHOUT_ARRAYS.contains(&name),
             syntax: match name {
                 "money" => Syntax::Money(types.currency_scale),
-                "timetz" if types.keeps_time_offsets => Syntax::Legacy,
-                "numeric" if types.keeps_decimal_scales && mapping == Mapping::VariableDecimal => Syntax::Legacy,
-                _ if modes.is_legacy() => Syntax::Legacy,
+                _ if keeps_form || modes.is_legacy() => Syntax::Legacy,
                 _ => Syntax::Debezium,
             },
             scale: if name == "money" { Some(types.money_scale) } else { scale },

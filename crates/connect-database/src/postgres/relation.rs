@@ -128,6 +128,7 @@ impl Catalog {
             }
             let mut column = Column::new(&self.settings, name, info.name.to_string(), identity.contains(&index));
             (column.mapping, column.length) = (codec.mapping.clone(), codec.length);
+            column.keeps_form = codec.keeps_form;
             column.is_jsonb = self.settings.repairs && [BuiltIn::JSONB.oid(), BuiltIn::JSONB_ARRAY.oid()].contains(&info.type_id);
             if let Some(attribute) =
                 definition.attributes.iter().find(|it| definition.position(it, logged) == Some(index)).filter(|_| !legacy)

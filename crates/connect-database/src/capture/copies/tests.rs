@@ -153,3 +153,23 @@ fn a_connector_keeps_the_place_of_its_excluded_columns() {
         assert_eq!(restart(serde_json::to_value(upgraded.store()).unwrap(), Some(SINCE_0_7)).lists_excluded, expected);
     }
 }
+
+#[test]
+fn a_table_is_repaired_once_when_the_form_of_its_values_changes() {
+    let plain = keyed();
+    let mut kept = keyed();
+    kept.columns[0].keeps_form = true;
+    kept.outline = Outline::of(&kept.columns);
+    assert_eq!(copied(&plain).compare(&kept), Fit::Changed);
+    assert_eq!(copied(&kept).compare(&plain), Fit::Changed);
+    assert_eq!(copied(&kept).compare(&kept), Fit::Same);
+    assert_eq!(restart(released(&plain), Some(OF_0_6)).compare(&plain), Fit::Same);
+
+    // A restart before the first comparison does not forget the repair.
+    let upgraded = restart(released(&plain), Some(OF_0_6));
+    assert_eq!(restart(serde_json::to_value(upgraded.store()).unwrap(), Some(SINCE_0_7)).compare(&kept), Fit::Changed);
+
+    let mut upgraded = restart(released(&kept), Some(SINCE_0_7));
+    assert_eq!(upgraded.compare(&kept), Fit::Same);
+    assert_eq!(upgraded.compare(&plain), Fit::Changed);
+}

@@ -15,7 +15,7 @@ pub(super) fn seek(arguments: Vec<OsString>) -> Vec<OsString> {
         match flag {
             "--to" => {
                 let flag = target(&value());
-                is_by_offset = flag.starts_with("--to-offset") || flag.starts_with("--shift-by");
+                is_by_offset = flag.starts_with("--up-to-offset") || flag.starts_with("--shift-by");
                 words.push(flag.into());
             }
             "--topics" => words.extend(topics(&value()).iter().map(|topic| format!("--topic={topic}").into())),
@@ -58,7 +58,7 @@ fn target(value: &str) -> String {
         "start" | "earliest" => "--to-earliest".to_owned(),
         "end" | "latest" => "--to-latest".to_owned(),
         _ if value.parse::<i64>().is_ok() && value.starts_with(['+', '-']) => format!("--shift-by={value}"),
-        _ if value.parse::<i64>().is_ok() && crate::time::epoch_ms(value).is_none() => format!("--to-offset={value}"),
+        _ if value.parse::<i64>().is_ok() && crate::time::epoch_ms(value).is_none() => format!("--up-to-offset={value}"),
         _ if crate::units::millis(value).is_some() => format!("--by-duration={value}"),
         _ => {
             let time = crate::time::epoch_ms(value).and_then(chrono::DateTime::from_timestamp_millis);

@@ -79,6 +79,7 @@ fn seek_takes_offsets_and_shifts_for_named_partitions() {
     assert!(broker.tool("group seek g --to +1 --all-topics --dry-run").succeeded().stderr.contains("dry run"));
     assert_eq!(seek("--to +1 --topics mails:1"), [4]);
     broker.tool("group seek g --to 20261231 --topics mails").failed(2, "beyond the end, which is 10");
+    assert_eq!(seek("--to-offset 99 --topics mails:0"), [10]);
     assert_eq!(seek("--to 10 --topics mails:0"), [10]);
     let refused = broker.tool("group seek g --to +1");
     refused.failed(2, "--topics mails:1");

@@ -28,7 +28,7 @@ const ACTIONS: ActionTable = &[
     ("delete", &["group", "all_groups"]),
     ("reset_offsets", &[
         "group", "all_groups", "topic", "all_topics", "dry_run", "execute", "export", "output",
-        "to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_datetime", "by_duration", "from_file",
+        "to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_datetime", "by_duration", "from_file", "up_to_offset",
     ]),
     ("delete_offsets", &["group", "topic"]),
     ("validate_regex", &[]),

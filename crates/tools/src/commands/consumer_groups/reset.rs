@@ -49,6 +49,9 @@ pub(crate) struct Scenario {
     /// Move to this offset, or to the nearest one that exists.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
+    /// What `group seek --to OFFSET` becomes. It refuses an offset beyond the end. Its name makes no abbreviation ambiguous.
+    #[arg(long, hide = true)]
+    up_to_offset: Option<i64>,
     /// Move by this many records; a negative number moves back.
     #[arg(long, value_name = "COUNT")]
     shift_by: Option<i64>,
@@ -166,7 +169,7 @@ impl Scenario {
         Ok(match self {
             Self { to_earliest: true, .. } => Target::Earliest,
             Self { to_current: true, .. } => Target::Current,
-            Self { to_offset: Some(offset), .. } => Target::Offset(*offset),
+            Self { to_offset: Some(offset), .. } | Self { up_to_offset: Some(offset), .. } => Target::Offset(*offset),
             Self { shift_by: Some(shift), .. } => Target::Shift(*shift),
             Self { to_datetime: Some(text), .. } => Target::Timestamp(time::datetime_ms(text, mode)?),
             Self { by_duration: Some(text), .. } => Target::Timestamp((time::now_ms() - time::duration_ms(text, mode)?).max(0)),
@@ -331,7 +334,7 @@ async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicCh
     };
     let plan = offset_reset::plan(admin, &partitions, &committed, target).await;
     // Such a number is more likely a date or a time, and moving to the end would skip every waiting record.
-    if let (Some("seek"), Target::Offset(offset), Ok(plan)) = (context.verb, target, &plan)
+    if let (Some(offset), Ok(plan)) = (scenario.up_to_offset, &plan)
         && let Some(end) = plan.values().map(|new| new.log_end).max().filter(|end| offset > *end)
     {
         return usage(format!("offset {offset} is beyond the end, which is {end}; use --to end, or a time such as 2025-03-01"));

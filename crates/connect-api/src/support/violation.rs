@@ -25,4 +25,6 @@ pub enum Violation {
     GeneratedColumn,
     /// A foreign key fails.
     ForeignKey,
+    /// The user lacks a privilege for the statement.
+    Privilege,
 }

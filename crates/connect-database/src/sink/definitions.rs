@@ -8,7 +8,7 @@ use super::ledger::{Entry, Layout, Ledger, Staged};
 use super::naming::Target;
 use super::operation::Action;
 use super::tables::Tables;
-use super::{Task, batch, blame, tables};
+use super::{LOG_TARGET, Task, batch, blame, remedies, tables};
 
 /// What a record needs, given the ledger.
 enum Step {
@@ -116,12 +116,22 @@ impl Task {
         };
         let is_staged = ledger.0.get(&table).is_some_and(|entry| entry.staged.is_some());
         // A first copy has no readers to protect. The source's own truncation during a repair empties only the staged rows.
-        let stages = (is_staged || ledger.0.contains_key(&table) && RepairMark::of(&record.record) == Some(RepairMark::Begin))
+        let mut stages = (is_staged || ledger.0.contains_key(&table) && RepairMark::of(&record.record) == Some(RepairMark::Begin))
             && Tables::exists(connection, &self.rules.settings, &columns.target).await?;
         self.postponed.forget(std::slice::from_ref(&record.origin));
         self.positions.forget(&record.origin);
         if stages {
-            self.tables.stage(connection, &self.rules.settings, &columns, &former).await?;
+            match self.tables.stage(connection, &self.rules.settings, &columns, &former).await {
+                // A repair in place needs neither MySQL's DROP nor PostgreSQL's CREATE.
+                Err(error) if remedies::is_denied(&error) && !is_staged => {
+                    let risk = "readers see a part of the table's rows until its repair has ended";
+                    tracing::warn!(target: LOG_TARGET, ?table, %error, risk, "sink_repair_not_atomic");
+                    stages = false;
+                }
+                created => created?,
+            }
+        }
+        if stages {
             let staged = Staged { layout, namespace: columns.target.namespace, table: columns.target.table };
             ledger.write(connection, &table, Entry { staged: Some(staged), ..Entry::after(record, former) }).await?;
         } else {

@@ -34,6 +34,7 @@ pub(super) fn postgres_violation(code: &str) -> Option<Violation> {
         "23503" => Violation::ForeignKey,
         "23505" => Violation::Unique,
         "23514" => Violation::Check,
+        "42501" => Violation::Privilege,
         "428C9" => Violation::GeneratedColumn,
         _ if code.starts_with("22") => Violation::Value,
         _ => return None,
@@ -50,6 +51,7 @@ pub(super) fn mysql_violation(code: u16) -> Option<Violation> {
         1451 | 1452 => Violation::ForeignKey,
         1062 => Violation::Unique,
         3819 | 4025 => Violation::Check,
+        1044 | 1142 => Violation::Privilege,
         1906 | 3105 => Violation::GeneratedColumn,
         _ => return None,
     })
@@ -83,7 +85,7 @@ pub(super) fn explain(operation: &Operation, error: Error) -> Error {
         Violation::Unique if is_insert => return error,
         Violation::Check | Violation::Unique => DROPPED_CONSTRAINT,
         Violation::ForeignKey => FOREIGN_KEY,
-        Violation::MissingKey | Violation::Overflow | Violation::ListValue => return error,
+        Violation::MissingKey | Violation::Overflow | Violation::ListValue | Violation::Privilege => return error,
     };
     Error::data(format_args!("{error}; {remedy}")).with_violation(violation)
 }
@@ -103,6 +105,10 @@ pub(super) fn missing_key(operation: &Operation) -> Error {
 
 pub(super) fn is_missing_key(error: &Error) -> bool {
     error.violation() == Some(Violation::MissingKey)
+}
+
+pub(super) fn is_denied(error: &Error) -> bool {
+    error.violation() == Some(Violation::Privilege)
 }
 
 /// Whether another row has the same values in a unique index.

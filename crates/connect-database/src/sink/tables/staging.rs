@@ -44,7 +44,7 @@ impl Tables {
         Self::exists(connection, settings, &retired_of(table)).await
     }
 
-    /// Creates an empty stage for `columns`, whose copy has the layout `former`. A refusal is a data error.
+    /// Creates an empty stage for `columns`, whose copy has the layout `former`. A refusal is a data error, which keeps its violation.
     pub(in crate::sink) async fn stage(
         &mut self,
         connection: &mut Connection,
@@ -72,7 +72,10 @@ impl Tables {
         };
         created.await.map_err(|error: Error| match error.kind() {
             ErrorKind::Retriable => error,
-            _ => Error::data(format_args!("cannot create the table for the repair of {}: {error}", columns.target)),
+            _ => {
+                let refusal = Error::data(format_args!("cannot create the table for the repair of {}: {error}", columns.target));
+                error.violation().into_iter().fold(refusal, Error::with_violation)
+            }
         })
     }
 }

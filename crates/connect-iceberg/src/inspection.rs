@@ -13,6 +13,14 @@ pub struct Tables {
     catalog: Box<dyn Catalog>,
 }
 
+/// The state of a table that exists.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// Whether an atomic repair has not ended.
+    pub has_stage: bool,
+}
+
 impl Tables {
     /// `options` are the sink's.
     pub fn new(options: Properties) -> Result<Self> {
@@ -22,8 +30,14 @@ impl Tables {
 
     /// Whether the catalog lacks the table of `route`.
     pub async fn is_missing(&self, route: &str) -> Result<bool> {
-        let Some(name) = TableName::parse(&route.to_lowercase()) else { return Ok(false) };
-        Ok(self.catalog.load(&name).await?.is_none())
+        Ok(self.inspect(route).await?.is_none())
+    }
+
+    /// `None` if the catalog lacks the table of `route`.
+    pub async fn inspect(&self, route: &str) -> Result<Option<Inspection>> {
+        let Some(name) = TableName::parse(&route.to_lowercase()) else { return Ok(Some(Inspection::default())) };
+        let Some(table) = self.catalog.load(&name).await? else { return Ok(None) };
+        Ok(Some(Inspection { has_stage: stage::path_of(&table.metadata).is_some() }))
     }
 
     /// Whether the table of `route` lacks records that it had when the group's offset in `written` was committed.

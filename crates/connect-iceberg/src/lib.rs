@@ -51,7 +51,7 @@ use async_trait::async_trait;
 use milena_connect_api::{Config, Connector, Error, Key, Problem, Result, Sink, SinkConnector, TaskContext};
 
 #[doc(hidden)]
-pub use self::inspection::Tables;
+pub use self::inspection::{Inspection, Tables};
 use self::options::Settings;
 use self::task::Task;
 

@@ -2,35 +2,32 @@
 //!
 //! The copy `NAME` has the topics `NAME.SCHEMA.TABLE` and `NAME-offsets`, and the group `connect-NAME-target`.
 //!
-//! Reading order: this file; `watch`, which measures a running copy; `target`; `tracker` and `status`, which decide how current it is.
+//! Reading order: this file; `cluster`; `watch`, which measures a running copy; `target`; `tracker` and `status`, which decide how current it is.
 
+mod cluster;
 mod status;
 mod target;
 mod tracker;
 mod watch;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::ErrorCode;
-use milena_client::admin::Admin;
-use milena_connect_api::support::Assignment;
 pub use milena_connect_api::support::{OutdatedTable, Outlook, properties, wall_clock_ms};
 pub use milena_connect_database::copy::{Address, Comparison, Databases, SourceTable, Verdict};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use self::cluster::Cluster;
 pub use self::status::{Ending, Problem, Side, State, Status, TableStatus};
 use self::target::Target;
 pub(crate) use self::watch::Work;
 pub use self::watch::{Finding, Watch};
-use crate::config::clients::ClientProperties;
 use crate::runtime::setup::Setup;
 pub use crate::runtime::troubles::Trouble;
-use crate::single::{self, START_TIMEOUT};
+use crate::single;
 use crate::worker::Compiled;
-use crate::{Config, Error, OwnedTask, Properties, Result, Worker, json};
+use crate::{Error, OwnedTask, Properties, Result, Worker, json};
 
-const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// The group keeps a killed process for its session timeout.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -59,13 +56,6 @@ pub struct Running {
     cluster: Cluster,
     plan: Plan,
     _services: Vec<OwnedTask<()>>,
-}
-
-/// What a copy keeps in the brokers.
-#[derive(Clone)]
-struct Cluster {
-    name: String,
-    admin: Admin,
 }
 
 /// The topics of the `tables` whose copies are lost, or whose names match one of `patterns`. Each pattern must match one.
@@ -123,10 +113,15 @@ impl Plan {
         let offsets = store.read(&self.capture["name"]).await?;
         let mut tables = databases.survey(offsets.get(&json!({ "server": self.name }))).await?;
         let mut target = Target::new(self, databases)?;
-        target.mark_missing(&mut tables).await?;
-        let lost = target.lost_topics(&cluster.written().await?, false).await?;
-        let discarded = [topics_to_discard(&tables, &discards.patterns)?, discards.topics, lost].concat();
+        target.survey(&mut tables).await?;
+        let written = cluster.written().await?;
         let mut topics = cluster.topics().await?;
+        // Release 0.6.0 forgets a repair without ending it. Its stage would take all later changes, and never be published.
+        for table in tables.iter_mut().filter(|table| table.has_stage && !table.is_being_staged && topics.contains(&table.topic)) {
+            table.is_lost |= !cluster.has_end_marker(&table.topic, &written).await?;
+        }
+        let lost = target.lost_topics(&written, false).await?;
+        let discarded = [topics_to_discard(&tables, &discards.patterns)?, discards.topics, lost].concat();
         for topic in topics.iter().filter(|topic| discarded.contains(topic)) {
             cluster.admin.delete_topic(topic).await?;
         }
@@ -152,8 +147,7 @@ impl Plan {
             removed.iter().for_each(|part| report(part));
             let cluster = cluster.map_err(|error| error.context("the copy's topics remain"))?;
             // Only a copy has this topic. Without it, those with the prefix belong to something else.
-            let offsets = format!("{}-offsets", self.name);
-            if !cluster.admin.list_topics().await?.iter().any(|topic| topic.name == offsets) {
+            if !cluster.has_offsets_topic().await? {
                 return Ok(removed.len());
             }
             let topics = cluster.topics().await?;
@@ -164,7 +158,7 @@ impl Plan {
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
                 deleted => deleted?,
             }
-            cluster.admin.delete_topic(&offsets).await?;
+            cluster.admin.delete_topic(&cluster.offsets_topic()).await?;
             report(&format!("{} topics and the group {}", topics.len() + 1, cluster.group()));
             let unreached = |error: Error| error.context("the copy is removed, but tables of unfinished repairs may remain in the target");
             if databases.remove_stages().await.map_err(unreached)? > 0 {
@@ -176,12 +170,8 @@ impl Plan {
 
     /// Fails while another process runs the copy, or if its name is the prefix of other topics.
     async fn stopped_cluster(&self) -> Result<Cluster> {
-        let servers = self.worker.get("bootstrap.servers").map_or("", String::as_str);
-        let admin = ClientProperties::connection(&Config::new(self.worker.clone(), &[])).set("bootstrap.servers", servers).admin()?;
-        let cluster = Cluster { name: self.name.clone(), admin };
-        let late = |_| Error::retriable(format_args!("no broker answers at {servers}; start `milena server`, or set --bootstrap-server"));
-        let topics = timeout(START_TIMEOUT, cluster.admin.list_topics()).await.map_err(late)??;
-        let is_known = topics.iter().any(|topic| topic.name == format!("{}-offsets", self.name));
+        let cluster = Cluster::new(self)?;
+        let is_known = cluster.has_offsets_topic().await?;
         if let Some(topic) = cluster.topics().await?.first().filter(|_| !is_known) {
             return Err(Error::config(format_args!(
                 "the topic {topic} starts with the copy's name, but belongs to no copy; choose another --name"
@@ -215,43 +205,5 @@ impl Running {
     /// Both connectors commit what they have.
     pub async fn stop(self) {
         self.worker.stop().await;
-    }
-}
-
-impl Cluster {
-    fn group(&self) -> String {
-        format!("connect-{}-target", self.name)
-    }
-
-    async fn topics(&self) -> Result<Vec<String>> {
-        let prefix = format!("{}.", self.name);
-        Ok(self.admin.list_topics().await?.into_iter().map(|topic| topic.name).filter(|name| name.starts_with(&prefix)).collect())
-    }
-
-    /// The partitions of which the sink has committed records.
-    async fn written(&self) -> Result<Vec<Assignment>> {
-        let group = self.group();
-        let mut offsets = self.admin.list_group_offsets(&group).await?;
-        offsets.retain(|_, committed| committed.offset > 0);
-        Ok(offsets.into_iter().map(|(partition, committed)| crate::runtime::stamp::assignment(&group, partition, &committed)).collect())
-    }
-
-    /// The topics have no retention, which could delete a change before the target has it. This deletes the changes that it has.
-    async fn trim(self) {
-        let mut trimmed = BTreeMap::new();
-        loop {
-            sleep(TRIM_INTERVAL).await;
-            let round = async {
-                let committed = self.admin.list_group_offsets(&self.group()).await?;
-                let mut due = BTreeMap::from_iter(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)));
-                due.retain(|partition, offset| trimmed.get(partition) != Some(&*offset));
-                self.admin.try_delete_records(&due).await?.all()?;
-                Ok::<_, Error>(due)
-            };
-            match round.await {
-                Ok(due) => trimmed.extend(due),
-                Err(error) => tracing::warn!(%error, "copy_topics_not_trimmed"),
-            }
-        }
     }
 }

@@ -103,6 +103,13 @@ impl RepairMark {
         Self::of(record).filter(|mark| *mark != Self::Begin && record.value.value == Value::Null)
     }
 
+    /// Whether a header with this name and this value in a topic is that of an end marker.
+    pub fn is_ending(name: &[u8], value: &[u8]) -> bool {
+        // A JSON converter for headers adds quotes or an envelope.
+        let is_in_value = |mark: &Self| value.windows(mark.name().len()).any(|part| part == mark.name().as_bytes());
+        name == REPAIR_HEADER.as_bytes() && [Self::Publish, Self::Abort].iter().any(is_in_value)
+    }
+
     pub fn header(self) -> Header {
         Header { name: REPAIR_HEADER.to_owned(), value: Data::new(Schema::new(Type::String), self.name()) }
     }

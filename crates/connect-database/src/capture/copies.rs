@@ -94,6 +94,11 @@ impl StoredCopies {
         }
     }
 
+    #[cfg(all(feature = "mysql", feature = "postgres"))]
+    pub(super) fn into_staged(self) -> BTreeSet<TableName> {
+        self.staged
+    }
+
     /// The tables that have a copy.
     pub(super) fn tables(&self) -> impl Iterator<Item = &TableName> {
         self.outlines.iter().map(|(table, _)| table)

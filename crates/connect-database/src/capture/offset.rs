@@ -178,6 +178,12 @@ pub(crate) fn restore_topics(settings: &super::Settings, offset: &Json) -> Resul
     Ok(())
 }
 
+/// The tables for which the task that has stored `offset` has yet to send an end marker.
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+pub(crate) fn staged_tables(offset: &Json) -> Result<std::collections::BTreeSet<super::table::TableName>> {
+    Ok(member::<StoredCopies>(offset, "copies")?.unwrap_or_default().into_staged())
+}
+
 fn member<T: DeserializeOwned>(json: &Json, name: &str) -> Result<Option<T>> {
     let text = Option::<String>::deserialize(&json[name]).map_err(Error::config)?;
     text.as_deref().map(serde_json::from_str).transpose().map_err(Error::config)

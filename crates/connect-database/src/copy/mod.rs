@@ -38,6 +38,10 @@ pub struct SourceTable {
     pub topic: String,
     /// Whether the target has no copy of it, or one without any of its rows.
     pub is_lost: bool,
+    /// Whether the target has the stage of a repair for it.
+    pub has_stage: bool,
+    /// Whether capture has yet to send the end marker of a repair for it.
+    pub is_being_staged: bool,
 }
 
 impl Databases {
@@ -67,14 +71,21 @@ impl Databases {
         }
         let mut source = self.source.connect().await?;
         let tables = self.tables(&mut source).await?;
-        let describe =
-            |Listed { name, .. }: &Listed| SourceTable { name: name.to_string(), topic: self.settings.topic_of(name), is_lost: false };
+        let staged = offset.map(crate::capture::offset::staged_tables).transpose()?.unwrap_or_default();
+        let describe = |Listed { name, .. }: &Listed| SourceTable {
+            name: name.to_string(),
+            topic: self.settings.topic_of(name),
+            is_lost: false,
+            has_stage: false,
+            is_being_staged: staged.contains(name),
+        };
         let mut surveyed = Vec::from_iter(tables.iter().map(describe));
         let Some(target) = &self.target else { return Ok(surveyed) };
         let mut target = target.connect().await?;
         let ledger = Ledger::read(&mut target).await?;
         for (table, surveyed) in tables.iter().zip(&mut surveyed) {
             let copy = self.copy_of(table, &target);
+            surveyed.has_stage = ledger.0.get(&copy.unquoted()).is_some_and(|entry| entry.staged.is_some());
             surveyed.is_lost = !ledger.0.contains_key(&copy.unquoted())
                 || inventory::columns(&mut target, &copy).await?.is_empty()
                 || !target.has_rows(&copy).await? && source.has_rows(&table.target()).await?;

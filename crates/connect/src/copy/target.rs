@@ -39,10 +39,12 @@ impl Target {
     }
 
     /// The survey of the databases has done this for a SQL target.
-    pub(super) async fn mark_missing(&self, sources: &mut [SourceTable]) -> Result<()> {
+    pub(super) async fn survey(&self, sources: &mut [SourceTable]) -> Result<()> {
         let Self::Iceberg { tables, prefix } = self else { return Ok(()) };
         for source in sources {
-            source.is_lost = tables.is_missing(source.topic.strip_prefix(prefix).unwrap_or_default()).await?;
+            let inspection = tables.inspect(source.topic.strip_prefix(prefix).unwrap_or_default()).await?;
+            source.is_lost = inspection.is_none();
+            source.has_stage = inspection.is_some_and(|inspection| inspection.has_stage);
         }
         Ok(())
     }

@@ -19,6 +19,8 @@ pub struct Tables {
 pub struct Inspection {
     /// Whether an atomic repair has not ended.
     pub has_stage: bool,
+    /// Also true if the table does not say how many it has.
+    pub has_rows: bool,
 }
 
 impl Tables {
@@ -37,7 +39,7 @@ impl Tables {
     pub async fn inspect(&self, route: &str) -> Result<Option<Inspection>> {
         let Some(name) = TableName::parse(&route.to_lowercase()) else { return Ok(Some(Inspection::default())) };
         let Some(table) = self.catalog.load(&name).await? else { return Ok(None) };
-        Ok(Some(Inspection { has_stage: stage::path_of(&table.metadata).is_some() }))
+        Ok(Some(Inspection { has_stage: stage::path_of(&table.metadata).is_some(), has_rows: table.metadata.has_rows() }))
     }
 
     /// Whether the table of `route` lacks records that it had when the group's offset in `written` was committed.

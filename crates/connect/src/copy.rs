@@ -111,9 +111,16 @@ impl Plan {
     async fn request_copies(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<()> {
         let store = Setup::new(&worker.shared, &self.capture)?.offset_store(&worker.shared).await?;
         let offsets = store.read(&self.capture["name"]).await?;
-        let mut tables = databases.survey(offsets.get(&json!({ "server": self.name }))).await?;
+        let offset = offsets.get(&json!({ "server": self.name }));
+        let mut tables = databases.survey(offset).await?;
         let mut target = Target::new(self, databases)?;
         target.survey(&mut tables).await?;
+        // An Iceberg table has no ledger, so the copy's claim on it lasts as long as the copy's offset.
+        let occupied = Vec::from_iter(tables.iter().filter(|table| table.has_rows && offset.is_none()).map(|table| table.name.as_str()));
+        if !occupied.is_empty() {
+            let remedy = "choose another target, or drop the Iceberg tables of";
+            return Err(Error::config(format_args!("the copy would replace rows in the target; {remedy} {}", occupied.join(", "))));
+        }
         let written = cluster.written().await?;
         let mut topics = cluster.topics().await?;
         // Release 0.6.0 forgets a repair without ending it. Its stage would take all later changes, and never be published.
@@ -134,7 +141,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Removes what the copy keeps in the source and in the brokers, and passes the name of each part to `report`.
+    /// Removes what the copy keeps in the source, the brokers and the target, and passes the name of each part to `report`.
     #[inline(never)]
     pub fn remove<'a>(&'a self, databases: &'a Databases, report: fn(&str)) -> Compiled<'a, Result<usize>> {
         Box::pin(async move {
@@ -147,24 +154,16 @@ impl Plan {
             removed.iter().for_each(|part| report(part));
             let cluster = cluster.map_err(|error| error.context("the copy's topics remain"))?;
             // Only a copy has this topic. Without it, those with the prefix belong to something else.
-            if !cluster.has_offsets_topic().await? {
-                return Ok(removed.len());
+            let has_topics = cluster.has_offsets_topic().await?;
+            if has_topics {
+                report(&format!("{} topics and the group {}", cluster.delete().await?, cluster.group()));
             }
-            let topics = cluster.topics().await?;
-            for topic in &topics {
-                cluster.admin.delete_topic(topic).await?;
+            let unreached = |error: Error| error.context("the copy may still claim its tables; repeat --remove when the target allows it");
+            let claimed = databases.release_tables().await.map_err(unreached)?;
+            if claimed > 0 {
+                report("the copy's entries in milena_copies, and its staging tables and search indexes");
             }
-            match cluster.admin.delete_group(&cluster.group()).await {
-                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
-                deleted => deleted?,
-            }
-            cluster.admin.delete_topic(&cluster.offsets_topic()).await?;
-            report(&format!("{} topics and the group {}", topics.len() + 1, cluster.group()));
-            let unreached = |error: Error| error.context("the copy is removed, but tables of unfinished repairs may remain in the target");
-            if databases.remove_stages().await.map_err(unreached)? > 0 {
-                report("the staged rows of unfinished repairs");
-            }
-            Ok(removed.len() + 1)
+            Ok(removed.len() + usize::from(has_topics) + usize::from(claimed > 0))
         })
     }
 

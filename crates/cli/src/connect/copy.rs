@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     /// Copy these tables again, and then go on as usual.
     #[arg(long, value_name = "PATTERN,...", value_delimiter = ',', group = "action")]
     again: Vec<String>,
-    /// Remove the replication slot, the publication and the topics of a stopped copy, and exit. The copied tables stay.
+    /// Remove the slot, the publication and the topics of a stopped copy, and exit. The copied tables stay, and a new copy refuses them.
     #[arg(long, group = "action")]
     remove: bool,
     /// Print the two connectors as JSON for a Connect worker, without passwords, and exit.

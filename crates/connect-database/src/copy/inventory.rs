@@ -68,6 +68,22 @@ pub(super) async fn large_objects(connection: &mut Connection) -> Result<Vec<Str
     Ok(connection.rows("SELECT count(*), sum(oid::bigint) FROM pg_largeobject_metadata HAVING count(*) > 0").await?.concat())
 }
 
+/// The table that has `name` in the ledger, where any dot may be part of a name or follow a schema.
+pub(super) async fn find(connection: &mut Connection, name: &str) -> Result<Option<Target>> {
+    let has_schemas = connection.dialect() == Dialect::Postgres;
+    let dots = name.match_indices('.').map(|(index, _)| index).filter(|index| has_schemas && (1..name.len() - 1).contains(index));
+    let mut candidates =
+        Vec::from_iter(dots.map(|dot| Target { namespace: Some(name[..dot].to_owned()), table: name[dot + 1..].to_owned() }));
+    candidates.push(Target { namespace: None, table: name.to_owned() });
+    for candidate in candidates {
+        // A name that is too long cannot be that of a table.
+        if connection.dialect().table(&candidate).is_ok() && !columns(connection, &candidate).await?.is_empty() {
+            return Ok(Some(candidate));
+        }
+    }
+    Ok(None)
+}
+
 /// Empty if the table does not exist. In MySQL, it is in the connection's database.
 pub(super) async fn columns(connection: &mut Connection, table: &Target) -> Result<Vec<Column>> {
     let query = match connection.dialect() {

@@ -23,7 +23,7 @@ use crate::sink::connection::Connection;
 use crate::sink::ledger::Ledger;
 use crate::sink::naming::Target;
 use crate::sink::sql::Dialect;
-use crate::sink::tables::{discard_stage, stage_of};
+use crate::sink::tables::{discard_stage, drop_search_index};
 
 /// The source of a copy, and its target if that is a database.
 pub struct Databases {
@@ -38,6 +38,8 @@ pub struct SourceTable {
     pub topic: String,
     /// Whether the target has no copy of it, or one without any of its rows.
     pub is_lost: bool,
+    /// Whether an Iceberg target has rows under its name.
+    pub has_rows: bool,
     /// Whether the target has the stage of a repair for it.
     pub has_stage: bool,
     /// Whether capture has yet to send the end marker of a repair for it.
@@ -76,6 +78,7 @@ impl Databases {
             name: name.to_string(),
             topic: self.settings.topic_of(name),
             is_lost: false,
+            has_rows: false,
             has_stage: false,
             is_being_staged: staged.contains(name),
         };
@@ -93,18 +96,26 @@ impl Databases {
         Ok(surveyed)
     }
 
-    /// Drops the tables of this copy's unfinished repairs in the target, and returns their number.
-    pub async fn remove_stages(&self) -> Result<usize> {
+    /// Ends this copy's claim on the tables of a SQL target, and drops their stages and search indexes. Returns the number of tables.
+    pub async fn release_tables(&self) -> Result<usize> {
         let Some(target) = &self.target else { return Ok(0) };
         let mut target = target.connect().await?;
-        let mut ledger = Ledger::read(&mut target).await?.0;
-        ledger.retain(|_, entry| entry.topic.split('.').next() == Some(&self.settings.prefix));
-        let mut count = 0;
-        for staged in ledger.values().filter_map(|entry| entry.staged.as_ref()) {
-            count += usize::from(!inventory::columns(&mut target, &stage_of(&staged.target())).await?.is_empty());
-            discard_stage(&mut target, &staged.target()).await?;
+        let mut ledger = Ledger::read(&mut target).await?;
+        let mut own = ledger.0.clone();
+        own.retain(|_, entry| entry.topic.split('.').next() == Some(&self.settings.prefix));
+        for (name, entry) in &own {
+            if let Some(staged) = &entry.staged {
+                discard_stage(&mut target, &staged.target()).await?;
+            }
+            if let Some(table) = inventory::find(&mut target, name).await? {
+                drop_search_index(&mut target, &table).await?;
+            }
+            ledger.remove(&mut target, name).await?;
         }
-        Ok(count)
+        if !own.is_empty() {
+            Ledger::drop_if_empty(&mut target).await?;
+        }
+        Ok(own.len())
     }
 
     /// The publication that the copy reads, if it is not the copy's own. Others may read it too.

@@ -13,6 +13,7 @@ use super::connection::{Connection, no_data_error};
 use super::naming::Target;
 use super::operation::{Action, Cell, Operation};
 use super::parameter::Parameter;
+use super::remedies;
 use super::sql::Dialect;
 
 pub(crate) const NAME: &str = "milena_copies";
@@ -119,6 +120,27 @@ impl Ledger {
         connection.run("COMMIT").await?;
         self.0.insert(table.to_owned(), entry);
         Ok(())
+    }
+
+    /// Deletes the entry of `table`, so that the sink no longer may replace its rows.
+    pub(crate) async fn remove(&mut self, connection: &mut Connection, table: &str) -> Result<()> {
+        let [name, ..] = markers(connection.dialect());
+        connection.begin().await?;
+        connection.execute(&format!("DELETE FROM {NAME} WHERE table_name = {name}"), &[&text("table_name", table)]).await?;
+        connection.run("COMMIT").await?;
+        self.0.remove(table);
+        Ok(())
+    }
+
+    /// Drops the table unless another copy has an entry in it. An empty one claims nothing, so it stays if the user may not drop it.
+    pub(crate) async fn drop_if_empty(connection: &mut Connection) -> Result<()> {
+        if connection.has_rows(&target()).await? {
+            return Ok(());
+        }
+        match connection.define(&format!("DROP TABLE {NAME}")).await {
+            Err(error) if remedies::is_denied(&error) => Ok(()),
+            dropped => dropped,
+        }
     }
 
     /// The name and the entry of the table that has the records of `record`'s topic.

@@ -13,6 +13,8 @@ use milena_connect_api::support::{Alteration, EarlierValue, Outlook, OutputVersi
 use milena_connect_api::{Error, ErrorKind, Result, Schema};
 
 pub(super) use self::replacement::require_empty;
+#[cfg(all(feature = "mysql", feature = "postgres"))]
+pub(crate) use self::search_index::drop_search_index;
 pub(crate) use self::staging::{discard_stage, stage_of};
 use super::LOG_TARGET;
 use super::catalog::{Description, Keys, UniqueIndex};

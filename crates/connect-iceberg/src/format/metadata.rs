@@ -119,6 +119,11 @@ impl Metadata {
         self.snapshot(self.head_id()?)
     }
 
+    /// Also true if the current snapshot does not say how many it has.
+    pub(crate) fn has_rows(&self) -> bool {
+        self.head().is_some_and(|head| head.summary.get("total-records").is_none_or(|total| total != "0"))
+    }
+
     /// The schema with which the current snapshot was written, if that is known.
     pub(crate) fn head_schema(&self) -> Result<Option<Schema>> {
         let id = self.head().and_then(|head| head.schema_id);

@@ -56,9 +56,7 @@ impl TableWriter {
     pub(super) fn redefined(&self, definition: TableDefinition<'_>) -> Result<Schema> {
         let loaded = self.loaded();
         let metadata = &loaded.table.metadata;
-        if metadata.head().is_some_and(|head| head.summary.get("total-records").is_none_or(|total| total != "0"))
-            && loaded.offsets.is_empty()
-        {
+        if metadata.has_rows() && loaded.offsets.is_empty() {
             return Err(Error::data("it has rows that the copy would replace; empty, rename or drop that table"));
         }
         let mut schema = Schema { id: metadata.schema.id, ..self.defined_schema(definition)? };

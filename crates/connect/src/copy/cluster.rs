@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_client::admin::{Admin, OffsetSpec};
-use milena_client::{ConsumerRecord, SeekTo};
+use milena_client::{ConsumerRecord, ErrorCode, SeekTo};
 use milena_connect_api::support::{Assignment, RepairMark};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -91,6 +91,20 @@ impl Cluster {
             }
         }
         Ok(false)
+    }
+
+    /// Returns the number of topics. That of the offsets goes last, because it shows that the others are the copy's.
+    pub(super) async fn delete(&self) -> Result<usize> {
+        let topics = self.topics().await?;
+        for topic in &topics {
+            self.admin.delete_topic(topic).await?;
+        }
+        match self.admin.delete_group(&self.group()).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+            deleted => deleted?,
+        }
+        self.admin.delete_topic(&self.offsets_topic()).await?;
+        Ok(topics.len() + 1)
     }
 
     /// The topics have no retention, which could delete a change before the target has it. This deletes the changes that it has.

@@ -44,6 +44,7 @@ impl Target {
         for source in sources {
             let inspection = tables.inspect(source.topic.strip_prefix(prefix).unwrap_or_default()).await?;
             source.is_lost = inspection.is_none();
+            source.has_rows = inspection.as_ref().is_some_and(|inspection| inspection.has_rows);
             source.has_stage = inspection.is_some_and(|inspection| inspection.has_stage);
         }
         Ok(())

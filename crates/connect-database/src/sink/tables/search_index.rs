@@ -11,6 +11,7 @@ use crate::quoting;
 use crate::sink::LOG_TARGET;
 use crate::sink::connection::Connection;
 use crate::sink::ledger::Layout;
+use crate::sink::naming::Target;
 use crate::sink::operation::Cell;
 use crate::sink::sql::Dialect;
 
@@ -58,26 +59,32 @@ impl Table {
         if self.columns.is_empty() || !cells.iter().any(|cell| is_retyped(dialect, cell, former)) {
             return Ok(());
         }
-        let table = dialect.table(&self.name)?;
-        let pattern = format!("'^{PREFIX}[0-9a-f]{{16}}$'");
-        let query = match dialect {
-            Dialect::Postgres => format!(
-                "SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid \
-                 WHERE indrelid = to_regclass({}) AND relname ~ {pattern}",
-                quoting::postgres_literal(&table)?
-            ),
-            Dialect::MySql => format!("SHOW INDEX FROM {table} WHERE Seq_in_index = 1 AND Key_name REGEXP {pattern}"),
-        };
-        for row in connection.rows(&query).await? {
-            let statement = match (dialect, &row[..]) {
-                (Dialect::Postgres, [quoted]) => format!("DROP INDEX {quoted}"),
-                (Dialect::MySql, [_table, _non_unique, name, ..]) => format!("DROP INDEX {} ON {table}", dialect.quote(name)?),
-                _ => return Err(Error::failed(format_args!("the server has described an index of {table} in an unknown form"))),
-            };
-            define(connection, &statement).await?;
-        }
-        Ok(())
+        drop_search_index(connection, &self.name).await
     }
+}
+
+/// The table must exist.
+pub(crate) async fn drop_search_index(connection: &mut Connection, name: &Target) -> Result<()> {
+    let dialect = connection.dialect();
+    let table = dialect.table(name)?;
+    let pattern = format!("'^{PREFIX}[0-9a-f]{{16}}$'");
+    let query = match dialect {
+        Dialect::Postgres => format!(
+            "SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid \
+                 WHERE indrelid = to_regclass({}) AND relname ~ {pattern}",
+            quoting::postgres_literal(&table)?
+        ),
+        Dialect::MySql => format!("SHOW INDEX FROM {table} WHERE Seq_in_index = 1 AND Key_name REGEXP {pattern}"),
+    };
+    for row in connection.rows(&query).await? {
+        let statement = match (dialect, &row[..]) {
+            (Dialect::Postgres, [quoted]) => format!("DROP INDEX {quoted}"),
+            (Dialect::MySql, [_table, _non_unique, index, ..]) => format!("DROP INDEX {} ON {table}", dialect.quote(index)?),
+            _ => return Err(Error::failed(format_args!("the server has described an index of {table} in an unknown form"))),
+        };
+        define(connection, &statement).await?;
+    }
+    Ok(())
 }
 
 /// Integers, dates, times and UUIDs.

@@ -28,6 +28,8 @@ struct Difference {
     retired: String,
     key: Vec<String>,
     values: Vec<String>,
+    /// The columns that an update sets. They include the key, because equal keys can differ in case, spaces or trailing zeros.
+    assigned: Vec<String>,
     /// Whether the user has added a column whose values the stage lacks.
     has_own_columns: bool,
     dropped: Vec<String>,
@@ -176,6 +178,8 @@ impl Difference {
         let former_key = former.key.keys().filter_map(|name| copy.column(name)).map(|column| dialect.quote(&column.name));
         let gone = former.names().filter_map(|name| copy.column(name)).filter(|old| !stage.columns.iter().any(|new| is_same(old, new)));
         let is_written = |name: &&String| copy.column(name).is_none_or(|column| column.generation != Generation::Computed);
+        let is_assignable = |name: &&String| copy.column(name).is_none_or(|column| column.generation == Generation::None);
+        let assigned = layout.key.keys().filter(is_assignable).chain(layout.values.keys().filter(is_written));
         let is_copied = |column: &Column| former.names().chain(layout.names()).any(|name| name.eq_ignore_ascii_case(&column.name));
         let mut difference = Self {
             dialect,
@@ -185,6 +189,7 @@ impl Difference {
             retired: dialect.table(&retired_of(table))?,
             key: layout.key.keys().map(quoted).collect::<Result<_>>()?,
             values: layout.values.keys().filter(is_written).map(quoted).collect::<Result<_>>()?,
+            assigned: assigned.map(quoted).collect::<Result<_>>()?,
             dropped: gone.map(|column| dialect.quote(&column.name)).collect::<Result<_>>()?,
             added: Vec::new(),
             retyped: Vec::new(),
@@ -285,19 +290,19 @@ impl Difference {
             // Some types have no equality, and others one that ignores a difference.
             Dialect::Postgres => format!(
                 "UPDATE {copy} c SET {} FROM {stage} s WHERE {is_match} AND ROW({})::text <> ROW({})::text",
-                list(&self.values, |name| format!("{name} = s.{name}"), ", "),
-                list(&self.values, |name| format!("c.{name}"), ", "),
-                list(&self.values, |name| format!("s.{name}"), ", "),
+                list(&self.assigned, |name| format!("{name} = s.{name}"), ", "),
+                list(&self.assigned, |name| format!("c.{name}"), ", "),
+                list(&self.assigned, |name| format!("s.{name}"), ", "),
             ),
             Dialect::MySql => {
                 format!(
                     "UPDATE {copy} c JOIN {stage} s ON {is_match} SET {}",
-                    list(&self.values, |name| format!("c.{name} = s.{name}"), ", ")
+                    list(&self.assigned, |name| format!("c.{name} = s.{name}"), ", ")
                 )
             }
         };
         let insertion = self.insertion(&format!(" WHERE NOT EXISTS (SELECT 1 FROM {copy} c WHERE {is_match})"));
-        [Some(deletion), (!self.values.is_empty()).then_some(update), Some(insertion)].into_iter().flatten().collect()
+        [Some(deletion), (!self.assigned.is_empty()).then_some(update), Some(insertion)].into_iter().flatten().collect()
     }
 
     fn insertion(&self, condition: &str) -> String {
@@ -306,3 +311,6 @@ impl Difference {
         format!("INSERT INTO {} ({columns}){overriding} SELECT {columns} FROM {} s{condition}", self.copy, self.stage)
     }
 }
+
+#[cfg(test)]
+mod tests;

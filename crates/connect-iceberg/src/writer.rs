@@ -10,7 +10,7 @@ mod staging;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Alteration, TableDefinition};
 use milena_connect_api::{Error, ErrorKind, Result, Schema, SinkRecord, TopicPartition};
 
 use self::progress::{Progress, lost_records};
@@ -208,6 +208,7 @@ impl TableWriter {
                 moved_from.into_iter().for_each(|old| self.buffer(record, old, true));
                 self.buffer(record, row, false);
             }
+            Change::Nothing => {}
             Change::Delete(row) => self.buffer(record, row, true),
             Change::Exchange { old, new } => {
                 new.iter().try_for_each(|row| self.files.push(&self.loaded.as_ref().expect("it was created above").layout, row))?;
@@ -266,7 +267,9 @@ impl TableWriter {
                 if source.note.has_skipped {
                     MAY_BE_STALE.report(Some(self.name().as_str()), schema.field(*id).map_or("", |field| &field.name));
                 }
-                self.complete(&row.key(&self.keys), row, unchanged, records).await?;
+                if !self.complete(&row.key(&self.keys), row, unchanged, records).await? {
+                    return Ok(Change::Nothing);
+                }
             }
             let Loaded { table, layout, defaults, .. } = self.loaded();
             for (id, cell) in defaults.cells().iter().filter(|_| request.is_event()) {
@@ -330,7 +333,9 @@ impl TableWriter {
     }
 
     /// Fills the columns `unchanged` of `row` from the row that it replaces. One read of the table serves all later `records` too.
-    async fn complete(&mut self, key: &[u8], row: &mut Row, unchanged: &[i32], records: &[SinkRecord]) -> Result<()> {
+    ///
+    /// Returns false if the table follows capture's definitions and lacks the row, which its snapshot will then send with all values.
+    async fn complete(&mut self, key: &[u8], row: &mut Row, unchanged: &[i32], records: &[SinkRecord]) -> Result<bool> {
         let is_looked_up = self.batch.rows.as_ref().is_some_and(|rows| rows.contains_key(key));
         if self.changes.get(key).is_none() && !is_looked_up && !self.truncates {
             self.refresh().await?;
@@ -350,6 +355,11 @@ impl TableWriter {
             Some(change) => Some(&change.row).filter(|_| !change.is_delete),
             None => self.batch.rows.as_ref().filter(|_| !self.truncates).and_then(|rows| rows.get(key)),
         };
+        let is_defined =
+            self.context.settings.evolves_schemas && records[0].record.value.schema.as_ref().and_then(TableDefinition::of).is_some();
+        if is_defined && previous.is_none_or(|previous| previous.cells().is_empty()) {
+            return Ok(false);
+        }
         for id in unchanged {
             // A null is never left out as too large, so the table has missed the value.
             let Some(cell) = previous.map(|previous| previous.get(*id)).filter(|cell| !cell.is_null()) else {
@@ -366,7 +376,7 @@ impl TableWriter {
             };
             row.set(*id, cell.clone());
         }
-        Ok(())
+        Ok(true)
     }
 
     fn loaded(&self) -> &Loaded {

@@ -35,6 +35,15 @@ pub(super) struct Catalog {
     pub(super) types: Types,
 }
 
+/// What a table has now in one column of a row.
+pub(super) enum Lookup {
+    Value(Value),
+    Null,
+    NoRow,
+    /// The column, a column of the key or the whole table is gone.
+    NoColumn,
+}
+
 impl Catalog {
     pub(super) async fn connect(endpoint: &Endpoint, settings: Arc<Settings>) -> Result<Self> {
         let client = Client::connect(endpoint).await?;
@@ -63,32 +72,36 @@ impl Catalog {
         Ok(())
     }
 
-    /// The value of a column in the row with this key, after `transaction` or later. `None` if the row or column is gone.
-    pub(super) async fn current_value(&self, relation: &Relation, index: usize, key: &[Text], transaction: u32) -> Result<Option<Value>> {
-        if let Some(value) = self.look_up(relation, index, key).await? {
-            return Ok(Some(value));
+    /// A column of the row with this key, after `transaction` or later.
+    pub(super) async fn current_value(&self, relation: &Relation, index: usize, key: &[Text], transaction: u32) -> Result<Lookup> {
+        if let found @ Lookup::Value(_) = self.look_up(relation, index, key).await? {
+            return Ok(found);
         }
         self.wait_until_visible(transaction).await?;
-        let (value, table) = (self.look_up(relation, index, key).await?, &relation.table);
-        if value.is_none() {
+        let lookup = self.look_up(relation, index, key).await?;
+        if !matches!(lookup, Lookup::Value(_)) && !self.settings.repairs {
+            let table = &relation.table;
             tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), column = ?table.columns[index].name, "toast_value_unavailable");
         }
-        Ok(value)
+        Ok(lookup)
     }
 
-    async fn look_up(&self, relation: &Relation, index: usize, key: &[Text]) -> Result<Option<Value>> {
+    async fn look_up(&self, relation: &Relation, index: usize, key: &[Text]) -> Result<Lookup> {
         // The table may have been renamed. The server quotes its name.
         let name = self.client.query_opt("SELECT oid::regclass::text FROM pg_class WHERE oid = $1", &[&relation.oid]).await;
-        let Some(from) = name.map_err(error)?.map(|row| row.get::<_, String>(0)) else { return Ok(None) };
+        let Some(from) = name.map_err(error)?.map(|row| row.get::<_, String>(0)) else { return Ok(Lookup::NoColumn) };
         let column = quote(&relation.table.columns[index].name)?;
         let key_columns = relation.table.columns.iter().filter(|column| column.in_key).zip(1..);
         let conditions = key_columns.map(|(column, number)| Ok(format!("{} = ${number}", quote(&column.name)?)));
         let conditions = conditions.collect::<Result<Vec<_>>>()?.join(" AND ");
-        let query = format!("SELECT format('%s', {column}) FROM {from} WHERE {conditions} AND num_nonnulls({column}) = 1 LIMIT 1");
+        let query =
+            format!("SELECT format('%s', {column}), num_nonnulls({column}) = 1 FROM {from} WHERE {conditions} ORDER BY 2 DESC LIMIT 1");
         let parameters: Vec<_> = key.iter().map(|text| text as _).collect();
         match self.client.query_opt(&query, &parameters).await {
-            Ok(row) => row.map(|row| relation.parse(index, row.get::<_, &str>(0).as_bytes())).transpose(),
-            Err(failure) if failure.code() == Some(&SqlState::UNDEFINED_COLUMN) => Ok(None),
+            Ok(Some(row)) if row.get(1) => relation.parse(index, row.get::<_, &str>(0).as_bytes()).map(Lookup::Value),
+            Ok(Some(_)) => Ok(Lookup::Null),
+            Ok(None) => Ok(Lookup::NoRow),
+            Err(failure) if failure.code() == Some(&SqlState::UNDEFINED_COLUMN) => Ok(Lookup::NoColumn),
             Err(failure) => Err(error(failure)),
         }
     }

@@ -3,7 +3,7 @@
 use milena_connect_api::{Error, Result, Value};
 use pg_walstream::TupleData;
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Lookup};
 use super::client::Text;
 use super::relation::Relation;
 use crate::PLACEHOLDER;
@@ -25,6 +25,13 @@ pub(super) struct Old<'a> {
     pub(super) is_complete: bool,
 }
 
+struct Completed {
+    row: Row,
+    /// With repairs, whether a value is missing because a later change has deleted the row or changed its key. A copy then drops the row
+    /// at once instead of storing a null. A change of the key brings all values again.
+    is_gone: bool,
+}
+
 impl Logged<'_> {
     /// An update without its old row keeps its key.
     pub(super) fn may_remove_rows(&self) -> bool {
@@ -33,12 +40,16 @@ impl Logged<'_> {
 
     pub(super) async fn decode(self, catalog: &Catalog, relation: &Relation, transaction: u32) -> Result<Change> {
         Ok(match self {
-            Self::Insert(new) => Change::Insert(complete(catalog, relation, new, None, transaction).await?),
-            Self::Update(None, new) => Change::Update(None, complete(catalog, relation, new, None, transaction).await?),
+            Self::Insert(new) => Change::Insert(complete(catalog, relation, new, None, transaction).await?.row),
+            Self::Update(None, new) => {
+                let Completed { row, is_gone } = complete(catalog, relation, new, None, transaction).await?;
+                if is_gone { Change::Delete(row) } else { Change::Update(None, row) }
+            }
             Self::Update(Some(old), new) => {
                 let before = decode(relation, old.tuple)?;
-                let after = complete(catalog, relation, new, Some((old, &before)), transaction).await?;
-                Change::Update(Some(fill(relation, old, before, Some(&after))), after)
+                let Completed { row, is_gone } = complete(catalog, relation, new, Some((old, &before)), transaction).await?;
+                let before = fill(relation, old, before, Some(&row));
+                if is_gone { Change::Delete(before) } else { Change::Update(Some(before), row) }
             }
             Self::Delete(old) => Change::Delete(fill(relation, old, decode(relation, old.tuple)?, None)),
             Self::Truncate => Change::Truncate,
@@ -61,14 +72,20 @@ fn fill(relation: &Relation, old: Old<'_>, mut row: Row, after: Option<&Row>) ->
 }
 
 /// Decodes a new row, and fills in the TOAST values that the update left unchanged and the server did not log.
-async fn complete(catalog: &Catalog, relation: &Relation, new: &TupleData, old: Option<(Old<'_>, &Row)>, transaction: u32) -> Result<Row> {
+async fn complete(
+    catalog: &Catalog,
+    relation: &Relation,
+    new: &TupleData,
+    old: Option<(Old<'_>, &Row)>,
+    transaction: u32,
+) -> Result<Completed> {
     let (table, mut row) = (&relation.table, decode(relation, new)?);
     let mut missing: Vec<usize> =
         (0..row.len()).filter(|index| new.columns[*index].is_unchanged() && table.columns[*index].is_used()).collect();
     let old_cell = |index: usize| old.map(|(old, row)| (&old.tuple.columns[index], &row[index])).filter(|(cell, _)| cell.is_text());
     missing.retain(|index| old_cell(*index).map(|(_, value)| row[*index] = value.clone()).is_none());
     if missing.is_empty() {
-        return Ok(row);
+        return Ok(Completed { row, is_gone: false });
     }
     let has_new_key = old.is_some_and(|(_, before)| table.key_values(before).ne(table.key_values(&row)));
     let key_cells = (0..row.len()).filter(|index| table.columns[*index].in_key);
@@ -78,10 +95,21 @@ async fn complete(catalog: &Catalog, relation: &Relation, new: &TupleData, old: 
         let placeholder = relation.codecs[index].placeholder(text).filter(|_| !table.columns[index].is_in_record_key());
         // Under a new key, no earlier record has the value.
         let needs_lookup = !key.is_empty() && (has_new_key || placeholder.is_none());
-        let current = if needs_lookup { catalog.current_value(relation, index, &key, transaction).await? } else { None };
-        row[index] = current.or(placeholder).unwrap_or_default();
+        let lookup = if needs_lookup { Some(catalog.current_value(relation, index, &key, transaction).await?) } else { None };
+        row[index] = match lookup {
+            Some(Lookup::Value(value)) => value,
+            Some(_) if !catalog.settings.repairs => placeholder.unwrap_or_default(),
+            Some(Lookup::Null) => Value::Null,
+            Some(Lookup::NoRow) => return Ok(Completed { row, is_gone: true }),
+            Some(Lookup::NoColumn) => {
+                return Err(
+                    table.blame(&table.columns[index], Error::data("the log lacks its large value, and the table has changed since"))
+                );
+            }
+            None => placeholder.unwrap_or_default(),
+        };
     }
-    Ok(row)
+    Ok(Completed { row, is_gone: false })
 }
 
 /// Unchanged TOAST values are null.

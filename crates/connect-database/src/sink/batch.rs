@@ -155,8 +155,10 @@ async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result
         if first.stops_alone && error.kind() == ErrorKind::Failed { Error::data(error).recurring() } else { error }
     };
     let matched = connection.execute(&dialect.statement(first.action, first, operations.len())?, &cells).await.map_err(about)?;
-    let is_new_row = first.action == Action::Insert || first.action == Action::Patch && matched == 0;
-    if first.action == Action::Patch && matched == 0 {
+    // A defined table lacks a row only until its snapshot sends that row, with all its values.
+    let inserts_patch = first.action == Action::Patch && matched == 0 && !first.is_defined;
+    let is_new_row = first.action == Action::Insert || inserts_patch;
+    if inserts_patch {
         connection.execute(&dialect.statement(Action::Upsert, first, 1)?, &cells).await.map_err(about)?;
     }
     if first.action == Action::Update && matched == 0 {
@@ -176,7 +178,6 @@ async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result
         }
         FILTERED.report(Some(&first.target.unquoted()), "");
     }
-    // A repair's snapshot has yet to send the row of a defined table.
     for operation in operations.iter().filter(|operation| is_new_row && !operation.is_defined) {
         operation.unavailable.iter().for_each(|field| UNAVAILABLE.report(Some(&operation.target.unquoted()), field));
     }

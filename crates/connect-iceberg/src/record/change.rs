@@ -83,6 +83,8 @@ pub(crate) enum Change {
         new: Option<Row>,
     },
     Truncate,
+    /// A later record has the whole row.
+    Nothing,
 }
 
 impl Rules {

@@ -27,4 +27,6 @@ pub enum Violation {
     ForeignKey,
     /// The user lacks a privilege for the statement.
     Privilege,
+    /// Another session holds a lock on the table, to which the sink has given way.
+    Lock,
 }

@@ -12,7 +12,7 @@ use super::relay;
 use crate::endpoint::{Endpoint, KEEPALIVE, TlsMode};
 pub(super) use crate::quoting::mysql as quote;
 
-pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
+pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// The protocol's limit. An event of the binary log can exceed the server's `max_allowed_packet`.
 const MAX_PACKET_BYTES: usize = 1 << 30;
 /// The timeouts let a task pause, or wait for its broker, in the middle of a result. A global `sql_select_limit` would end

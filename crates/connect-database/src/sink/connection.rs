@@ -109,15 +109,17 @@ impl Connection {
 
     /// Runs DDL, which needs no open transaction.
     pub(super) async fn define(&mut self, sql: &str) -> Result<()> {
+        let statements = self.with_variables(sql);
+        self.run(&statements).await
+    }
+
+    /// In PostgreSQL, the statements of one message are one transaction, which must set its own variables.
+    pub(super) fn with_variables(&self, sql: &str) -> String {
         match self {
             #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) => {
-                // The statements of one message are one transaction.
-                let statements = format!("{}; {sql}", postgres.session.variables);
-                self.run(&statements).await
-            }
+            Self::Postgres(postgres) => format!("{}; {sql}", postgres.session.variables),
             #[cfg(feature = "mysql")]
-            Self::MySql(..) => self.run(sql).await,
+            Self::MySql(..) => sql.to_owned(),
         }
     }
 
@@ -232,7 +234,7 @@ pub(super) fn no_data_error(error: Error) -> Error {
 
 /// Only an error that another row would not get is a data error, because `errors.tolerance` skips the record.
 #[cfg(feature = "postgres")]
-fn write_error(error: tokio_postgres::Error) -> Error {
+pub(super) fn write_error(error: tokio_postgres::Error) -> Error {
     let is_about_row = error.as_db_error().is_some_and(|reported| is_about_row(reported.code().code(), reported.routine()));
     let violation = error.code().and_then(|code| remedies::postgres_violation(code.code()));
     let error = postgres::client::error(error);
@@ -242,7 +244,7 @@ fn write_error(error: tokio_postgres::Error) -> Error {
 
 /// `cells` are the statement's parameters. MySQL's protocol has no field for the refused column, which only its message quotes.
 #[cfg(feature = "mysql")]
-fn mysql_write_error(error: mysql_async::Error, cells: &[&Cell]) -> Error {
+pub(super) fn mysql_write_error(error: mysql_async::Error, cells: &[&Cell]) -> Error {
     let mysql_async::Error::Server(reported) = &error else { return mysql::client::error(error) };
     let Some(violation) = remedies::mysql_violation(reported.code) else { return mysql::client::error(error) };
     let is_quoted = |cell: &&&Cell| ['\'', '`'].iter().any(|quote| reported.message.contains(&format!("{quote}{}{quote}", cell.column)));

@@ -48,7 +48,7 @@ impl Task {
                 Step::End(mark) => self.end_repair(connection, record, mark, feedback).await,
                 Step::Refuse(error) => Err(error),
             };
-            if let Err(error) = batch::split(applied).map_err(|error| blame(record, error))? {
+            if let Err(error) = batch::split(applied.map_err(|error| self.isolate(error))).map_err(|error| blame(record, error))? {
                 // Skipping it would leave the whole table wrong.
                 if self.tolerates_errors {
                     return Err(blame(record, Error::failed(error)));

@@ -6,7 +6,7 @@
 //! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
 //! `tombstones`, `tables` and `defaults` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `sharing`,
 //! `batch` (transactions), `remedies`, `postponed`, `ledger`, `definitions` and `positions` (repairs), `outdated`, `sql`,
-//! `connection`.
+//! `connection` and `locks`.
 
 mod batch;
 mod catalog;
@@ -17,6 +17,7 @@ mod definitions;
 mod exact;
 mod first;
 pub(super) mod ledger;
+mod locks;
 pub(super) mod naming;
 mod operation;
 pub(super) mod options;
@@ -287,6 +288,11 @@ impl Task {
                 // The tombstone that follows a delete repeats it.
                 Ok(operations) if operations.first().is_some_and(is_repeated) => {}
                 Ok(operations) => planned.extend(operations.into_iter().map(|operation| (index, operation))),
+                // Nothing after it is written, and each later record of its table would wait for the lock again.
+                Err(error) if locks::has_given_way(&error) => {
+                    refused.insert(index, error);
+                    break;
+                }
                 Err(error) => drop(refused.insert(index, error)),
             }
         }
@@ -306,7 +312,8 @@ impl Task {
             }
             operation.stops_alone = operation.is_defined && !self.tolerates_errors;
             let requested = operation.target.clone();
-            let Some(operation) = self.tables.bind(connection, &self.rules.settings, operation).await? else { continue };
+            let outcome = self.tables.bind(connection, &self.rules.settings, operation).await;
+            let Some(operation) = outcome.map_err(|error| self.isolate(error))? else { continue };
             let topic = &record.record.topic;
             if let Some(other) = self.sharing.observe(topic, requested, &operation)?.filter(|_| self.rules.settings.has_implied_format) {
                 let remedy = "set collection.name.format to ${source} to keep them apart, or to ${source.table} to merge them";
@@ -322,6 +329,11 @@ impl Task {
             bound.push(operation);
         }
         Ok(bound)
+    }
+
+    /// A sink that tolerates errors would skip the record, so there a lock holds up the whole batch.
+    fn isolate(&self, error: Error) -> Error {
+        if self.tolerates_errors { error } else { locks::stop_alone(error) }
     }
 
     /// The index of the record from which nothing may be written, so that no later record overtakes the bad one.

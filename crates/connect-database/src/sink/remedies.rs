@@ -85,7 +85,7 @@ pub(super) fn explain(operation: &Operation, error: Error) -> Error {
         Violation::Unique if is_insert => return error,
         Violation::Check | Violation::Unique => DROPPED_CONSTRAINT,
         Violation::ForeignKey => FOREIGN_KEY,
-        Violation::MissingKey | Violation::Overflow | Violation::ListValue | Violation::Privilege => return error,
+        Violation::MissingKey | Violation::Overflow | Violation::ListValue | Violation::Privilege | Violation::Lock => return error,
     };
     Error::data(format_args!("{error}; {remedy}")).with_violation(violation)
 }

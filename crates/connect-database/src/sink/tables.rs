@@ -21,6 +21,7 @@ use super::catalog::{Description, Keys, UniqueIndex};
 use super::column::{Capacity, Column, Generation};
 use super::connection::{Connection, no_data_error};
 use super::defaults::NewColumn;
+use super::locks::{self, LockWait};
 use super::naming::{Case, NameFormat, Target};
 use super::operation::{Action, BARE_SHAPE, Cell, Operation};
 use super::options::Settings;
@@ -104,8 +105,9 @@ impl Tables {
             // A column or the whole table may be gone.
             return Box::pin(self.bind(connection, settings, operation)).await;
         }
-        if operation.action == Action::Remove && operation.is_defined && self.indexed.insert(operation.target.clone()) {
+        if operation.action == Action::Remove && operation.is_defined && !self.indexed.contains(&operation.target) {
             table.create_search_index(connection, &operation.cells).await?;
+            self.indexed.insert(operation.target.clone());
         }
         operation.target.clone_from(&table.name);
         operation.may_collide = table.may_collide(&operation)?;
@@ -116,10 +118,11 @@ impl Tables {
         if operation.is_defined && operation.action != Action::Remove {
             table.leave_generated_columns(&mut operation);
         }
+        let wait = lock_wait(&operation);
         for cell in &mut operation.cells {
             table.respell(settings.zone, cell)?;
             if settings.widens_columns && !cell.may_change {
-                table.widen(connection, cell).await?;
+                table.widen(connection, cell, wait).await?;
             }
             table.bind(settings, cell)?;
         }
@@ -250,7 +253,7 @@ impl Table {
     }
 
     /// Gives the column of `cell` a wider type, if it needs one and one exists.
-    async fn widen(&mut self, connection: &mut Connection, cell: &Cell) -> Result<()> {
+    async fn widen(&mut self, connection: &mut Connection, cell: &Cell, wait: Option<LockWait>) -> Result<()> {
         let dialect = connection.dialect();
         if wider_type(dialect, self.existing_column(cell)?, cell).is_none() {
             return Ok(());
@@ -262,7 +265,10 @@ impl Table {
             let column = self.existing_column(cell)?;
             if let Some(wider) = wider_type(dialect, column, cell) {
                 let statement = connection.type_change(&self.name, column, &wider).await?;
-                connection.run(&statement).await?;
+                match wait {
+                    Some(wait) => connection.run_or_give_way(&self.name, wait, &statement).await?,
+                    None => connection.run(&statement).await?,
+                }
                 tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
                 if dialect == Dialect::MySql && matches!(column.capacity, Capacity::Float { .. }) {
                     WIDENED_FLOATS.report_each(&self.name.unquoted(), &column.name);
@@ -275,7 +281,11 @@ impl Table {
             let advice = "change its type yourself, and drop the views that use it for that time";
             no_data_error(error).context(format_args!("cannot widen the column {:?} of {name} ({advice})", cell.column))
         };
-        changed.await.map_err(about)?;
+        match changed.await {
+            // The connection stays in use.
+            Err(error) if locks::has_given_way(&error) => return connection.unlock_types().await.and(Err(error)),
+            changed => changed.map_err(about)?,
+        }
         self.refresh(connection).await
     }
 
@@ -344,6 +354,11 @@ impl Table {
     }
 }
 
+/// `None` for a table that does not follow capture's definitions. Its DDL waits for as long as the batch may take.
+fn lock_wait(operation: &Operation) -> Option<LockWait> {
+    operation.is_defined.then_some(LockWait::Brief)
+}
+
 async fn prepare(connection: &mut Connection, settings: &Settings, operation: &Operation, outdated: &Outdated) -> Result<Option<Table>> {
     let mut failure = Error::failed("other sessions keep changing it");
     for attempt in 0..=MAX_DDL_ATTEMPTS {
@@ -377,7 +392,11 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
         if table.columns.is_empty() && matches!(settings.format, NameFormat::Source) {
             replacement::create_schema(connection, &table.name).await.map_err(no_data_error)?;
         }
-        match connection.define(&statement).await {
+        let defined = match lock_wait(operation) {
+            Some(wait) => connection.define_or_give_way(&table.name, wait, &statement).await,
+            None => connection.define(&statement).await,
+        };
+        match defined {
             Ok(()) => {
                 tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
                 table.report_unfilled(connection.dialect(), &missing, has_defaults, outdated);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use milena_connect_api::support::OutdatedTable;
+use milena_connect_api::support::{OutdatedTable, Violation};
 
 use crate::runtime::troubles::Trouble;
 use crate::{Error, ErrorKind};
@@ -76,6 +76,8 @@ impl Status {
         let mut blocks_all = false;
         for problem in &self.problems {
             match problem {
+                // A lock ends without an operator, as a long transaction of the source does.
+                Problem::Task(_, trouble) if trouble.error.violation() == Some(Violation::Lock) => return Ending::Pending,
                 Problem::Table(Side::Source, outdated) => blocked.extend([&outdated.table]),
                 Problem::Task(_, Trouble { partition: Some(partition), .. }) => {
                     blocked.extend(self.tables.iter().filter(|table| table.topic == partition.topic()).map(|table| &table.name));

@@ -129,7 +129,7 @@ impl Tracker {
 
 #[cfg(test)]
 mod tests {
-    use milena_connect_api::support::{CapturedTable, Outlook};
+    use milena_connect_api::support::{CapturedTable, Outlook, Violation};
 
     use super::*;
     use crate::TopicPartition;
@@ -191,6 +191,15 @@ mod tests {
             doubt(&mut doubtful);
             assert_eq!(current().observe(doubtful).as_of_ms, Some(2000));
         }
+    }
+
+    #[test]
+    fn a_run_waits_for_a_lock_in_the_target() {
+        let error = Error::data("").with_violation(Violation::Lock);
+        let lock = Trouble { error, partition: Some(TopicPartition::new("b", 0)), is_given_up: false, time_ms: 0 };
+        let status = current().observe(Sample { troubles: vec![(Side::Target, lock)], ..sample(4, Some(4), 6, 5) });
+        assert_eq!(status.state, State::Stuck);
+        assert_eq!(status.ending(4000), Ending::Pending);
     }
 
     #[test]

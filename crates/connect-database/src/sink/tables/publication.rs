@@ -8,7 +8,7 @@ use std::time::Instant;
 use milena_connect_api::support::REST_FACTOR;
 use milena_connect_api::{Error, ErrorKind, Result};
 
-use super::replacement::define;
+use super::replacement::alter;
 use super::staging::{retired_of, stage_of};
 use super::{Table, Tables};
 use crate::quoting;
@@ -16,6 +16,7 @@ use crate::sink::LOG_TARGET;
 use crate::sink::column::{Column, Generation};
 use crate::sink::connection::Connection;
 use crate::sink::ledger::{Entry, Layout};
+use crate::sink::locks::{self, LockWait};
 use crate::sink::naming::Target;
 use crate::sink::options::Settings;
 use crate::sink::sql::Dialect;
@@ -77,17 +78,20 @@ impl Tables {
         self.known.remove(table);
         self.known.remove(&stage_of(table));
         self.indexed.remove(table);
-        match publish(connection, settings, table, former, entry).await {
+        let published = publish(connection, settings, table, former, entry).await;
+        let rest = started.elapsed() * REST_FACTOR;
+        match published {
             Ok(()) => {
                 tracing::info!(target: LOG_TARGET, %table, "sink_repair_published");
                 [table.unquoted(), stage_of(table).unquoted()].iter().for_each(|name| self.outdated.remove(name));
                 Ok(())
             }
+            Err(error) if locks::has_given_way(&error) => Err(error.with_rest(rest)),
             Err(error) if error.kind() == ErrorKind::Retriable => Err(error),
             Err(error) => Err(Error::data(format_args!(
                 "{table} keeps its earlier rows, because it refuses its repair: {error}; the sink goes on once you have removed the cause"
             ))
-            .with_rest(started.elapsed() * REST_FACTOR)),
+            .with_rest(rest)),
         }
     }
 }
@@ -120,14 +124,14 @@ async fn publish(connection: &mut Connection, settings: &Settings, table: &Targe
 impl Attempt {
     async fn run(&self, connection: &mut Connection, table: &Target, entry: &Entry) -> Result<()> {
         if let Some(statement) = &self.first {
-            define(connection, statement).await?;
+            alter(connection, table, statement).await?;
         }
         connection.begin().await?;
         if connection.dialect() == Dialect::Postgres {
             connection.run("SET LOCAL statement_timeout = 0").await?;
         }
         for statement in &self.transaction {
-            connection.run(statement).await?;
+            connection.run_or_give_way(table, LockWait::Brief, statement).await?;
         }
         entry.store(connection, &table.unquoted()).await?;
         connection.run("COMMIT").await

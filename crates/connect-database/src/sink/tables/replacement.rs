@@ -6,6 +6,7 @@ use super::{Table, Tables};
 use crate::sink::LOG_TARGET;
 use crate::sink::connection::Connection;
 use crate::sink::ledger::Layout;
+use crate::sink::locks::{self, LockWait};
 use crate::sink::naming::Target;
 use crate::sink::operation::Operation;
 use crate::sink::options::Settings;
@@ -79,20 +80,23 @@ async fn replace(connection: &mut Connection, settings: &Settings, columns: &Ope
     if table.columns.is_empty() {
         create_schema(connection, &table.name).await?;
     } else if !keeps_key || !keeps_a_column {
-        define(connection, &format!("DROP TABLE {quoted}")).await?;
+        alter(connection, &table.name, &format!("DROP TABLE {quoted}")).await?;
     } else {
         table.drop_outdated_search_index(connection, &columns.cells, former).await?;
         let changes = table.column_changes(dialect, former, &layout)?;
         let alteration = if changes.is_empty() { String::new() } else { format!("; ALTER TABLE {quoted} {}", changes.join(", ")) };
         // In PostgreSQL, a refused change leaves the rows. A foreign key prevents TRUNCATE even if its table is empty.
-        if define(connection, &format!("TRUNCATE TABLE {quoted}{alteration}")).await.is_err() {
-            define(connection, &format!("DELETE FROM {quoted}{alteration}")).await?;
+        match alter(connection, &table.name, &format!("TRUNCATE TABLE {quoted}{alteration}")).await {
+            Ok(()) => {}
+            // Unlike the change of the columns, a delete does not wait for readers.
+            Err(error) if locks::has_given_way(&error) && !changes.is_empty() => return Err(error),
+            Err(_) => alter(connection, &table.name, &format!("DELETE FROM {quoted}{alteration}")).await?,
         }
     }
     table.refresh(connection).await?;
     if !table.holds(columns) {
         let statement = table.evolution(connection, settings, &table.missing(columns), false)?;
-        define(connection, &statement).await?;
+        alter(connection, &table.name, &statement).await?;
     }
     Ok(table.name)
 }
@@ -127,6 +131,13 @@ pub(super) async fn create_schema(connection: &mut Connection, table: &Target) -
 
 pub(super) async fn define(connection: &mut Connection, statement: &str) -> Result<()> {
     connection.define(statement).await?;
+    tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+    Ok(())
+}
+
+/// The same for DDL that locks `table`, which gives way to the table's readers.
+pub(super) async fn alter(connection: &mut Connection, table: &Target, statement: &str) -> Result<()> {
+    connection.define_or_give_way(table, LockWait::Brief, statement).await?;
     tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
     Ok(())
 }

@@ -4,7 +4,7 @@ use milena_connect_api::support::stable_hash;
 use milena_connect_api::{Error, ErrorKind, Result, Type};
 
 use super::Table;
-use super::replacement::define;
+use super::replacement::alter;
 use super::staging::is_retyped;
 use crate::capture::mapping::names;
 use crate::quoting;
@@ -43,7 +43,7 @@ impl Table {
             }
             Dialect::Postgres | Dialect::MySql => return Ok(()),
         };
-        match define(connection, &statement).await {
+        match alter(connection, &self.name, &statement).await {
             Err(error) if error.kind() != ErrorKind::Retriable => {
                 tracing::warn!(target: LOG_TARGET, table = %self.name, %error, "sink_index_not_created");
                 Ok(())
@@ -82,7 +82,7 @@ pub(crate) async fn drop_search_index(connection: &mut Connection, name: &Target
             (Dialect::MySql, [_table, _non_unique, index, ..]) => format!("DROP INDEX {} ON {table}", dialect.quote(index)?),
             _ => return Err(Error::failed(format_args!("the server has described an index of {table} in an unknown form"))),
         };
-        define(connection, &statement).await?;
+        alter(connection, name, &statement).await?;
     }
     Ok(())
 }

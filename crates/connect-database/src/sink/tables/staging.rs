@@ -7,6 +7,7 @@ use super::replacement::define;
 use super::{Table, Tables};
 use crate::sink::connection::Connection;
 use crate::sink::ledger::Layout;
+use crate::sink::locks::LockWait;
 use crate::sink::naming::Target;
 use crate::sink::operation::{Cell, Operation};
 use crate::sink::options::Settings;
@@ -29,7 +30,8 @@ pub(super) fn retired_of(table: &Target) -> Target {
 /// Drops what a repair of `table` has left.
 pub(crate) async fn discard_stage(connection: &mut Connection, table: &Target) -> Result<()> {
     for name in [stage_of(table), retired_of(table)] {
-        connection.define(&format!("DROP TABLE IF EXISTS {}", connection.dialect().table(&name)?)).await?;
+        let statement = format!("DROP TABLE IF EXISTS {}", connection.dialect().table(&name)?);
+        connection.define_or_give_way(&name, LockWait::BeyondAutovacuum, &statement).await?;
     }
     Ok(())
 }

@@ -134,7 +134,7 @@ impl Draft {
             timestamp_ms: now.max(table.metadata.last_updated_ms),
             manifest_list: naming::manifest_file(&table.metadata),
             summary: self.summary(table.metadata.head()).into_iter().chain(properties.clone()).collect(),
-            schema_id: if self.schema.is_some() { table.metadata.next_schema_id().try_into().ok() } else { Some(table.metadata.schema.id) },
+            schema_id: Some(self.schema.as_ref().map_or(table.metadata.schema.id, |schema| table.metadata.schema_id_for(schema))),
         };
         let manifests = Vec::from_iter(self.manifests.iter().cloned().chain(kept.into_iter().filter(|manifest| manifest.live_files() > 0)));
         table.storage.write(&snapshot.manifest_list, manifest::write_list(&snapshot, &manifests)?).await?;

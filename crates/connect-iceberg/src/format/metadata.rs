@@ -164,8 +164,20 @@ impl Metadata {
         text.trim().to_lowercase().parse().map_err(invalid)
     }
 
-    pub(crate) fn next_schema_id(&self) -> i64 {
-        self.schemas.iter().filter_map(|schema| schema["schema-id"].as_i64()).max().unwrap_or(0) + 1
+    /// The ID that `schema` has once it is the current one. Catalogs reuse the ID of an equal schema that the table had before.
+    pub(crate) fn schema_id_for(&self, schema: &Schema) -> i32 {
+        let highest = self.schemas.iter().filter_map(|known| i32::try_from(known["schema-id"].as_i64()?).ok()).max();
+        self.equal_schema_id(schema).unwrap_or(highest.unwrap_or(0).saturating_add(1))
+    }
+
+    fn equal_schema_id(&self, schema: &Schema) -> Option<i32> {
+        let mut known = self.schemas.iter().filter_map(|json| Schema::parse(json).ok());
+        known.find(|known| known.fields == schema.fields && known.identifiers == schema.identifiers).map(|known| known.id)
+    }
+
+    /// The JSON of `schema` with its ID, unless the table has an equal one.
+    fn schema_to_add(&self, schema: &Schema) -> Option<Json> {
+        self.equal_schema_id(schema).is_none().then(|| Schema { id: self.schema_id_for(schema), ..schema.clone() }.to_json())
     }
 
     /// The reference `main` at `snapshot_id`, with the retention that it has now.
@@ -209,11 +221,9 @@ impl Update {
     pub(crate) fn apply(&self, base: &Metadata, json: &mut Json) {
         match self {
             Self::Schema(schema) => {
-                let mut added = schema.to_json();
-                added["schema-id"] = base.next_schema_id().into();
-                json["current-schema-id"] = base.next_schema_id().into();
+                json["current-schema-id"] = base.schema_id_for(schema).into();
                 json["last-column-id"] = schema.highest_id().max(base.last_column_id).into();
-                list(json, "schemas").push(added);
+                list(json, "schemas").extend(base.schema_to_add(schema));
             }
             Self::Migration(schema, snapshot, properties) => {
                 Self::Schema(schema.clone()).apply(base, json);
@@ -254,11 +264,11 @@ impl Update {
             Self::Schema(schema) => {
                 requirements.push(json!({ "type": "assert-current-schema-id", "current-schema-id": base.current_schema_id }));
                 requirements.push(json!({ "type": "assert-last-assigned-field-id", "last-assigned-field-id": base.last_column_id }));
-                let mut added = schema.to_json();
-                added["schema-id"] = base.next_schema_id().into();
                 let last_column_id = schema.highest_id().max(base.last_column_id);
-                updates.push(json!({ "action": "add-schema", "schema": added, "last-column-id": last_column_id }));
-                updates.push(json!({ "action": "set-current-schema", "schema-id": -1 }));
+                let added = base.schema_to_add(schema);
+                updates.extend(added.map(|added| json!({ "action": "add-schema", "schema": added, "last-column-id": last_column_id })));
+                // -1 stands for the schema that this request adds.
+                updates.push(json!({ "action": "set-current-schema", "schema-id": base.equal_schema_id(schema).unwrap_or(-1) }));
             }
             Self::Migration(schema, snapshot, properties) => {
                 for part in [Self::Schema(schema.clone()), Self::Snapshot(snapshot.clone(), properties.clone())] {

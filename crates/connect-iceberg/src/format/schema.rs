@@ -13,7 +13,7 @@ pub(crate) const MAX_PRECISION: u32 = 38;
 pub(crate) struct Schema {
     pub(crate) id: i32,
     pub(crate) fields: Vec<Field>,
-    /// The IDs of the columns that identify a row.
+    /// The IDs of the columns that identify a row, in ascending order.
     pub(crate) identifiers: Vec<i32>,
 }
 
@@ -65,7 +65,9 @@ const NAMED: [(&str, Kind); 12] = [
 
 impl Schema {
     pub(crate) fn parse(json: &Json) -> Result<Self> {
-        let identifiers = json["identifier-field-ids"].as_array().into_iter().flatten().map(id).collect::<Result<_>>()?;
+        let mut identifiers = json["identifier-field-ids"].as_array().into_iter().flatten().map(id).collect::<Result<Vec<_>>>()?;
+        // They are a set, which catalogs list in any order.
+        identifiers.sort_unstable();
         Ok(Self { id: id(&json["schema-id"])?, fields: parse_fields(json)?, identifiers })
     }
 

@@ -224,6 +224,30 @@ async fn a_commit_loads_the_table_before_it_stores_a_file() {
 }
 
 #[test]
+fn a_schema_that_the_table_had_before_is_not_added_again() {
+    let field = |id: i32| json!({ "id": id, "name": format!("c{id}"), "required": true, "type": "int" });
+    let schema = |ids: &[i32], keys: [i32; 2]| {
+        let fields = Vec::from_iter(ids.iter().copied().map(field));
+        Schema::parse(&json!({ "schema-id": 0, "identifier-field-ids": keys, "fields": fields })).unwrap()
+    };
+    let definition = Definition { schema: schema(&[2, 17], [2, 17]), spec: Default::default(), properties: Default::default() };
+    let mut json = definition.to_json("location", "uuid", 0);
+    json["schemas"][0]["identifier-field-ids"] = json!([17, 2]);
+    let first = Metadata::parse(&json).unwrap();
+    assert_eq!(*first.schema, definition.schema);
+
+    let extension = Update::Schema(schema(&[2, 17, 18], [2, 17]));
+    assert_eq!(extension.to_request(&first)["updates"][0]["schema"]["schema-id"], 1);
+    extension.apply(&first, &mut json);
+    let second = Metadata::parse(&json).unwrap();
+    let reversal = Update::Schema(definition.schema);
+    assert_eq!(reversal.to_request(&second)["updates"], json!([{ "action": "set-current-schema", "schema-id": 0 }]));
+    reversal.apply(&second, &mut json);
+    assert_eq!(json["current-schema-id"], 0);
+    assert_eq!(json["schemas"].as_array().unwrap().len(), 2);
+}
+
+#[test]
 fn an_endpoint_has_the_bucket_in_its_path_whatever_the_catalog_sends() {
     let sent = properties(&[("s3.endpoint", "http://127.0.0.1:9/"), ("s3.path-style-access", "false")]);
     assert_eq!(bucket_config(&sent, "lake").unwrap().get("store.url"), Some("http://127.0.0.1:9"));

@@ -107,6 +107,11 @@ impl Files {
         self.stored.len()
     }
 
+    /// Whether [`relieve`](Self::relieve) with this limit can store a file.
+    pub(crate) fn may_store(&self, limit: usize) -> bool {
+        self.bytes > limit || !self.closed.is_empty() || self.open.values().any(|file| file.writer.has_full_row_group())
+    }
+
     /// Encodes the full row groups, and stores the full files. Then it stores the largest until the rest take at most `limit` bytes.
     pub(crate) async fn relieve(&mut self, table: &Table, limit: usize) -> Result<()> {
         let due = Vec::from_iter(self.open.iter().filter(|(_, file)| file.writer.has_full_row_group()).map(|(key, _)| key.clone()));

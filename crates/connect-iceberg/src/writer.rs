@@ -286,6 +286,10 @@ impl TableWriter {
     /// Ends a batch of records, and reduces the memory to `limit` if it can. Returns whether a commit is needed.
     pub(crate) async fn relieve(&mut self, limit: usize) -> Result<bool> {
         self.batch = Batch::default();
+        // With a long commit interval, the credentials of the last load may have expired.
+        if self.files.may_store(limit) {
+            self.refresh().await?;
+        }
         if let Some(loaded) = &self.loaded {
             self.files.relieve(&loaded.table, limit).await?;
         }

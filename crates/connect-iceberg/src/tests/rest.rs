@@ -223,6 +223,19 @@ async fn a_commit_loads_the_table_before_it_stores_a_file() {
     assert!(!lake.path("data").exists());
 }
 
+#[tokio::test]
+async fn a_full_buffer_loads_the_table_before_it_stores_a_file() {
+    let (mut lake, mock) = lake_with_mock();
+    lake.set("iceberg.buffer.bytes", "1000000");
+    let mut runner = lake.start(&Group::new()).await.unwrap();
+    runner.put(&records(0, [json!({ "id": 0, "text": "" })])).await.unwrap();
+    mock.lock().unwrap().table_config = json!({ "s3.remote-signing-enabled": "true" });
+    runner.put(&records(1, [json!({ "id": 1, "text": "a small record causes no load" })])).await.unwrap();
+    let text = || String::from_iter(std::iter::repeat_with(fastrand::alphanumeric).take(20_000));
+    assert_fails(runner.put(&records(2, (2..102).map(|id| json!({ "id": id, "text": text() })))).await, "remote signing");
+    assert!(!lake.path("data").exists());
+}
+
 #[test]
 fn a_schema_that_the_table_had_before_is_not_added_again() {
     let field = |id: i32| json!({ "id": id, "name": format!("c{id}"), "required": true, "type": "int" });

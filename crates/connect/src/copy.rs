@@ -26,7 +26,7 @@ use crate::runtime::setup::Setup;
 pub use crate::runtime::troubles::Trouble;
 use crate::single;
 use crate::worker::Compiled;
-use crate::{Error, OwnedTask, Properties, Result, Worker, json};
+use crate::{Error, Json, OwnedTask, Properties, Result, Worker, json};
 
 /// The group keeps a killed process for its session timeout.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,7 +55,17 @@ pub struct Running {
     worker: Worker,
     cluster: Cluster,
     plan: Plan,
+    pub admission: Admission,
     _services: Vec<OwnedTask<()>>,
+}
+
+/// What a start has found out.
+#[non_exhaustive]
+pub struct Admission {
+    /// Whether the copy had no offset.
+    pub is_new: bool,
+    /// What a new copy would be refused for.
+    pub warnings: Vec<String>,
 }
 
 /// The topics of the `tables` whose copies are lost, or whose names match one of `patterns`. Each pattern must match one.
@@ -92,26 +102,39 @@ impl Plan {
                         return Err(Error::config(format_args!("the {side}'s connector has no option {option}")));
                     }
                 }
-                self.request_copies(&worker, &cluster, databases, discards).await?;
+                let admission = self.admit(&worker, &cluster, databases, discards).await?;
                 // Capture changes the source, so it starts only with a valid sink.
                 worker.put_connector(self.sink.clone()).await?;
-                worker.put_connector(self.capture.clone()).await
+                worker.put_connector(self.capture.clone()).await.map(|_| admission)
             };
-            if let Err(error) = started.await {
-                worker.stop().await;
-                return Err(error);
-            }
+            let admission = match started.await {
+                Ok(admission) => admission,
+                Err(error) => {
+                    worker.stop().await;
+                    return Err(error);
+                }
+            };
             let mut services = single::serve(listeners, &worker.shared);
             services.push(OwnedTask::spawn(cluster.clone().trim()));
-            Ok(Running { worker, cluster, plan: self, _services: services })
+            Ok(Running { worker, cluster, plan: self, admission, _services: services })
         })
     }
 
-    /// Deletes the topics of the lost tables, with the records that the target could not take. Each table without a topic is copied again.
-    async fn request_copies(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<()> {
+    /// Refuses a new copy for what it cannot do. Returns the same as warnings for a copy that has an offset.
+    async fn admit(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<Admission> {
         let store = Setup::new(&worker.shared, &self.capture)?.offset_store(&worker.shared).await?;
         let offsets = store.read(&self.capture["name"]).await?;
         let offset = offsets.get(&json!({ "server": self.name }));
+        let warnings = databases.limits(&self.sink).await?;
+        if offset.is_none() && !warnings.is_empty() {
+            return Err(Error::config(format_args!("the copy cannot start:\n- {}", warnings.join("\n- "))));
+        }
+        self.request_copies(offset, cluster, databases, discards).await?;
+        Ok(Admission { is_new: offset.is_none(), warnings })
+    }
+
+    /// Deletes the topics of the lost tables, with the records that the target could not take. Each table without a topic is copied again.
+    async fn request_copies(&mut self, offset: Option<&Json>, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<()> {
         let mut tables = databases.survey(offset).await?;
         let mut target = Target::new(self, databases)?;
         target.survey(&mut tables).await?;

@@ -10,19 +10,21 @@ use crate::sink::sql::Dialect;
 
 const POSTGRES_TABLES: &str = "SELECT nspname, relname, (relkind = 'r')::int, pg_has_role(relowner, 'USAGE')::int, \
     (NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate AND (indisprimary OR indisreplident)) \
-    AND relreplident <> 'f')::int FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+    AND relreplident <> 'f')::int, (relpersistence = 'u')::int FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
     WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't' AND c.oid >= 16384 ORDER BY 1, 2";
 const MYSQL_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, 0, 1, TABLE_NAME NOT IN (SELECT TABLE_NAME FROM information_schema.COLUMNS \
-    WHERE TABLE_SCHEMA = DATABASE() AND COLUMN_KEY = 'PRI') FROM information_schema.TABLES \
+    WHERE TABLE_SCHEMA = DATABASE() AND COLUMN_KEY = 'PRI'), 0 FROM information_schema.TABLES \
     WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') ORDER BY 2";
 /// A domain has its base type, and an enum that of text.
 const POSTGRES_COLUMNS: &str = "SELECT attname, CASE b.typtype WHEN 'e' THEN 'text' ELSE b.typname END, \
     EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisprimary AND attnum = ANY (indkey))::int, (attgenerated <> '')::int, \
-    (b.typname IN ('numeric', '_numeric') AND atttypmod < 0 AND t.typtypmod < 0)::int \
+    (b.typname IN ('numeric', '_numeric') AND atttypmod < 0 AND t.typtypmod < 0)::int, \
+    EXISTS (SELECT FROM pg_index JOIN pg_class c ON c.oid = indrelid WHERE indrelid = attrelid AND indimmediate \
+    AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END \
+    AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]))::int \
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_type b ON b.oid = coalesce(nullif(t.typbasetype, 0), t.oid) \
     WHERE attnum > 0 AND NOT attisdropped";
-const MYSQL_COLUMNS: &str =
-    "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_KEY = 'PRI', 0, 0 FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()";
+const MYSQL_COLUMNS: &str = "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_KEY = 'PRI', 0, 0, COLUMN_KEY = 'PRI' FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()";
 
 pub(super) struct Listed {
     pub(super) name: TableName,
@@ -30,6 +32,7 @@ pub(super) struct Listed {
     pub(super) may_have_heirs: bool,
     pub(super) is_owned: bool,
     pub(super) lacks_identity: bool,
+    pub(super) is_unlogged: bool,
 }
 
 pub(super) struct Column {
@@ -37,6 +40,8 @@ pub(super) struct Column {
     /// Without its length or precision.
     pub(super) type_name: String,
     pub(super) in_key: bool,
+    /// Whether it is in the key of the records, which in PostgreSQL follows the replica identity.
+    pub(super) in_record_key: bool,
     /// Whether the log lacks it, because PostgreSQL generates it.
     pub(super) is_generated: bool,
     /// Whether it is a `numeric` of PostgreSQL, or an array of those, in which each value has its own scale.
@@ -56,6 +61,7 @@ pub(super) async fn tables(connection: &mut Connection) -> Result<Vec<Listed>> {
         may_have_heirs: row[2] == "1",
         is_owned: row[3] == "1",
         lacks_identity: row[4] == "1",
+        is_unlogged: row[5] == "1",
     };
     Ok(rows.iter().map(listed).collect())
 }
@@ -101,6 +107,7 @@ pub(super) async fn columns(connection: &mut Connection, table: &Target) -> Resu
         name: row[0].clone(),
         type_name: row[1].clone(),
         in_key: row[2] == "1",
+        in_record_key: row[5] == "1",
         is_generated: row[3] == "1",
         has_free_scale: row[4] == "1",
     };

@@ -1,10 +1,11 @@
 //! What `milena copy` does in the databases besides running the connectors. It is not part of the API.
 //!
-//! Reading order: `address` and `parameters`; this file and `inventory`; `prerequisites`; `target`; `verify` and `forms`.
+//! Reading order: `address` and `parameters`; this file and `inventory`; `prerequisites` and `limits`; `target`; `verify` and `forms`.
 
 mod address;
 mod forms;
 mod inventory;
+mod limits;
 mod parameters;
 mod prerequisites;
 mod target;

@@ -10,6 +10,8 @@ use crate::sink::ledger::Ledger;
 use crate::sink::sql::Dialect;
 
 const MAX_NAMED_TABLES: usize = 10;
+const UNCHECKED_TEXT: &str =
+    "Warning: the source has the encoding SQL_ASCII, so it accepts text that is not UTF-8. One such value would stop all tables.";
 
 impl Databases {
     /// Returns what the user should know about the copy's effects.
@@ -32,6 +34,14 @@ impl Databases {
         }
         if !inventory::large_objects(&mut source).await?.is_empty() {
             notes.push("The source has large objects. They are not copied, only the IDs that refer to them.".to_owned());
+        }
+        if self.source.dialect() == Dialect::Postgres {
+            notes.extend(unmet(&mut source, &[("current_setting('server_encoding') <> 'SQL_ASCII'", UNCHECKED_TEXT)]).await?);
+        }
+        let unlogged = Vec::from_iter(tables.iter().filter(|table| table.is_unlogged));
+        if let Some(names) = names(unlogged.iter().map(|table| table.name.to_string())) {
+            let remedy = exclusion(unlogged);
+            notes.push(format!("Warning: these tables are unlogged, and cannot be copied: {names}. Use SET LOGGED, or {remedy}."));
         }
         let mut generated = Vec::new();
         for table in &tables {
@@ -122,7 +132,12 @@ impl Databases {
             match ledger.0.get(&copy.unquoted()) {
                 Some(entry) => rival = rival.or(entry.topic.split('.').next().filter(|name| *name != self.settings.prefix)),
                 None if !inventory::columns(&mut target, &copy).await?.is_empty() && target.has_rows(&copy).await? => {
-                    occupied.push(copy.unquoted())
+                    match target.extension_of(&copy).await? {
+                        Some(extension) => {
+                            problems.push(format!("{} belongs to the extension {extension}; {}", copy.unquoted(), exclusion([table])));
+                        }
+                        None => occupied.push(copy.unquoted()),
+                    }
                 }
                 None => {}
             }
@@ -146,6 +161,13 @@ async fn unmet(connection: &mut Connection, conditions: &[(&str, &str)]) -> Resu
         }
     }
     Ok(problems)
+}
+
+/// The advice to leave `tables` out, with a flag that a shell takes as it is.
+pub(super) fn exclusion<'a>(tables: impl IntoIterator<Item = &'a Listed>) -> String {
+    // The flag splits its value at each comma.
+    let patterns = tables.into_iter().map(|table| regex::escape(&table.name.to_string()).replace(',', r"\x2c").replace('\'', r"\x27"));
+    format!("add --exclude '{}'", Vec::from_iter(patterns).join(","))
 }
 
 fn keyless(tables: &[Listed]) -> Option<String> {

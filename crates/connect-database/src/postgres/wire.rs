@@ -31,6 +31,10 @@ const COPY_BOTH_RESPONSE: u8 = b'W';
 /// The errors that are permanent: a missing or invalid slot, a refused login, missing rights or
 /// database, an invalid command or parameter, and an invalid server configuration.
 const FATAL_STATES: &[&str] = &["55000", "42704", "28000", "28P01", "42501", "3D000", "42601", "22023", "F0000"];
+/// The server does not name the table of a value in a `SQL_ASCII` database that it cannot send as UTF-8.
+const INVALID_BYTE_SEQUENCE: &str = "22021";
+const INVALID_TEXT_REMEDY: &str = "`pg_dump --encoding=UTF8 --file=/dev/null DATABASE` names the table; correct its row, stop capture, and \
+    drop the replication slot, whose log still has that value; all tables then need a new snapshot, which `milena copy` takes by itself";
 /// The server functions that report a missing publication: with an error before PostgreSQL 18, and since then only with a warning.
 /// Unlike the messages, their names are not translated.
 const PUBLICATION_LOOKUPS: &[&str] = &["get_publication_oid", "LoadPublications"];
@@ -227,6 +231,9 @@ fn reported(body: &ErrorResponseBody) -> Error {
     }
     let (code, detail) = (field(b'C').unwrap_or_default(), field(b'D').map(|detail| format!(": {detail}")).unwrap_or_default());
     let message = format!("{}{detail} (SQLSTATE {code})", field(b'M').unwrap_or_default());
+    if code == INVALID_BYTE_SEQUENCE {
+        return Error::retriable(format_args!("{message}; {INVALID_TEXT_REMEDY}"));
+    }
     if FATAL_STATES.contains(&code.as_str()) { Error::failed(message) } else { Error::retriable(message) }
 }
 

@@ -11,6 +11,7 @@ use super::column::Column;
 use super::column::{Capacity, ColumnKind, Generation};
 use super::connection::{Connection, no_data_error};
 use super::naming::Target;
+use super::sql::Dialect;
 #[cfg(feature = "mysql")]
 use crate::mysql;
 #[cfg(feature = "postgres")]
@@ -30,6 +31,12 @@ const POSTGRES_COLUMNS: &str = "WITH RECURSIVE steps (number, name, declared, ty
     (SELECT attidentity = 'a' FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum = number) \
     FROM steps JOIN pg_type ON oid = type ORDER BY number, depth DESC";
 const POSTGRES_IS_FILTERED: &str = "SELECT coalesce(row_security_active(to_regclass($1)), false)";
+/// The columns of the indexes that `ON CONFLICT` can use.
+const POSTGRES_ARBITERS: &str = "SELECT indexrelid, attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid \
+    AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) \
+    WHERE indisunique AND indisvalid AND indimmediate AND NOT indisexclusion AND indpred IS NULL AND indexprs IS NULL";
+const POSTGRES_EXTENSIONS: &str =
+    "SELECT extname FROM pg_depend JOIN pg_extension e ON e.oid = refobjid WHERE classid = 'pg_class'::regclass AND deptype = 'e'";
 const MYSQL_IS_VIEW: &str =
     "SELECT 1 FROM information_schema.VIEWS WHERE TABLE_SCHEMA = COALESCE(?, DATABASE()) AND TABLE_NAME = ? LIMIT 1";
 const MYSQL_NO_SUCH_TABLE: u16 = 1146;
@@ -79,6 +86,30 @@ impl Connection {
             },
         };
         description.map_err(no_data_error)
+    }
+
+    /// Whether an upsert into `target`, which exists, finds its row by the columns `key`.
+    pub(crate) async fn can_upsert(&mut self, target: &Target, key: &[String]) -> Result<bool> {
+        let is_in_key = |name: &String| key.iter().any(|column| column.eq_ignore_ascii_case(name));
+        match self.describe(target).await?.keys {
+            Keys::Unknown => Ok(true),
+            Keys::Indexes(indexes) => Ok(indexes.iter().any(|index| index.columns.iter().all(is_in_key))),
+            Keys::Named => {
+                let oid = postgres_oid(target)?;
+                let is_table = !self.rows(&format!("SELECT 1 FROM pg_class WHERE oid = {oid} AND relkind IN ('r', 'p')")).await?.is_empty();
+                let rows = self.rows(&format!("{POSTGRES_ARBITERS} AND indrelid = {oid} ORDER BY 1")).await?;
+                let is_key = |index: &[Vec<String>]| index.len() == key.len() && index.iter().all(|row| is_in_key(&row[1]));
+                Ok(!is_table || rows.chunk_by(|a, b| a[0] == b[0]).any(is_key))
+            }
+        }
+    }
+
+    /// The extension of PostgreSQL that `target` is a part of.
+    pub(crate) async fn extension_of(&mut self, target: &Target) -> Result<Option<String>> {
+        if self.dialect() != Dialect::Postgres {
+            return Ok(None);
+        }
+        Ok(self.rows(&format!("{POSTGRES_EXTENSIONS} AND objid = {}", postgres_oid(target)?)).await?.concat().pop())
     }
 
     /// Waits until no other sink changes a type. Otherwise a task with an older description could narrow a column again.
@@ -139,6 +170,10 @@ impl Connection {
             }
         }
     }
+}
+
+fn postgres_oid(target: &Target) -> Result<String> {
+    Ok(format!("to_regclass({})", crate::quoting::postgres_literal(&Dialect::Postgres.table(target)?)?))
 }
 
 #[cfg(feature = "postgres")]

@@ -348,8 +348,7 @@ impl Rules {
     }
 
     pub(super) fn includes(&self, topic: &str, field: &str) -> bool {
-        let Settings { included, excluded, .. } = &self.settings;
-        (included.is_empty() || lists(included, topic, field)) && !lists(excluded, topic, field)
+        self.settings.includes(topic, field)
     }
 
     fn is_placeholder(&self, value: &Value) -> bool {
@@ -422,7 +421,7 @@ pub(super) fn is_snapshot_row(record: &Record) -> bool {
         && matches!(&record.value.value, Value::Struct(event) if matches!(event.get("op"), Some(Value::String(op)) if op == "r"))
 }
 
-fn lists(entries: &[String], topic: &str, field: &str) -> bool {
+pub(super) fn lists(entries: &[String], topic: &str, field: &str) -> bool {
     entries.iter().any(|entry| *entry == field || entry.split_once(':') == Some((topic, field)))
 }
 

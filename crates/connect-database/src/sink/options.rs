@@ -153,7 +153,7 @@ pub(super) enum KeyMode {
     RecordHeader,
 }
 
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub(super) vendor: Vendor,
     pub(super) version: OutputVersion,
     pub(super) is_faithful: bool,
@@ -230,6 +230,18 @@ impl Vendor {
 }
 
 impl Settings {
+    /// Those of the sink of `milena copy`, which has the `options`.
+    #[cfg(all(feature = "mysql", feature = "postgres"))]
+    pub(crate) fn of_copy(options: milena_connect_api::Properties) -> Result<Self> {
+        Self::new(Vendor::Debezium, &Config::new(options, Vendor::Debezium.options()), false)
+    }
+
+    /// Whether the sink writes `field` of the records of `topic`.
+    pub(crate) fn includes(&self, topic: &str, field: &str) -> bool {
+        let lists = |entries| super::operation::lists(entries, topic, field);
+        (self.included.is_empty() || lists(&self.included)) && !lists(&self.excluded)
+    }
+
     pub(super) fn new(vendor: Vendor, config: &Config, is_legacy: bool) -> Result<Self> {
         let list = |option| Vec::from_iter(config.list(option).into_iter().map(str::to_owned));
         let (mode, fields) = vendor.key_options();

@@ -88,6 +88,7 @@ fn run_worker(setup: &Setup, arguments: &Arguments, lost: Vec<String>, goal_ms: 
         if is_first {
             say(&format!("Copying {route} under the name {}. Ctrl-C stops it, and the same command resumes.", plan.name));
             say("It copies rows and primary keys, but no other indexes, constraints, defaults, sequences or views.");
+            running.admission.warnings.iter().for_each(|warning| say(&format!("Warning: {warning}.")));
         }
         notes.iter().for_each(|note| say(note));
         Ok(running)
@@ -101,7 +102,7 @@ fn run_worker(setup: &Setup, arguments: &Arguments, lost: Vec<String>, goal_ms: 
 /// Prints the progress until the worker has to stop.
 async fn report(running: &Running, setup: &Setup, goal_ms: Option<i64>) -> milena_connect::Result<Stop> {
     let mut watch = running.watch(&setup.databases)?;
-    let mut reporter = Reporter::new(setup.databases.has_slot());
+    let mut reporter = Reporter::new(setup.databases.has_slot() && running.admission.is_new);
     let mut blocked_since = None;
     let started = Clock::Real.monotonic();
     loop {

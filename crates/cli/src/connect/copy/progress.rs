@@ -14,7 +14,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(3);
 const MAX_NAMED_TABLES: usize = 5;
 
 pub(super) struct Reporter {
-    has_slot: bool,
+    has_new_slot: bool,
     /// The problems that exist, each with the time at which it is due. That is `None` once it has been printed.
     problems: BTreeMap<String, Option<Duration>>,
     printed: Option<Printed>,
@@ -28,8 +28,8 @@ struct Printed {
 }
 
 impl Reporter {
-    pub(super) fn new(has_slot: bool) -> Self {
-        Self { has_slot, problems: BTreeMap::new(), printed: None }
+    pub(super) fn new(has_new_slot: bool) -> Self {
+        Self { has_new_slot, problems: BTreeMap::new(), printed: None }
     }
 
     /// `now` is the time since the start. A run that `has_goal` prints "Up to date" only as its last line.
@@ -63,7 +63,7 @@ impl Reporter {
         let count = |tables: &[String]| counted(tables.len() as u64, "table");
         match &status.state {
             State::UpToDate => up_to_date(status),
-            State::Starting if self.has_slot && status.read == 0 => {
+            State::Starting if self.has_new_slot && status.read == 0 => {
                 "Not up to date: waiting for the source to read its log. A new slot first waits for its open transactions.".to_owned()
             }
             State::Starting => format!("Not up to date: reading the source's log, {work}."),

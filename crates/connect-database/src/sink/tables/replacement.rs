@@ -45,7 +45,11 @@ pub(in crate::sink) async fn require_empty(connection: &mut Connection, settings
         require_no_heirs(connection, &table.name).await?;
     }
     if !table.columns.is_empty() && connection.has_rows(&table.name).await? {
-        return Err(Error::data(format_args!("{} has rows that the copy would replace; empty, rename or drop that table", table.name)));
+        let remedy = match connection.extension_of(&table.name).await? {
+            Some(extension) => format!("it belongs to the extension {extension}, so exclude it from the copy"),
+            None => "empty, rename or drop that table".to_owned(),
+        };
+        return Err(Error::data(format_args!("{} has rows that the copy would replace; {remedy}", table.name)));
     }
     Ok(())
 }

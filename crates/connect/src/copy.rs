@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use milena_client::ErrorCode;
 pub use milena_connect_api::support::{OutdatedTable, Outlook, properties, wall_clock_ms};
-pub use milena_connect_database::copy::{Address, Comparison, Databases, SourceTable, Verdict};
+pub use milena_connect_database::copy::{Address, Comparison, Conventions, Databases, SourceTable, Verdict};
 use tokio::time::{Instant, sleep};
 
 use self::cluster::Cluster;
@@ -26,7 +26,7 @@ use crate::runtime::setup::Setup;
 pub use crate::runtime::troubles::Trouble;
 use crate::single;
 use crate::worker::Compiled;
-use crate::{Error, Json, OwnedTask, Properties, Result, Worker, json};
+use crate::{Error, Json, OwnedTask, Properties, Result, SourceOffsets, Worker, json};
 
 /// The group keeps a killed process for its session timeout.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -120,6 +120,17 @@ impl Plan {
         })
     }
 
+    /// Whether the brokers have this copy, and it began with [`Conventions::Earlier`].
+    #[inline(never)]
+    pub fn has_earlier_conventions(&self) -> Compiled<'_, Result<bool>> {
+        Box::pin(async move {
+            let cluster = Cluster::new(self)?;
+            Ok(cluster.has_offsets_topic().await?
+                && !cluster.has_offset_of(&cluster.conventions_owner()).await?
+                && cluster.has_offset_of(&self.capture["name"]).await?)
+        })
+    }
+
     /// Refuses a new copy for what it cannot do. Returns the same as warnings for a copy that has an offset.
     async fn admit(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<Admission> {
         let store = Setup::new(&worker.shared, &self.capture)?.offset_store(&worker.shared).await?;
@@ -130,6 +141,11 @@ impl Plan {
             return Err(Error::config(format_args!("the copy cannot start:\n- {}", warnings.join("\n- "))));
         }
         self.request_copies(offset, cluster, databases, discards).await?;
+        if offset.is_none() {
+            let mut conventions = SourceOffsets::default();
+            conventions.set(json!({ "server": self.name }), json!({ "conventions": "libpq" }));
+            store.write(&cluster.conventions_owner(), &conventions).await?;
+        }
         Ok(Admission { is_new: offset.is_none(), warnings })
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use milena_connect_api::support::{properties, stable_hash};
 use milena_connect_api::{Config, Error, Properties, Result};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::parameters::Parameters;
 use crate::endpoint::TlsMode;
@@ -23,6 +24,15 @@ pub struct Address {
     jdbc: String,
 }
 
+/// What a URL means where it says nothing. A copy keeps the conventions with which it began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Conventions {
+    Libpq,
+    /// Those of releases before 0.8.0, which read fewer variables, and accept more servers.
+    Earlier,
+}
+
 impl Address {
     /// Whether `text` has the scheme of a database.
     pub fn is_database(text: &str) -> bool {
@@ -31,6 +41,16 @@ impl Address {
 
     /// `variable` returns an environment variable. Without a password in the URL, it is in `password_variable` or the database's own.
     pub fn parse(text: &str, password_variable: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        Self::parse_with(Conventions::Earlier, text, password_variable, variable)
+    }
+
+    /// As [`parse`](Self::parse), which has the earlier conventions.
+    pub fn parse_with(
+        conventions: Conventions,
+        text: &str,
+        password_variable: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self> {
         let (scheme, rest) = split_scheme(text).ok_or_else(|| Error::config(FORM))?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, location) = location.rsplit_once('@').unwrap_or(("", location));
@@ -50,13 +70,28 @@ impl Address {
         let password =
             password.or_else(|| variable(password_variable)).or_else(|| variable(if is_postgres { "PGPASSWORD" } else { "MYSQL_PWD" }));
         if is_postgres {
-            parameters.inherit(&variable);
+            parameters.inherit(conventions, &variable);
         }
-        let query = parameters.into_query(if is_postgres { "sslrootcert" } else { "serverSslCert" });
+        let query = parameters.into_query(conventions, if is_postgres { "sslrootcert" } else { "serverSslCert" });
+        let location = if is_postgres && conventions == Conventions::Libpq { complete(location, &variable) } else { location.to_owned() };
         let jdbc = format!("jdbc:{scheme}://{location}{}{query}", if query.is_empty() { "" } else { "?" });
         let login = [("connection.url", &*jdbc), ("connection.username", &user), ("connection.password", &password.unwrap_or_default())];
         let url = Url::parse_in(Vendor::Debezium, &Config::new(properties(&login), &[]), FORM)?;
         Ok(Self { url, jdbc })
+    }
+
+    /// What this address does less well than `libpq`, which is the same URL under those conventions, and how to change that.
+    pub fn shortcomings(&self, libpq: Option<&Self>) -> Vec<String> {
+        let own = &self.url.endpoint;
+        let other = libpq.map(|libpq| &libpq.url.endpoint);
+        let mut shortcomings = Vec::new();
+        if other.is_some_and(|other| other.port != own.port) {
+            shortcomings.push(format!("this copy ignores PGPORT, and connects to {self}; write the port in its URL"));
+        }
+        if other.is_none_or(|other| other.tls != own.tls) {
+            shortcomings.push(format!("this copy verifies {self} less strictly than a new copy would; set sslmode=verify-full in its URL"));
+        }
+        shortcomings
     }
 
     pub fn database(&self) -> &str {
@@ -181,6 +216,22 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     }
 }
 
+/// Adds the parts of `HOST:PORT/DATABASE` that `location` lacks and libpq's variables have.
+fn complete(location: &str, variable: impl Fn(&str) -> Option<String>) -> String {
+    let set = |name: &str| variable(name).filter(|value| !value.is_empty());
+    let (server, database) = location.split_once('/').unwrap_or((location, ""));
+    // The colons of an IPv6 address are within brackets.
+    let (host, port) = server.rsplit_once(':').filter(|(_, port)| !port.contains(']')).unwrap_or((server, ""));
+    let given = |part: &str| (!part.is_empty()).then(|| part.to_owned());
+    // The directory of a socket is no host, and must not become a part of the path.
+    let named_host =
+        || set("PGHOST").filter(|host| !host.contains('/')).map(|host| if host.contains(':') { format!("[{host}]") } else { host });
+    let host = given(host).or_else(named_host).unwrap_or_default();
+    let port = given(port).or_else(|| set("PGPORT")).map(|port| format!(":{port}")).unwrap_or_default();
+    let named_database = || set("PGDATABASE").map(|name| utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string());
+    format!("{host}{port}/{}", given(database).or_else(named_database).unwrap_or_default())
+}
+
 pub(super) fn decode(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
@@ -188,6 +239,53 @@ pub(super) fn decode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(conventions: Conventions, url: &str, environment: &str) -> Result<Address> {
+        let variable = |name: &str| environment.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
+        Address::parse_with(conventions, url, "PASSWORD", variable)
+    }
+
+    #[test]
+    fn a_new_copy_verifies_the_server_as_libpq_does() {
+        use TlsMode::{Prefer, Require, VerifyCa, VerifyFull};
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join(".postgresql")).unwrap();
+        std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();
+        let with_file = format!("HOME={}", home.path().display());
+        let cases = [
+            ("postgres://app@db/shop?sslmode=verify-ca", "", VerifyCa, VerifyFull),
+            ("postgres://app@db/shop?sslmode=verify-ca&sslrootcert=system", "", VerifyCa, VerifyFull),
+            ("mysql://app@db/shop?ssl-mode=VERIFY_CA", "", VerifyCa, VerifyFull),
+            ("postgres://app@db/shop?sslmode=verify-ca", &with_file, VerifyCa, VerifyCa),
+            ("postgres://app@db/shop?sslmode=require", &with_file, Require, VerifyCa),
+            ("postgres://app@db/shop", &with_file, Prefer, Prefer),
+            ("postgres://app@db/shop", "PGCHANNELBINDING=require", Prefer, VerifyFull),
+            ("postgres://app@db/shop?channel_binding=prefer", "PGCHANNELBINDING=require", Prefer, Prefer),
+        ];
+        for (url, environment, earlier_mode, mode) in cases {
+            let earlier = parse(Conventions::Earlier, url, environment).unwrap();
+            let address = parse(Conventions::Libpq, url, environment).unwrap();
+            assert_eq!([earlier.url.endpoint.tls, address.url.endpoint.tls], [earlier_mode, mode], "{url} {environment}");
+            assert_eq!(earlier.shortcomings(Some(&address)).is_empty(), earlier_mode == mode, "{url} {environment}");
+        }
+    }
+
+    #[test]
+    fn libpqs_variables_complete_the_url_of_a_new_copy() {
+        let environment = "PGHOST=::1 PGPORT=6432 PGDATABASE=a/b";
+        let cases = [
+            ("postgres://app@", "postgres://::1:6432/a/b"),
+            ("postgres://app@/shop", "postgres://::1:6432/shop"),
+            ("postgres://app@[::2]/shop", "postgres://::2:6432/shop"),
+            ("postgres://app@db:5432/shop", "postgres://db:5432/shop"),
+            ("mysql://app@db/shop", "mysql://db:3306/shop"),
+        ];
+        for (url, expected) in cases {
+            assert_eq!(parse(Conventions::Libpq, url, environment).unwrap().to_string(), expected);
+        }
+        assert!(parse(Conventions::Libpq, "postgres://app@/shop", "PGHOST=/run/postgresql").is_err());
+        assert_eq!(parse(Conventions::Earlier, "postgres://app@db/shop", environment).unwrap().to_string(), "postgres://db:5432/shop");
+    }
 
     #[test]
     fn the_urls_of_hosted_databases_and_libpqs_variables_choose_the_tls_mode() {
@@ -209,9 +307,9 @@ mod tests {
             ("mysql", "ssl-mode=VERIFY_CA&ssl-ca=ca.pem", "", VerifyCa, Some("ca.pem")),
         ];
         for (scheme, query, environment, tls, roots) in cases {
-            let variable =
-                |name: &str| environment.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
-            let address = Address::parse(&format!("{scheme}://app:secret@db/shop?{query}"), "PASSWORD", variable).unwrap();
+            let url = format!("{scheme}://app:secret@db/shop?{query}");
+            let address = parse(Conventions::Libpq, &url, environment).unwrap();
+            assert!(parse(Conventions::Earlier, &url, environment).unwrap().shortcomings(Some(&address)).is_empty(), "{query}");
             assert_eq!((address.url.endpoint.tls, address.url.endpoint.roots.as_deref()), (tls, roots), "{query} {environment}");
             address.capture_options("copy").unwrap();
         }
@@ -250,7 +348,7 @@ mod tests {
             let parse = |written: &str| Address::parse(&format!("postgres://app:{written}@db/shop"), "", |_| None);
             let shown = parse(&password).map_or_else(|error| error.to_string(), |address| format!("{address} {}", address.jdbc));
             assert!(!shown.contains("SECRET"), "{password}: {shown}");
-            let encoded = percent_encoding::utf8_percent_encode(&password, percent_encoding::NON_ALPHANUMERIC).to_string();
+            let encoded = utf8_percent_encode(&password, NON_ALPHANUMERIC).to_string();
             assert_eq!(parse(&encoded).unwrap().url.endpoint.password, password);
         }
     }

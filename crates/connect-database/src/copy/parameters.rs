@@ -2,7 +2,7 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::address::decode;
+use super::address::{Conventions, decode};
 use crate::endpoint::{SYSTEM_ROOTS, TlsMode};
 
 /// The values are encoded as in a URL.
@@ -14,6 +14,7 @@ pub(super) struct Parameters {
     needs_verification: bool,
     /// Whether it has one of JDBC's older parameters for TLS, which then decides.
     has_driver_mode: bool,
+    has_channel_binding: bool,
     others: Vec<String>,
 }
 
@@ -21,6 +22,7 @@ impl Parameters {
     pub(super) fn add(&mut self, pair: &str) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let text = decode(value);
+        self.has_channel_binding |= ["channel_binding", "channelbinding"].iter().any(|known| name.eq_ignore_ascii_case(known));
         let mut rename = |name: &str| self.others.push(format!("{name}={value}"));
         match (name.to_ascii_lowercase().as_str(), text.as_str()) {
             ("sslmode" | "ssl-mode", _) => self.mode = Some(value.to_owned()),
@@ -47,22 +49,25 @@ impl Parameters {
     }
 
     /// Adds what libpq takes from the environment.
-    pub(super) fn inherit(&mut self, variable: impl Fn(&str) -> Option<String>) {
+    pub(super) fn inherit(&mut self, conventions: Conventions, variable: impl Fn(&str) -> Option<String>) {
         let encoded = |text: String| utf8_percent_encode(&text, NON_ALPHANUMERIC).to_string();
         let set = |name: &str| variable(name).filter(|value| !value.is_empty());
         if self.mode.is_none() && !self.has_driver_mode {
             self.mode = set("PGSSLMODE").map(encoded);
         }
+        let follows_libpq = conventions == Conventions::Libpq;
+        self.needs_verification |= follows_libpq && !self.has_channel_binding && set("PGCHANNELBINDING").as_deref() == Some("require");
         let verifies = self.needs_verification || matches!(self.tls(), Some(TlsMode::VerifyCa | TlsMode::VerifyFull));
         let usual_file =
             || set("HOME").map(|home| format!("{home}/.postgresql/root.crt")).filter(|path| std::path::Path::new(path).exists());
         let named = set("PGSSLROOTCERT")
             .filter(|roots| verifies || self.tls() == Some(TlsMode::Require) || self.mode.is_none() && roots == SYSTEM_ROOTS);
-        self.roots = self.roots.take().or_else(|| named.or_else(|| usual_file().filter(|_| verifies)).map(encoded));
+        let reads_file = verifies || follows_libpq && self.tls() == Some(TlsMode::Require);
+        self.roots = self.roots.take().or_else(|| named.or_else(|| usual_file().filter(|_| reads_file)).map(encoded));
     }
 
     /// The query of the JDBC URL, in which `roots_name` takes the trusted certificates.
-    pub(super) fn into_query(mut self, roots_name: &str) -> String {
+    pub(super) fn into_query(mut self, conventions: Conventions, roots_name: &str) -> String {
         let has_system_roots = self.roots.as_deref() == Some(SYSTEM_ROOTS);
         let is_weak = self.mode.is_none() || matches!(self.tls(), Some(TlsMode::Prefer | TlsMode::Require));
         if is_weak && (self.needs_verification || has_system_roots) {
@@ -73,6 +78,10 @@ impl Parameters {
         }
         if matches!(self.tls(), Some(TlsMode::VerifyCa | TlsMode::VerifyFull)) || self.needs_verification {
             self.roots.get_or_insert_with(|| SYSTEM_ROOTS.to_owned());
+        }
+        // Anyone can get a certificate for a host of their own from the system's authorities.
+        if conventions == Conventions::Libpq && self.tls() == Some(TlsMode::VerifyCa) && self.roots.as_deref() == Some(SYSTEM_ROOTS) {
+            self.mode = Some("verify-full".to_owned());
         }
         self.others.extend(self.mode.map(|mode| format!("sslmode={mode}")));
         self.others.extend(self.roots.map(|roots| format!("{roots_name}={roots}")));

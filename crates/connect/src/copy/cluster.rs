@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Plan;
 use crate::config::clients::ClientProperties;
 use crate::single::START_TIMEOUT;
-use crate::{Config, Error, Result, TopicPartition};
+use crate::{Config, Error, Json, Result, TopicPartition};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -56,6 +56,17 @@ impl Cluster {
         let mut offsets = self.admin.list_group_offsets(&group).await?;
         offsets.retain(|_, committed| committed.offset > 0);
         Ok(offsets.into_iter().map(|(partition, committed)| crate::runtime::stamp::assignment(&group, partition, &committed)).collect())
+    }
+
+    /// A copy that began with libpq's conventions has an offset under this name, beside that of capture.
+    pub(super) fn conventions_owner(&self) -> String {
+        format!("{}-conventions", self.name)
+    }
+
+    pub(super) async fn has_offset_of(&self, connector: &str) -> Result<bool> {
+        let is_own =
+            |record: &ConsumerRecord| serde_json::from_slice::<Json>(record.key().unwrap_or_default()).is_ok_and(|key| key[0] == connector);
+        self.has_record(&self.offsets_topic(), SeekTo::Beginning, is_own).await
     }
 
     /// Whether the records of `topic` that follow those in `written` include the end of a repair.

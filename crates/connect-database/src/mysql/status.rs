@@ -25,9 +25,13 @@ struct Successors {
 
 /// The file, its size, `binlog_do_db` and `binlog_ignore_db`.
 pub(super) async fn log_status(connection: &mut Conn) -> Result<Row> {
-    // MySQL 8.4 renamed the statement.
-    let status = match connection.query_first("SHOW MASTER STATUS").await {
-        Err(mysql_async::Error::Server(reported)) if reported.code == 1064 => connection.query_first("SHOW BINARY LOG STATUS").await,
+    // MySQL 8.2 added the new name, and 8.4 removed the old one. A proxy may report another version than its server has.
+    let mut statements = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"];
+    if ((8, 2, 0)..(10, 0, 0)).contains(&connection.server_version()) {
+        statements.reverse();
+    }
+    let status = match connection.query_first(statements[0]).await {
+        Err(mysql_async::Error::Server(reported)) if reported.code == 1064 => connection.query_first(statements[1]).await,
         status => status,
     };
     status.map_err(error)?.ok_or_else(|| Error::failed("the server has no binary log"))

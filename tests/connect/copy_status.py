@@ -13,7 +13,7 @@ from databases import PASSWORD, Database, MariaDb, Postgres
 from servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs/manual/databases.md"
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
 def hold(site: Site, database: Database, name: str, statements: str) -> subprocess.Popen[str]:
@@ -107,7 +107,7 @@ def postgres_restored_copy(site: Site) -> None:
 
 
 def postgres_copy_manual(site: Site) -> None:
-    """Runs the page's commands with this server's addresses. The application then writes to the target."""
+    """Runs the manual's command and the reference's switch-over with this server's addresses. The application then writes to the target."""
     database = Postgres(site)
     database.sql("""
         CREATE TYPE state AS ENUM ('new', 'paid');
@@ -118,7 +118,8 @@ def postgres_copy_manual(site: Site) -> None:
         INSERT INTO customers (email) VALUES ('a'), ('b'); INSERT INTO a_orders (customer, price) VALUES (1, 1.5), (2, 2);
         INSERT INTO carts DEFAULT VALUES
     """)
-    page = MANUAL.read_text().split("## Capturing changes into topics")[0]
+    page = (DOCS / "manual/databases.md").read_text().split("## Capturing changes into topics")[0]
+    page += (DOCS / "reference/copy.md").read_text()
     for host, name in (("db-1", "source"), ("db-2", "target")):
         page = page.replace(f"postgres://app@{host}/shop", re.sub(r":[^:/]*@", "@", url(database, name)))
     first, preparation, last = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
@@ -136,7 +137,7 @@ def postgres_copy_manual(site: Site) -> None:
     run_until_current(first, "first.log")
     assert database.sql("SELECT email FROM customers ORDER BY id", "target") == ["a", "b"]
     subprocess.run([*shell, f"{first.strip()} --remove"], check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
-    database.sql("DROP TABLE customers, carts, a_orders, milena_copies", "target")
+    database.sql("DROP TABLE customers, carts, a_orders", "target")
 
     run_until_current(preparation, "second.log")
     database.sql("INSERT INTO customers (email) VALUES ('c'); DELETE FROM customers WHERE id = 1; UPDATE a_orders SET state = 'paid'")

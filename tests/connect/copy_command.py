@@ -1,6 +1,7 @@
 """`milena copy` on whole databases: its checks, its repairs, `--verify` and `--remove`."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -24,11 +25,11 @@ def url(database: Database, name: str) -> str:
 
 
 class Copy:
-    """One `milena copy` of the database `source`, into another database's `target` or into a directory."""
+    """One `milena copy` of the database `source`, into another database's `target` or into a directory or a REST catalog."""
 
-    def __init__(self, site: Site, bootstrap: str, source: Database, target: Database | Path, name: str, *flags: str) -> None:
+    def __init__(self, site: Site, bootstrap: str, source: Database, target: Database | Path | str, name: str, *flags: str) -> None:
         self.site, self.log = site, site.directory / f"{name}.log"
-        ends = [str(target), "--interval", "1"] if isinstance(target, Path) else [url(target, "target")]
+        ends = [url(target, "target")] if isinstance(target, Database) else [str(target), "--interval", "1"]
         self.command = [str(site.milena), "copy", url(source, "source"), *ends, "--name", name, "-b", bootstrap, *flags]
         self.command += ["--target-option", "consumer.override.session.timeout.ms=6000"]
         self.log.touch()
@@ -44,10 +45,27 @@ class Copy:
         self.listener = f"127.0.0.1:{broker.free_port()}"
         self.process = self.site.start([*self.command, "--log-level", "info", "--metrics-listener", self.listener, *flags], self.log.name)
 
-    def run(self, *flags: str) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run([*self.command, *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=TIMEOUT_SECONDS)
+    def run(self, *flags: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        done = subprocess.run([*self.command, *flags], **output, text=True, timeout=TIMEOUT_SECONDS, env=os.environ | variables)
         assert "secret" not in done.stdout, done.stdout
         return done
+
+    def finish(self, *flags: str, **variables: str) -> str:
+        """Runs it with `--to-end`, which must succeed, and returns its output."""
+        done = self.run("--to-end", *flags, **variables)
+        assert done.returncode == 0, done.stdout
+        return done.stdout
+
+    def refusal(self, *flags: str, **variables: str) -> str:
+        """Runs it, which must fail before it has started to copy, and returns its output."""
+        done = self.run("--to-end", *flags, **variables)
+        assert done.returncode == 1 and "Copying " not in done.stdout, done.stdout
+        return done.stdout
+
+    def log_in(self, database: str, user: str) -> None:
+        """Uses another user with the same password for `source` or `target`."""
+        self.command = [word.replace(f"//{USER}:", f"//{user}:") if word.endswith(f"/{database}") else word for word in self.command]
 
     def wait_for(self, pattern: str) -> None:
         until(pattern, lambda: re.search(pattern, self.log.read_text()))

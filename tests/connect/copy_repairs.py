@@ -119,16 +119,18 @@ def mysql_interrupted_exchange(site: Site) -> None:
     copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
     copy.start()
     copy.wait_until_current()
-    reader = hold(site, database, "target", "BEGIN; SELECT * FROM t LIMIT 0")
+    # This holds the ledger back after the exchange.
+    is_exchanged = "EXISTS (SELECT 1 FROM information_schema.tables WHERE table_name LIKE 'milena_stage%old')"
+    pause = f"SET @held = IF({is_exchanged}, GET_LOCK('pause', 100), 0)"
+    database.sql(f"CREATE TRIGGER pause BEFORE UPDATE ON milena_copies FOR EACH ROW {pause}", "target")
+    locker = hold(site, database, "target", "DO GET_LOCK('pause', 0)")
     database.sql("ALTER TABLE t ADD PRIMARY KEY (id)")
-    until("the exchange to wait", lambda: database.sql("SELECT id FROM information_schema.processlist WHERE info LIKE 'RENAME%'"))
-    # This holds the ledger back, and a position that has gone back makes the command replace the topic.
-    locker = hold(site, database, "target", "BEGIN; UPDATE milena_copies SET written_offset = 0")
-    reader.communicate("COMMIT;")
     until("the exchange", lambda: any(name.endswith("_old") for name in database.sql(STAGES, "target")))
     copy.process.kill()
     copy.process.wait()
-    locker.communicate("COMMIT;")
+    locker.communicate()
+    # A position that has gone back makes the command replace the topic.
+    database.sql("DROP TRIGGER pause; UPDATE milena_copies SET written_offset = 0", "target")
     copy.start()
     copy.wait_for("a new copy was requested")
     database.sql("INSERT INTO t VALUES (2, 2)")

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from pathlib import Path
 
 from servers import Site, broker, packages, until
@@ -118,6 +119,12 @@ class Database(ABC):
         done = self.attempt(statements, database)
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
+
+    def add_user(self, name: str) -> None:
+        """It has the usual password, and no privileges."""
+        password = PASSWORD.replace("'", "''")
+        login = f"{name} PASSWORD" if isinstance(self, Postgres) else f"{name}@'127.0.0.1' IDENTIFIED BY"
+        self.sql(f"CREATE USER {login} '{password}'")
 
     def login(self) -> dict[str, object]:
         return {"database.hostname": "127.0.0.1", "database.port": self.port, "database.user": USER, "database.password": PASSWORD}
@@ -263,3 +270,16 @@ class MySql(MariaDb):
 
     def url(self) -> str:
         return f"jdbc:mysql://127.0.0.1:{self.port}/target?sslMode=VERIFY_IDENTITY&serverSslCert={self.ca}"
+
+
+def for_each(check: Callable[[Site, Database], None], *kinds: type[Database]) -> dict[str, Callable[[Site], None]]:
+    """The checks `KIND_NAME`, which run `check` on a new server of each kind, and have its description."""
+
+    def on(kind: type[Database]) -> Callable[[Site], None]:
+        def run(site: Site) -> None:
+            check(site, kind(site))
+
+        run.__doc__ = check.__doc__
+        return run
+
+    return {f"{kind.__name__.lower()}_{check.__name__}": on(kind) for kind in kinds}

@@ -1,4 +1,7 @@
-"""A seeded model of DML, DDL, snapshots and kills, under which a SQL copy and an Iceberg table stay equal to their source."""
+"""A seeded model of DML, DDL, snapshots and kills, under which a SQL copy and an Iceberg table stay equal to their source.
+
+The variable SEED repeats a run.
+"""
 
 import json
 import os

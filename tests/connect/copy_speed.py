@@ -1,4 +1,4 @@
-"""Measures capture into the SQL sink, beside Debezium's capture and sink in one Java worker."""
+"""Measures capture into the SQL sink, beside Debezium's capture and sink in one Java worker. SPEED_ROWS sets the size."""
 import os
 import time
 from dataclasses import dataclass
@@ -72,6 +72,7 @@ def measure(site: Site, database: Postgres, name: str, rows: int) -> Result:
 
 
 def postgres_copy_speed(site: Site) -> None:
+    """Rows per CPU-second and peak memory of capture into the SQL sink, beside Debezium's pair; SPEED_ROWS too."""
     database, rows = Postgres(site), int(os.environ.get("SPEED_ROWS", ROWS))
     ours, theirs = (measure(site, database, name, rows) for name in ("milena", "java"))
     is_faster = ours.copied_per_cpu_second >= 3 * theirs.copied_per_cpu_second

@@ -216,3 +216,6 @@ def objects_directory(site: Site) -> None:
 
 def objects_s3(site: Site) -> None:
     survive(site, Seaweed(site))
+
+
+CHECKS = {check.__name__: check for check in (objects_directory, objects_s3)}

@@ -237,6 +237,7 @@ def keep_the_doubt_about_a_standalone_source(pipeline: Pipeline) -> None:
 
 
 def output_versions(site: Site) -> None:
+    """Sinks, sources and transforms that an earlier release has stored keep its output, or name the option."""
     pipeline = Pipeline(site, Postgres(site))
     cases = [continue_a_sink_that_never_had_a_record, stop_a_sink_without_offsets_until_the_option_decides]
     cases += [keep_the_version_without_offsets]

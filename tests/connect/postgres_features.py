@@ -81,6 +81,7 @@ def postgres_upgrade(site: Site) -> None:
 
 
 def postgres_skipping(site: Site) -> None:
+    """Each way to skip an unreadable change skips only that change, and reports it."""
     database = Postgres(site)
     database.sql("CREATE TABLE t (id int PRIMARY KEY, n numeric); INSERT INTO t VALUES (1, 1), (2, 'NaN'), (3, 3)")
     database.sql(
@@ -115,6 +116,7 @@ def postgres_skipping(site: Site) -> None:
 
 
 def postgres_signals(site: Site) -> None:
+    """Signals from a table and a topic, bad signals, and the heartbeat query."""
     database = Postgres(site)
     database.sql(
         f"{SIGNALS}; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3); CREATE TABLE beats (id serial PRIMARY KEY)"
@@ -176,6 +178,7 @@ def postgres_signals(site: Site) -> None:
 
 
 def postgres_slot(site: Site) -> None:
+    """Deletes in an existing slot, the warning about its size, a value above 128 MiB, when_needed and always."""
     database = Postgres(site)
     database.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE PUBLICATION dbz_publication FOR ALL TABLES")
     database.sql("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput'); DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (3)")
@@ -235,6 +238,7 @@ class Proxy:
 
 
 def postgres_connections(site: Site) -> None:
+    """Unusual server certificates, client certificates, a proxy that stalls, and validation."""
     database = Postgres(site)
     database.sql("CREATE TABLE t (id int PRIMARY KEY); ALTER SYSTEM SET wal_sender_timeout = '8s'")
     database.sql("ALTER SYSTEM SET ssl_ca_file = '../ca.pem'; CREATE ROLE holder SUPERUSER LOGIN")
@@ -295,6 +299,7 @@ def postgres_connections(site: Site) -> None:
 
 
 def postgres_money(site: Site) -> None:
+    """A currency without decimals; installs Debian's locales."""
     packages.install("/usr/sbin/locale-gen", "locales")
     subprocess.run(["localedef", "-i", "ja_JP", "-f", "UTF-8", site.directory / "ja_JP.UTF-8"], check=True)
 
@@ -392,6 +397,7 @@ def postgres_timeouts(site: Site) -> None:
 
 
 def postgres_failover(site: Site) -> None:
+    """Capture continues on a promoted standby; installs PostgreSQL 17 with micromamba."""
     primary = Postgres17(site)
     primary.sql("CREATE TABLE t (id int PRIMARY KEY); SELECT pg_create_physical_replication_slot('standby')")
     pipeline, port = Pipeline(site, primary), broker.free_port()

@@ -69,10 +69,12 @@ def capture_cases(site: Site, implementation: str) -> list[str]:
 
 
 def postgres_record(site: Site) -> None:
+    """Records Debezium's answers for postgres_records."""
     RECORDED.write_text("".join(f"{line}\n" for line in capture_cases(site, "postgres")))
 
 
 def postgres_records(site: Site) -> None:
+    """Keys, values, schemas and headers for many types and options equal those recorded from Debezium."""
     ours, theirs = capture_cases(site, "milena"), RECORDED.read_text().splitlines()
     for line, other in zip(ours, theirs, strict=False):
         if line != other:

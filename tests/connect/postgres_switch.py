@@ -58,6 +58,7 @@ def connector(database: Postgres, prefix: str) -> dict[str, object]:
 
 
 def postgres_takeover(site: Site) -> None:
+    """Debezium is stopped within a transaction, under writes, and Milena continues from its offset."""
     database, bootstrap, size = Postgres(site), site.broker(), 20_000
     database.sql("""CREATE TABLE big (id serial PRIMARY KEY, v int); CREATE TABLE pairs (a int, b numeric(6, 0), v int, PRIMARY KEY (b, a));
         CREATE TABLE tokens (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), v int); CREATE TABLE marker (id int PRIMARY KEY);
@@ -101,6 +102,7 @@ def postgres_takeover(site: Site) -> None:
 
 
 def postgres_incremental(site: Site) -> None:
+    """An incremental snapshot under writes and `kill -9` of everything gives exactly the table."""
     database, rows = Postgres(site), 4000
     # The collation orders the keys differently from their bytes, and every twentieth row has a value that is stored out of line.
     database.sql(f"""{SIGNALS}; CREATE TABLE marker (id int PRIMARY KEY);
@@ -175,6 +177,8 @@ def measure(site: Site, database: Postgres, implementation: str, rows: int) -> t
 
 
 def postgres_speed(site: Site) -> None:
+    """CPU per row and peak memory beside Debezium, then memory at ten times the size; use a release binary. The variable SPEED_ROWS sets
+    the size, 200,000 by default."""
     database, rows = Postgres(site), int(os.environ.get("SPEED_ROWS", SPEED_ROWS))
     theirs, ours, larger = (measure(site, database, *run) for run in (("postgres", rows), ("milena", rows), ("milena", 10 * rows)))
     assert ours[0] * 3 <= theirs[0] and ours[1] * 3 <= theirs[1], "the target is a third of Debezium's CPU time"

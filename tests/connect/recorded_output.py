@@ -234,6 +234,7 @@ def check_coverage(rest: Rest, configs: Mapping[str, Config]) -> None:
 
 
 def output_record(site: Site) -> None:
+    """Records the outputs of the binary in the variable RELEASE_BINARY, under the name in RELEASE."""
     run = Run(site)
     process, rest = site.worker("milena", run.bootstrap, "workers", JSON, [os.environ["RELEASE_BINARY"], "connect-distributed"])
 

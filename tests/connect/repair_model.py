@@ -1,6 +1,7 @@
 """A seeded model of DML, DDL and kills under `milena copy`. The SQL copy and the Iceberg tables must end equal without any help.
 
-Meanwhile an observer checks that each time that a copy claims is true, and that no reader sees a part of a repair.
+Meanwhile an observer checks that each time that a copy claims is true, and that no reader sees a part of a repair. The variable SEED
+repeats a run, and ROUNDS shortens it.
 """
 
 import os

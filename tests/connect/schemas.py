@@ -14,6 +14,7 @@ COLUMNS = "id, coalesce(note, 'NULL'), price, day, at, tags::jsonb, blob, small,
 
 
 def postgres_schemas(site: Site) -> None:
+    """A table is copied through the Avro, Protobuf and JSON Schema converters, and gains a column."""
     database, listen = Postgres(site), f"127.0.0.1:{broker.free_port()}"
     pipeline = Pipeline(site, database)
     site.start([str(site.milena), "registry", "--bootstrap-server", pipeline.bootstrap, "--listen", listen])

@@ -116,6 +116,7 @@ def stored_copy_record(site: Site) -> None:
 
 
 def stored_copies(site: Site) -> None:
+    """A `milena copy` that a release has stored continues without a new snapshot; `stored_copy_record` adds a sample."""
     samples = sorted(SAMPLES.glob("copy-*.tar.xz"))
     assert samples
     for file in samples:
@@ -134,6 +135,7 @@ def stored_copies(site: Site) -> None:
 
 
 def postgres_upgraded_copy(site: Site) -> None:
+    """A copy of PostgreSQL continues that the release in the variable RELEASE_BINARY has started."""
     database = Postgres(site)
     start_and_interrupt(dataclasses.replace(site, milena=Path(os.environ["RELEASE_BINARY"])), database)
     continue_copies(site, database)

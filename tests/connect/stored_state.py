@@ -98,6 +98,7 @@ def continue_sample(site: Site) -> None:
 
 
 def stored_state(site: Site) -> None:
+    """Connectors, offsets and an upserted Iceberg table that a release has stored continue; `stored_record` adds a sample."""
     samples = sorted(SAMPLES.glob("state-*.tar.gz"))
     assert samples
     for file in samples:

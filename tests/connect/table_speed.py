@@ -93,6 +93,7 @@ def measure(site: Site, arguments: str, table: Path, count: int) -> tuple[float,
 
 
 def tables_speed(site: Site) -> None:
+    """CPU per MB and peak memory of `milena table` for Avro records, also at ten times the size; use a release binary."""
     bootstrap, listen = site.broker(), f"127.0.0.1:{broker.free_port()}"
     registry, lake, duckdb = f"http://{listen}", new_lake(site), Reader(site, "duckdb")
     site.start([str(site.milena), "registry", "--bootstrap-server", bootstrap, "--listen", listen])

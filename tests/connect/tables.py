@@ -322,6 +322,7 @@ def tables_postgres(site: Site) -> None:
 
 
 def tables_spark(site: Site) -> None:
+    """Spark reads the sink's tables, compacts one meanwhile, and shares one of its own with the sink; fetches Spark with Maven."""
     lake = new_lake(site)
     spark, bootstrap = Spark(site, lake), site.broker()
     columns = "id, name, date_format(seen, \"yyyy-MM-dd'T'HH:mm:ss.SSSSSS\") AS seen, born, CAST(price AS string) AS price, ratio,"

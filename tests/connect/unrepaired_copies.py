@@ -57,6 +57,7 @@ def fill_or_name_a_column_behind_avro_and_unwrap(pipeline: Pipeline, faithful: s
 
 
 def postgres_unrepaired_copies(site: Site) -> None:
+    """Without repairs, the statuses name outdated tables, and new tables are published safely."""
     database = Postgres(site)
     pipeline = Pipeline(site, database, exactly_once=False)
     database.sql(f"""

@@ -81,7 +81,7 @@ def continue_copies(site: Site, database: Database) -> None:
         expected = sorted(database.sql(query))
         assert sorted(database.sql(query, "target")) == expected, table
         # The releases spell other letters differently, and a copy keeps the name that it began with.
-        [directory] = (site.directory / WAREHOUSE / database.namespace).glob(table.replace("öß", "*"))
+        [directory] = (site.directory / "lake" / database.namespace).glob(table.replace("öß", "*"))
         rows = reader.rows(directory.relative_to(site.directory))
         assert sorted(" ".join(str(row[column]) for column in columns.split(", ")) for row in rows) == expected, table
     copies.stop()

@@ -7,11 +7,24 @@
 #![deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::Key;
 
 /// A partition is queued once it has this many journaled bytes. Larger pieces did not raise the disk's throughput.
 const PIECE_BYTES: usize = 128 * 1024;
+
+/// A pass over the partitions before a checkpoint pauses this many times.
+pub const DRAIN_STEPS: u8 = 64;
+/// The pauses of both passes together at most.
+const DRAIN_MAX: Duration = Duration::from_millis(250);
+
+/// The length of each pause in the two passes that write partitions back before a checkpoint. The second pass finds only what has arrived
+/// during the first. Together they pause for a tenth of the `interval` since the last checkpoint, in which a quarter of the journal filled up.
+pub fn drain_pauses(interval: Duration) -> [Duration; 2] {
+    let step = (interval / 10).min(DRAIN_MAX) / u32::from(DRAIN_STEPS);
+    [step - step / 5, step / 5]
+}
 
 /// The journaled bytes of one log directory whose writeback has not started.
 #[derive(Debug, Default)]
@@ -68,6 +81,14 @@ mod tests {
         writeback.on_journaled(entries.iter().map(|(index, bytes)| (key(*index), *bytes)));
         let before = writeback.dirty.clone();
         std::iter::from_fn(|| writeback.next_due()).filter_map(|key| before.get(&key).copied()).collect()
+    }
+
+    #[test]
+    fn draining_takes_a_small_share_of_the_time_between_checkpoints() {
+        for (interval_ms, total_ms) in [(0, 0), (640, 64), (2500, 250), (86_400_000, 250)] {
+            let total: Duration = drain_pauses(Duration::from_millis(interval_ms)).into_iter().sum();
+            assert_eq!(total * u32::from(DRAIN_STEPS), Duration::from_millis(total_ms));
+        }
     }
 
     #[test]

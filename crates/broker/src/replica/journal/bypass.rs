@@ -232,7 +232,7 @@ impl Journal {
         woken.clear();
     }
 
-    fn start_write_back(&self, replicas: &Replicas, journaled: &[Key]) {
+    pub(super) fn start_write_back(&self, replicas: &Replicas, journaled: &[Key]) {
         let hosted = replicas.partitions.hosted();
         for partition in journaled.iter().filter_map(|key| hosted.by_id(key.topic)?.partition(key.partition)) {
             let _under_way = self.calls.begin();

@@ -29,6 +29,7 @@
 
 mod bypass;
 mod compressing;
+mod draining;
 mod fence;
 mod found;
 #[cfg(test)]
@@ -53,7 +54,7 @@ use milena_engine::journal::{ALIGN, Key, Space, aligned};
 use milena_engine::log::Log;
 use milena_engine::log::recover::Findings;
 use milena_engine::repairs::Repairs;
-use milena_engine::types::{Now, Offset, Waiter};
+use milena_engine::types::{Monotonic, Now, Offset, Waiter};
 use milena_os::Os;
 use milena_os::clock::Clock;
 use milena_os::disk::{Disk, OpenOptions};
@@ -128,6 +129,8 @@ pub struct Journal {
     wanted: AtomicBool,
     /// A job of the housekeeping is at work for the journal.
     helped: AtomicBool,
+    /// When the last checkpoint for lack of space ended.
+    drained_at: Mutex<Monotonic>,
     over: AtomicBool,
     room: Notify,
     replicas: OnceLock<Weak<Replicas>>,
@@ -187,6 +190,7 @@ impl Journal {
             making: Mutex::new(()),
             wanted: AtomicBool::new(false),
             helped: AtomicBool::new(false),
+            drained_at: Mutex::new(Monotonic::default()),
             over: AtomicBool::new(false),
             room: Notify::new(),
             replicas: OnceLock::new(),
@@ -450,7 +454,7 @@ impl Journal {
                 return;
             };
             // The checkpoint comes first: a file that it frees saves zeroing a new one.
-            let done = if tight { journal.checkpoint() } else { Ok(()) };
+            let done = if tight { journal.drain_and_checkpoint(replicas) } else { Ok(()) };
             let done = done.and_then(|()| if needs_file { journal.make_file(size, 0) } else { Ok(()) });
             journal.helped.store(false, Ordering::Release);
             if let Err(error) = done {

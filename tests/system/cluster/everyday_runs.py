@@ -89,7 +89,10 @@ class Site:
             while time.monotonic() - began < 3:
                 file.write(block)
                 os.fdatasync(file.fileno())
-            return file.tell() / 1e6 / (time.monotonic() - began)
+            rate = file.tell() / 1e6 / (time.monotonic() - began)
+        # The file system discards the file's blocks with its next commit, which would stall the first run.
+        subprocess.run(["sync", "--file-system", self.cluster.nodes[1].data], check=True)
+        return rate
 
 
 @dataclass(frozen=True)

@@ -101,11 +101,23 @@ fn an_address_redirects_only_consumers_that_can_follow() {
             let data = fetch(&mut client, &request, version).await;
             assert_eq!((data.preferred_read_replica, data.records.size() > 0), (preferred, preferred < 0), "{id}");
         }
-        let mut ignores_it = cluster.client(1).await;
-        assert_eq!(fetch(&mut ignores_it, &from_start(), 12).await.preferred_read_replica, 2);
-        assert_eq!(batches::read(&fetch(&mut ignores_it, &from_start(), 12).await.records).unwrap().len(), 1);
-        cluster.os().clock.sleep(Duration::from_secs(11)).await;
-        assert_eq!(fetch(&mut ignores_it, &from_start(), 12).await.preferred_read_replica, 2, "a consumer that came back is sent again");
+    });
+}
+
+/// A client ignores a redirection if it lacks the feature, or if its metadata does not list the follower.
+#[test]
+fn a_consumer_that_returns_without_progress_is_served_once_and_then_redirected_again() {
+    simulate(2, async {
+        let cluster = in_racks("abc", &[SELECTOR, CLIENTS_IN_B]).await;
+        let mut consumer = cluster.client(1).await;
+        for (offset, rack) in (0..).zip(["", "b", "b", ""]) {
+            produce(&cluster, 1, -1, &[b"a"]).await;
+            cluster.os().clock.sleep(Duration::from_secs(1)).await;
+            let request = FetchRequest { rack_id: rack.to_owned(), ..requests::fetch(TOPIC, offset, 1 << 20) };
+            assert_eq!(fetch(&mut consumer, &request, 12).await.preferred_read_replica, 2, "{offset}");
+            let served = fetch(&mut consumer, &request, 12).await;
+            assert_eq!((served.preferred_read_replica, batches::read(&served.records).unwrap().len()), (-1, 1), "{offset}");
+        }
     });
 }
 
@@ -142,9 +154,10 @@ fn a_backlog_of_any_bytes_reaches_a_follower_and_both_ends_must_want_compression
                 produce(&cluster, 1, -1, &[&value]).await;
             }
             cluster.disk(1).set_cold(is_cold);
+            let saved_before = metric(&cluster, 1, "milena_replication_saved_bytes_total");
             cluster.restart(3).await;
             cluster.wait_for("the follower", async || (ends(&cluster, 3) == Some((0, 3, 3))).then_some(())).await;
-            let saved = metric(&cluster, 1, "milena_replication_saved_bytes_total");
+            let saved = metric(&cluster, 1, "milena_replication_saved_bytes_total") - saved_before;
             assert_eq!(saved > 500_000, follower == "zstd", "{saved}");
             assert_eq!(saved == 0, follower == "none", "{saved}");
         });
@@ -174,11 +187,11 @@ fn the_balancer_moves_the_leaders_of_an_existing_topic_to_their_rack() {
 
 #[test]
 fn a_consumer_stays_with_its_follower_while_the_lost_leader_is_replaced() {
-    simulate(6, async {
-        // Each node is cut off in turn, so the lost leader is the active controller once.
-        for lost in ALL {
+    // Each node is cut off in turn, so the lost leader is the active controller once.
+    for lost in ALL {
+        simulate(6, async move {
             let racks: String = ALL.map(|id| if id == lost { 'a' } else { char::from(b'a' + id as u8) }).iter().collect();
-            let mut cluster = in_racks(&racks, &[SELECTOR]).await;
+            let cluster = in_racks(&racks, &[SELECTOR]).await;
             produce(&cluster, lost, -1, &[b"a"]).await;
             cluster.os().clock.sleep(Duration::from_secs(1)).await;
             let mut consumer = cluster.client(lost % 3 + 1).await;
@@ -189,7 +202,6 @@ fn a_consumer_stays_with_its_follower_while_the_lost_leader_is_replaced() {
             }
             let leader = cluster.metadata(lost % 3 + 1, &[TOPIC]).await.unwrap().topics[0].partitions[0].leader_id;
             assert!(leader != lost && leader > 0);
-            cluster.kill_all(&ALL).await;
-        }
-    });
+        });
+    }
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_engine::journal::Key;
-use milena_engine::types::Monotonic;
+use milena_engine::types::Offset;
 use milena_protocol::messages::fetch_request::FetchRequestView;
 
 use super::{Item, PendingFetch};
@@ -19,16 +18,16 @@ use crate::replica::Replicas;
 const LINK_CLIENT_ID: &[u8] = b"milena-link";
 /// The first version whose response can name a preferred replica.
 const REDIRECTS_FROM: i16 = 11;
-/// A client that has named no rack may not know how to follow a redirection. If it asks again within this time, the leader serves it.
-const SERVED_AFTER_REDIRECTION: Duration = Duration::from_secs(10);
+/// A connection forgets its redirections when it has this many, because some may be of deleted topics.
+const REDIRECTIONS_MAX: usize = 1 << 16;
 
-/// The rack that a connection's address belongs to.
+/// The rack that a connection's address belongs to, and where the connection was redirected.
 #[derive(Debug, Default)]
 pub(crate) struct InferredRack {
     rack: Option<Arc<str>>,
     proximity: Proximity,
-    /// When each partition was last redirected because of this rack.
-    redirected: BTreeMap<Key, Monotonic>,
+    /// The offset at which each partition was last redirected.
+    redirected: BTreeMap<Key, Offset>,
 }
 
 impl InferredRack {
@@ -65,22 +64,24 @@ pub(super) fn locate(replicas: &Replicas, client: Client<'_>, request: &FetchReq
     let is_named = !request.rack_id.is_empty();
     pending.proximity = if is_named { node.proximity_of(Some(request.rack_id)) } else { client.inferred.proximity };
     let Some(reply) = pending.reply.filter(|_| replicas.selects_replicas && pending.proximity != Proximity::SameRack) else { return };
-    if is_named {
-        return prefer_rack(node, request.rack_id, &mut pending.items);
-    }
-    let is_consumer = reply.version >= REDIRECTS_FROM && client.is_consumer(request);
-    let InferredRack { rack: Some(rack), redirected, .. } = client.inferred else { return };
-    if !is_consumer {
-        return;
-    }
+    let can_follow = reply.version >= REDIRECTS_FROM && client.is_consumer(request);
+    let inferred = client.inferred.rack.as_deref().filter(|_| can_follow);
+    let Some(rack) = is_named.then_some(request.rack_id).or(inferred) else { return };
     prefer_rack(node, rack, &mut pending.items);
-    redirected.retain(|_, at| reply.began - *at < SERVED_AFTER_REDIRECTION);
-    for item in pending.items.iter_mut().filter(|item| item.preferred.is_some()) {
+    serve_returned(&mut client.inferred.redirected, &mut pending.items);
+}
+
+/// A consumer that returns at the offset of its redirection has not read from the follower, and may be unable to. The leader serves it,
+/// and redirects it again at its next offset.
+fn serve_returned(redirected: &mut BTreeMap<Key, Offset>, items: &mut [Item]) {
+    if redirected.len() >= REDIRECTIONS_MAX {
+        redirected.clear();
+    }
+    for item in items.iter_mut().filter(|item| item.preferred.is_some()) {
         let Ok(partition) = &item.place else { continue };
-        if redirected.contains_key(&partition.key()) {
+        let offset = item.want.fetch_offset;
+        if redirected.insert(partition.key(), offset) == Some(offset) {
             item.preferred = None;
-        } else {
-            redirected.insert(partition.key(), reply.began);
         }
     }
 }

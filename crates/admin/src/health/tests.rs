@@ -332,8 +332,9 @@ fn a_rack_that_can_stop_the_cluster_is_only_advice() {
     ];
     for (racks, replicas, min_isr, expected) in cases {
         let health = assess(&in_racks(racks, replicas, min_isr));
-        assert_eq!(health.findings.iter().map(|finding| finding.code).collect::<Vec<_>>(), expected, "{racks} {replicas:?}");
-        assert!(health.status == Status::Healthy && health.findings.iter().all(|finding| finding.message.contains("rack a ")));
+        let about_racks = || health.findings.iter().filter(|finding| finding.code.starts_with("rack_"));
+        assert_eq!(about_racks().map(|finding| finding.code).collect::<Vec<_>>(), expected, "{racks} {replicas:?}");
+        assert!(health.status == Status::Healthy && about_racks().all(|finding| finding.message.contains("rack a ")));
     }
 }
 

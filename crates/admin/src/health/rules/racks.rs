@@ -32,8 +32,8 @@ fn holds_quorum(view: &ClusterView, rack: &str) -> Option<Finding> {
         count(voters, "voter"),
         inside.join(", ")
     );
-    let remedy = "Run the voters in three racks, with fewer than half of them in each. Move a voter to a node in another rack with \
-                  `milena quorum add-controller` and `remove-controller`.";
+    let remedy = "Run the voters in three racks, with fewer than half of them in each. Restart a voter's node in another rack, or \
+                  change the voters as the manual's page \"The metadata quorum\" describes.";
     Some(Finding::warning("rack_holds_quorum", message, remedy))
 }
 

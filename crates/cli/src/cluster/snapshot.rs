@@ -129,7 +129,7 @@ impl Snapshot {
         let short = self.brokers.iter().filter(|(_, broker)| is_short(broker)).map(|(id, _)| format!("the free space of broker {id}"));
         let paused = self.in_maintenance.iter().map(|id| format!("the maintenance of broker {id}"));
         let down = self.brokers.iter().filter(|(_, broker)| broker.storage.is_none()).map(|(id, _)| format!("broker {id} is down"));
-        let led = self.leader_racks.keys().map(|topic| format!("the milena.leader.racks of {topic}"));
+        let led = (!self.leader_racks.is_empty()).then(|| "the topic option milena.leader.racks".to_owned());
         down.chain(short).chain(paused).chain(led).chain(self.pinned.iter().map(|pattern| format!("the pin on {pattern}"))).collect()
     }
 

@@ -191,7 +191,7 @@ fn a_consumer_stays_with_its_follower_while_the_lost_leader_is_replaced() {
     for lost in ALL {
         simulate(6, async move {
             let racks: String = ALL.map(|id| if id == lost { 'a' } else { char::from(b'a' + id as u8) }).iter().collect();
-            let cluster = in_racks(&racks, &[SELECTOR]).await;
+            let mut cluster = in_racks(&racks, &[SELECTOR]).await;
             produce(&cluster, lost, -1, &[b"a"]).await;
             cluster.os().clock.sleep(Duration::from_secs(1)).await;
             let mut consumer = cluster.client(lost % 3 + 1).await;

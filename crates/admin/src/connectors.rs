@@ -39,9 +39,17 @@ pub enum LagError {
 pub fn state(job: &Value) -> &str {
     match job["state"].as_str() {
         // A task that only names outdated tables has not failed.
-        Some("RUNNING") if job["trace"].is_string() && job["trace_kind"] != "outdated_tables" => RETRYING,
+        Some("RUNNING") if job["trace"].is_string() && !names_outdated_tables(job) => RETRYING,
         Some(state) => state,
         None => "UNASSIGNED",
+    }
+}
+
+/// A worker of release 0.6.0 has no `trace_kind`, and marks such a trace by its first words.
+fn names_outdated_tables(job: &Value) -> bool {
+    match job["trace_kind"].as_str() {
+        Some(kind) => kind == "outdated_tables",
+        None => job["trace"].as_str().is_some_and(|trace| trace.starts_with("out of date: ")),
     }
 }
 
@@ -107,6 +115,17 @@ fn is_secret(name: &str, value: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_with_outdated_tables_is_running_on_workers_of_every_release() {
+        for (trace, kind, expected) in [
+            ("out of date: shop.orders", None, "RUNNING"),
+            ("shop.orders", Some("outdated_tables"), "RUNNING"),
+            ("timed out", None, RETRYING),
+        ] {
+            assert_eq!(state(&serde_json::json!({"state": "RUNNING", "trace": trace, "trace_kind": kind})), expected, "{trace}");
+        }
+    }
 
     #[test]
     fn passwords_are_recognized_by_name_or_inside_urls() {

@@ -11,6 +11,7 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartit
 QUIET = {"log_level": 0, "error_cb": lambda error: None}
 # librdkafka knows no offset if a later batch implied the acknowledgement.
 UNKNOWN = -1
+BROWSER = "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome"
 
 
 def events(zone: str) -> Iterator[bytes]:
@@ -25,7 +26,7 @@ def events(zone: str) -> Iterator[bytes]:
             "customer": customer,
             "page": f"https://shop.example.com/catalog/{rng.randrange(40)}/items/{rng.randrange(10**4)}",
             "duration_ms": rng.randrange(5000),
-            "agent": f"Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/{rng.randrange(120, 140)}.0 Safari/537.36",
+            "agent": f"{BROWSER}/{rng.randrange(120, 140)}.0 Safari/537.36",
             "service": "storefront",
             "environment": "production",
             "status": rng.choice([200] * 9 + [404]),

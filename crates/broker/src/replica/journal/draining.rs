@@ -16,7 +16,7 @@ impl Journal {
         let owed = lock(&self.space).owed();
         // Fewer partitions get one fsync each, and the journal writes between those.
         if owed.len() >= TOGETHER_FROM {
-            let keys: Vec<Key> = owed.into_iter().map(|(key, _)| key).collect();
+            let keys: Vec<Key> = owed.into_keys().collect();
             self.drain(replicas, &keys);
         }
         self.checkpoint()?;

@@ -57,8 +57,11 @@ def produce(zone: str, boot: str, topic: str, rate: int, is_keyed: bool, options
     for number, value in enumerate(events(zone)):
         while sent > (time.time() - began) * rate:
             producer.poll(0.002)
-        if number % 64 == 0 and has_input():
-            break
+        if number % 64 == 0:
+            # A record's latency ends with its callback, which must also run while the producer is behind its rate.
+            producer.poll(0)
+            if has_input():
+                break
         key = str(number).encode() if is_keyed else None
         producer.produce(topic, value, key, on_delivery=done)
         sent += len(value) + len(key or b"")

@@ -46,6 +46,7 @@ impl RealStore {
     pub(super) async fn call(&self, name: String, request: Request) -> Result<Response, StoreError> {
         let (objects, is_ordered) = (Arc::clone(&self.objects), self.is_ordered);
         let is_create = matches!(request, Request::Create(_));
+        let is_transfer = matches!(request, Request::Put(_) | Request::Get(_));
         let task = self.runtime.as_ref().expect("the store is not being dropped").spawn(async move {
             match tokio::time::timeout(REQUEST_TIMEOUT, perform(&*objects, &Path::from(name.as_str()), request, is_ordered)).await {
                 Ok(Ok(response)) => Ok(response),
@@ -55,7 +56,17 @@ impl RealStore {
                 Err(_) => Err(StoreError::Failed(format!("{name}: no response within {} s", REQUEST_TIMEOUT.as_secs()))),
             }
         });
+        let _abort = is_transfer.then(|| AbortOnDrop(task.abort_handle()));
         task.await.unwrap_or_else(|error| Err(StoreError::Failed(error.to_string())))
+    }
+}
+
+/// Ends a transfer whose caller has stopped waiting, so that a store that hangs does not keep its memory and its connection.
+struct AbortOnDrop(tokio::task::AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }
 

@@ -48,6 +48,10 @@ pub enum TieringError {
     /// Not produced: the controller reports this for every gated feature alike.
     #[error("broker {0} runs a release without tiered storage; upgrade it first")]
     OldBroker(i32),
+    #[error("milena.replication.route=store needs remote.log.storage.system.enable=true and an object store on all nodes")]
+    RouteWithoutStore,
+    #[error("internal topics cannot have milena.replication.route=store")]
+    InternalRoute,
 }
 
 impl TopicTiering {
@@ -77,6 +81,11 @@ impl TopicTiering {
 /// Whether `overrides` set `remote.storage.enable`, which has no broker default.
 pub fn is_enabled(overrides: &Overrides) -> bool {
     overrides.get(topic::REMOTE_STORAGE_ENABLE.row.name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether `overrides` set `milena.replication.route=store`, which has no broker default.
+pub fn replicates_through_store(overrides: &Overrides) -> bool {
+    overrides.get(topic::REPLICATION_ROUTE.row.name).is_some_and(|value| value.trim().eq_ignore_ascii_case("store"))
 }
 
 /// Checks the options of a topic that has tiering enabled.

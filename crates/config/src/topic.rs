@@ -101,6 +101,9 @@ options! { OWN:
     /// The racks whose replicas are the preferred leaders, such as the zone of the producers. It applies to new partitions at once, and to
     /// existing ones through `milena cluster rebalance` or the balancer. Any replica in sync still takes over after a failure.
     LEADER_RACKS: list "milena.leader.racks" = "", NoEmptyElement, Medium, OnResource, Works, own;
+    /// With `store`, the bucket of tiered storage carries large responses to the followers in other racks. That saves traffic between
+    /// zones, and an acknowledgement with `acks=all` takes about half a second. The value `store` is experimental.
+    REPLICATION_ROUTE: string "milena.replication.route" = "direct", OneOf(&["direct", "store"]), Medium, OnResource, Works, own;
     /// Whether the topic refuses deletion, DeleteRecords and every change that shortens its retention, until this option is removed.
     PROTECTION: boolean "milena.protection.enable" = "false", Any, Medium, OnResource, Works, own;
     /// The time, in milliseconds since 1970, before which retention deletes no record. A restore sets it on topics with old records.

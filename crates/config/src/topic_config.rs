@@ -148,6 +148,9 @@ pub fn check<'a>(asked: impl IntoIterator<Item = (&'a str, Option<&'a str>)>, br
         faults.extend((!broker.get(crate::broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)).then_some(TopicConfigError::NoTieredStorage));
         faults.extend(crate::tiering::check(&good, broker).err().map(TopicConfigError::Tiering));
     }
+    if crate::tiering::replicates_through_store(&good) && !broker.get(crate::broker::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
+        faults.push(crate::tiering::TieringError::RouteWithoutStore.into());
+    }
     faults
 }
 

@@ -89,6 +89,10 @@ pub enum Planted {
 
     /// The log marks do not record that a log starts in the tier.
     ForgetTierStart,
+    /// All responses that go through the object store have the same key.
+    ReuseTransitKey,
+    /// A follower keeps its connection after it could not read a response from the object store.
+    KeepConnectionAfterFailedGet,
 }
 
 /// Whether this build can plant bugs.

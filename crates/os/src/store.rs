@@ -142,6 +142,11 @@ impl Store {
         self.call(directory, Request::DeleteDirectory).await.map(drop)
     }
 
+    /// Whether a request costs money. Only a simulated store can be free.
+    pub fn bills_requests(&self) -> bool {
+        !matches!(&self.backend, Backend::Sim(store, _) if store.is_free())
+    }
+
     /// The name that the store's own tools show.
     pub fn full_name(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)

@@ -80,6 +80,8 @@ fields! {
     FORWARDED: "AddRaftVoter and RemoveRaftVoter", 10_000, "0.4.0", "A mark that a broker has audited the change and passes it on";
     HELD_TIME: "Fetch response to a follower", 10_000, "0.3.0", "How long the leader held the request";
     INTERRUPTIBLE: "Fetch response to a follower", 10_001, "0.7.0", "A mark that the leader answers a waiting fetch when another request follows it";
+    STORE_OFFER: "Fetch response to a follower", 10_002, "0.8.0", "A mark that the next response may go through the object store";
+    STORE_REFERENCE: "Fetch response to a follower", 10_003, "0.8.0", "The objects that hold the actual response, and their key";
     CONTINUATION: "Fetch response to a follower, per partition", 10_000, "0.3.0", "The end of purged tombstones, or the start of the local log";
     PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "0.3.0", "The offset from which pipelined records were read";
     COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "0.4.0", "The end of the leader's compaction";

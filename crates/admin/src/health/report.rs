@@ -39,6 +39,9 @@ pub struct NodeReport {
     /// The racks that its `milena.client.racks` names.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub client_racks: BTreeSet<String>,
+    /// What keeps it from replicating through the object store, if that has lasted for minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_route_problem: Option<String>,
     /// `None` for a dedicated controller, Kafka and older Milena releases.
     pub storage: Option<StorageReport>,
     pub disks: Vec<DiskReport>,

@@ -339,6 +339,15 @@ fn a_rack_that_can_stop_the_cluster_is_only_advice() {
 }
 
 #[test]
+fn a_failing_store_route_is_only_a_warning() {
+    let mut view = in_racks("abc", &[1, 2, 3], 2);
+    report(&mut view, 2).store_route_problem = Some("access denied".to_owned());
+    let findings = assess(&view).findings;
+    let message = "replication through the object store fails on broker 2: access denied";
+    assert_eq!(findings, [Finding::warning("store_route_failing", message, findings[0].remedy.clone())]);
+}
+
+#[test]
 fn a_rack_without_a_broker_is_reported() {
     let mut view = in_racks("abc", &[1, 2, 3], 2);
     view.topics.as_mut().unwrap()[1].leader_racks = vec!["a".to_owned(), "d".to_owned()];

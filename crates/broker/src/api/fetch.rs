@@ -16,6 +16,7 @@
 //! - A follower reads from the leader up to the log end, and its fetch offset acknowledges what it has stored. With OFFSET_OUT_OF_RANGE it
 //!   also gets the leader's log start and high watermark. A follower of another cluster gets INCONSISTENT_CLUSTER_ID.
 //! - A Milena follower may pipeline its fetches (`replica/pipeline`). A follower's idle partitions are left out (`idle`).
+//!   Its responses may go through the object store (`route`).
 //! - From version 11, followers serve consumers up to their own high watermark, and with the rack-aware selector the leader directs a consumer
 //!   to one in its rack (`racks`). Earlier versions get NOT_LEADER_OR_FOLLOWER from a follower.
 //! - A consumer needs Read on each topic. A follower needs ClusterAction, or each partition gets TOPIC_AUTHORIZATION_FAILED.
@@ -34,6 +35,7 @@
 mod idle;
 mod racks;
 mod replicas;
+mod route;
 mod tiered;
 
 use std::net::SocketAddr;
@@ -52,7 +54,7 @@ use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId,
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestView};
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, PartitionData};
-use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid};
+use milena_protocol::{DecodeError, EncodeError, ErrorCode, Records, Uuid, extensions};
 
 pub(crate) use self::idle::IdlePartitions;
 pub(crate) use self::racks::{Client, InferredRack};
@@ -309,6 +311,9 @@ pub(crate) fn begin(
         let is_compressed = client.id == compression::CLIENT_ID.as_bytes() && broker.node.compresses_replication_with(id);
         pending.follower = Some(Follower { id, serves_consumers: broker.replicas.selects_replicas, mode, is_compressed });
         pending.proximity = broker.node.proximity_of_broker(id);
+        if let Some(tier) = broker.replicas.tier.as_ref().filter(|_| pending.asks_for_store()) {
+            pending.max_bytes = pending.max_bytes.min(tier.transit_bytes_max().unsigned_abs().into());
+        }
         if pending.session.is_some() && reply.version >= 13 {
             pending.idle = Some(idle.take().unwrap_or_else(|| Box::new(IdlePartitions::new(Arc::clone(signal), by))));
         }
@@ -560,6 +565,7 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
     let mut total = 0_u64;
     let mut at_once = pending.items.is_empty() && pending.session.as_ref().is_none_or(|session| session.is_empty());
     let is_pipelined = pending.is_pipelined();
+    let is_direct_follower = pending.follower.is_some() && !pending.asks_for_store();
     let mut descriptors = 0;
     let needs_leader = pending.follower.is_some() || pending.reply.is_some_and(|reply| reply.version < 11);
     // Bytes of throttled partitions, which are charged when the response is made.
@@ -570,7 +576,7 @@ fn read_all(replicas: &Replicas, pending: &mut PendingFetch, by: Waiter) -> bool
         let allowance = pending.follower.zip(item.place.as_ref().ok()).and_then(|(to, from)| replicas.allowance(Side::Leader, from, to.id));
         let is_paused = is_pipelined && item.want.max_bytes == 0;
         let is_withheld = is_paused || item.preferred.is_some() || allowance.is_some_and(|allowance| allowance <= throttled);
-        let max_bytes = if is_withheld { 0 } else { u64::try_from(item.want.max_bytes).unwrap_or(0).min(left) };
+        let max_bytes = if is_withheld { 0 } else { item.max_bytes(replicas, is_direct_follower || allowance.is_some()).min(left) };
         let ask = Ask { isolation, want: item.want, max_bytes, one_at_least: total == 0 && !is_withheld };
         item.throttled = allowance.is_some();
         if item.throttled || !item.stands(ask) {
@@ -771,6 +777,7 @@ pub(crate) fn finish(
     if pending.follower.is_some_and(|follower| follower.is_compressed) {
         output.try_to_compress(&broker.node.admission, pending.proximity);
     }
+    let route = route::choose(&broker.replicas, &pending, output);
     output.begin_frame(reply.correlation_id, header);
     scratch.response.error_code = pending.error.map_or(0, ErrorCode::code);
     scratch.response.session_id = 0;
@@ -789,6 +796,9 @@ pub(crate) fn finish(
     let knows_pipelining = pending.follower.is_some_and(|follower| follower.mode.is_some());
     scratch.response.unknown_tagged_fields =
         if knows_pipelining { pipeline::response_fields(broker.node.monotonic() - reply.began) } else { Vec::new() };
+    if route.makes_offer {
+        scratch.response.unknown_tagged_fields.push(extensions::STORE_OFFER.with(Vec::new()));
+    }
     if reply.version < 6 {
         look_elsewhere(&mut scratch.response);
     }
@@ -803,7 +813,11 @@ pub(crate) fn finish(
     let encoded = scratch.response.encode(output.encoder(), reply.version);
     output.end_frame();
     let flow = if pending.follower.is_some() { Flow::Replication } else { Flow::Fetch };
-    broker.node.metrics.rack_bytes.of(flow, pending.proximity).add(output.note_plain_frame());
+    let plain_bytes = output.note_plain_frame();
+    let is_diverted = route.store.is_some_and(|tier| output.try_to_divert(tier, reply, pending.proximity));
+    if !is_diverted {
+        broker.node.metrics.rack_bytes.of(flow, pending.proximity).add(plain_bytes);
+    }
     for mut topic in scratch.response.responses.drain(..) {
         topic.partitions.clear();
         scratch.topics.give(topic);

@@ -68,6 +68,7 @@ fn node_report(broker: &Broker) -> NodeReport {
         report.retention_defaults = retention_defaults(&broker.node.options.config().topic_defaults());
         report.cluster_links = broker.links.troubled(&broker.node);
         report.client_racks = broker.node.client_racks.racks().map(str::to_owned).collect();
+        report.store_route_problem = broker.replicas.store_route_problem();
         report.disks = disks(&broker.replicas);
         report.offsets_replication_factor = usize::try_from(cluster.topic_on_first_use(OFFSETS_TOPIC).replication_factor).ok();
         for (partition, has_failed) in broker.coordinator.unloaded() {

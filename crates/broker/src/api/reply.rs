@@ -8,6 +8,7 @@
 //! Budget: no allocation once warm; one write for all replies of one turn that have no file bytes.
 
 mod compressed;
+mod stored;
 
 use std::cell::RefCell;
 use std::io;
@@ -72,6 +73,8 @@ pub struct Output {
     sent_splices: usize,
     /// Only on the connection of a follower that has asked for it.
     compression: Option<Box<Compression>>,
+    /// Only on the connection of a follower that has asked for the route through the object store.
+    route: Option<Box<stored::Route>>,
 }
 
 impl Output {
@@ -120,6 +123,11 @@ impl Output {
         let bytes = (self.encoder.buf.len() - self.frame_start - 4) as u64 + spliced;
         let size = i32::try_from(bytes).expect("fetch limits keep a reply below 2 GiB");
         self.encoder.buf[self.frame_start..self.frame_start + 4].copy_from_slice(&size.to_be_bytes());
+    }
+
+    /// The size that [`Output::end_frame`] has written last.
+    fn frame_size(&self) -> u32 {
+        self.encoder.buf[self.frame_start..].first_chunk().map_or(0, |size| u32::from_be_bytes(*size))
     }
 
     /// Queues `bytes` behind their size, without a response header.
@@ -231,7 +239,7 @@ impl Output {
 
     /// As [`Output::send_now`] on a connection that may have TLS.
     pub(crate) fn send_now_on(&mut self, transport: &mut Transport) -> io::Result<()> {
-        if self.is_compressed() {
+        if self.is_compressed() || self.is_diverted() {
             return Ok(());
         }
         let Some(tls) = &mut transport.tls else { return self.send_now(&transport.stream) };
@@ -247,6 +255,9 @@ impl Output {
 
     /// As [`Output::send_piece`] on a connection that may have TLS. With TLS, file bytes are read and encrypted chunk by chunk.
     pub(crate) async fn send_piece_on(&mut self, transport: &mut Transport, replicas: &Replicas) -> io::Result<()> {
+        if self.is_diverted() {
+            return Box::pin(self.send_diverted(transport, replicas)).await;
+        }
         if self.is_compressed() {
             return Box::pin(self.send_compressed_piece(transport, replicas)).await;
         }

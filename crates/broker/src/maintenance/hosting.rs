@@ -280,6 +280,7 @@ fn put_into_table(maintenance: &Maintenance, image: &Image, coming: &Coming<'_>,
     maintenance.replicas.look_for_failed(hosted.partitions());
     // After the insert, because checkpoints and the journal must find a partition that is being written.
     set_throttles(&maintenance.node, image, &hosted, hosted.partitions());
+    maintenance.replicas.set_route(image, &hosted.name, hosted.partitions());
     assign(maintenance, image, hosted.partitions());
     let is_new = |partition: &&Arc<Partition>| coming.known.as_ref().is_none_or(|known| known.partition(partition.index).is_none());
     let unhealthy = hosted.partitions().filter(is_new).filter(|partition| !partition.integrity(Integrity::is_healthy));
@@ -482,6 +483,7 @@ fn configure<'a>(
         let _ = partition.change(|log, _| log.set_options(options));
     }
     set_throttles(&maintenance.node, image, hosted, partitions.clone());
+    maintenance.replicas.set_route(image, &hosted.name, partitions.clone());
     assign(maintenance, image, partitions);
 }
 

@@ -188,9 +188,17 @@ metrics! {
     replication_sent_bytes: Counter = "milena_replication_sent_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec";
     /// Bytes of produce requests, of fetch responses and of responses to followers, as they are on the wire without TLS. `traffic` is
     /// `produce`, `fetch` or `replication`, and `peer` says whether the other end is in the `same` rack, in an `other` one or in an `unknown` one.
+    /// Responses that a leader has written to the object store have the `peer` `store`.
     rack_bytes: ByRack = "milena_rack_bytes_total";
     /// Bytes that `milena.replication.compression` has saved in responses to followers.
     replication_saved_bytes: Counter = "milena_replication_saved_bytes_total";
+    /// Requests to the object store for `milena.replication.route=store`. `operation` is `put`, `get`, `list` or `delete`.
+    replication_store_requests: racks::ByOperation = "milena_replication_store_requests_total";
+    /// Responses that went directly because they could not be written to the object store (`put`) or read from it (`get`), and sweeps of
+    /// their objects that failed (`list` and `delete`).
+    replication_store_failures: racks::ByOperation = "milena_replication_store_failures_total";
+    /// Responses of a leader that this broker could not decode. The follower fetches them again on a new connection.
+    replication_invalid_responses: Counter = "milena_replication_invalid_responses_total";
     /// Times that a follower on this broker truncated its log to match the leader's.
     replica_truncations: Counter = "milena_replication_truncations_total";
     /// Times that this broker, as leader, removed lagging followers from an ISR.

@@ -29,6 +29,8 @@ pub(crate) struct Events {
     pub(crate) marks_changed: Notify,
     /// `num.replica.fetchers` may have changed.
     pub(crate) options_changed: Notify,
+    /// A follower's `milena.replication.route` has changed.
+    pub(crate) route_changed: Notify,
     /// This broker leads a partition with followers, whose lag must be checked.
     pub(crate) has_followers: Notify,
     /// Since when some partition has been in doubt.

@@ -13,6 +13,8 @@ pub(crate) enum FetchMode {
     LockStep,
     /// Continue after the previous response, and respond at the latest when the next request arrives.
     Pipelined,
+    /// As `LockStep`, and the response may go through the object store (`engine/replica/transit`).
+    Store,
 }
 
 impl FetchMode {
@@ -20,11 +22,12 @@ impl FetchMode {
         match self {
             Self::LockStep => "milena.lock-step",
             Self::Pipelined => "milena.pipelined",
+            Self::Store => "milena.store",
         }
     }
 
     pub(crate) fn from_rack(rack: &str) -> Option<Self> {
-        [Self::LockStep, Self::Pipelined].into_iter().find(|mode| mode.as_rack() == rack)
+        [Self::LockStep, Self::Pipelined, Self::Store].into_iter().find(|mode| mode.as_rack() == rack)
     }
 }
 

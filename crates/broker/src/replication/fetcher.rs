@@ -7,6 +7,8 @@
 //! - If the round trip is long or its disk is slow, it pipelines (`engine/replica/pipeline`): the leader continues after what it has sent,
 //!   and a request follows each write. Over a long distance, requests also follow at a fixed pace while records arrive.
 //!
+//! A fetcher on the route through the object store stays in lock step, and paces the requests that ask for that route.
+//!
 //! A new partition joins the open session. So that it does not wait for a parked fetch, the fetcher sends another request behind that one,
 //! which makes the leader answer it. With a leader before release 0.7.0, the fetcher reconnects instead.
 //!
@@ -20,8 +22,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_config::broker_config::ReplicationConfig;
+use milena_engine::planted::Planted;
 use milena_engine::replica::pipeline::{REQUESTS_PER_ROUND_TRIP, RoundTrip};
+use milena_engine::replica::transit::{Pace, Reference};
 use milena_engine::types::{BrokerId, Monotonic};
+use milena_protocol::extensions;
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
@@ -29,6 +34,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::backoff::Backoff;
 use super::patience::Patience;
+use super::route::Route;
 use super::session::Session;
 use super::silence::Silence;
 use super::slots::{Next, Slots, error_name};
@@ -36,6 +42,8 @@ use crate::controller::stall_timeout;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::pipeline::{FetchMode, held_in, is_interruptible};
+use crate::replica::tier::Tier;
+use crate::replica::tier::transit::TransitError;
 use crate::runtime::compression::{self, Decompressor};
 use crate::runtime::peer::{Peer, PeerError, Pipelined};
 use crate::runtime::waiters::{Registration, Signal};
@@ -53,6 +61,8 @@ const PIPELINED_RESPONSE_DIVISOR: i32 = 4;
 pub(super) struct Fetcher {
     replicas: Arc<Replicas>,
     leader: BrokerId,
+    route: Route,
+    pace: Pace,
     silence: Arc<Silence>,
     config: ReplicationConfig,
     connection: Option<Pipelined>,
@@ -72,8 +82,9 @@ pub(super) struct Fetcher {
     has_interrupted: bool,
     /// As the leader's last response said.
     is_interruptible: bool,
-    /// A request is being prepared or written. Cancelling that leaves the session and the connection in an unknown state.
-    is_sending: bool,
+    /// A request is being prepared or written, or a response is being read from the object store. Cancelling that leaves the session and
+    /// the connection in an unknown state.
+    is_in_transfer: bool,
     /// Some append is not acknowledged yet.
     owes_acknowledgement: bool,
     /// Until then, more records are likely.
@@ -102,20 +113,24 @@ enum FetchError {
     Peer(#[from] PeerError),
     #[error("the leader responded with {}", error_name(*.0))]
     Refused(i16),
+    #[error(transparent)]
+    Transit(#[from] TransitError),
 }
 
 impl Fetcher {
-    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, silence: Arc<Silence>) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, route: Route, silence: Arc<Silence>) -> Self {
         let signal = Arc::new(Signal::default());
         let registration = replicas.waiters.register(Arc::clone(&signal));
         Self {
             leader,
+            route,
+            pace: Pace::default(),
             silence,
             config: replicas.node.config.replication(),
             connection: None,
             session: Session::new(),
             request: FetchRequest::default(),
-            slots: Slots::new(Arc::clone(&replicas), leader, registration.waiter()),
+            slots: Slots::new(Arc::clone(&replicas), leader, registration.waiter(), route),
             in_flight: VecDeque::new(),
             sent: 0,
             mode: FetchMode::LockStep,
@@ -123,7 +138,7 @@ impl Fetcher {
             has_added: false,
             has_interrupted: false,
             is_interruptible: false,
-            is_sending: false,
+            is_in_transfer: false,
             owes_acknowledgement: false,
             busy_until: Monotonic::default(),
             heard_at: Monotonic::default(),
@@ -161,7 +176,7 @@ impl Fetcher {
         self.backoff = Backoff::default();
         self.has_added = true;
         let can_interrupt = self.is_interruptible && self.connection.as_ref().is_some_and(|connection| !connection.needs_login());
-        if !is_new || self.is_sending || !(self.in_flight.is_empty() || can_interrupt) {
+        if !is_new || self.is_in_transfer || !(self.in_flight.is_empty() || can_interrupt) {
             self.reset();
         }
     }
@@ -173,25 +188,45 @@ impl Fetcher {
             self.connection = None;
         }
         self.has_interrupted = false;
-        self.is_sending = false;
+        self.is_in_transfer = false;
         self.session.reset();
+        self.pace.forget_offer();
         self.mode = FetchMode::LockStep;
     }
 
-    /// Handles a response or sends a request. Cancel-safe, provided that [`Fetcher::reset`] follows if `is_sending` is set.
+    /// Handles a response or sends a request. Cancel-safe, provided that [`Fetcher::reset`] follows if `is_in_transfer` is set.
     async fn step(&mut self) -> Result<(), FetchError> {
         if self.in_flight.is_empty() {
             self.skip_interruption().await?;
             let continues = self.choose_mode().await;
             return self.send(continues).await;
         }
-        if self.has_added && self.mode == FetchMode::LockStep && !self.has_interrupted {
+        if self.has_added && self.mode != FetchMode::Pipelined && !self.has_interrupted {
             return self.interrupt().await;
         }
-        match self.receive().await? {
-            Some((response, frame)) => self.on_response(&response, &frame),
-            None => self.send(true).await,
+        let Some((response, frame)) = self.receive().await? else { return self.send(true).await };
+        match extensions::STORE_REFERENCE.find(&response.unknown_tagged_fields) {
+            Some(reference) => Box::pin(self.on_reference(reference)).await,
+            None => self.on_response(&response, &frame),
         }
+    }
+
+    /// The object store, if this fetcher's route goes through it.
+    fn store(&self) -> Option<&Arc<Tier>> {
+        self.replicas.tier.as_ref().filter(|_| self.route == Route::Store)
+    }
+
+    /// Reads the response from the object store. A failure closes the connection, whose session and compression have moved on.
+    async fn on_reference(&mut self, reference: &[u8]) -> Result<(), FetchError> {
+        let invalid = || PeerError::Io(io::Error::new(io::ErrorKind::InvalidData, "invalid reference to the object store"));
+        let reference = Reference::parse(reference).ok_or_else(invalid)?;
+        self.silence.on_response();
+        self.is_in_transfer = true;
+        let mut parcel = self.store().ok_or_else(invalid)?.get_response(&reference).await?;
+        let connection = self.connection.as_mut().expect("a request is in flight");
+        let (response, frame) = connection.receive_instead::<FetchRequest>(parcel.take_parts()).await?;
+        self.is_in_transfer = false;
+        self.on_response(&response, &frame)
     }
 
     /// Makes the leader answer the fetch in flight. A second fetch would do that too, but in lock step it would get the same records again.
@@ -199,9 +234,9 @@ impl Fetcher {
         let connection = self.connection.as_mut().expect("a request is in flight");
         let request = ApiVersionsRequest::default();
         let timeout = self.config.socket_timeout;
-        self.is_sending = true;
+        self.is_in_transfer = true;
         self.replicas.node.os.clock.timeout(timeout, connection.send(&request, 0)).await.ok_or(PeerError::TimedOut(timeout))??;
-        self.is_sending = false;
+        self.is_in_transfer = false;
         self.has_interrupted = true;
         Ok(())
     }
@@ -231,9 +266,18 @@ impl Fetcher {
                 self.slots.forget_flushes();
             }
         }
+        // A new partition may be in a failover, and does not wait.
+        let paced_until = self.store().filter(|_| !self.has_added).and_then(|tier| self.pace.next_fetch(tier.transit_interval()));
+        if let Some(due) = paced_until {
+            clock.sleep_until(due.0).await;
+        }
         // Only after the waits, which a new partition may cancel.
         self.has_discarded = false;
-        self.mode = if pipelines { FetchMode::Pipelined } else { FetchMode::LockStep };
+        self.mode = match paced_until {
+            Some(_) => FetchMode::Store,
+            None if pipelines => FetchMode::Pipelined,
+            None => FetchMode::LockStep,
+        };
         continues
     }
 
@@ -241,7 +285,7 @@ impl Fetcher {
         let clock = self.replicas.node.os.clock.clone();
         self.sent += 1;
         self.has_added = false;
-        self.is_sending = true;
+        self.is_in_transfer = true;
         self.session.begin_after(&mut self.request, self.in_flight.len());
         let prepared = self.slots.prepare(&mut self.session, &mut self.request, Next { number: self.sent, continues });
         self.owes_acknowledgement = prepared.owes_acknowledgement;
@@ -267,16 +311,20 @@ impl Fetcher {
         request.cluster_id.get_or_insert_with(|| replicas.node.cluster.id.clone());
         mode.as_rack().clone_into(&mut request.rack_id);
         request.max_wait_ms = i32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
-        let divisor = if *mode == FetchMode::Pipelined { PIPELINED_RESPONSE_DIVISOR } else { 1 };
-        (request.min_bytes, request.max_bytes) = (config.fetch_min_bytes, config.fetch_response_max_bytes / divisor);
+        request.min_bytes = config.fetch_min_bytes;
+        request.max_bytes = match (*mode, &replicas.tier) {
+            (FetchMode::Store, Some(tier)) => tier.transit_bytes_max(),
+            (FetchMode::Pipelined, _) => config.fetch_response_max_bytes / PIPELINED_RESPONSE_DIVISOR,
+            (FetchMode::LockStep | FetchMode::Store, _) => config.fetch_response_max_bytes,
+        };
         tokio::select! {
             biased;
             written = connection.send(request, FETCH_VERSION) => written?,
             () = clock.sleep(wait + timeout) => return Err(PeerError::TimedOut(wait + timeout).into()),
         }
         self.connection = Some(connection);
-        self.is_sending = false;
-        self.in_flight.push_back(InFlight { number: self.sent, sent_at, timeout: wait + timeout });
+        self.is_in_transfer = false;
+        self.in_flight.push_back(InFlight { number: self.sent, sent_at, timeout: wait + timeout + self.route.delay() });
         Ok(())
     }
 
@@ -336,7 +384,9 @@ impl Fetcher {
             return Err(FetchError::Refused(response.error_code));
         }
         self.is_interruptible = is_interruptible(&response.unknown_tagged_fields);
-        match held_in(&response.unknown_tagged_fields) {
+        self.pace.on_response(request.sent_at, extensions::STORE_OFFER.find(&response.unknown_tagged_fields).is_some());
+        // Without a known round trip, a fetcher stays in lock step.
+        match held_in(&response.unknown_tagged_fields).filter(|_| self.route == Route::Direct) {
             Some(held) => self.round_trip.on_response(self.heard_at - request.sent_at, held),
             None => self.round_trip = RoundTrip::default(),
         }
@@ -358,8 +408,16 @@ impl Fetcher {
 
     fn on_error(&mut self, error: &FetchError) {
         let now = self.replicas.node.monotonic();
+        if matches!(error, FetchError::Peer(error) if error.is_invalid_response()) {
+            self.replicas.node.metrics.replication_invalid_responses.increment();
+        }
         match error {
             FetchError::Refused(_) => {}
+            FetchError::Transit(_) if Planted::KeepConnectionAfterFailedGet.is_on() => {
+                self.in_flight.clear();
+                return self.reset();
+            }
+            FetchError::Transit(_) => self.pace.on_failure(now),
             FetchError::Peer(PeerError::TimedOut(_)) => self.patience.on_timeout(now),
             // A leader that is merely slow may have caused the reconnection.
             FetchError::Peer(PeerError::Connect(error)) if error.kind() == io::ErrorKind::TimedOut && self.patience.is_raised() => {}

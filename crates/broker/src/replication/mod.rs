@@ -4,7 +4,7 @@
 //!
 //! Not here: the rules (`engine/replica`), serving followers (`api/fetch`), elections (`engine/metadata`).
 //!
-//! Reading order: this file, `fetcher`, `slots`, `session`, `isr`, `silence`, `isolation`, `load`, `truncation`, `repair`.
+//! Reading order: this file, `route`, `fetcher`, `slots`, `session`, `isr`, `silence`, `isolation`, `load`, `truncation`, `repair`.
 
 mod backoff;
 mod fetcher;
@@ -13,6 +13,7 @@ mod isr;
 mod load;
 mod patience;
 mod repair;
+mod route;
 pub(crate) mod session;
 mod silence;
 mod slots;
@@ -26,6 +27,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::fetcher::Fetcher;
+use self::route::Route;
 use self::silence::Silences;
 use crate::cluster::NodeContext;
 use crate::maintenance::Maintenance;
@@ -62,15 +64,17 @@ async fn until_stopped(node: Arc<NodeContext>, task: impl Future<Output = ()>) {
     }
 }
 
-/// Hands each follower to a fetcher. There are `num.replica.fetchers` per leader, started on first use.
+/// Hands each follower to a fetcher. There are `num.replica.fetchers` per leader and route, started on first use.
 async fn run_fetchers(replicas: Arc<Replicas>, silences: Arc<Silences>) {
-    let mut fetchers: BTreeMap<(BrokerId, usize), mpsc::UnboundedSender<Arc<Partition>>> = BTreeMap::new();
+    let mut fetchers: BTreeMap<(BrokerId, Route, usize), mpsc::UnboundedSender<Arc<Partition>>> = BTreeMap::new();
     let mut lanes = replicas.node.options.config().replication().num_fetchers;
+    let mut has_route_changed = false;
     let mut tasks = JoinSet::new();
     loop {
         let mut followers = replicas.replication.to_follow.take();
         let configured = replicas.node.options.config().replication().num_fetchers;
-        if std::mem::replace(&mut lanes, configured) != configured {
+        if std::mem::replace(&mut lanes, configured) != configured || has_route_changed {
+            // All fetchers end first, so that no partition ever has two.
             fetchers.clear();
             while tasks.join_next().await.is_some() {}
             followers = replicas.partitions.hosted().topics_with_held().flat_map(|topic| topic.partitions()).map(Arc::clone).collect();
@@ -78,20 +82,22 @@ async fn run_fetchers(replicas: Arc<Replicas>, silences: Arc<Silences>) {
         for partition in followers {
             let Some(leader) = partition.following() else { continue };
             let lane = (usize::from(partition.topic_id.0[15]) + partition.index.get().unsigned_abs() as usize) % lanes;
-            let fetcher = fetchers.entry((leader, lane)).or_insert_with(|| {
+            let route = Route::of(&replicas, &partition, leader);
+            let fetcher = fetchers.entry((leader, route, lane)).or_insert_with(|| {
                 let (sender, added) = mpsc::unbounded_channel();
-                let fetcher = Fetcher::new(Arc::clone(&replicas), leader, silences.watch(leader));
+                let fetcher = Fetcher::new(Arc::clone(&replicas), leader, route, silences.watch(leader, route.delay()));
                 tasks.spawn(until_stopped(Arc::clone(&replicas.node), fetcher.run(added)));
                 sender
             });
             // The receiver is gone only if the broker is stopping.
             let _ = fetcher.send(partition);
         }
-        tokio::select! {
+        has_route_changed = tokio::select! {
             biased;
-            () = replicas.replication.to_follow.filled() => {}
-            () = replicas.replication.options_changed.notified() => {}
-        }
+            () = replicas.replication.route_changed.notified() => true,
+            () = replicas.replication.to_follow.filled() => false,
+            () = replicas.replication.options_changed.notified() => false,
+        };
     }
 }
 

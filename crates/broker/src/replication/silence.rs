@@ -34,6 +34,8 @@ pub(super) struct Silence {
     leader: BrokerId,
     /// One more than the ticks since the first request without a response; 0 if there is none.
     ticks: AtomicU32,
+    /// The ticks for which a healthy leader may wait for the object store.
+    excused_ticks: u32,
     is_unreachable: AtomicBool,
     /// The ticks since the last response.
     idle_ticks: AtomicU32,
@@ -67,16 +69,17 @@ impl Silence {
         let next = |ticks: u32| (ticks > 0).then_some(if is_same { ticks.saturating_add(1) } else { 1 });
         let ticks = self.ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok()?;
         let evidence = if self.is_unreachable.load(Ordering::Relaxed) { Evidence::Unreachable } else { Evidence::Silent };
-        (is_same && ticks >= limit).then_some((self.leader, epoch?, evidence))
+        (is_same && ticks.saturating_sub(self.excused_ticks) >= limit).then_some((self.leader, epoch?, evidence))
     }
 }
 
 impl Silences {
-    /// Watches a fetcher until it drops the result.
-    pub(super) fn watch(&self, leader: BrokerId) -> Arc<Silence> {
+    /// Watches a fetcher until it drops the result. Its leader may take `excused` longer to respond.
+    pub(super) fn watch(&self, leader: BrokerId, excused: Duration) -> Arc<Silence> {
         let silence = Arc::new(Silence {
             leader,
             ticks: AtomicU32::new(0),
+            excused_ticks: u32::try_from(excused.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u32::MAX),
             is_unreachable: AtomicBool::new(false),
             idle_ticks: AtomicU32::new(u32::MAX),
             epoch: Mutex::default(),
@@ -128,7 +131,7 @@ impl Silences {
                 let epoch = image.broker(silence.leader).filter(|leader| !leader.fenced).map(|leader| leader.epoch);
                 suspicions.extend(silence.tick(epoch, limit));
                 let _ = silence.idle_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |ticks| ticks.checked_add(1));
-                if silence.ticks.load(Ordering::Relaxed) > limit / 2 + 1 {
+                if silence.ticks.load(Ordering::Relaxed).saturating_sub(silence.excused_ticks) > limit / 2 + 1 {
                     self.overdue.notify_one();
                 }
                 true

@@ -11,6 +11,7 @@ use milena_config::broker_config::ReplicationConfig;
 use milena_config::throttle::Throttle as Side;
 use milena_engine::journal::Key;
 use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
+use milena_engine::replica::transit::RESPONSE_BYTES_MAX;
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::extensions;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
@@ -19,6 +20,7 @@ use milena_protocol::{ErrorCode, Records};
 use tokio::task::JoinSet;
 
 use super::backoff::Backoff;
+use super::route::Route;
 use super::session::Session;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
@@ -36,6 +38,8 @@ pub(super) struct Slots {
     replicas: Arc<Replicas>,
     leader: BrokerId,
     config: ReplicationConfig,
+    /// What a partition asks for unless it is throttled.
+    unthrottled_max_bytes: i32,
     waiter: Waiter,
     slots: BTreeMap<Key, Slot>,
     active: BTreeSet<Key>,
@@ -104,10 +108,16 @@ pub(super) fn error_name(code: i16) -> &'static str {
 
 impl Slots {
     /// `waiter` is woken when a partition has finished flushing.
-    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, waiter: Waiter) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, leader: BrokerId, waiter: Waiter, route: Route) -> Self {
+        let config = replicas.node.config.replication();
         Self {
             leader,
-            config: replicas.node.config.replication(),
+            unthrottled_max_bytes: match route {
+                Route::Direct => config.fetch_max_bytes,
+                // One response must hold all that arrives in an interval.
+                Route::Store => config.fetch_max_bytes.max(RESPONSE_BYTES_MAX),
+            },
+            config,
             waiter,
             slots: BTreeMap::new(),
             active: BTreeSet::new(),
@@ -156,7 +166,7 @@ impl Slots {
 
     /// Adds what has changed to `request`, and drops the partitions that are gone.
     pub(super) fn prepare(&mut self, session: &mut Session, request: &mut FetchRequest, next: Next) -> Prepared {
-        let Self { replicas, leader, config, waiter, slots, active, swept_at, .. } = self;
+        let Self { replicas, leader, config, unthrottled_max_bytes, waiter, slots, active, swept_at, .. } = self;
         let (now, mut prepared) = (replicas.node.monotonic(), Prepared::default());
         let is_first = !session.is_open();
         // Returns whether the partition stays active, or `None` if it is gone.
@@ -183,7 +193,8 @@ impl Slots {
             prepared.recheck = prepared.recheck.into_iter().chain(due).min();
             prepared.owes_acknowledgement |= is_ahead;
             if was_active || slot.sent != sent || is_first {
-                let max_bytes = if is_paused { 0 } else { config.fetch_max_bytes };
+                let limit = if allowance.is_some() { config.fetch_max_bytes } else { *unthrottled_max_bytes };
+                let max_bytes = if is_paused { 0 } else { limit };
                 session.update(request, key, sent.map(|position| slot.wanted(position, max_bytes)));
             }
             if slot.sent != sent {

@@ -23,6 +23,8 @@ const RESERVE_DIVISOR: usize = 4;
 const ARRIVED_DIVISOR: usize = 8;
 /// The compression of replication may enter this fraction of the budget.
 const STREAMS_DIVISOR: usize = 4;
+/// The copies of responses that go through the object store may enter this fraction of the budget.
+const COPIES_DIVISOR: usize = 4;
 
 /// The queue that a request waits in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub struct Admission {
     entered: AtomicUsize,
     /// The part of `entered` that compressed streams hold.
     streams: AtomicUsize,
+    /// The part of `entered` that the copies of responses hold.
+    copies: AtomicUsize,
     produce: Lane,
     other: Lane,
     arrived: Lane,
@@ -88,6 +92,7 @@ impl Admission {
             total: bytes,
             entered: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
+            copies: AtomicUsize::new(0),
             produce: Lane::new(bytes),
             other,
             arrived,
@@ -135,6 +140,19 @@ impl Admission {
         let add = |held: usize| Some(held + bytes).filter(|sum| *sum <= self.total / STREAMS_DIVISOR);
         self.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(StreamCharge(self.enter(bytes)))
+    }
+
+    /// The memory that the copies of responses may hold together.
+    pub(crate) fn share_of_copies(&self) -> usize {
+        self.total / COPIES_DIVISOR
+    }
+
+    /// Enters the memory of a response's copy. `None` if the copies would exceed their share, or if producers need that memory.
+    pub(crate) fn charge_copy(self: &Arc<Self>, bytes: usize) -> Option<CopyCharge> {
+        let is_free = self.entered() + self.produce.granted_bytes() + bytes <= self.total;
+        let add = |held: usize| Some(held + bytes).filter(|sum| is_free && *sum <= self.share_of_copies());
+        self.copies.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(CopyCharge(self.enter(bytes)))
     }
 
     /// Asks for the memory of a whole request.
@@ -206,6 +224,16 @@ pub(crate) struct StreamCharge(Charge);
 impl Drop for StreamCharge {
     fn drop(&mut self) {
         self.0.admission.streams.fetch_sub(self.0.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The entered bytes of a response's copy.
+#[derive(Debug)]
+pub(crate) struct CopyCharge(Charge);
+
+impl Drop for CopyCharge {
+    fn drop(&mut self) {
+        self.0.admission.copies.fetch_sub(self.0.bytes, Ordering::Relaxed);
     }
 }
 
@@ -292,6 +320,16 @@ mod tests {
         assert!(!admission.is_used_up());
         drop(second);
         assert_eq!(admission.held(), 0);
+    }
+
+    #[test]
+    fn copies_take_at_most_a_quarter_and_only_what_is_free() {
+        let admission = Arc::new(Admission::new(100));
+        let first = admission.charge_copy(20).unwrap();
+        assert!(admission.charge_copy(6).is_none() && admission.charge_copy(5).is_some());
+        drop(first);
+        let _producer = admission.ask(Class::Produce, 90);
+        assert!(admission.charge_copy(11).is_none() && admission.charge_copy(10).is_some());
     }
 
     #[tokio::test]

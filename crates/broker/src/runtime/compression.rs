@@ -94,7 +94,7 @@ impl Decompressor {
         self.partial.reserve(PIECE_BYTES + 1);
         let mut input = InBuffer::around(compressed);
         let mut output = OutBuffer::around_pos(&mut self.partial, start);
-        self.decoder.run(&mut input, &mut output)?;
+        self.decoder.run(&mut input, &mut output).map_err(|error| invalid(&format!("is corrupt: {error}")))?;
         let plain = &self.partial[start..];
         if input.pos() < compressed.len() || plain.len() > PIECE_BYTES {
             return Err(invalid("has a piece that is too long"));

@@ -59,6 +59,17 @@ pub(crate) enum PeerError {
     Response(#[from] ResponseError),
 }
 
+impl PeerError {
+    /// Whether bytes have arrived that are no response to the request.
+    pub(crate) fn is_invalid_response(&self) -> bool {
+        match self {
+            Self::FrameSize(_) | Self::Response(_) => true,
+            Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
+            Self::Connect(_) | Self::TimedOut(_) | Self::Encode(_) => false,
+        }
+    }
+}
+
 /// Connects on first use, and again after a failed or cancelled call.
 #[derive(Debug)]
 pub(crate) struct Peer {

@@ -228,10 +228,13 @@ fn a_replica_can_be_moved_away_and_back() {
 
 #[test]
 fn either_throttle_slows_a_reassignment_down() {
-    for side in ["leader", "follower"] {
+    for (side, route) in [("leader", "direct"), ("follower", "direct"), ("leader", "store"), ("follower", "store")] {
         simulate(9, async move {
-            let cluster = TestCluster::builder().combined(3).options(&[("replica.fetch.max.bytes", "10000")]).start().await;
-            cluster.create_topic(TOPIC, 1, 1, &[(&format!("{side}.replication.throttled.replicas"), "*")]).await;
+            let store = [("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/tier")];
+            let cluster = TestCluster::builder().combined(3).options(&store).options(&[("replica.fetch.max.bytes", "10000")]).start().await;
+            cluster
+                .create_topic(TOPIC, 1, 1, &[(&format!("{side}.replication.throttled.replicas"), "*"), ("milena.replication.route", route)])
+                .await;
             let leader = cluster.wait_for_leader(TOPIC, 0).await;
             for _ in 0..20 {
                 produce(&cluster, leader, -1, &[&[b'x'; 10_000]]).await;
@@ -255,7 +258,7 @@ fn either_throttle_slows_a_reassignment_down() {
             reassign(&cluster, &[leader, leader % 3 + 1]).await;
             cluster.wait_for_isr(TOPIC, 0, &[leader, leader % 3 + 1]).await;
             let took = cluster.os().clock.monotonic() - began;
-            assert!((Duration::from_secs(8)..Duration::from_secs(13)).contains(&took), "{side}: 200 kB at 20 kB/s took {took:?}");
+            assert!((Duration::from_secs(8)..Duration::from_secs(13)).contains(&took), "{side}, {route}: 200 kB at 20 kB/s took {took:?}");
         });
     }
 }

@@ -81,6 +81,9 @@ options! { MILENA_ROWS:
     /// With `zstd`, replication is compressed between two brokers that both have this value, unless they have the same `broker.rack`. Logs
     /// keep the producers' bytes.
     REPLICATION_COMPRESSION: string "milena.replication.compression" = "none", OneOf(&["none", "zstd"]), Medium, ReadOnly, Works, own;
+    /// The least time between two fetches of a follower for the topics with `milena.replication.route=store`. A longer time needs fewer
+    /// requests to the object store, and delays acknowledgements.
+    REPLICATION_STORE_INTERVAL_MS: int "milena.replication.store.interval.ms" = "250", Between(10, 1000), Low, ClusterWide, Works, own;
     /// Memory that requests in flight may hold together where `queued.max.request.bytes` sets no limit.
     /// If not set, the default is lowered to an eighth of the cgroup memory limit, but not below 16 MiB. The value in effect, clamped to between
     /// 128 MiB and 1 GiB, also limits a single request to one array element (such as a topic or partition) per KiB.

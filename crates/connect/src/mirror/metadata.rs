@@ -232,8 +232,9 @@ impl Mirror<'_> {
         for (topic, entries) in admin.describe_configs(&topics.iter().map(ConfigResource::topic).collect::<Vec<_>>()).await? {
             let Some(entries) = unless_unknown(entries).transpose() else { continue };
             let is_copied = |entry: &ConfigEntry| {
-                // Each cluster has its own racks.
-                let is_excluded = entry.name == milena_config::topic::LEADER_RACKS.row.name || self.excluded_options.is_match(&entry.name);
+                // Each cluster has its own racks and its own object store.
+                let local = [milena_config::topic::LEADER_RACKS.row.name, milena_config::topic::REPLICATION_ROUTE.row.name];
+                let is_excluded = local.contains(&entry.name.as_str()) || self.excluded_options.is_match(&entry.name);
                 (with_defaults || entry.source == ConfigSource::Topic) && !entry.read_only && !is_excluded
             };
             let copied =

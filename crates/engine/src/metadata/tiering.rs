@@ -27,6 +27,9 @@ pub(super) fn tiered_by_default(ask: &CreateTopic, broker: &Settings) -> Option<
 
 /// Checks a change of the options of `topic`.
 pub(super) fn check_change(topic: &str, old: &Overrides, new: &Overrides) -> Result<(), TopicConfigError> {
+    if is_internal(topic) && tiering::replicates_through_store(new) {
+        return Err(TieringError::InternalRoute.into());
+    }
     let deletes = new.get(REMOTE_LOG_DELETE_ON_DISABLE.row.name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     match (tiering::is_enabled(old), tiering::is_enabled(new)) {
         (true, false) if !deletes => Err(TieringError::DisabledWithoutDeletion.into()),

@@ -103,6 +103,8 @@ pub(super) struct Isr {
     probations: Vec<Probation>,
     /// The last [`Isr::check_quiet`] allowed the caller to skip ticks.
     was_quiet: bool,
+    /// This much of a follower's lag does not count (X3).
+    allowance: Duration,
     pub(super) slowness: Slowness,
 }
 
@@ -117,6 +119,7 @@ impl Isr {
             pending: None,
             probations: Vec::new(),
             was_quiet: false,
+            allowance: Duration::ZERO,
             slowness: Slowness::default(),
         }
     }
@@ -145,6 +148,14 @@ impl Isr {
         }
     }
 
+    /// Lag that an earlier allowance has covered remains excused.
+    pub(super) fn set_allowance(&mut self, now: Monotonic, allowance: Duration) {
+        let withdrawn = std::mem::replace(&mut self.allowance, allowance).saturating_sub(allowance);
+        for follower in &mut self.followers {
+            follower.caught_up_at = follower.caught_up_at.max(now.min(follower.caught_up_at + withdrawn));
+        }
+    }
+
     pub(super) fn in_sync(&self) -> usize {
         1 + self.followers.iter().filter(|follower| follower.progress.in_sync).count()
     }
@@ -165,6 +176,7 @@ impl Isr {
     pub(super) fn on_fetch(&mut self, now: Monotonic, fetch: FollowerFetch, log_end: Offset, high_watermark: Offset) -> bool {
         assert!(fetch.offset <= log_end, "the caller validates the fetch offset");
         let is_on_probation = self.probations.iter().any(|it| (it.replica, it.broker_epoch) == (fetch.replica, fetch.broker_epoch));
+        let join_hold = JOIN_HOLD + self.allowance;
         let Some(follower) = self.follower(fetch.replica) else { return false };
         // A request from before the follower's restart says nothing about its log now.
         if fetch.broker_epoch < follower.broker_epoch {
@@ -174,7 +186,7 @@ impl Isr {
         follower.progress.end = fetch.offset;
         let has_advanced = follower.note_fetch(now, log_end);
         let is_candidate = fetch.eligible && !follower.progress.in_sync && !is_on_probation;
-        follower.joining = is_candidate && (has_advanced || follower.joining) && now - follower.caught_up_at <= JOIN_HOLD;
+        follower.joining = is_candidate && (has_advanced || follower.joining) && now - follower.caught_up_at <= join_hold;
         if !is_candidate || self.pending.is_some() || fetch.offset < high_watermark.max(self.epoch_start) {
             return false;
         }
@@ -193,11 +205,12 @@ impl Isr {
     /// Proposes to remove followers that have not caught up for `max_lag`. Returns whether it did.
     pub(super) fn on_tick(&mut self, now: Monotonic, log_end: Offset, max_lag: Duration) -> bool {
         for follower in &mut self.followers {
-            follower.joining &= now - follower.caught_up_at <= JOIN_HOLD;
+            follower.joining &= now - follower.caught_up_at <= JOIN_HOLD + self.allowance;
             if follower.progress.in_sync && follower.progress.end >= log_end {
                 follower.caught_up_at = now;
             }
         }
+        let max_lag = max_lag.saturating_add(self.allowance);
         let keeps_up = |follower: &Follower| now - follower.caught_up_at <= max_lag;
         if self.pending.is_some() || self.followers.iter().all(|follower| !follower.progress.in_sync || keeps_up(follower)) {
             return false;
@@ -213,7 +226,10 @@ impl Isr {
     /// isolates itself this way, and an overload that slows all followers removes none.
     pub(super) fn remove_stalled(&mut self, now: Monotonic, log_end: Offset, stall: Duration, min_isr: usize) -> bool {
         let needed = min_isr.max(2);
-        let lag = |follower: &Follower| if follower.progress.end >= log_end { Duration::ZERO } else { now - follower.caught_up_at };
+        let allowance = self.allowance;
+        let lag = |follower: &Follower| {
+            if follower.progress.end >= log_end { Duration::ZERO } else { (now - follower.caught_up_at).saturating_sub(allowance) }
+        };
         let is_short = self.pending.is_none() && self.in_sync() < needed;
         let followers = &self.followers;
         self.probations.retain_mut(|probation| {
@@ -259,7 +275,7 @@ impl Isr {
     /// Whether one of `holders` has not fetched for `stall`.
     pub(super) fn misses_any(&self, now: Monotonic, stall: Duration, holders: impl Fn(BrokerId) -> bool) -> bool {
         let heard_at = |follower: &Follower| follower.fetched_at.unwrap_or(follower.caught_up_at);
-        self.followers.iter().any(|follower| holders(follower.progress.replica) && now - heard_at(follower) > stall)
+        self.followers.iter().any(|follower| holders(follower.progress.replica) && now - heard_at(follower) > stall + self.allowance)
     }
 
     /// Whether a change was proposed that the metadata does not show yet.

@@ -12,7 +12,7 @@
 //! - R6: a follower truncates by leader epoch, never to its high watermark.
 //!
 //! Reading order: `state`, `leader`, `isr`, `follower`, `integrity` (with R7 to R9), `compare`, `stray`, `view`, `fetch_session`,
-//! `pipeline`, `throttle`.
+//! `pipeline`, `throttle`, `transit`.
 
 pub mod compare;
 pub mod compression;
@@ -27,4 +27,5 @@ mod slowness;
 pub mod state;
 pub mod stray;
 pub mod throttle;
+pub mod transit;
 pub mod view;

@@ -138,6 +138,13 @@ impl Replica {
         }
     }
 
+    /// Sets how much of a follower's lag a leader does not count. Call it after [`Replica::on_assignment`].
+    pub fn set_lag_allowance(&mut self, now: Monotonic, allowance: Duration) {
+        if let Role::Leader { isr, .. } = &mut self.role {
+            isr.set_allowance(now, allowance);
+        }
+    }
+
     /// Stops leading and following, and wakes every waiter.
     pub fn on_resign(&mut self, effects: &mut Effects) {
         self.role = Role::Follower { leader: None, committed: self.high_watermark() };

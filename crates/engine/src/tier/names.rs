@@ -8,6 +8,7 @@
 //! topics/TOPIC_ID/PARTITION/manifests/NUMBER          the partition's tier segments
 //! topics/TOPIC_ID/PARTITION/segments/SEGMENT/index    one segment's index
 //! topics/TOPIC_ID/PARTITION/segments/SEGMENT/0.log    its batches, in objects 0, 1 and so on
+//! transit/MINUTE/BROKER-RANDOM-PART                   a part of a response to a follower (`replica/transit`)
 //! ```
 //!
 //! A NUMBER has 20 digits, and the highest one counts. TOPIC_ID is in hexadecimal. SEGMENT is `BASE_OFFSET-LEADER_EPOCH-RANDOM`.
@@ -26,6 +27,8 @@ pub const TOPICS: &str = "topics";
 pub const REPORTS: &str = "reports";
 /// The directory of the notes about deleted topics. Its entries are named like those of [`TOPICS`].
 pub const DELETED: &str = "deleted";
+/// The directory of the responses that are on their way to a follower. Nothing depends on its objects.
+pub const TRANSIT: &str = "transit";
 
 /// The report of `broker` in `owner_epoch`.
 pub fn report(owner_epoch: u64, broker: BrokerId) -> String {

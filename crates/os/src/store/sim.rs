@@ -45,13 +45,14 @@ struct State {
     faults: StoreFaults,
     late: Vec<(String, Request)>,
     requests: u64,
+    is_free: bool,
     random: Random,
 }
 
 impl SimStore {
     pub(crate) fn new(seed: u64) -> Self {
         let (objects, faults) = (BTreeMap::new(), StoreFaults::default());
-        Self(Mutex::new(State { objects, faults, late: Vec::new(), requests: 0, random: Random::new(seed) }))
+        Self(Mutex::new(State { objects, faults, late: Vec::new(), requests: 0, is_free: false, random: Random::new(seed) }))
     }
 
     /// Changes the faults of later requests.
@@ -67,6 +68,15 @@ impl SimStore {
     /// The number of requests so far.
     pub fn requests(&self) -> u64 {
         self.state().requests
+    }
+
+    /// Makes requests free of charge, so that brokers use the store for small transfers too.
+    pub fn make_free(&self) {
+        self.state().is_free = true;
+    }
+
+    pub(super) fn is_free(&self) -> bool {
+        self.state().is_free
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

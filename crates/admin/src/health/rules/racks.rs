@@ -1,4 +1,4 @@
-//! Advice about racks: whether the loss of one would stop the cluster, and whether an option names a rack that no broker has.
+//! Advice about racks: whether the loss of one would stop the cluster, and whether an option that saves traffic has no effect.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,16 @@ pub(super) fn findings(view: &ClusterView) -> Vec<Finding> {
     }
     findings.extend(unknown_leader_racks(view, &of_brokers));
     findings.extend(unknown_client_racks(view, &of_brokers));
+    findings.extend(view.nodes.values().filter_map(store_route_failing));
     findings
+}
+
+fn store_route_failing(node: &NodeView) -> Option<Finding> {
+    let problem = node.report.as_ref()?.store_route_problem.as_ref()?;
+    let message = format!("replication through the object store fails on broker {}: {problem}", node.id);
+    let remedy = "No record is at risk, because the brokers replicate directly when the store fails. Remove the cause, or run \
+                  `milena configs --alter --topic NAME --delete-config milena.replication.route`.";
+    Some(Finding::warning("store_route_failing", message, remedy))
 }
 
 fn holds_quorum(view: &ClusterView, rack: &str) -> Option<Finding> {

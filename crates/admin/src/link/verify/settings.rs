@@ -29,7 +29,7 @@ const DATA_OPTIONS: [&str; 11] = [
     "segment.ms",
 ];
 /// The starts of the names of the options that describe a cluster's own brokers and disks, or that Kafka has removed.
-const LOCAL_OPTIONS: [&str; 10] = [
+const LOCAL_OPTIONS: [&str; 11] = [
     "durability",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
@@ -37,6 +37,7 @@ const LOCAL_OPTIONS: [&str; 10] = [
     "message.downconversion.enable",
     "message.format.version",
     "milena.leader.racks",
+    "milena.replication.route",
     "milena.retention.paused.until.ms",
     "min.insync.replicas",
     "remote.",

@@ -52,7 +52,7 @@ impl Output {
         if self.is_compressed() {
             return 0;
         }
-        let size = self.encoder.buf[self.frame_start..].first_chunk().map_or(0, |size| u32::from_be_bytes(*size));
+        let size = self.frame_size();
         if let Some(compression) = &mut self.compression {
             compression.gain.on_sent_plain(size.into());
         }
@@ -68,6 +68,8 @@ impl Output {
         if self.compression().piece.is_empty() {
             self.warm_next_slice(replicas).await?;
             self.compress_piece(replicas)?;
+            let Compression { proximity, piece, .. } = self.compression();
+            replicas.node.metrics.rack_bytes.of(Flow::Replication, *proximity).add(piece.len() as u64);
         }
         let compression = self.compression();
         loop {
@@ -81,13 +83,39 @@ impl Output {
         }
         compression.piece.clear();
         compression.written = 0;
-        if self.sent < self.encoder.buf.len() || self.sent_splices < self.encoder.splices.len() {
+        if self.has_untaken_bytes() {
             tokio::task::yield_now().await;
             return Ok(());
         }
-        self.compression().is_on = false;
-        self.reset();
+        self.end_pieces();
         Ok(())
+    }
+
+    /// Passes the bytes that the connection would carry to `copy`, compressed or not, and lets other tasks run between the pieces.
+    pub(super) async fn copy_pieces(&mut self, replicas: &Replicas, mut copy: impl FnMut(&[u8])) -> io::Result<()> {
+        while self.has_untaken_bytes() {
+            self.warm_next_slice(replicas).await?;
+            if self.is_compressed() {
+                self.compress_piece(replicas)?;
+                copy(self.compression().piece.drain(..).as_slice());
+            } else {
+                PLAIN.with_borrow_mut(|plain| self.take_bytes(plain, replicas).map(|length| copy(&plain[..length])))?;
+            }
+            tokio::task::yield_now().await;
+        }
+        self.end_pieces();
+        Ok(())
+    }
+
+    fn has_untaken_bytes(&self) -> bool {
+        self.sent < self.encoder.buf.len() || self.sent_splices < self.encoder.splices.len()
+    }
+
+    fn end_pieces(&mut self) {
+        if let Some(compression) = &mut self.compression {
+            compression.is_on = false;
+        }
+        self.reset();
     }
 
     fn compression(&mut self) -> &mut Compression {
@@ -104,12 +132,10 @@ impl Output {
     fn compress_piece(&mut self, replicas: &Replicas) -> io::Result<()> {
         PLAIN.with_borrow_mut(|plain| {
             let length = self.take_bytes(plain, replicas)?;
-            let Compression { compressor, gain, proximity, piece, .. } = self.compression();
+            let Compression { compressor, gain, piece, .. } = self.compression();
             compressor.compress(&plain[..length], piece)?;
             gain.on_compressed(length as u64, piece.len() as u64);
-            let metrics = &replicas.node.metrics;
-            metrics.rack_bytes.of(Flow::Replication, *proximity).add(piece.len() as u64);
-            metrics.replication_saved_bytes.add(length.saturating_sub(piece.len()) as u64);
+            replicas.node.metrics.replication_saved_bytes.add(length.saturating_sub(piece.len()) as u64);
             Ok(())
         })
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use milena_engine::metadata::Image;
 use milena_engine::tier::names;
 use milena_engine::types::{Monotonic, TopicId};
 use milena_support::Backoff;
@@ -58,13 +59,14 @@ pub(super) async fn run(tiering: &Tiering) {
 impl Rounds {
     async fn run(&mut self, tiering: &Tiering) -> Result<(), TierError> {
         let tier = &*tiering.tier;
-        let owner = match tier.recheck_owner().await {
+        let checked = tier.recheck_owner().await;
+        tier.transit.set_owner(checked.as_ref().is_ok_and(|owner| self.reports_as == Some(*owner)));
+        let owner = match checked {
             Err(error @ TierError::Foreign(_)) => return watch_owner(tier).await.and(Err(error)),
             checked => checked?,
         };
         let image = tier.node.image();
-        let is_maintainer = image.brokers().map(|broker| broker.id).find(|id| image.is_live(*id)) == Some(tier.node.id());
-        let maintained = if is_maintainer && !image.store_role().is_restore_unfinished {
+        let maintained = if is_maintainer(tier, &image) && !image.store_role().is_restore_unfinished {
             self.backups.maintain(tier, owner).await
         } else {
             self.backups = Backups::default();
@@ -73,6 +75,7 @@ impl Rounds {
         };
         if self.reports_as == Some(owner) || self.is_true_owner(tier, owner).await? {
             self.reports_as = Some(owner);
+            tier.transit.set_owner(true);
             tier.write_report(owner).await?;
         } else {
             watch_owner(tier).await?;
@@ -92,6 +95,11 @@ impl Rounds {
         let latest = backup::load_latest_intact(tier, &tier.numbers(names::METADATA).await?).await?;
         Ok(latest.is_none_or(|(_, stored)| backup::unknown_topic(&tier.node.image(), &stored).is_none()))
     }
+}
+
+/// Whether this broker is the live one with the lowest ID.
+pub(super) fn is_maintainer(tier: &Tier, image: &Image) -> bool {
+    image.brokers().map(|broker| broker.id).find(|id| image.is_live(*id)) == Some(tier.node.id())
 }
 
 /// Begins to watch another cluster's reports before an operator asks for a restore, which then need not wait as long.

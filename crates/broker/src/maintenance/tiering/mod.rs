@@ -3,8 +3,8 @@
 //! Each partition is *visited* every `remote.log.manager.task.interval.ms`, and at once if its replica cannot continue without the store.
 //! A visit that finds nothing to do sends no request. A partition has at most one visit at a time.
 //!
-//! Reading order: this file, `visit`, `leader`, `upload`, `evict`, `survey`, `resume`; then `cluster`, `backup`, `inspect`, `describe`
-//! and `restore`.
+//! Reading order: this file, `visit`, `leader`, `upload`, `evict`, `survey`, `resume`; then `cluster`, `backup`, `inspect`, `describe`,
+//! `restore` and `sweep`.
 
 mod backup;
 mod cluster;
@@ -16,6 +16,7 @@ pub(crate) mod refusal;
 pub(crate) mod restore;
 mod resume;
 mod survey;
+mod sweep;
 mod upload;
 mod visit;
 
@@ -96,7 +97,10 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
         lookups: Semaphore::new(LOOKUPS_MAX),
         stored_topics: Mutex::default(),
     };
-    if caught(Box::pin(async { tokio::join!(tiering.visit_partitions(), cluster::run(&tiering)) })).await.is_none() {
+    if caught(Box::pin(async { tokio::join!(tiering.visit_partitions(), cluster::run(&tiering), sweep::run(&tiering.tier)) }))
+        .await
+        .is_none()
+    {
         tiering.tier.node.stopping.fail("a tiering task panicked".to_owned());
     }
 }

@@ -1,4 +1,4 @@
-//! Counts bytes by whether they cross between racks.
+//! Counts bytes by whether they cross between racks, and the requests that replace crossings.
 
 use super::{Counter, Metric, MetricKind};
 
@@ -36,11 +36,14 @@ impl Proximity {
 
 /// A count for each kind of traffic and each proximity. All series are written, so that a ratio of them is defined.
 #[derive(Debug, Default)]
-pub struct ByRack([[Counter; PROXIMITIES.len()]; FLOWS.len()]);
+pub struct ByRack {
+    direct: [[Counter; PROXIMITIES.len()]; FLOWS.len()],
+    pub(crate) through_store: Counter,
+}
 
 impl ByRack {
     pub(crate) fn of(&self, flow: Flow, proximity: Proximity) -> &Counter {
-        &self.0[flow as usize][proximity as usize]
+        &self.direct[flow as usize][proximity as usize]
     }
 }
 
@@ -53,6 +56,50 @@ impl Metric for ByRack {
             for (proximity, peer) in PROXIMITIES {
                 self.of(flow, proximity).write(name, &format!("traffic=\"{traffic}\",peer=\"{peer}\""), out);
             }
+        }
+        self.through_store.write(name, "traffic=\"replication\",peer=\"store\"", out);
+    }
+}
+
+/// A kind of request to the object store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Operation {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+impl Operation {
+    const ALL: [Self; 4] = [Self::Put, Self::Get, Self::List, Self::Delete];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+/// A count for each kind of request to the object store.
+#[derive(Debug, Default)]
+pub struct ByOperation([Counter; Operation::ALL.len()]);
+
+impl ByOperation {
+    pub(crate) fn of(&self, operation: Operation) -> &Counter {
+        &self.0[operation as usize]
+    }
+}
+
+impl Metric for ByOperation {
+    const KIND: MetricKind = MetricKind::Counter;
+    const LABEL: Option<&'static str> = Some("operation");
+
+    fn write(&self, name: &str, _labels: &str, out: &mut String) {
+        for operation in Operation::ALL {
+            self.of(operation).write(name, &format!("operation=\"{}\"", operation.name()), out);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use milena_config::throttle::Throttle as Side;
 use milena_engine::log;
@@ -10,6 +11,7 @@ use milena_engine::planted::Planted;
 use milena_engine::replica::follower;
 use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::state::{Assignment, Replica};
+use milena_engine::replica::transit::LAG_ALLOWANCE;
 use milena_engine::types::{BrokerId, LeaderEpoch, Offset, Waiter};
 
 use super::quiet::{Listed, Quiet};
@@ -20,7 +22,7 @@ use crate::replica::Replicas;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tenure(u64);
 
-/// Copies of the replication state, written under the state lock, and of the topic's throttle lists.
+/// Copies of the replication state, written under the state lock, and of the topic's throttle lists and route.
 #[derive(Debug, Default)]
 pub(super) struct Status {
     /// Incremented when leadership is gained or lost, so it is odd while this broker leads.
@@ -31,6 +33,7 @@ pub(super) struct Status {
     in_doubt: AtomicBool,
     leader_throttled: AtomicBool,
     follower_throttled: AtomicBool,
+    store_route: AtomicBool,
     pub(super) quiet: Quiet,
     pub(super) listed: Listed,
 }
@@ -82,7 +85,9 @@ impl Partition {
         let was_leader = state.replica.is_leader();
         state.released.clear();
         state.replica.set_link(link);
-        state.replica.on_assignment(replicas.node.monotonic(), assignment, &mut state.log, &mut effects, &mut state.released);
+        let now = replicas.node.monotonic();
+        state.replica.on_assignment(now, assignment, &mut state.log, &mut effects, &mut state.released);
+        state.replica.set_lag_allowance(now, if self.has_store_route() { LAG_ALLOWANCE } else { Duration::ZERO });
         woken.append(&mut state.released.wake);
         self.status.publish(&state.replica);
         if state.replica.is_leader() && !was_leader && assignment.published.recovery == RecoveryState::Recovering {
@@ -140,6 +145,16 @@ impl Partition {
 
     pub(crate) fn set_throttled(&self, side: Side, is_listed: bool) {
         self.status.throttled(side).store(is_listed, Ordering::Relaxed);
+    }
+
+    /// Whether the topic has `milena.replication.route=store`.
+    pub(crate) fn has_store_route(&self) -> bool {
+        self.status.store_route.load(Ordering::Acquire)
+    }
+
+    /// Call [`Partition::assign`] afterwards. Returns whether the partition needs another fetcher.
+    pub(crate) fn set_store_route(&self, has_route: bool) -> bool {
+        self.status.store_route.swap(has_route, Ordering::AcqRel) != has_route && self.following().is_some()
     }
 
     /// Gives up its role before the replica is removed, so that waiting clients look for the leader.

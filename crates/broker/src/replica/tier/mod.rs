@@ -2,7 +2,7 @@
 //!
 //! Not here: the rules (`engine/tier`), and everything that changes a partition's objects (`maintenance/tiering`).
 //!
-//! Reading order: this file, `owner`, `numbered`, `objects`, `reports`, `read`, `cache`, `status`.
+//! Reading order: this file, `owner`, `numbered`, `objects`, `reports`, `read`, `cache`, `status`, `transit`.
 
 mod cache;
 mod numbered;
@@ -11,6 +11,7 @@ pub(crate) mod owner;
 pub(crate) mod read;
 mod reports;
 mod status;
+pub(crate) mod transit;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -54,6 +55,7 @@ pub(crate) struct Tier {
     /// Identifies this start of the broker in its reports.
     process: u64,
     pub(crate) faults: Faults,
+    pub(crate) transit: transit::Transit,
     /// For each rate option, when the transfers so far would end at that rate.
     paces: Mutex<BTreeMap<&'static str, Monotonic>>,
     /// Until then, every committed record is due for its upload.
@@ -223,6 +225,7 @@ impl Tier {
             ownership: Ownership::default(),
             process: node.os.entropy.next_u64(),
             faults: Faults::default(),
+            transit: transit::Transit::default(),
             paces: Mutex::default(),
             hurries_until: Mutex::default(),
         })))

@@ -1,7 +1,7 @@
 //! A connection to another node with several requests in flight. Responses arrive in the order of the requests.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ pub(crate) struct Pipelined {
     peer: Peer,
     stream: Transport,
     in_flight: VecDeque<Header>,
+    /// The request whose response was received last.
+    answered: Option<Header>,
     incoming: Incoming,
 }
 
@@ -44,7 +46,7 @@ impl Pipelined {
     pub(crate) async fn open(mut peer: Peer, timeout: Duration, decompressor: Option<Box<Decompressor>>) -> Result<Self, PeerError> {
         peer.open(timeout).await?;
         let stream = peer.stream.take().expect("`open` has connected");
-        Ok(Self { peer, stream, in_flight: VecDeque::new(), incoming: Incoming { decompressor, ..Incoming::default() } })
+        Ok(Self { peer, stream, in_flight: VecDeque::new(), answered: None, incoming: Incoming { decompressor, ..Incoming::default() } })
     }
 
     pub(crate) fn address(&self) -> &Address {
@@ -67,7 +69,7 @@ impl Pipelined {
 
     /// Writes `request`. It reads responses while the socket is full, because the other node may be blocked on writing them.
     pub(crate) async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<(), PeerError> {
-        let Self { peer, stream, in_flight, incoming } = self;
+        let Self { peer, stream, in_flight, incoming, .. } = self;
         peer.correlation_id = peer.correlation_id.wrapping_add(1);
         let header = Header { version, correlation_id: peer.correlation_id, client_id: peer.client_id.clone() };
         wire::encode_request(&mut peer.encoder, &header, request)?;
@@ -104,6 +106,24 @@ impl Pipelined {
             }
         };
         let header = self.in_flight.pop_front().expect("the caller has sent a request");
+        Ok((wire::decode_response::<R>(&frame, self.answered.insert(header))?, frame))
+    }
+
+    /// Decodes `parts` as if the connection had carried them instead of the last response. After a cancellation, it must be dropped.
+    pub(crate) async fn receive_instead<R: Request>(&mut self, parts: Vec<Vec<u8>>) -> Result<(R::Response, Bytes), PeerError> {
+        let header = self.answered.take().expect("the caller has received a response");
+        let mut incoming = Incoming { decompressor: self.incoming.decompressor.take(), ..Incoming::default() };
+        for part in parts {
+            let mut rest = &part[..];
+            while !rest.is_empty() {
+                incoming.read_from(|room| if rest.is_empty() { Err(io::ErrorKind::WouldBlock.into()) } else { rest.read(room) })?;
+                tokio::task::yield_now().await;
+            }
+        }
+        let is_one_response = incoming.complete.len() == 1 && incoming.filled == 0 && !incoming.is_inside_compressed_response();
+        let frame = incoming.complete.pop_front().filter(|_| is_one_response);
+        let frame = frame.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the objects do not hold exactly one response"))?;
+        self.incoming.decompressor = incoming.decompressor;
         Ok((wire::decode_response::<R>(&frame, &header)?, frame))
     }
 }
@@ -169,8 +189,6 @@ impl Incoming {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read as _;
-
     use milena_os::entropy::Random;
 
     use super::*;

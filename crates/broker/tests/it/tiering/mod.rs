@@ -5,6 +5,7 @@ mod failures;
 mod ownership;
 mod reading;
 mod restore;
+mod route;
 mod verifying;
 
 use std::collections::BTreeMap;

@@ -19,9 +19,10 @@ use crate::types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 /// How far a copy's leader epoch is raised above the source's, so that most elections there need no change here.
 const EPOCH_HEADROOM: i32 = 10;
 /// Options that describe this cluster's brokers and disks, and stay the operator's.
-const LOCAL_OPTIONS: [&str; 6] = [
+const LOCAL_OPTIONS: [&str; 7] = [
     "durability",
     "milena.leader.racks",
+    "milena.replication.route",
     "milena.retention.paused.until.ms",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",

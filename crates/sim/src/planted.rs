@@ -143,10 +143,31 @@ impl Bug {
         line("forget-tier-start", "a restarted replica starts at its local records", World::Tier, Planted::ForgetTierStart),
     ];
 
+    /// The bugs in replication through the object store.
+    const TRANSIT: [Self; 2] = [
+        line("reuse-transit-key", "a follower accepts the object of an earlier response", World::Cluster, Planted::ReuseTransitKey),
+        line(
+            "keep-after-failed-get",
+            "a follower keeps a connection that lost a response",
+            World::Cluster,
+            Planted::KeepConnectionAfterFailedGet,
+        ),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
-        [&Self::ALL[..], &Self::REPLICATION, &Self::TRANSACTIONS, &Self::BYPASS, &Self::REPAIR, &Self::QUEUES, &Self::LINKS, &Self::TIER]
-            .concat()
+        [
+            &Self::ALL[..],
+            &Self::REPLICATION,
+            &Self::TRANSACTIONS,
+            &Self::BYPASS,
+            &Self::REPAIR,
+            &Self::QUEUES,
+            &Self::LINKS,
+            &Self::TIER,
+            &Self::TRANSIT,
+        ]
+        .concat()
     }
 
     pub fn named(name: &str) -> Option<Self> {

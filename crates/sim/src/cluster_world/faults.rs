@@ -131,6 +131,10 @@ impl<'a> Faults<'a> {
     async fn tick(&mut self) {
         self.shared.os.clock.sleep(TICK).await;
         for id in self.cluster.ids() {
+            // No fault alters the bytes of a connection, and a follower must refuse an altered object before it decodes anything.
+            if inspect::invalid_responses(self.cluster, id) > 0 {
+                self.shared.history.borrow_mut().node_failures.push((id, "decoded bytes that were not its leader's response".to_owned()));
+            }
             let status = self.cluster.status(id);
             if let Some(&(crash, deadline)) = self.broken_disks.get(&id) {
                 if self.cluster.disk(id).is_off() || matches!(status, Status::Failed(_)) || self.shared.now() >= deadline {

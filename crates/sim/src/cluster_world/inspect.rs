@@ -42,6 +42,11 @@ pub(super) fn partitions(cluster: &TestCluster, broker: i32) -> Vec<PartitionSta
     states.collect()
 }
 
+/// The responses of leaders that a node could not decode since its start. 0 if it is not running.
+pub(super) fn invalid_responses(cluster: &TestCluster, node: i32) -> u64 {
+    cluster.inspect(node, |server| server.broker().metrics.replication_invalid_responses.get()).unwrap_or(0)
+}
+
 /// Succeeds if all nodes run, all brokers agree, and every partition has a leader, a full ISR and no reassignment in progress.
 pub(super) fn health(cluster: &TestCluster) -> Result<(), String> {
     if let Some(id) = cluster.ids().into_iter().find(|id| cluster.status(*id) != Status::Running) {

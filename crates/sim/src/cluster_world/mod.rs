@@ -5,7 +5,7 @@
 //!
 //! Not modelled: groups of the consumer protocol (KIP-848), and races between threads of one node.
 //!
-//! Reading order: `plan`, `faults`, `damage`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `transactor`,
+//! Reading order: `plan`, `faults`, `damage`, `store`, `history`, `session`, then the clients (`producers`, `consumer`, `committer`, `transactor`,
 //! `committed_reader`, `queue`, `member`, `topic_owner`, `eraser`, `operator`).
 
 mod committed_reader;
@@ -22,6 +22,7 @@ mod plan;
 mod producers;
 mod queue;
 mod session;
+mod store;
 mod topic_owner;
 mod transactor;
 
@@ -54,7 +55,7 @@ pub const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// Runs the world of `seed`.
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
-    let plan = Plan::new(&mut random, seed % 2 == 1);
+    let plan = Plan::new(&mut random, seed);
     simulate(random.next_u64(), async { LocalSet::new().run_until(Box::pin(run_plan(&plan, random))).await })
 }
 
@@ -73,6 +74,9 @@ async fn run_plan(plan: &Plan, mut random: Random) -> Outcome {
         cluster.create_topic(topic, 1, 3, &compacted).await;
     }
     queue::prepare(&cluster).await;
+    if plan.has_store_route {
+        store::prepare(&cluster).await;
+    }
     cluster.network().set_delay(plan.network_delay.clone());
     let shared = Rc::new(Shared {
         os: cluster.os().clone(),
@@ -84,7 +88,10 @@ async fn run_plan(plan: &Plan, mut random: Random) -> Outcome {
         history: RefCell::default(),
         finishing: Cell::new(false),
     });
-    let clients = start_clients(&shared, &mut random);
+    let mut clients = start_clients(&shared, &mut random);
+    if plan.has_store_route {
+        clients.extend(store::start(&cluster, &shared, &mut random));
+    }
     shared.os.clock.sleep(Duration::from_millis(500)).await;
 
     let mut faults = Faults::new(&mut cluster, plan, &shared, random.fork());
@@ -200,5 +207,12 @@ mod tests {
         assert_eq!(outcomes[..2], outcomes[2..]);
         assert_ne!(outcomes[0].trace, outcomes[1].trace);
         assert!(outcomes.iter().all(|outcome| outcome.operations > 100), "{outcomes:?}");
+    }
+
+    #[test]
+    fn replication_through_a_failing_store_passes_every_check() {
+        for seed in [3, 7, 11] {
+            assert!(World::Cluster.run(seed).operations > 100, "{seed}");
+        }
     }
 }

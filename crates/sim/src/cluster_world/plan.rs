@@ -42,8 +42,12 @@ pub(super) struct Plan {
     pub(super) has_dynamic_quorum: bool,
     /// A short time makes the balancer replace brokers that are about to return.
     lost_after_ms: u64,
-    /// The nodes are in three racks, and compress the replication between those.
+    /// The nodes are in three racks.
     has_racks: bool,
+    /// The replication between those racks is compressed.
+    is_compressed: bool,
+    /// The topics replicate through the object store.
+    pub(super) has_store_route: bool,
 }
 
 /// The durability setting, and which faults stay within its promise.
@@ -58,7 +62,7 @@ pub(super) enum Mode {
 }
 
 impl Plan {
-    pub(super) fn new(random: &mut Random, has_racks: bool) -> Self {
+    pub(super) fn new(random: &mut Random, seed: u64) -> Self {
         let (combined, controllers, brokers) = match random.below(10) {
             0..4 => (3, 0, 0),
             4..7 => (3, 0, 1),
@@ -92,7 +96,9 @@ impl Plan {
             has_two_directories: pick(&[0, 0, 1]) == 1,
             has_dynamic_quorum: pick(&[0, 0, 0, 1]) == 1 && combined + controllers == 3,
             lost_after_ms: pick(&[300, 3000]),
-            has_racks,
+            has_racks: seed % 2 == 1,
+            is_compressed: seed % 8 != 7,
+            has_store_route: seed % 4 == 3,
         }
     }
 
@@ -151,9 +157,11 @@ impl Plan {
         ];
         let nodes = TestCluster::builder().combined(self.combined).controllers(self.controllers).brokers(self.brokers);
         let nodes = nodes.options(&options).disk_latency(self.disk_latency.clone());
+        let nodes = nodes.options(if self.has_store_route { &super::store::OPTIONS } else { &[] });
+        let compression = if self.is_compressed { "zstd" } else { "none" };
         let racked = if self.has_racks { self.combined + self.controllers + self.brokers } else { 0 };
         let in_rack = |nodes: ClusterBuilder, (id, rack)| {
-            nodes.node_options(id, &[("broker.rack", rack), ("milena.replication.compression", "zstd")])
+            nodes.node_options(id, &[("broker.rack", rack), ("milena.replication.compression", compression)])
         };
         (1..).zip(["a", "b", "c"].into_iter().cycle()).take(racked).fold(nodes, in_rack)
     }

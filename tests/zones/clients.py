@@ -33,6 +33,13 @@ def events(zone: str) -> Iterator[bytes]:
         }).encode()
 
 
+def random_values(zone: str) -> Iterator[bytes]:
+    """Endless values of 2,000 bytes that cannot be compressed."""
+    rng = random.Random(zone)
+    while True:
+        yield rng.randbytes(2000)
+
+
 def position(message: Message) -> int:
     offset = message.offset()
     return UNKNOWN if offset is None else message.partition() << 40 | offset
@@ -42,7 +49,7 @@ def has_input() -> bool:
     return bool(select.select([sys.stdin], [], [], 0)[0])
 
 
-def produce(zone: str, boot: str, topic: str, rate: int, is_keyed: bool, options: dict) -> None:
+def produce(zone: str, boot: str, topic: str, rate: int, is_keyed: bool, is_random: bool, options: dict) -> None:
     """Prints `ready`, and writes `rate` bytes a second until its input has a line. Prints what was acknowledged."""
     producer = Producer({"bootstrap.servers": boot, "enable.idempotence": True, **QUIET, **options})
     producer.list_topics(topic, 30)
@@ -54,7 +61,7 @@ def produce(zone: str, boot: str, topic: str, rate: int, is_keyed: bool, options
         waits.append(message.latency() or 0)
 
     began = time.time()
-    for number, value in enumerate(events(zone)):
+    for number, value in enumerate(random_values(zone) if is_random else events(zone)):
         while sent > (time.time() - began) * rate:
             producer.poll(0.002)
         if number % 64 == 0:
@@ -67,7 +74,7 @@ def produce(zone: str, boot: str, topic: str, rate: int, is_keyed: bool, options
         sent += len(value) + len(key or b"")
     unsent = producer.flush(120)
     waits.sort()
-    times = {"median": waits[len(waits) // 2], "pause": waits[-1]}
+    times = {"median": waits[len(waits) // 2], "p99": waits[len(waits) * 99 // 100], "pause": waits[-1]}
     print(json.dumps({"bytes": sent, "positions": acknowledged, "failed": len(failed) + unsent, **times}))
 
 

@@ -15,6 +15,8 @@ from pathlib import Path
 from rig import until, write_properties
 
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.16.1", "c": "10.0.32.1"}
+# The bridge's own address, which is in no zone.
+STORE_ADDRESS = "10.0.48.1"
 CLIENTS = Path(__file__).with_name("clients.py")
 Process = subprocess.Popen[str]
 
@@ -32,7 +34,7 @@ class Zones:
     def __init__(self, stack: contextlib.ExitStack) -> None:
         self.stack = stack
         self.holders: dict[str, int] = {}
-        shell("ip link add hub up type bridge")
+        shell(f"ip link add hub address 02:00:00:00:00:01 up type bridge && ip addr add {STORE_ADDRESS}/16 dev hub")
         stack.callback(shell, "ip link delete hub")
         for zone, address in ADDRESSES.items():
             holder = subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -58,8 +60,9 @@ class Zones:
         return self.start(zone, *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def crossed(self) -> int:
-        links = json.loads(shell("ip -s -j link"))
-        return sum(link["stats64"]["rx"]["bytes"] for link in links if link["ifname"].startswith("zone-"))
+        """The bytes that have left a zone, except those for the object store."""
+        received = {link["ifname"]: link["stats64"]["rx"]["bytes"] for link in json.loads(shell("ip -s -j link"))}
+        return sum(count for name, count in received.items() if name.startswith("zone-")) - received["hub"]
 
     def connect(self, zone: str, is_connected: bool) -> None:
         """A zone that is cut off keeps running, and its packets vanish."""
@@ -73,6 +76,7 @@ class Load:
     rate: int
     producers: str = "abc"
     is_keyed: bool = False
+    is_random: bool = False
     producing: dict[str, object] = field(default_factory=dict)
     consuming: dict[str, object] = field(default_factory=dict)
 
@@ -181,7 +185,7 @@ class Cluster:
         consumers = {zone: self.zones.client("consume", zone, self.boot, topic, load.consuming) for zone in ADDRESSES}
         assert all(it.stdout.readline() == "ready\n" for it in consumers.values())
         before = self.totals()
-        arguments = (self.boot, topic, load.rate, load.is_keyed, load.producing)
+        arguments = (self.boot, topic, load.rate, load.is_keyed, load.is_random, load.producing)
         producers = {zone: self.zones.client("produce", zone, *arguments) for zone in load.producers}
         assert all(it.stdout.readline() == "ready\n" for it in producers.values())
         meanwhile()

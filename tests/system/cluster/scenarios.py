@@ -24,6 +24,7 @@ import restarts
 import restoring
 import retries
 import rotation
+import store_route
 import sweeps
 import tiering
 import transactions
@@ -232,6 +233,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     **retries.SCENARIOS,
     **sweeps.SCENARIOS,
     **tiering.SCENARIOS,
+    **store_route.SCENARIOS,
     **restoring.SCENARIOS,
     **transactions.SCENARIOS,
     **queues.SCENARIOS,

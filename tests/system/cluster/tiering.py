@@ -44,13 +44,18 @@ class Bucket:
         identities.write_text(json.dumps({"identities": [broker, {"name": "anonymous", "actions": ["List", "Read"]}]}))
         ports = {name: network.port() for name in seaweed.PORTS}
         self.url = f"http://127.0.0.1:{ports['s3.port']}"
-        log = context.enter_context((context.directory / "seaweed.log").open("wb"))
-        self.process = context.enter_context(subprocess.Popen(seaweed.command(data, identities, ports), stdout=log, stderr=log))
-        context.callback(self.process.kill)
+        self.context = context
+        self.command = seaweed.command(data, identities, ports)
+        self.start()
         wait_for("the bucket to be created", lambda: fetch(f"http://127.0.0.1:{ports['filer.port']}/buckets/{BUCKET}/", "POST") is not None)
         self.names("")
         store = {"s3.bucket.name": BUCKET, "s3.endpoint.url": self.url, "aws.access.key.id": KEY_ID, "aws.secret.access.key": SECRET_KEY}
         self.options = OPTIONS | {f"rsm.config.storage.{name}": value for name, value in store.items()}
+
+    def start(self) -> None:
+        with (self.context.directory / "seaweed.log").open("ab") as log:
+            self.process = self.context.enter_context(subprocess.Popen(self.command, stdout=log, stderr=log))
+        self.context.callback(self.process.kill)
 
     def names(self, prefix: str) -> list[str]:
         """The first 1,000 objects."""

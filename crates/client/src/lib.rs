@@ -27,6 +27,7 @@
 
 pub mod admin;
 mod backoff;
+mod budget;
 mod cluster;
 mod config;
 mod connection;
@@ -40,6 +41,8 @@ mod topic_partition;
 mod transaction_session;
 pub mod wire;
 
+#[doc(hidden)]
+pub use budget::MemoryBudget;
 pub use cluster::Node;
 pub use config::ClientConfig;
 pub use consumer::{AcknowledgementMode, AcquireMode, ShareCommit, ShareConsumer, ShareConsumerConfig, ShareRecord};

@@ -15,7 +15,7 @@ use self::dialect::Role;
 use self::placeholders::Placeholders;
 use self::property::{Expected, Property, choice, int32, integer, millis, size};
 use crate::backoff::Backoff;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, MemoryBudget, Result};
 
 /// How to reach a cluster. Common settings have typed methods; [`set`](Self::set) takes any of Kafka's property names.
 ///
@@ -50,6 +50,7 @@ pub struct ClientConfig {
     pub(crate) send_buffer_bytes: Option<u32>,
     pub(crate) receive_buffer_bytes: Option<u32>,
     pub(crate) max_response_bytes: usize,
+    pub(crate) budget: Option<MemoryBudget>,
     /// By advertised address, the address to which the client connects instead.
     pub(crate) address_map: BTreeMap<String, String>,
     /// Shows a diagnosis to the user of a command-line tool. Such a client also refuses every cluster but its first.
@@ -138,6 +139,7 @@ impl Default for ClientConfig {
             send_buffer_bytes: None,
             receive_buffer_bytes: None,
             max_response_bytes: 128 << 20,
+            budget: None,
             address_map: BTreeMap::new(),
             tool_output: None,
             security: Options::default(),

@@ -58,7 +58,7 @@ impl Connection {
             })?;
         let (commands, receiver) = mpsc::unbounded_channel();
         let address: Arc<str> = address.into();
-        let driver = Driver::new(receiver, Frames::new(config.max_response_bytes), renewal, config.max_idle);
+        let driver = Driver::new(receiver, Frames::new(config.max_response_bytes).within(config.budget.clone()), renewal, config.max_idle);
         tokio::spawn(driver.run(stream, address.clone()));
         Ok(Self(Arc::new(Shared { address, client_id, versions, next_correlation_id: AtomicI32::new(1), commands })))
     }

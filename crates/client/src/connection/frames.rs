@@ -3,19 +3,20 @@
 //! Budget: a frame is read into the buffer that its records are later served from; only its first 16 KiB may be copied.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 
 use bytes::{Buf, Bytes, BytesMut};
 use milena_security::tls::is_refusal;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::{Error, ErrorKind, Result};
+use crate::budget::Charge;
+use crate::{Error, ErrorKind, MemoryBudget, Result};
 
 /// The read size between frames. One read usually gets all the small responses that have arrived.
 const CHUNK: usize = 16 << 10;
 /// The number of large frames kept for reuse: a consumer buffers two responses per node, and the application holds records of a third.
 const KEPT_FRAMES: usize = 3;
 
-#[derive(Debug)]
 pub(super) struct Frames {
     buffer: BytesMut,
     /// A frame above `CHUNK` and its size. It shares its buffer with no other frame.
@@ -23,11 +24,21 @@ pub(super) struct Frames {
     /// The latest large frames. Reusing their memory avoids a page fault for every 4 KiB received.
     kept: VecDeque<Bytes>,
     limit: usize,
+    /// With a budget, no frame is kept for reuse.
+    budget: Option<MemoryBudget>,
+    /// The wait for room for the next large frame. It is stored here so that a cancelled read keeps its place in the queue.
+    reservation: Option<Pin<Box<dyn Future<Output = Charge> + Send + Sync>>>,
+    /// The room for the large frame that is being read.
+    charge: Option<Charge>,
 }
 
 impl Frames {
     pub(super) fn new(limit: usize) -> Self {
-        Self { buffer: BytesMut::new(), large: None, kept: VecDeque::new(), limit }
+        Self { buffer: BytesMut::new(), large: None, kept: VecDeque::new(), limit, budget: None, reservation: None, charge: None }
+    }
+
+    pub(super) fn within(self, budget: Option<MemoryBudget>) -> Self {
+        Self { budget, ..self }
     }
 
     /// The next frame, without its size prefix. Cancel-safe.
@@ -35,6 +46,11 @@ impl Frames {
         loop {
             if let Some(frame) = self.take()? {
                 return Ok(frame);
+            }
+            if let Some(reservation) = &mut self.reservation {
+                self.charge = Some(reservation.await);
+                self.reservation = None;
+                continue;
             }
             let read = match &mut self.large {
                 Some((frame, size)) => (&mut *socket).take((*size - frame.len()) as u64).read_buf(frame).await,
@@ -67,6 +83,9 @@ impl Frames {
     fn take(&mut self) -> Result<Option<Bytes>> {
         if self.large.is_some() {
             let frame = self.large.take_if(|(frame, size)| frame.len() == *size).map(|(frame, _)| frame.freeze());
+            if let Some(charge) = self.charge.take_if(|_| frame.is_some()) {
+                return Ok(frame.map(|frame| charge.attach(frame)));
+            }
             self.kept.extend(frame.clone());
             return Ok(frame);
         }
@@ -78,6 +97,10 @@ impl Frames {
             return Ok(Some(self.buffer.split_to(size).freeze()));
         }
         if size > CHUNK {
+            if let Some(budget) = self.budget.as_ref().filter(|_| self.charge.is_none()) {
+                self.reservation.get_or_insert_with(|| Box::pin(budget.clone().reserve(size)));
+                return Ok(None);
+            }
             let mut frame = self.allocate(size);
             frame.extend_from_slice(&self.buffer[4..]);
             self.buffer.clear();
@@ -157,6 +180,25 @@ mod tests {
         assert_eq!(third, vec![3; 7 * CHUNK]);
         frames.release();
         assert_eq!(BytesMut::from(third).capacity(), 9 * CHUNK, "expected the kept buffer, not a new allocation at the same address");
+    }
+
+    #[tokio::test]
+    async fn a_large_frame_waits_until_another_connection_frees_the_budget() {
+        let budget = MemoryBudget::new(8 * CHUNK as u32);
+        let connection = || Frames::new(1 << 20).within(Some(budget.clone()));
+        let mut first = connection();
+        let record = receive(&mut first, 20 * CHUNK, 1).await.slice(..10);
+        let held = receive(&mut first, 4 * CHUNK, 2).await;
+        assert_eq!(receive(&mut first, 100, 3).await.len(), 100, "a small frame does not wait");
+        let mut second = connection();
+        let stream = [&(2 * CHUNK as u32).to_be_bytes()[..], &[4; 2 * CHUNK]].concat();
+        let mut socket = &stream[..];
+        assert!(tokio::time::timeout(std::time::Duration::ZERO, second.read(&mut socket)).await.is_err());
+        assert!(budget.is_tight());
+        drop(record);
+        assert_eq!(second.read(&mut socket).await.unwrap(), [4; 2 * CHUNK][..]);
+        drop(held);
+        assert!(!budget.is_tight());
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::config::dialect::{self, Role};
 use crate::config::property::{self, Expected, Property, boolean, choice, millis, size};
 use crate::config::text;
-use crate::{ClientConfig, CustomAssignor, Error, ErrorKind, Result};
+use crate::{ClientConfig, CustomAssignor, Error, ErrorKind, MemoryBudget, Result};
 
 /// `group.protocol`: how the members of a group agree on their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +75,7 @@ pub struct ConsumerConfig {
     pub(super) protocol: GroupProtocol,
     pub(super) remote_assignor: Option<String>,
     assignors: Option<Vec<Assignor>>,
+    prefers_cooperative: bool,
     pub(super) custom_assignor: Option<Arc<dyn CustomAssignor>>,
     session_timeout: Option<Duration>,
     heartbeat_interval: Option<Duration>,
@@ -157,6 +158,7 @@ impl ConsumerConfig {
             protocol: GroupProtocol::Classic,
             remote_assignor: None,
             assignors: None,
+            prefers_cooperative: false,
             custom_assignor: None,
             session_timeout: None,
             heartbeat_interval: None,
@@ -210,6 +212,24 @@ impl ConsumerConfig {
     #[must_use]
     pub fn assignors(mut self, assignors: impl IntoIterator<Item = Assignor>) -> Self {
         self.assignors = Some(assignors.into_iter().collect());
+        self
+    }
+
+    /// Offers cooperative-sticky before range by default, and rebalances cooperatively whenever the group has chosen cooperative-sticky.
+    /// When the group changes to an eager assignor, another member can start a partition before this member's revocation callback has
+    /// run. For Milena's HTTP proxy, which commits nothing in that callback; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prefer_cooperative(mut self) -> Self {
+        self.prefers_cooperative = true;
+        self
+    }
+
+    /// Charges the consumer's responses to `budget`. For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_budget(mut self, budget: MemoryBudget) -> Self {
+        self.client.budget = Some(budget);
         self
     }
 
@@ -332,7 +352,17 @@ impl ConsumerConfig {
         if self.custom_assignor.is_some() {
             return &[Assignor::CooperativeSticky];
         }
-        self.assignors.as_deref().unwrap_or(&[Assignor::Range, Assignor::CooperativeSticky])
+        match &self.assignors {
+            Some(assignors) => assignors,
+            None if self.prefers_cooperative => &[Assignor::CooperativeSticky, Assignor::Range],
+            None => &[Assignor::Range, Assignor::CooperativeSticky],
+        }
+    }
+
+    /// Whether the member keeps its partitions during the next rebalance, in a group that has `chosen` this assignor.
+    pub(super) fn is_cooperative(&self, chosen: Option<&str>) -> bool {
+        let offers_no_other = self.assignor_list().iter().all(|assignor| *assignor == Assignor::CooperativeSticky);
+        offers_no_other || (self.prefers_cooperative && chosen == Some(Assignor::CooperativeSticky.name()))
     }
 
     pub(super) fn session_timeout(&self) -> Duration {

@@ -94,7 +94,11 @@ impl Fetched {
         }
         let mut decompressed = Vec::new();
         let bytes = record_bytes(raw.bytes(), &header, limit, &mut decompressed)?;
-        let data = if header.compression() == Ok(Codec::None) { source.slice_ref(bytes) } else { decompressed.into() };
+        let data = match &config.client.budget {
+            _ if header.compression() == Ok(Codec::None) => source.slice_ref(bytes),
+            Some(budget) => budget.track(decompressed),
+            None => decompressed.into(),
+        };
         // A record takes at least 7 bytes, which bounds what a false count can reserve.
         let count = usize::try_from(header.records_count).unwrap_or(0).min(data.len() / 7);
         let (mut entries, mut headers, base) = (Vec::with_capacity(count), Vec::new(), data.as_ptr().addr());

@@ -23,7 +23,7 @@ use crate::backoff::deadline_after;
 use crate::cluster::{Demand, Node, Query, Routed, Router, Topics, WakeAt};
 use crate::config::property::wire_millis;
 use crate::connection::{Connection, SendOptions};
-use crate::{Error, ErrorKind, Result, TopicPartition, lock};
+use crate::{Error, ErrorKind, MemoryBudget, Result, TopicPartition, lock};
 
 const RESPONSES_PER_NODE: usize = 2;
 
@@ -32,11 +32,13 @@ const RESPONSES_PER_NODE: usize = 2;
 pub(super) struct ResponseSlot {
     unconsumed: Arc<AtomicUsize>,
     wake_fetcher: Arc<Notify>,
+    /// Under a memory budget, a single response can hold up the next fetch.
+    has_budget: bool,
 }
 
 impl Drop for ResponseSlot {
     fn drop(&mut self) {
-        if self.unconsumed.fetch_sub(1, Ordering::AcqRel) >= RESPONSES_PER_NODE {
+        if self.unconsumed.fetch_sub(1, Ordering::AcqRel) >= RESPONSES_PER_NODE || self.has_budget {
             self.wake_fetcher.notify_one();
         }
     }
@@ -114,8 +116,10 @@ impl Fetcher {
     fn start_requests(&mut self) -> Option<WakeAt> {
         let (shared, now) = (self.shared.clone(), Instant::now());
         let metadata = shared.cluster.cached();
+        let is_tight = shared.config.client.budget.as_ref().is_some_and(MemoryBudget::is_tight);
+        let max_unconsumed = if is_tight { 1 } else { RESPONSES_PER_NODE };
         let readiness = |node| match self.sources.get(&node) {
-            Some(source) if source.unconsumed.load(Ordering::Acquire) >= RESPONSES_PER_NODE => Readiness::Buffered,
+            Some(source) if source.unconsumed.load(Ordering::Acquire) >= max_unconsumed => Readiness::Buffered,
             Some(source) if source.fetching || source.lookups > 0 => Readiness::Fetching,
             _ => Readiness::Ready,
         };
@@ -242,7 +246,11 @@ impl Fetcher {
     fn on_partitions(&mut self, node: i32, response: FetchResponse) {
         let (source, config) = (&self.sources[&node], &self.shared.config);
         source.unconsumed.fetch_add(1, Ordering::AcqRel);
-        let slot = Arc::new(ResponseSlot { unconsumed: source.unconsumed.clone(), wake_fetcher: self.shared.wake_fetcher.clone() });
+        let slot = Arc::new(ResponseSlot {
+            unconsumed: source.unconsumed.clone(),
+            wake_fetcher: self.shared.wake_fetcher.clone(),
+            has_budget: config.client.budget.is_some(),
+        });
         let mut received = BTreeMap::new();
         for topic in &response.responses {
             received.extend(topic.partitions.iter().map(|data| ((topic.topic.as_str(), topic.topic_id, data.partition_index), data)));

@@ -224,6 +224,17 @@ impl Consumer {
 
     /// Waits up to `timeout` for records, and returns at most `max.poll.records` of them. The list is empty on timeout.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>> {
+        self.poll_for(timeout, Wanted::Records(self.shared.config.max_poll_records)).await
+    }
+
+    /// Like [`poll`](Self::poll), but the keys, values and headers have at most `max_bytes`, unless the first record alone has more.
+    /// For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    pub async fn poll_bytes(&mut self, timeout: Duration, max_bytes: usize) -> Result<Vec<ConsumerRecord>> {
+        self.poll_for(timeout, Wanted::Bytes(max_bytes)).await
+    }
+
+    async fn poll_for(&mut self, timeout: Duration, wanted: Wanted) -> Result<Vec<ConsumerRecord>> {
         // On a single thread, the background tasks could otherwise not run until the buffer is empty.
         tokio::task::yield_now().await;
         let (reader, shared) = self.parts();
@@ -234,7 +245,7 @@ impl Consumer {
             }
             records.push(record);
         };
-        let polled = poll_fn(|context| reader.poll(shared, context, Wanted::Records(max), &mut push));
+        let polled = poll_fn(|context| reader.poll(shared, context, wanted, &mut push));
         tokio::time::timeout_at(deadline_after(timeout), polled).await.unwrap_or(Ok(()))?;
         Ok(records)
     }
@@ -296,6 +307,18 @@ impl Consumer {
     pub fn commit(&self) -> impl Future<Output = Result<()>> + Send + use<> {
         let (commit, shared) = (lock(&self.shared.state).commit_positions(|_, partition| !partition.released), self.shared.clone());
         async move { shared.commit(commit, shared.cluster.deadline()).await }
+    }
+
+    /// Like [`commit`](Self::commit), but it omits the partitions that are revoked before the future is first polled, instead of
+    /// failing. For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    pub fn commit_kept(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+        let mut commit = lock(&self.shared.state).commit_positions(|_, partition| !partition.released);
+        let shared = self.shared.clone();
+        async move {
+            lock(&shared.state).omit_revoked(&mut commit);
+            shared.commit(commit, shared.cluster.deadline()).await
+        }
     }
 
     /// Like [`commit`](Self::commit), for the given offsets. Each is the offset of the next record to read.

@@ -27,8 +27,30 @@ pub(super) struct Reader {
 pub(super) enum Wanted {
     /// Up to this many records.
     Records(usize),
+    /// Up to `max.poll.records` records with this many bytes, but at least one record.
+    Bytes(usize),
     /// One record, or else the end of a partition in `reached_end`.
     Event,
+}
+
+/// The progress of a poll towards [`Wanted::Bytes`].
+struct ByteLimit {
+    max: usize,
+    /// The size of the records that were offered, including the first one that did not fit.
+    offered: usize,
+    has_record: bool,
+}
+
+impl ByteLimit {
+    fn admit(&mut self, size: usize) -> bool {
+        self.offered += size;
+        let is_first = !std::mem::replace(&mut self.has_record, true);
+        is_first || !self.is_exceeded()
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.offered > self.max
+    }
 }
 
 impl Reader {
@@ -42,16 +64,18 @@ impl Reader {
     ) -> Poll<Result<()>> {
         let (max, reports_end) = match wanted {
             Wanted::Records(max) => (max, false),
+            Wanted::Bytes(_) => (shared.config.max_poll_records, false),
             Wanted::Event => (1, true),
         };
         let mut left = max;
+        let mut bytes = if let Wanted::Bytes(max) = wanted { Some(ByteLimit { max, offered: 0, has_record: false }) } else { None };
         loop {
             let mut state = if left == max { ready!(self.poll_events(shared, context))? } else { lock(&shared.state) };
-            let taken = self.take_records(&mut state, &shared.config, left, &mut sink);
+            let taken = self.take_records(&mut state, &shared.config, left, bytes.as_mut(), &mut sink);
             state.counters.records_consumed += taken as u64;
             left -= taken;
             self.reached_end.take_if(|_| !reports_end);
-            if left == 0 || self.reached_end.is_some() {
+            if left == 0 || self.reached_end.is_some() || bytes.as_ref().is_some_and(ByteLimit::is_exceeded) {
                 return Poll::Ready(Ok(()));
             }
             self.fetched = self.fetched.take().or_else(|| state.ready.pop_front());
@@ -97,7 +121,14 @@ impl Reader {
     }
 
     /// Returns how many records of the current batch it passed to `sink`.
-    fn take_records(&mut self, state: &mut State, config: &ConsumerConfig, max: usize, sink: &mut impl FnMut(ConsumerRecord)) -> usize {
+    fn take_records(
+        &mut self,
+        state: &mut State,
+        config: &ConsumerConfig,
+        max: usize,
+        bytes: Option<&mut ByteLimit>,
+        sink: &mut impl FnMut(ConsumerRecord),
+    ) -> usize {
         let Some(fetched) = &self.fetched else { return 0 };
         let Some(Partition { phase: Phase::Known { consumed, .. }, unfinished, .. }) = state.current(&fetched.partition, fetched.token)
         else {
@@ -113,7 +144,13 @@ impl Reader {
             }
             return 0;
         };
-        let count = max.min(batch.entries.len() - *next);
+        let mut count = max.min(batch.entries.len() - *next);
+        if let Some(bytes) = bytes {
+            count = (*next..*next + count).take_while(|index| bytes.admit(batch.record_size(*index))).count();
+            if count == 0 {
+                return 0;
+            }
+        }
         let offsets = batch.entries[*next..*next + count].iter().map(|entry| entry.offset);
         let run = if config.auto_offset_store { 0 } else { unfinished.add(offsets, batch.leader_epoch) };
         (*next..*next + count).for_each(|index| sink(ConsumerRecord { batch: batch.clone(), index, run }));

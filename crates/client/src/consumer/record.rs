@@ -82,6 +82,16 @@ impl Span {
     }
 }
 
+impl DecodedBatch {
+    /// The bytes in the key, the value and the headers of the record at `index`.
+    pub(super) fn record_size(&self, index: usize) -> usize {
+        let entry = &self.entries[index];
+        let headers = &self.headers[entry.headers.start as usize..entry.headers.end as usize];
+        let header_bytes: u32 = headers.iter().map(|(name, value)| name.length + value.length).sum();
+        (entry.key.length + entry.value.length + header_bytes) as usize
+    }
+}
+
 impl ConsumerRecord {
     pub fn topic_partition(&self) -> &TopicPartition {
         &self.batch.partition
@@ -161,6 +171,12 @@ impl ConsumerRecord {
     pub fn headers(&self) -> impl ExactSizeIterator<Item = (&[u8], Option<&[u8]>)> {
         let (Range { start, end }, data) = (self.entry().headers.clone(), &self.batch.data);
         self.batch.headers[start as usize..end as usize].iter().map(|(name, value)| (name.get(data).unwrap_or_default(), value.get(data)))
+    }
+
+    /// The bytes in the key, the value and the headers. For Milena's HTTP proxy; not a stable interface.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        self.batch.record_size(self.index)
     }
 
     #[inline]

@@ -312,6 +312,12 @@ impl State {
         }
     }
 
+    /// Removes the partitions from `commit` that the consumer has given up since the commit was requested.
+    pub(super) fn omit_revoked(&self, commit: &mut Commit) {
+        commit.offsets.retain(|name, _| self.has_had_since(name, commit.sequence));
+        commit.owned.retain(|(name, _)| commit.offsets.contains_key(name));
+    }
+
     /// Whether `partition` was assigned before `next_number` returned `number`, and still is.
     pub(super) fn has_had_since(&self, partition: &TopicPartition, number: u64) -> bool {
         self.partitions.get(partition).is_some_and(|state| state.assignment < number)

@@ -43,11 +43,11 @@ struct Generation {
     /// For the leader, the partition counts that it assigned by, including 0 for a missing topic.
     counts: PartitionCounts,
     has_missing_topics: bool,
+    is_cooperative: bool,
 }
 
 impl Classic {
     pub(super) async fn participate(&mut self, group: &Group) -> Result<Infallible, End> {
-        let cooperative = group.shared.config.assignor_list().iter().all(|assignor| *assignor == Assignor::CooperativeSticky);
         loop {
             let generation = self.join(group).await?;
             let rebalancing = Notify::new();
@@ -55,7 +55,7 @@ impl Classic {
                 let owned = group.owned();
                 let revoked: BTreeSet<_> = owned.difference(&generation.assignment).cloned().collect();
                 // Revoked partitions get their new owners in a second rebalance, which this member starts by rejoining.
-                let rejoin = !revoked.is_empty();
+                let rejoin = generation.is_cooperative && !revoked.is_empty();
                 group.revoke(revoked).await;
                 group.assign(generation.assignment.difference(&owned).cloned().collect()).await;
                 tokio::select! {
@@ -66,7 +66,7 @@ impl Classic {
                     () = group.subscription_change(&generation.subscription) => {}
                     () = metadata_change(group, &generation) => {}
                 }
-                if !cooperative {
+                if !generation.is_cooperative {
                     group.revoke(group.owned()).await;
                 }
             };
@@ -130,6 +130,7 @@ impl Classic {
         }
         Error::check(joined.error_code, None)?;
         group.set_member(&self.member_id, joined.generation_id);
+        let is_cooperative = config.is_cooperative(joined.protocol_name.as_deref());
         let (assignments, counts) =
             if joined.leader == joined.member_id { lead(group, &subscription, &joined).await? } else { Default::default() };
         let request = SyncGroupRequest {
@@ -149,7 +150,7 @@ impl Classic {
             own.on_assignment(&user_data);
         }
         self.previous = Claim { partitions: assignment.clone(), generation: joined.generation_id };
-        Ok(Generation { id: joined.generation_id, assignment, subscription, topics, counts, has_missing_topics })
+        Ok(Generation { id: joined.generation_id, assignment, subscription, topics, counts, has_missing_topics, is_cooperative })
     }
 
     fn join_request(&self, group: &Group, topics: &[String]) -> Result<JoinGroupRequest> {

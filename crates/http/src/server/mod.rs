@@ -19,6 +19,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 pub use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -101,11 +102,11 @@ impl Mode {
         }
     }
 
-    fn protocol(self) -> http1::Builder {
+    fn protocol(self, idle_timeout: Duration) -> http1::Builder {
         let mut protocol = http1::Builder::new();
         protocol.max_buf_size(self.max_head_bytes());
         match self {
-            Self::Persistent => protocol.timer(TokioTimer::new()).header_read_timeout(self.timeout()),
+            Self::Persistent => protocol.timer(TokioTimer::new()).header_read_timeout(idle_timeout),
             // The Date header would read the system's clock.
             Self::SingleRequest => {
                 protocol.keep_alive(false).half_close(true).header_read_timeout(None).auto_date_header(false).title_case_headers(true)
@@ -147,6 +148,7 @@ pub enum CloseReason {
 pub struct Server {
     mode: Mode,
     max_connections: usize,
+    idle_timeout: Duration,
     tls: Option<Arc<dyn Fn() -> Tls + Send + Sync>>,
     report: Arc<dyn Fn(Event) + Send + Sync>,
 }
@@ -159,13 +161,19 @@ impl Server {
 
     /// As [`Server::new`], for a `report` that has state.
     pub fn reporting(mode: Mode, report: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Self { mode, max_connections: mode.max_connections(), tls: None, report: Arc::new(report) }
+        Self { mode, max_connections: mode.max_connections(), idle_timeout: mode.timeout(), tls: None, report: Arc::new(report) }
     }
 
     /// Replaces the mode's limit on open connections.
     #[must_use]
     pub fn max_connections(self, max_connections: usize) -> Self {
         Self { max_connections, ..self }
+    }
+
+    /// Replaces the time that a connection in [`Mode::Persistent`] waits for the complete head of its next request.
+    #[must_use]
+    pub fn idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
     }
 
     /// Serves HTTPS if `tls` is given.
@@ -189,11 +197,25 @@ impl Server {
         S: Service<IncomingRequest, Response = Response<B>, Error = Infallible, Future: Send> + Clone + Send + 'static,
         B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
     {
+        self.serve_until(listener, service, std::future::pending()).await;
+    }
+
+    /// As [`Server::serve`], until `stop` completes. The server then closes the listener and the idle connections, and returns when it
+    /// has answered the requests in progress.
+    pub async fn serve_until<S, B>(self, listener: impl Listener, service: S, stop: impl Future<Output = ()>)
+    where
+        S: Service<IncomingRequest, Response = Response<B>, Error = Infallible, Future: Send> + Clone + Send + 'static,
+        B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
+    {
+        let mut stop = std::pin::pin!(stop);
+        // It has no permits. Closing it wakes every connection.
+        let stopping = Arc::new(Semaphore::new(0));
         let mut connections = JoinSet::new();
         loop {
             let is_full = connections.len() >= self.max_connections;
             let accepted = tokio::select! {
                 biased;
+                () = &mut stop => break,
                 Some(_) = connections.join_next() => continue,
                 accepted = listener.next_connection(), if !is_full || self.mode == Mode::SingleRequest => accepted,
             };
@@ -205,7 +227,7 @@ impl Server {
                         request.extensions_mut().insert(peer);
                         service.call(request)
                     });
-                    let served = self.clone().connection(stream, with_peer, listener.timer(self.mode.timeout()));
+                    let served = self.clone().connection(stream, with_peer, listener.timer(self.mode.timeout()), Arc::clone(&stopping));
                     connections.spawn(async move { served.await.unwrap_or_else(|reason| report(Event::Closed { peer, reason })) });
                 }
                 Err(error) => {
@@ -214,9 +236,18 @@ impl Server {
                 }
             }
         }
+        drop(listener);
+        stopping.close();
+        while connections.join_next().await.is_some() {}
     }
 
-    async fn connection<S, B>(self, stream: Box<dyn Stream>, service: S, timeout: impl Future<Output = ()>) -> Result<(), CloseReason>
+    async fn connection<S, B>(
+        self,
+        stream: Box<dyn Stream>,
+        service: S,
+        timeout: impl Future<Output = ()>,
+        stopping: Arc<Semaphore>,
+    ) -> Result<(), CloseReason>
     where
         S: Service<IncomingRequest, Response = Response<B>, Error = Infallible>,
         B: Body<Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
@@ -235,6 +266,7 @@ impl Server {
                     Box::new(stream)
                 }
                 () = &mut timeout => return Err(if is_single { CloseReason::ExchangeTimedOut } else { CloseReason::HandshakeTimedOut }),
+                _ = stopping.acquire() => return Ok(()),
             },
         };
         let service = service_fn(move |mut request: IncomingRequest| {
@@ -243,11 +275,16 @@ impl Server {
             }
             service.call(request)
         });
-        let exchanges = self.mode.protocol().serve_connection(TokioIo::new(stream), service);
-        tokio::select! {
-            biased;
-            result = exchanges => result.map_err(CloseReason::Failed),
-            () = timeout, if is_single => Err(CloseReason::ExchangeTimedOut),
+        let mut exchanges = std::pin::pin!(self.mode.protocol(self.idle_timeout).serve_connection(TokioIo::new(stream), service));
+        let mut is_closing = false;
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut exchanges => return result.map_err(CloseReason::Failed),
+                () = &mut timeout, if is_single => return Err(CloseReason::ExchangeTimedOut),
+                _ = stopping.acquire(), if !is_closing => exchanges.as_mut().graceful_shutdown(),
+            }
+            is_closing = true;
         }
     }
 }

@@ -87,3 +87,24 @@ async fn a_tls_listener_serves_no_plaintext_and_closes_a_stalled_handshake() {
     assert_eq!(exchange(&mut server.connect(), b"").await, "");
     assert_eq!(started.elapsed().as_secs(), Mode::Persistent.timeout().as_secs());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_closes_idle_connections_and_finishes_requests() {
+    let seconds = Duration::from_secs;
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let service = service_fn(move |_| async move {
+        tokio::time::sleep(seconds(10)).await;
+        Ok(Response::new(String::new()))
+    });
+    let server = Server::new(Mode::Persistent, drop).idle_timeout(seconds(120));
+    let started = Instant::now();
+    let serving = tokio::spawn(server.serve_until(Backlog(Mutex::new(receiver)), service, tokio::time::sleep(seconds(80))));
+    let server = Running(sender);
+    let _idle = server.connect();
+    let mut busy = server.connect();
+    assert_eq!(exchange(&mut busy, REQUEST).await, "HTTP/1.1 200");
+    tokio::time::sleep(seconds(65)).await;
+    assert_eq!(exchange(&mut busy, REQUEST).await, "HTTP/1.1 200");
+    serving.await.unwrap();
+    assert_eq!(started.elapsed().as_secs(), 85);
+}

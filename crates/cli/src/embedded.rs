@@ -6,7 +6,6 @@
 )]
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::Duration;
 
 use anyhow::Context;
 use milena_config::dynamic::Levels;
@@ -91,17 +90,6 @@ fn listener_for(config: &BrokerConfig) -> Option<(usize, &Listener)> {
     let is_open = |listener: &Listener| !listener.protocol.has_sasl() && !listener.protocol.has_tls();
     let chosen = listeners().min_by_key(|(_, listener)| (!listener.protocol.has_sasl(), is_internal(listener)))?;
     listeners().find(|(_, listener)| is_internal(listener) && is_open(listener) && is_open(chosen.1)).or(Some(chosen))
-}
-
-/// Repeats `bind` for a second while its port is in use, because a process that was just killed keeps its ports for a moment.
-pub(crate) fn bind_patiently<T, E>(bind: impl Fn() -> Result<T, E>, is_in_use: impl Fn(&E) -> bool) -> Result<T, E> {
-    for _ in 0..20 {
-        match bind() {
-            Err(error) if is_in_use(&error) => milena_os::thread::pause(Duration::from_millis(50)),
-            result => return result,
-        }
-    }
-    bind()
 }
 
 /// As in a broker's listeners, `:PORT` means every interface, with IPv6 too if the host has it.

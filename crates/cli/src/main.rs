@@ -27,6 +27,8 @@ mod logging;
 mod recover_quorum;
 mod registry;
 mod server;
+#[cfg(any(feature = "console", feature = "http-proxy", feature = "registry"))]
+mod service;
 mod service_options;
 mod startup_topics;
 mod storage;

@@ -366,12 +366,13 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     phase.send_replace(Phase::Stopping);
     systemd::notify("STOPPING=1\nSTATUS=Shutting down");
     let failed = failure.is_some() || server.has_lost_directory();
-    let patience = patience(deadline, stall_timeout, failed);
+    let http_proxy = http_proxy.filter(|_| !failed);
+    let patience = patience(deadline, stall_timeout, failed) + http_proxy.as_ref().map_or(Duration::ZERO, |_| http_proxy::STOP_TIME);
     end_after(patience, 1, move || tell_given_up(patience)).context("cannot start a thread")?;
     // On a thread of its own, because every other one may wait for a disk.
     drop(run_apart("second-signal", &Clock::Real, end_at_once(signals)).context("cannot start a thread")?);
     // The proxy's consumers leave their groups while the broker still answers.
-    if let Some(proxy) = http_proxy.filter(|_| !failed) {
+    if let Some(proxy) = http_proxy {
         proxy.stop().await;
     }
     let stopped = server.shutdown(deadline).await;

@@ -29,31 +29,19 @@ mod settings;
 mod survey;
 mod tier;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_config::properties::Properties;
+use milena_gateway::Port;
+pub use milena_gateway::StartError;
 use tokio::sync::Semaphore;
 
 use crate::session::Sessions;
 use crate::settings::Settings;
 
-/// Why the console cannot start.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    #[error("{option}: {reason}")]
-    Option { option: String, reason: String },
-    #[error(transparent)]
-    Client(#[from] milena_client::Error),
-    #[error("cannot listen on {address}: {source}")]
-    Listen { address: String, source: std::io::Error },
-}
-
 /// A console that has bound its port, but does not serve yet.
 pub struct Console {
-    socket: TcpListener,
-    address: SocketAddr,
+    port: Port,
     settings: Settings,
 }
 
@@ -73,9 +61,7 @@ impl Console {
     /// others its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(listen, properties)?;
-        let bound = TcpListener::bind(listen).and_then(|socket| Ok((socket.set_nonblocking(true).and(socket.local_addr())?, socket)));
-        let (address, socket) = bound.map_err(|source| StartError::Listen { address: listen.to_owned(), source })?;
-        Ok(Self { socket, address, settings })
+        Ok(Self { port: Port::bind(listen)?, settings })
     }
 
     /// Checks `properties` as [`Console::bind`] does, without binding the port.
@@ -90,17 +76,15 @@ impl Console {
 
     /// The address to open in a browser on this machine.
     pub fn url(&self) -> String {
-        let mut address = self.address;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        format!("{}://{address}{}", if self.settings.tls.is_some() { "https" } else { "http" }, self.settings.prefix.as_str())
+        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
+        self.port.local_url(scheme) + self.settings.prefix.as_str()
     }
 
     /// Properties that are ignored, and risks of this configuration.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.settings.warnings.clone();
-        let (address, is_exposed) = (self.address, !self.address.ip().is_loopback());
+        let address = self.port.address();
+        let is_exposed = self.port.is_exposed();
         if is_exposed && !self.settings.needs_login() {
             warnings.push(format!("the console has no login without SASL: anyone who can reach {address} can use it"));
         } else if is_exposed && self.settings.tls.is_none() {
@@ -111,10 +95,10 @@ impl Console {
 
     /// Returns the future that serves the console until it is dropped. Call this on the tokio runtime that will poll it.
     pub fn serve(self, bootstrap_servers: &str) -> Result<impl Future<Output = ()> + Send + use<>, StartError> {
-        let Self { socket, address, mut settings } = self;
+        let Self { port, mut settings } = self;
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
-        let socket =
-            tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+        let address = port.address();
+        let socket = port.into_listener()?;
         let (tls, sessions) = (settings.tls.clone(), Sessions::new(&settings, address.port())?);
         let (readers, tails) = (Arc::new(Semaphore::new(records::MAX_READERS)), Arc::new(Semaphore::new(records::MAX_TAILS)));
         let app = Arc::new(App { settings, bootstrap_servers: bootstrap_servers.to_owned(), sessions, readers, tails });

@@ -1,4 +1,4 @@
-//! What the HTTP services in front of a cluster share: the schema registry and the HTTP proxy.
+//! What the HTTP services in front of a cluster share: the console, the schema registry and the HTTP proxy.
 //!
 //! The cluster decides each login ([`Logins`]), and the listener's certificate follows its files ([`Certificate`]). This crate does not
 //! log. Each service passes a function that logs under its own event names.
@@ -7,8 +7,10 @@ mod certificate;
 mod connection;
 mod credentials;
 mod login;
+mod port;
 
 pub use self::certificate::Certificate;
 pub use self::connection::{CallerConnection, Security};
 pub use self::credentials::{Credentials, Identity};
 pub use self::login::{Caller, LoginError, Logins};
+pub use self::port::{Port, StartError};

@@ -28,12 +28,12 @@ mod store;
 mod subject;
 mod validation;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_client::admin::Admin;
 use milena_config::properties::Properties;
-use milena_gateway::{Caller, CallerConnection, Certificate, Logins};
+pub use milena_gateway::StartError;
+use milena_gateway::{Caller, CallerConnection, Certificate, Logins, Port};
 use milena_security::ConfigError;
 use tokio::sync::Semaphore;
 
@@ -48,22 +48,9 @@ pub use self::validation::{Refusal, Validator};
 /// How many requests may parse and compare schemas at the same time, and how many others may run beside them.
 const MAX_WORKERS: usize = 4;
 
-/// Why the registry cannot start.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    #[error("{option}: {reason}")]
-    Option { option: String, reason: String },
-    #[error(transparent)]
-    Client(#[from] milena_client::Error),
-    #[error("cannot listen on {address}: {source}")]
-    Listen { address: String, source: std::io::Error },
-}
-
 /// A registry that has bound its port, but does not serve yet.
 pub struct Registry {
-    socket: TcpListener,
-    address: SocketAddr,
+    port: Port,
     settings: Settings,
 }
 
@@ -91,9 +78,7 @@ impl Registry {
     /// that start with `registry.client.`, and all others, configure its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(properties)?;
-        let bound = TcpListener::bind(listen).and_then(|socket| Ok((socket.set_nonblocking(true).and(socket.local_addr())?, socket)));
-        let (address, socket) = bound.map_err(|source| StartError::Listen { address: listen.to_owned(), source })?;
-        Ok(Self { socket, address, settings })
+        Ok(Self { port: Port::bind(listen)?, settings })
     }
 
     /// Checks `properties` as [`Registry::bind`] does, without binding a port.
@@ -103,17 +88,14 @@ impl Registry {
 
     /// The URL for clients on this machine.
     pub fn url(&self) -> String {
-        let mut address = self.address;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        format!("{}://{address}", if self.settings.tls.is_some() { "https" } else { "http" })
+        self.port.local_url(if self.settings.tls.is_some() { "https" } else { "http" })
     }
 
     /// Properties that are ignored, and risks of this configuration.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.settings.client.warnings().to_vec();
-        let (address, is_exposed) = (self.address, !self.address.ip().is_loopback());
+        let address = self.port.address();
+        let is_exposed = self.port.is_exposed();
         if is_exposed && self.settings.login.is_none() && self.settings.certificate_login.is_none() {
             warnings.push(format!("the schema registry has no login: anyone who can reach {address} can change and delete schemas"));
         } else if is_exposed && self.settings.tls.is_none() {
@@ -124,9 +106,8 @@ impl Registry {
 
     /// Returns a validator for a broker, and the future that serves until it is dropped. Call this on the runtime that will poll it.
     pub fn serve(self, bootstrap_servers: &str) -> Result<(Validator, impl Future<Output = ()> + Send + use<>), StartError> {
-        let Self { socket, address, mut settings } = self;
-        let socket =
-            tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+        let Self { port, mut settings } = self;
+        let socket = port.into_listener()?;
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
         let audit = milena_admin::audit::Reporter::new(store.admin(), "registry", false);

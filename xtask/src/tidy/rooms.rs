@@ -49,7 +49,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "milena-config",
         ],
     ),
-    ("milena-http-proxy", &["milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"]),
+    (
+        "milena-http-proxy",
+        &["milena-fields", "milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"],
+    ),
     ("milena-admin", &["milena-client", "milena-protocol"]),
     (
         "milena-tools",
@@ -88,6 +91,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "milena-console",
         &[
+            "milena-gateway",
             "milena-fields",
             "milena-schema",
             "milena-admin",
@@ -122,6 +126,7 @@ const EVERYTHING: &[&str] = &[
     "milena-console",
     "milena-registry",
     "milena-http-proxy",
+    "milena-gateway",
     "milena-testkit",
 ];
 

@@ -1,22 +1,20 @@
 //! Starts the console, alone or inside a broker's process.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
 use milena_config::properties::Properties;
 use milena_config::providers::Secrets;
 use milena_config::{Loaded, Warning};
-use milena_console::{Console, StartError};
-use milena_os::process::TerminationSignals;
-use milena_os::thread::spawn_named;
-use tokio::runtime::Runtime;
+use milena_console::Console;
+use tokio::runtime::Builder;
 
 use super::{Arguments, DEFAULT_LISTEN, Embedded};
 use crate::configuration::{read_client_file, redacted};
-use crate::embedded::{bind_patiently, with_host};
+use crate::embedded::with_host;
+use crate::service::{DEFAULT_BOOTSTRAP, Ended, Service};
 
-const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
+const SERVICE: Service = Service { title: "the console", thread: "console", invalid: "invalid console configuration" };
 
 /// An embedded console that has its port and waits for its cluster.
 pub(crate) struct Pending {
@@ -56,20 +54,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let console = bind(&arguments.listen, "--listen", &properties).map_err(|error| redacted(&error, &secrets))?;
     drop(arguments.log.start()?);
     console.warnings().iter().for_each(|warning| tracing::warn!(target: "milena::console", warning, "console_warning"));
-    let runtime = runtime()?;
-    let result = runtime.block_on(async {
-        let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
-        let (url, serving) = (console.url(), console.serve(bootstrap)?);
-        println!("{url}");
-        tokio::select! {
-            biased;
-            _ = signals.next() => Ok(()),
-            () = serving => Ok(()),
-        }
-    });
-    // A DNS lookup cannot be cancelled, and must not delay the exit.
-    runtime.shutdown_background();
-    result
+    SERVICE.run_alone(&console.url(), || spawn(console, bootstrap)).map(drop)
 }
 
 impl Embedded {
@@ -115,44 +100,30 @@ impl Embedded {
         let mut properties = defaults()?;
         let secrets = read_into(&mut properties, self.console_config.as_deref())?;
         let checked = Console::check(&with_host(self.console_listen.as_deref().unwrap_or(DEFAULT_LISTEN)), &properties);
-        checked.context("invalid console configuration").map_err(|error| redacted(&error, &secrets))
+        checked.context(SERVICE.invalid).map_err(|error| redacted(&error, &secrets))
     }
 }
 
 impl Pending {
     /// Serves on a thread of its own until the process ends, so that a search cannot delay a broker. Returns the URL and the warnings.
     pub(crate) fn start(self, bootstrap_servers: &str) -> anyhow::Result<(String, Vec<String>)> {
-        let (url, warnings, runtime) = (self.console.url(), self.console.warnings(), runtime()?);
-        let serving = {
-            let _context = runtime.enter();
-            self.console.serve(self.bootstrap_servers.as_deref().unwrap_or(bootstrap_servers))
-        };
-        match serving {
-            Ok(serving) => drop(spawn_named("console", move || runtime.block_on(serving)).context("cannot start a thread")?),
-            Err(error) => {
-                // Dropping a runtime inside the caller's would panic.
-                runtime.shutdown_background();
-                return Err(error).context("cannot start the console");
-            }
-        }
+        let url = self.console.url();
+        let warnings = self.console.warnings();
+        spawn(self.console, self.bootstrap_servers.as_deref().unwrap_or(bootstrap_servers))?;
         Ok((url, warnings))
     }
 }
 
 fn bind(listen: &str, flag: &str, properties: &Properties) -> anyhow::Result<Console> {
-    let is_in_use = |error: &StartError| matches!(error, StartError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
-    bind_patiently(|| Console::bind(&with_host(listen), properties), is_in_use).map_err(|error| match error {
-        StartError::Listen { .. } => anyhow::anyhow!("the console {error}; choose another HOST:PORT with {flag}"),
-        error => anyhow::Error::new(error).context("invalid console configuration"),
-    })
+    SERVICE.bind(listen, flag, |address| Console::bind(address, properties))
+}
+
+fn spawn(console: Console, bootstrap_servers: &str) -> anyhow::Result<Ended> {
+    SERVICE.spawn(Builder::new_current_thread(), || Ok(Box::pin(console.serve(bootstrap_servers)?)))
 }
 
 fn read_into(properties: &mut Properties, file: Option<&Path>) -> anyhow::Result<Secrets> {
     let (read, secrets) = read_client_file(file)?;
     read.into_iter().for_each(|(name, value)| properties.set(name, value));
     Ok(secrets)
-}
-
-fn runtime() -> anyhow::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")
 }

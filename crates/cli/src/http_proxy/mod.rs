@@ -10,6 +10,8 @@ use crate::logging::Log;
 use crate::service_options::ServiceOptions;
 
 pub(crate) const DEFAULT_PORT: u16 = 8082;
+/// The longest time that a stopping proxy waits for its requests and its consumer instances.
+pub(crate) const STOP_TIME: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Produce and consume over HTTP, in front of a Milena or Kafka cluster.
 ///

@@ -1,33 +1,29 @@
 //! Starts the HTTP proxy, alone or inside the process of another command.
 
-use std::io::ErrorKind;
 use std::thread::available_parallelism;
 
 use anyhow::{Context, bail};
 use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
-use milena_http_proxy::{HttpProxy, StartError};
-use milena_os::process::{TerminationSignals, raise_open_files_limit};
-use milena_os::thread::spawn_named;
-use tokio::runtime::Runtime;
+use milena_http_proxy::HttpProxy;
+use milena_os::process::raise_open_files_limit;
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use super::{Arguments, DEFAULT_PORT};
 use crate::configuration::{read_client_file, redacted};
-use crate::embedded::{bind_patiently, check_listener, is_broker, service_properties_for, with_host};
+use crate::embedded::{check_listener, is_broker, service_properties_for};
+use crate::service::{DEFAULT_BOOTSTRAP, Ended, Service};
 
 const LISTENER: &str = "http.proxy.listener";
 const REGISTRY_URL: &str = "schema.registry.url";
-const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
-const INVALID: &str = "invalid configuration of the HTTP proxy";
+const SERVICE: Service = Service { title: "the HTTP proxy", thread: "http-proxy", invalid: "invalid configuration of the HTTP proxy" };
 /// The starts of the options in a file for Confluent's proxy that a client would ignore.
 const CONFLUENT_OPTIONS: [&str; 7] =
     ["listeners", "advertised.listeners", "host.name", "consumer.", "producer.", "client.s", "kafka.rest."];
 const MAX_WORKERS: usize = 4;
 /// The threads that wait for the schema registry, and encode and decode with schemas.
 const MAX_BLOCKING_THREADS: usize = 32;
-/// For nested schemas and values.
-const STACK_BYTES: usize = 8 << 20;
 
 /// A proxy that has its port and waits for the cluster.
 pub(crate) struct Pending {
@@ -39,7 +35,7 @@ pub(crate) struct Pending {
 pub(crate) struct Running {
     url: String,
     stop: oneshot::Sender<()>,
-    stopped: oneshot::Receiver<()>,
+    stopped: Ended,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
@@ -66,15 +62,10 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Err(error) = raise_open_files_limit() {
         tracing::warn!(%error, hint = "raise `ulimit -n`", "open_files_limit_not_raised");
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the runtime")?;
-    runtime.block_on(async {
-        let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
-        let running = pending.start(DEFAULT_BOOTSTRAP)?;
-        println!("{}", running.url());
-        signals.next().await;
-        running.stop().await;
-        Ok(())
-    })
+    let (stop, stop_requested) = oneshot::channel();
+    let stopped = SERVICE.run_alone(&pending.proxy.url(), || pending.spawn(DEFAULT_BOOTSTRAP, stop_requested))?;
+    drop(stop);
+    stopped.blocking_recv().context("the HTTP proxy did not stop in order")
 }
 
 /// The properties of a broker's proxy; `None` if it has none. A node that is only a controller accepts the option and serves nothing.
@@ -91,7 +82,7 @@ fn properties(config: &BrokerConfig) -> anyhow::Result<Option<Properties>> {
 pub(crate) fn check(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some(properties) = properties(config)? else { return Ok(()) };
     check_listener(LISTENER, &properties)?;
-    HttpProxy::check(&properties).context(INVALID).map_err(|error| redacted(&error, config.settings.secrets()))
+    HttpProxy::check(&properties).context(SERVICE.invalid).map_err(|error| redacted(&error, config.settings.secrets()))
 }
 
 /// Binds the port of a broker's proxy, if it has one. The proxy uses the broker's own registry unless its options name another.
@@ -115,31 +106,21 @@ impl Pending {
     /// Connects to `bootstrap_servers` unless the proxy's options name other brokers.
     pub(crate) fn start(self, bootstrap_servers: &str) -> anyhow::Result<Running> {
         let url = self.proxy.url();
-        self.proxy.warnings().iter().for_each(|warning| tracing::warn!(warning, "http_proxy_warning"));
         let (stop, stop_requested) = oneshot::channel();
-        let (has_stopped, stopped) = oneshot::channel();
-        let runtime = runtime()?;
-        let served = {
-            let _context = runtime.enter();
-            let stop_requested = async { stop_requested.await.unwrap_or_default() };
-            self.proxy.serve(self.bootstrap_servers.as_deref().unwrap_or(bootstrap_servers), stop_requested)
-        };
-        let serving = match served {
-            Ok(serving) => Box::pin(serving),
-            Err(error) => {
-                // Dropping a runtime inside the caller's would panic.
-                runtime.shutdown_background();
-                return Err(error.into());
-            }
-        };
-        let serve = move || {
-            runtime.block_on(serving);
-            runtime.shutdown_background();
-            let _ = has_stopped.send(());
-        };
-        spawn_named("http-proxy", serve).context("cannot start a thread")?;
-        tracing::info!(%url, "http_proxy_started");
+        let stopped = self.spawn(bootstrap_servers, stop_requested)?;
         Ok(Running { url, stop, stopped })
+    }
+
+    fn spawn(self, bootstrap_servers: &str, stop_requested: oneshot::Receiver<()>) -> anyhow::Result<Ended> {
+        let url = self.proxy.url();
+        self.proxy.warnings().iter().for_each(|warning| tracing::warn!(warning, "http_proxy_warning"));
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(available_parallelism().map_or(1, usize::from).min(MAX_WORKERS)).max_blocking_threads(MAX_BLOCKING_THREADS);
+        let bootstrap_servers = self.bootstrap_servers.as_deref().unwrap_or(bootstrap_servers);
+        let stop_requested = async { stop_requested.await.unwrap_or_default() };
+        let stopped = SERVICE.spawn(builder, || Ok(Box::pin(self.proxy.serve(bootstrap_servers, stop_requested)?)))?;
+        tracing::info!(%url, "http_proxy_started");
+        Ok(stopped)
     }
 }
 
@@ -148,7 +129,7 @@ impl Running {
         &self.url
     }
 
-    /// Returns when the consumer instances have left their groups, or after five seconds.
+    /// Returns when the requests in progress are answered and the consumer instances have left their groups, or after 15 seconds.
     pub(crate) async fn stop(self) {
         drop(self.stop);
         let _ = self.stopped.await;
@@ -156,18 +137,7 @@ impl Running {
 }
 
 fn bind_to(listen: &str, source: &str, properties: &Properties) -> anyhow::Result<Pending> {
-    let is_in_use = |error: &StartError| matches!(error, StartError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
-    let proxy = bind_patiently(|| HttpProxy::bind(&with_host(listen), properties), is_in_use).map_err(|error| match error {
-        StartError::Listen { .. } => anyhow::anyhow!("the HTTP proxy {error}; choose another address with {source}"),
-        error => anyhow::Error::new(error).context(INVALID),
-    })?;
+    let proxy = SERVICE.bind(listen, source, |address| HttpProxy::bind(address, properties))?;
     let bootstrap_servers = properties.get("http.proxy.client.bootstrap.servers").or(properties.get("bootstrap.servers"));
     Ok(Pending { proxy, bootstrap_servers: bootstrap_servers.map(str::to_owned) })
-}
-
-fn runtime() -> anyhow::Result<Runtime> {
-    let workers = available_parallelism().map_or(1, usize::from).min(MAX_WORKERS);
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(workers).max_blocking_threads(MAX_BLOCKING_THREADS).thread_name("http-proxy").thread_stack_size(STACK_BYTES);
-    builder.enable_all().build().context("cannot start the runtime")
 }

@@ -1,28 +1,23 @@
 //! Starts the schema registry, alone or inside a broker's process.
 
-use std::io::ErrorKind;
-
 use anyhow::{Context, bail};
 use milena_broker::api::produce::{SchemaRefusal, SchemaValidator};
 use milena_broker::server::Server;
 use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
 use milena_config::registry::SchemaValidation;
-use milena_os::process::TerminationSignals;
-use milena_os::thread::spawn_named;
 use milena_protocol::batch::RecordIter;
-use milena_registry::{Refusal, Registry, StartError, Validator};
-use tokio::runtime::Runtime;
+use milena_registry::{Refusal, Registry, Validator};
+use tokio::runtime::Builder;
 
 use super::Arguments;
 use crate::configuration::{read_client_file, redacted};
-use crate::embedded::{bind_patiently, bootstrap_for, check_listener, is_broker, service_properties_for, with_host};
+use crate::embedded::{bootstrap_for, check_listener, is_broker, service_properties_for};
+use crate::service::{DEFAULT_BOOTSTRAP, Ended, Service};
 
 const LISTENER: &str = "registry.listener";
 const DEFAULT_LISTEN: &str = "127.0.0.1:8081";
-const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
-/// For the threads that parse and compare nested schemas.
-const STACK_BYTES: usize = 8 << 20;
+const SERVICE: Service = Service { title: "the schema registry", thread: "registry", invalid: "invalid registry configuration" };
 
 /// A broker's registry that has its port and waits for the broker.
 pub(crate) struct Pending {
@@ -45,20 +40,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let registry = bind_to(listen, "--listen", &properties).map_err(|error| redacted(&error, &secrets))?;
     let bootstrap = arguments.bootstrap_server.as_deref().or(given_bootstrap(&properties)).unwrap_or(DEFAULT_BOOTSTRAP);
     drop(arguments.log.start()?);
-    registry.warnings().iter().for_each(|warning| tracing::warn!(warning, "registry_warning"));
-    let runtime = runtime()?;
-    let result = runtime.block_on(async {
-        let mut signals = TerminationSignals::listen().context("cannot listen for signals")?;
-        let (url, (_, serving)) = (registry.url(), registry.serve(bootstrap)?);
-        println!("{url}");
-        tokio::select! {
-            biased;
-            _ = signals.next() => Ok(()),
-            () = Box::pin(serving) => Ok(()),
-        }
-    });
-    runtime.shutdown_background();
-    result
+    SERVICE.run_alone(&registry.url(), || spawn(registry, bootstrap, None)).map(drop)
 }
 
 /// The properties of a broker's registry; `None` if it has none. A node that is only a controller accepts the option and serves nothing.
@@ -75,7 +57,7 @@ fn properties(config: &BrokerConfig) -> anyhow::Result<Option<Properties>> {
 pub(crate) fn check(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some(properties) = properties(config)? else { return Ok(()) };
     check_listener(LISTENER, &properties)?;
-    Registry::check(&properties).context("invalid registry configuration").map_err(|error| redacted(&error, config.settings.secrets()))
+    Registry::check(&properties).context(SERVICE.invalid).map_err(|error| redacted(&error, config.settings.secrets()))
 }
 
 /// Binds the port of a broker's registry, if it has one.
@@ -94,25 +76,8 @@ impl Pending {
     /// Serves on a thread of its own until the process ends, so that a slow request cannot delay the broker.
     pub(crate) fn start(self, config: &BrokerConfig, server: &Server) -> anyhow::Result<()> {
         let bootstrap = self.bootstrap_servers.or_else(|| bootstrap_for(config, server.addresses())).unwrap_or_default();
-        let (url, runtime) = (self.registry.url(), runtime()?);
-        self.registry.warnings().iter().for_each(|warning| tracing::warn!(warning, "registry_warning"));
-        let served = {
-            let _context = runtime.enter();
-            self.registry.serve(&bootstrap)
-        };
-        let (validator, serving) = match served {
-            Ok(served) => served,
-            Err(error) => {
-                // Dropping a runtime inside the caller's would panic.
-                runtime.shutdown_background();
-                return Err(error.into());
-            }
-        };
-        spawn_named("registry", move || runtime.block_on(Box::pin(serving))).context("cannot start a thread")?;
-        anyhow::ensure!(
-            server.broker().install_schema_validator(Box::new(BrokerValidator(validator))),
-            "the broker has a validator already"
-        );
+        let url = self.registry.url();
+        spawn(self.registry, &bootstrap, Some(server))?;
         tracing::info!(%url, "registry_started");
         Ok(())
     }
@@ -132,14 +97,18 @@ fn given_bootstrap(properties: &Properties) -> Option<&str> {
 }
 
 fn bind_to(listen: &str, source: &str, properties: &Properties) -> anyhow::Result<Registry> {
-    let is_in_use = |error: &StartError| matches!(error, StartError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
-    bind_patiently(|| Registry::bind(&with_host(listen), properties), is_in_use).map_err(|error| match error {
-        StartError::Listen { .. } => anyhow::anyhow!("the schema registry {error}; choose another HOST:PORT with {source}"),
-        error => anyhow::Error::new(error).context("invalid registry configuration"),
-    })
+    SERVICE.bind(listen, source, |address| Registry::bind(address, properties))
 }
 
-fn runtime() -> anyhow::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.thread_name("registry-worker").thread_stack_size(STACK_BYTES).enable_all().build().context("cannot start the runtime")
+/// Also installs the registry's validator in `server`.
+fn spawn(registry: Registry, bootstrap_servers: &str, server: Option<&Server>) -> anyhow::Result<Ended> {
+    registry.warnings().iter().for_each(|warning| tracing::warn!(warning, "registry_warning"));
+    SERVICE.spawn(Builder::new_current_thread(), || {
+        let (validator, serving) = registry.serve(bootstrap_servers)?;
+        if let Some(server) = server {
+            let is_installed = server.broker().install_schema_validator(Box::new(BrokerValidator(validator)));
+            anyhow::ensure!(is_installed, "the broker has a validator already");
+        }
+        Ok(Box::pin(serving))
+    })
 }

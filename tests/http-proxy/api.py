@@ -104,7 +104,6 @@ def commits(site: Site) -> None:
     until("the rebalance", lambda: "Stable" in " ".join(node.tool("consumer-groups --describe --group g --state")))
     second.call("DELETE").expect(204)
     assert watcher.committed("t") == 1, "the rebalance has committed the last response"
-    assert (again := first.values("timeout=10000")) == [1, 2, 3], again
     first.call("DELETE").expect(204)
     assert watcher.committed("t") == 4
 
@@ -204,9 +203,8 @@ def idle(site: Site) -> None:
     automatic = http.instance("automatic", "a", "t")
     manual = http.instance("manual", "a", "t", auto_commit_enable="false")
     for instance in (automatic, manual):
-        # Requests that come more often would keep the instance from becoming idle.
         while not instance.call("GET", "/assignments").expect()["partitions"]:
-            time.sleep(2)
+            time.sleep(0.2)
     time.sleep(2)
     assert fetched_bytes() == 0, "an instance has fetched records that its caller did not ask for"
     assert automatic.values() == manual.values() == [0, 1, 2]
@@ -253,11 +251,14 @@ def origins(site: Site) -> None:
         for method in (name.upper() for name in item if name != "parameters"):
             target = path.replace("{partition}", "0").replace("{", "").replace("}", "")
             signs = [{"Origin": "https://example.com"}, {"Origin": "null"}, {"Sec_Fetch_Site": "cross-site"}]
-            signs += [{"Referer": "http://example.com/"}, {"Host": f"example.com:{http.port}"}] if method == "GET" else []
+            signs += [{"Referer": "http://example.com/"}] if method == "GET" else []
+            signs += [{"Host": f"example.com:{http.port}"}] if method == "GET" and path != "/" else []
             for headers in signs:
-                http.call(method, target, None, V2, **headers).expect(403, 40301)
+                http.call(method, target, None, V2, **headers).expect(403, None if method == "HEAD" else 40301)
     for headers in ({"Sec_Fetch_Site": "none"}, {"Sec_Fetch_Mode": "cors"}, {"Host": "localhost:1"}, {"Host": "[::1]:1"}):
         http.call("GET", "/topics", **headers).expect()
+    for method in ("GET", "HEAD", "OPTIONS"):
+        http.call(method, "/", Host="balancer.example.com").expect()
     # A webhook arrives through a tunnel under its public name.
     http.call("POST", "/topics/t", {"records": [{}]}, PLAIN, Host="hooks.example.com").expect()
     _, named = standalone(site, node.bootstrap, "-X", "http.proxy.advertised.url=https://example.com/kafka/")

@@ -110,7 +110,11 @@ class Node:
         options: dict[str, object] = {"listeners": f"PLAINTEXT://{self.bootstrap}", "log.dirs": f"data-{self.http.port}"}
         options |= {"registry.listener": self.registry, "http.proxy.listener": f"127.0.0.1:{self.http.port}"}
         options |= {"group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 2, **(more or {})}
-        self.process = site.start([str(site.milena), "server", str(site.properties(str(self.http.port), options))])
+        self.command = [str(site.milena), "server", str(site.properties(str(self.http.port), options))]
+        self.start()
+
+    def start(self) -> None:
+        self.process = self.site.start(self.command)
         self.http.wait_until_ready()
 
     def tool(self, line: str, text: str = "") -> list[str]:

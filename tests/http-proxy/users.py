@@ -23,10 +23,12 @@ def users(site: Site) -> None:
     writer, reader = Http(port, basic("a:a")), Http(port, basic("b:b"))
     for caller in (Http(port), Http(port, basic("a:wrong")), Http(port, "Bearer "), Http(port, node.bearer("a", -600))):
         caller.produce("orders", 1).expect(401, 40101)
+        caller.call("POST", "/webhooks/orders", b"event").expect(401, 40101)
         caller.call("GET", "/topics").expect(401, 40101)
     writer.produce("orders", 1).expect()
     writer.produce("other", 1).expect(403, 40301)
     reader.produce("orders", 2).expect(403, 40301)
+    reader.call("POST", "/webhooks/orders", b"event").expect(403, 40301)
     reader.call("POST", "/topics/orders", {"records": [{}]}, media("json")).expect(403, 40301)
     assert writer.call("GET", "/topics").expect() == ["orders"] and Http(port, basic("c:c")).call("GET", "/topics").expect() == []
 

@@ -72,6 +72,10 @@ impl Bodies {
 }
 
 impl Received {
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Without a byte order mark and surrounding white space, as an editor may save them.
     pub(crate) fn text(&self) -> &[u8] {
         self.bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&self.bytes).trim_ascii()

@@ -2,9 +2,9 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use milena_http::prometheus;
@@ -21,6 +21,8 @@ use crate::{App, consume, metadata, metrics, origin, produce};
 
 /// Each waiting fetch holds a connection. Further connections wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 4096;
+/// A load balancer must be the one that closes an idle connection, or its next request can fail. Most of them do so after 60 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request with its body, from a caller who is logged in.
 pub(crate) struct Call {
@@ -39,31 +41,32 @@ pub(crate) struct Reply {
     pub(crate) status: u16,
     /// `None` for the general type of the request's API.
     pub(crate) content_type: Option<&'static str>,
-    pub(crate) text: String,
+    pub(crate) text: Bytes,
 }
 
 impl Reply {
-    pub(crate) const EMPTY: Self = Self { status: 204, content_type: None, text: String::new() };
+    pub(crate) const EMPTY: Self = Self { status: 204, content_type: None, text: Bytes::new() };
 
-    pub(crate) fn of_text(content_type: &'static str, text: String) -> Self {
-        Self { status: 200, content_type: Some(content_type), text }
+    pub(crate) fn of_text(content_type: &'static str, text: impl Into<Bytes>) -> Self {
+        Self { status: 200, content_type: Some(content_type), text: text.into() }
     }
 }
 
 impl From<Value> for Reply {
     fn from(value: Value) -> Self {
-        Self { status: 200, content_type: None, text: value.to_string() }
+        Self { status: 200, content_type: None, text: value.to_string().into() }
     }
 }
 
 impl From<Failure> for Reply {
     fn from(failure: Failure) -> Self {
-        Self { status: failure.code.status(), content_type: None, text: failure.to_json().to_string() }
+        Self { status: failure.code.status(), content_type: None, text: failure.to_json().to_string().into() }
     }
 }
 
-pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
-    let mut server = Server::new(Mode::Persistent, log).max_connections(MAX_CONNECTIONS);
+/// Returns when `stop` has completed and the requests in progress are answered.
+pub(crate) async fn serve(socket: TcpListener, app: Arc<App>, stop: impl Future<Output = ()>) {
+    let mut server = Server::new(Mode::Persistent, log).max_connections(MAX_CONNECTIONS).idle_timeout(IDLE_TIMEOUT);
     if let Some(certificate) = app.settings.certificate.clone() {
         server = server.reloading_tls(move || certificate.config());
     }
@@ -71,7 +74,7 @@ pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
         let app = Arc::clone(&app);
         async move { Ok::<_, Infallible>(Box::pin(exchange(&app, request)).await) }
     });
-    server.serve(socket, service).await;
+    server.serve_until(socket, service, stop).await;
 }
 
 fn log(event: Event) {
@@ -94,30 +97,45 @@ async fn exchange(app: &Arc<App>, request: IncomingRequest) -> Response<Body> {
 }
 
 async fn handle(app: &Arc<App>, request: &Parts, body: &mut Body) -> Result<Reply> {
-    let arrived = Instant::now();
     origin::check(app, request)?;
     let (operation, names) = route::find(request.method.as_str(), request.uri.path())?;
+    let result = perform(app, operation, names, request, body).await;
+    if operation.produces() && result.is_err() {
+        metrics::add(&app.metrics.failed, 1);
+    }
+    match result {
+        // The senders of webhooks repeat a request only after a status of 5xx or 429.
+        Err(failure) if operation == Operation::Webhook && failure.code == Code::RequestTimeout => {
+            Err(Code::Unavailable.because(failure.message))
+        }
+        result => result,
+    }
+}
+
+async fn perform(app: &Arc<App>, operation: Operation, names: Names, request: &Parts, body: &mut Body) -> Result<Reply> {
+    let arrived = Instant::now();
     let call = async {
         let clients = app.callers.authenticate(text(request, header::AUTHORIZATION)).await?;
-        if text(request, header::CONTENT_ENCODING).is_some_and(|name| !name.eq_ignore_ascii_case("identity")) {
+        let is_compressed = text(request, header::CONTENT_ENCODING).is_some_and(|name| !name.eq_ignore_ascii_case("identity"));
+        if is_compressed && operation != Operation::Webhook {
             return Err(
                 Code::UnsupportedMediaType.because("The proxy does not decompress requests; send the body without Content-Encoding")
             );
         }
-        let has_records = matches!(operation, Operation::Produce | Operation::ProduceV3);
-        let body = app.bodies.read(body, if has_records { body::MAX_RECORDS_BYTES } else { body::MAX_COMMAND_BYTES }).await?;
+        let body = app.bodies.read(body, if operation.produces() { body::MAX_RECORDS_BYTES } else { body::MAX_COMMAND_BYTES }).await?;
         let query = request.uri.query().unwrap_or_default().to_owned();
         Ok(Call { names, query, content_type: content_type(request), accepted: accepted(request), body, clients, arrived })
     };
     match operation {
         Operation::Root => Ok(serde_json::json!({}).into()),
         Operation::Metrics => Ok(Reply::of_text(prometheus::CONTENT_TYPE, metrics::render(app))),
-        Operation::OpenApi => Ok(Reply::of_text(PLAIN_JSON, route::OPENAPI.to_owned())),
+        Operation::OpenApi => Ok(Reply::of_text(PLAIN_JSON, route::OPENAPI)),
         Operation::Clusters => metadata::clusters(&call.await?.clients.admin, &base_url(app, request)).await,
         Operation::Describe(description) => metadata::describe(description, &call.await?).await,
         // In a task, so that a caller who disconnects does not leave half of a request sent, and its memory uncharged.
-        Operation::Produce => tokio::spawn(produce::v2::handle(call.await?, Arc::clone(&app.metrics))).await?,
-        Operation::ProduceV3 => tokio::spawn(produce::v3::handle(call.await?, Arc::clone(&app.metrics))).await?,
+        Operation::Produce => tokio::spawn(produce::v2::handle(call.await?, Arc::clone(app))).await?,
+        Operation::ProduceV3 => tokio::spawn(produce::v3::handle(call.await?, Arc::clone(app))).await?,
+        Operation::Webhook => tokio::spawn(produce::webhook::handle(call.await?, request.headers.clone(), Arc::clone(app))).await?,
         Operation::CreateInstance => consume::create(&app.instances, &call.await?, &base_url(app, request)),
         Operation::Instance(operation) => consume::call(&app.instances, operation, call.await?).await,
     }
@@ -144,11 +162,12 @@ fn base_url(app: &App, request: &Parts) -> String {
     }
 }
 
-/// Plain JSON for API v3 and for callers who use that type.
+/// Plain JSON for API v3, for webhooks and for callers who use that type.
 fn general_type(request: &Parts) -> &'static str {
     let accepted = accepted(request);
     let is_plain = accepted.contains(&Media::PlainJson) || content_type(request) == Some(Media::PlainJson);
-    if request.uri.path().starts_with("/v3") || (is_plain && !accepted.contains(&Media::V2)) { PLAIN_JSON } else { V2 }
+    let has_plain_route = ["/v3", "/webhooks"].iter().any(|start| request.uri.path().starts_with(start));
+    if has_plain_route || (is_plain && !accepted.contains(&Media::V2)) { PLAIN_JSON } else { V2 }
 }
 
 /// The type of a response with records in `format`. Fails if the caller accepts only another format.

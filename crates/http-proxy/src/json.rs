@@ -5,8 +5,16 @@ use serde_json::value::RawValue;
 
 use crate::failure::{Code, Result};
 
+/// `http.proxy.json.keys`: how the strings in a JSON key are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Strings {
+    Verbatim,
+    /// With only the escapes that JSON requires, spelled as Jackson spells them.
+    Canonical,
+}
+
 /// The text of `value` without the white space between its tokens. Fails beyond the limit on nesting.
-pub(crate) fn compact(value: &RawValue) -> Result<String> {
+pub(crate) fn compact(value: &RawValue, strings: Strings) -> Result<String> {
     let text = value.get();
     let bytes = text.as_bytes();
     let mut out = String::with_capacity(text.len());
@@ -15,7 +23,15 @@ pub(crate) fn compact(value: &RawValue) -> Result<String> {
     let mut at = 0;
     while let Some(byte) = bytes.get(at) {
         match byte {
-            b'"' => at = closing_quote(text, at + 1),
+            b'"' => {
+                let end = closing_quote(text, at + 1);
+                if strings == Strings::Canonical {
+                    out.push_str(&text[copied..at]);
+                    write_canonical(&text[at..=end], &mut out)?;
+                    copied = end + 1;
+                }
+                at = end;
+            }
             b'[' | b'{' if depth == MAX_DEPTH => {
                 return Err(Code::Invalid.because(format_args!("is nested more than {MAX_DEPTH} levels deep")));
             }
@@ -33,6 +49,25 @@ pub(crate) fn compact(value: &RawValue) -> Result<String> {
     Ok(out)
 }
 
+fn write_canonical(literal: &str, out: &mut String) -> Result<()> {
+    let content: String = serde_json::from_str(literal).map_err(|_| Code::Invalid.because("has a string with an unpaired surrogate"))?;
+    out.push('"');
+    for character in content.chars() {
+        match character {
+            '"' | '\\' => out.extend(['\\', character]),
+            '\u{8}' => out.push_str("\\b"),
+            '\t' => out.push_str("\\t"),
+            '\n' => out.push_str("\\n"),
+            '\u{c}' => out.push_str("\\f"),
+            '\r' => out.push_str("\\r"),
+            ..' ' => out.push_str(&format!("\\u{:04X}", u32::from(character))),
+            _ => out.push(character),
+        }
+    }
+    out.push('"');
+    Ok(())
+}
+
 /// The index of the quote that ends the string whose contents begin at `start`.
 fn closing_quote(text: &str, start: usize) -> usize {
     let is_escaped = |at: usize| text.as_bytes()[start..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
@@ -46,7 +81,7 @@ mod tests {
     use super::*;
 
     fn compacted(text: &str) -> Result<String> {
-        compact(serde_json::from_str(text).unwrap())
+        compact(serde_json::from_str(text).unwrap(), Strings::Verbatim)
     }
 
     fn random_value(random: &mut fastrand::Rng, depth: u8) -> Value {
@@ -74,6 +109,16 @@ mod tests {
     fn numbers_and_the_order_of_fields_stay() {
         let text = r#"{"z":1.10,"a":123456789012345678901234567890,"m":1E400,"z":-0}"#;
         assert_eq!(compacted(&text.replace(',', " ,\r\n\t")).unwrap(), text);
+    }
+
+    #[test]
+    fn canonical_strings_have_one_spelling() {
+        let canonical = |text| compact(serde_json::from_str(text).unwrap(), Strings::Canonical);
+        let spelled = r#"{"Z\u00fc": ["\/\u0026 \ud83d\ude00", 1.10, "\u0022\u005c\u000a\u001f"], "a": ""}"#;
+        let expected = r#"{"Zü":["/& 😀",1.10,"\"\\\n\u001F"],"a":""}"#;
+        assert_eq!(canonical(spelled).unwrap(), expected);
+        assert_eq!(canonical(expected).unwrap(), expected);
+        assert_eq!(canonical(r#""\ud83d""#).unwrap_err().code, Code::Invalid);
     }
 
     #[test]

@@ -16,16 +16,20 @@ mod http;
 mod json;
 mod metadata;
 mod metrics;
+mod number;
 mod origin;
 mod produce;
 mod route;
 mod schemas;
 mod settings;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use milena_config::properties::Properties;
+use milena_gateway::Port;
+pub use milena_gateway::StartError;
 use milena_security::ConfigError;
 
 use self::body::Bodies;
@@ -34,22 +38,12 @@ use self::consume::Instances;
 use self::metrics::Metrics;
 use self::settings::Settings;
 
-/// Why the proxy cannot start.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    #[error("{option}: {reason}")]
-    Option { option: String, reason: String },
-    #[error(transparent)]
-    Client(#[from] milena_client::Error),
-    #[error("cannot listen on {address}: {source}")]
-    Listen { address: String, source: std::io::Error },
-}
+/// How long a stopping proxy waits for the requests in progress.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A proxy that has bound its port, but does not serve yet.
 pub struct HttpProxy {
-    socket: TcpListener,
-    address: SocketAddr,
+    port: Port,
     settings: Settings,
 }
 
@@ -68,11 +62,7 @@ impl HttpProxy {
     /// that start with `http.proxy.client.`, and all others, configure its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(properties)?;
-        let failed = |source| StartError::Listen { address: listen.to_owned(), source };
-        let socket = TcpListener::bind(listen).map_err(failed)?;
-        socket.set_nonblocking(true).map_err(failed)?;
-        let address = socket.local_addr().map_err(failed)?;
-        Ok(Self { socket, address, settings })
+        Ok(Self { port: Port::bind(listen)?, settings })
     }
 
     /// Checks `properties` as [`HttpProxy::bind`] does, without binding a port.
@@ -82,18 +72,14 @@ impl HttpProxy {
 
     /// The URL for clients on this machine.
     pub fn url(&self) -> String {
-        let mut address = self.address;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        format!("{}://{address}", self.settings.scheme())
+        self.port.local_url(self.settings.scheme())
     }
 
     /// Properties that are ignored, and risks of this configuration.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.settings.client.warnings().to_vec();
-        let address = self.address;
-        let is_exposed = !address.ip().is_loopback();
+        let address = self.port.address();
+        let is_exposed = self.port.is_exposed();
         if is_exposed && self.settings.login.is_none() {
             warnings.push(format!("the HTTP proxy has no login: anyone who can reach {address} can read and write topics"));
         } else if is_exposed && self.settings.certificate.is_none() {
@@ -102,15 +88,15 @@ impl HttpProxy {
         warnings
     }
 
-    /// Returns the future that serves until `stop` completes, and then takes the consumer instances out of their groups. Call this
-    /// on the runtime that will poll the future.
+    /// Returns the future that serves until `stop` completes. The future then finishes the requests in progress, and takes the consumer
+    /// instances out of their groups. Call this on the runtime that will poll the future.
     pub fn serve<F>(self, bootstrap_servers: &str, stop: F) -> Result<impl Future<Output = ()> + Send + use<F>, StartError>
     where
         F: Future<Output = ()> + Send,
     {
-        let Self { socket, address, settings } = self;
-        let socket =
-            tokio::net::TcpListener::from_std(socket).map_err(|source| StartError::Listen { address: address.to_string(), source })?;
+        let Self { port, settings } = self;
+        let address = port.address();
+        let socket = port.into_listener()?;
         let metrics = Arc::<Metrics>::default();
         let callers = Callers::new(&settings, bootstrap_servers)?;
         let instances = Arc::new(Instances::new(settings.consumers, Arc::clone(&metrics)));
@@ -121,10 +107,19 @@ impl HttpProxy {
                     certificate.watch(log_reload).await;
                 }
             };
-            let serving = async { tokio::join!(http::serve(socket, Arc::clone(&app)), app.callers.close_unused(), watching) };
+            let upkeep = async {
+                tokio::join!(app.callers.close_unused(), watching);
+                std::future::pending().await
+            };
+            let overdue = async {
+                stop.await;
+                app.instances.stop();
+                tokio::time::sleep(DRAIN_TIMEOUT).await;
+            };
             tokio::select! {
-                () = stop => {}
-                _ = Box::pin(serving) => {}
+                () = Box::pin(http::serve(socket, Arc::clone(&app), app.instances.stopping())) => {}
+                () = overdue => tracing::warn!("http_proxy_requests_interrupted"),
+                () = upkeep => {}
             }
             app.instances.close_all().await;
         })

@@ -14,6 +14,7 @@ pub(crate) struct Metrics {
     responses: Mutex<BTreeMap<u16, u64>>,
     pub(crate) produced: AtomicU64,
     pub(crate) failed: AtomicU64,
+    pub(crate) keyless: AtomicU64,
     pub(crate) consumed: AtomicU64,
     pub(crate) expired: AtomicU64,
     pub(crate) commit_failures: AtomicU64,
@@ -39,7 +40,16 @@ pub(crate) fn render(app: &App) -> String {
     };
     for (name, help, counter) in [
         ("produced_records_total", "Records that the cluster has acknowledged.", &metrics.produced),
-        ("failed_records_total", "Records of valid requests that the cluster has not acknowledged.", &metrics.failed),
+        (
+            "failed_records_total",
+            "Records that were refused or not acknowledged. A request that is refused as a whole counts as one.",
+            &metrics.failed,
+        ),
+        (
+            "missing_keys_total",
+            "Webhook events that were stored without a key, because they lack the named header or field.",
+            &metrics.keyless,
+        ),
         ("consumed_records_total", "Records in the responses to fetches.", &metrics.consumed),
         ("expired_consumers_total", "Consumer instances that were removed for being idle.", &metrics.expired),
         ("commit_failures_total", "Automatic commits that have failed for another reason than a rebalance.", &metrics.commit_failures),

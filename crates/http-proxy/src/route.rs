@@ -15,6 +15,7 @@ pub(crate) enum Operation {
     Describe(Description),
     Produce,
     ProduceV3,
+    Webhook,
     CreateInstance,
     Instance(InstanceOperation),
 }
@@ -45,12 +46,19 @@ pub(crate) enum InstanceOperation {
     SeekToEnd,
 }
 
+impl Operation {
+    pub(crate) fn produces(self) -> bool {
+        matches!(self, Self::Produce | Self::ProduceV3 | Self::Webhook)
+    }
+}
+
 #[rustfmt::skip]
-const ROUTES: [(&str, &str, Operation); 26] = {
+const ROUTES: [(&str, &str, Operation); 29] = {
     use Description as D;
     use InstanceOperation as I;
     use Operation::*;
     [
+        ("POST", "/webhooks/{topic}", Webhook),
         ("POST", "/topics/{topic}", Produce),
         ("POST", "/topics/{topic}/partitions/{partition}", Produce),
         ("GET", "/consumers/{group}/instances/{instance}/records", Instance(I::Fetch)),
@@ -75,6 +83,8 @@ const ROUTES: [(&str, &str, Operation); 26] = {
         ("GET", "/v3/clusters", Clusters),
         ("POST", "/v3/clusters/{cluster}/topics/{topic}/records", ProduceV3),
         ("GET", "/", Root),
+        ("HEAD", "/", Root),
+        ("OPTIONS", "/", Root),
         ("GET", "/metrics", Metrics),
         ("GET", "/openapi.json", OpenApi),
     ]

@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use axum::http::Method;
 use milena_schema::client::RegistryClient;
 use milena_schema::wire::{Part, SchemaId};
-use milena_schema::{Definition, Format, Guid, Schema};
+use milena_schema::{Definition, ErrorKind, Format, Guid, Schema};
 
 use crate::failure::{Code, Result};
 use crate::lock;
@@ -15,6 +16,8 @@ use crate::lock;
 const LOOKUP_LIFETIME: Duration = Duration::from_secs(30);
 /// A full cache is emptied.
 const MAX_LOOKUPS: usize = 1000;
+const SUBJECT_NOT_FOUND: ErrorKind = ErrorKind::Registry(40401);
+const SCHEMA_NOT_FOUND: ErrorKind = ErrorKind::Registry(40403);
 
 pub(crate) struct Schemas {
     /// An error if a file of the client's options has become unreadable since the start.
@@ -24,22 +27,17 @@ pub(crate) struct Schemas {
 
 /// How a request names its schema.
 pub(crate) enum Choice<'a> {
-    Id(i32),
+    /// The ID is refused if the subject exists and lacks it.
+    Id { subject: String, id: i32 },
     /// The latest version for `None`.
-    Version {
-        subject: String,
-        version: Option<i32>,
-    },
+    Version { subject: String, version: Option<i32> },
     /// The schema is registered unless the subject has it.
-    Text {
-        subject: String,
-        language: Format,
-        text: &'a str,
-    },
+    Text { subject: String, language: Format, text: &'a str },
 }
 
 #[derive(PartialEq, Eq, Hash)]
 enum Lookup {
+    Id(String, i32),
     Version(String, Option<i32>),
     Text(String, Format, Guid),
 }
@@ -62,14 +60,14 @@ impl Schemas {
     pub(crate) fn writer(&self, topic: &str, part: Part, choice: Choice<'_>, expected: Option<Format>) -> Result<Writer> {
         let client = self.client()?;
         let id = match choice {
-            Choice::Id(id) => id,
+            Choice::Id { subject, id } => self.checked_id(&subject, id, part)?,
             Choice::Version { subject, version } => {
                 self.remembered(Lookup::Version(subject.clone(), version), || Ok(client.version(&subject, version)?.id))?
             }
             Choice::Text { subject, language, text } => {
                 let definition = Definition::new(language, text);
                 let lookup = Lookup::Text(subject.clone(), language, definition.guid());
-                self.remembered(lookup, || client.register(&subject, &definition, false))?
+                self.remembered(lookup, || Ok(client.register(&subject, &definition, false)?))?
             }
         };
         let schema = client.for_topic(topic, part).schema(SchemaId::Id(id))?;
@@ -88,7 +86,22 @@ impl Schemas {
         self.client.as_ref().map_err(|error| Code::Unavailable.because(error))
     }
 
-    fn remembered(&self, lookup: Lookup, ask: impl FnOnce() -> milena_schema::Result<i32>) -> Result<i32> {
+    /// An ID that was accepted before stays accepted while the registry is unavailable, because its schema is cached too.
+    fn checked_id(&self, subject: &str, id: i32, part: Part) -> Result<i32> {
+        let client = self.client()?;
+        let lookup = || Lookup::Id(subject.to_owned(), id);
+        self.remembered(lookup(), || match admits(client, subject, id) {
+            Ok(true) => Ok(id),
+            Ok(false) => Err(Code::InvalidSchema.because(format_args!(
+                "the subject {subject} has no schema with the ID {id}. If the topic uses another subject, name it in {}_subject (subject in API v3)",
+                part.name()
+            ))),
+            Err(error) if error.kind() == ErrorKind::Unavailable && lock(&self.ids).contains_key(&lookup()) => Ok(id),
+            Err(error) => Err(error.into()),
+        })
+    }
+
+    fn remembered(&self, lookup: Lookup, ask: impl FnOnce() -> Result<i32>) -> Result<i32> {
         if let Some((id, _)) = lock(&self.ids).get(&lookup).filter(|(_, at)| at.elapsed() < LOOKUP_LIFETIME) {
             return Ok(*id);
         }
@@ -113,6 +126,24 @@ impl Writer {
         SchemaId::Id(self.id).write(self.schema.format(), &[], &mut bytes);
         bytes.extend(self.schema.encode_standard_json(json, &[])?);
         Ok(bytes)
+    }
+}
+
+/// Whether `subject` does not exist or has a version with this ID. A soft-deleted version counts, because consumers can still read it.
+fn admits(client: &RegistryClient, subject: &str, id: i32) -> milena_schema::Result<bool> {
+    let latest = match client.request(Method::GET, &["subjects", subject, "versions", "latest"], &[], None) {
+        Err(error) if error.kind() == SUBJECT_NOT_FOUND => return Ok(true),
+        latest => latest?,
+    };
+    if latest["id"] == id {
+        return Ok(true);
+    }
+    // The registry has resolved an alias to the subject's real name.
+    let subject = latest["subject"].as_str().unwrap_or(subject);
+    let query = [("subject", subject), ("deleted", "true")];
+    match client.request(Method::GET, &["schemas", "ids", &id.to_string(), "versions"], &query, None) {
+        Err(error) if error.kind() == SCHEMA_NOT_FOUND => Ok(false),
+        versions => Ok(versions?.as_array().into_iter().flatten().any(|version| version["subject"] == subject)),
     }
 }
 

@@ -13,6 +13,8 @@ use milena_schema::client::RegistryClient;
 use milena_security::Options;
 
 use crate::StartError;
+use crate::json::Strings;
+use crate::produce::ExcludedHeaders;
 
 const PREFIX: &str = "http.proxy.";
 const ADVERTISED_URL: &str = "http.proxy.advertised.url";
@@ -20,7 +22,12 @@ const AUTHENTICATION: &str = "http.proxy.authentication";
 const COMMIT_OFFSET: &str = "http.proxy.commit.offset";
 const CONSUMER_TIMEOUT: &str = "http.proxy.consumer.timeout.ms";
 pub(crate) const MAX_CONSUMERS: &str = "http.proxy.max.consumers";
-const OPTIONS: [&str; 6] = ["http.proxy.listener", ADVERTISED_URL, AUTHENTICATION, COMMIT_OFFSET, CONSUMER_TIMEOUT, MAX_CONSUMERS];
+const JSON_KEYS: &str = "http.proxy.json.keys";
+const EXCLUDED_HEADERS: &str = "http.proxy.webhook.excluded.headers";
+/// This client property is the default for new instances. The consumers themselves never commit automatically.
+const AUTO_COMMIT: &str = "enable.auto.commit";
+const OPTIONS: [&str; 8] =
+    ["http.proxy.listener", ADVERTISED_URL, AUTHENTICATION, COMMIT_OFFSET, CONSUMER_TIMEOUT, MAX_CONSUMERS, JSON_KEYS, EXCLUDED_HEADERS];
 
 /// Where the proxy's clients differ from Kafka's defaults. A caller waits for each response, and one process has many consumers.
 const CLIENT_DEFAULTS: [(&str, &str); 9] = [
@@ -36,10 +43,9 @@ const CLIENT_DEFAULTS: [(&str, &str); 9] = [
 ];
 
 /// The client properties on which the proxy's guarantees rest, each with the values that keep them.
-const FIXED: [(&str, &[&str]); 7] = [
+const FIXED: [(&str, &[&str]); 6] = [
     ("acks", &["all", "-1"]),
     ("enable.idempotence", &["true"]),
-    ("enable.auto.commit", &[]),
     ("enable.auto.offset.store", &[]),
     ("group.id", &[]),
     ("group.instance.id", &[]),
@@ -55,11 +61,14 @@ pub(crate) struct Settings {
     pub(crate) registry: Vec<(String, String)>,
     pub(crate) advertised_url: Option<Uri>,
     pub(crate) consumers: ConsumerSettings,
+    pub(crate) json_keys: Strings,
+    pub(crate) excluded_headers: ExcludedHeaders,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConsumerSettings {
     pub(crate) commit_offset: CommitOffset,
+    pub(crate) commits_automatically: bool,
     pub(crate) idle_timeout: Duration,
     pub(crate) max_instances: u32,
 }
@@ -102,7 +111,10 @@ impl Settings {
             certificate: certificate.map_err(|error| invalid("http.proxy.ssl.*", error))?,
             registry,
             advertised_url: options.get(ADVERTISED_URL).map(url).transpose()?,
-            consumers: consumer_settings(&options)?,
+            consumers: consumer_settings(&options, &connection)?,
+            json_keys: json_keys(&options)?,
+            excluded_headers: ExcludedHeaders::parse(options.get(EXCLUDED_HEADERS).unwrap_or_default())
+                .map_err(|reason| invalid(EXCLUDED_HEADERS, reason))?,
         };
         settings.try_clients().map_err(|error| invalid("http.proxy.client.*", error))?;
         Ok(settings)
@@ -187,7 +199,15 @@ fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option
     }
 }
 
-fn consumer_settings(options: &Options) -> Result<ConsumerSettings, StartError> {
+fn json_keys(options: &Options) -> Result<Strings, StartError> {
+    match options.get(JSON_KEYS).map(str::to_ascii_lowercase).as_deref() {
+        Some("verbatim") | None => Ok(Strings::Verbatim),
+        Some("canonical") => Ok(Strings::Canonical),
+        Some(_) => Err(invalid(JSON_KEYS, "expected verbatim or canonical")),
+    }
+}
+
+fn consumer_settings(options: &Options, connection: &Properties) -> Result<ConsumerSettings, StartError> {
     let number = |name: &str, default: u32| match options.get(name) {
         Some(text) => text.parse().ok().filter(|number| *number > 0).ok_or_else(|| invalid(name, "expected a whole number of 1 or more")),
         None => Ok(default),
@@ -198,7 +218,11 @@ fn consumer_settings(options: &Options) -> Result<ConsumerSettings, StartError> 
         Some(_) => return Err(invalid(COMMIT_OFFSET, "expected last or next")),
     };
     let idle_timeout = Duration::from_millis(number(CONSUMER_TIMEOUT, 300_000)?.into());
-    Ok(ConsumerSettings { commit_offset, idle_timeout, max_instances: number(MAX_CONSUMERS, 1000)? })
+    let commits_automatically = match connection.iter().find(|(name, _)| ClientConfig::java_name(name) == AUTO_COMMIT) {
+        Some((name, value)) => value.trim().to_ascii_lowercase().parse().map_err(|_| invalid(name, "expected true or false"))?,
+        None => true,
+    };
+    Ok(ConsumerSettings { commit_offset, commits_automatically, idle_timeout, max_instances: number(MAX_CONSUMERS, 1000)? })
 }
 
 fn url(text: &str) -> Result<Uri, StartError> {
@@ -231,6 +255,9 @@ mod tests {
             ("retries=0", "http.proxy.client.*"),
             ("http.proxy.ssl.keystore.location=/nonexistent", "http.proxy.ssl.*"),
             ("http.proxy.commit.offset=first", "http.proxy.commit.offset"),
+            ("http.proxy.json.keys=sorted", "http.proxy.json.keys"),
+            ("http.proxy.webhook.excluded.headers=X-A X-B", "http.proxy.webhook.excluded.headers"),
+            ("http.proxy.webhook.excluded.headers=X-*", "http.proxy.webhook.excluded.headers"),
             ("http.proxy.max.consumers=0", "http.proxy.max.consumers"),
             ("http.proxy.advertised.url=proxy:8082", "http.proxy.advertised.url"),
             ("schema.registry.url=registry", "the schema registry's client"),

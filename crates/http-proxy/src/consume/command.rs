@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chrono::DateTime;
 use milena_client::{CommittedOffset, ConsumerConfig, SeekTo, TopicPartition};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,7 @@ use crate::failure::{Code, Result};
 use crate::format::{Format, Media, V2};
 use crate::http::Call;
 use crate::route::InstanceOperation;
-use crate::settings::CommitOffset;
+use crate::settings::{CommitOffset, ConsumerSettings};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 /// A fetch that asks for a longer wait gets this one.
@@ -43,7 +44,17 @@ pub(super) enum Command {
     CommitPositions,
     Commit(Vec<(TopicPartition, CommittedOffset)>),
     Committed(Vec<TopicPartition>),
-    Seek(Vec<(TopicPartition, SeekTo)>),
+    Seek(Seek),
+}
+
+pub(super) enum Seek {
+    /// Moves every assigned partition.
+    All(SeekTo),
+    Listed {
+        positions: Vec<(TopicPartition, SeekTo)>,
+        /// In milliseconds since 1970.
+        times: Vec<(TopicPartition, i64)>,
+    },
 }
 
 pub(super) struct Fetch {
@@ -69,6 +80,7 @@ struct Partitions {
 #[serde(deny_unknown_fields)]
 struct Partition {
     topic: String,
+    #[serde(deserialize_with = "crate::number::required")]
     partition: i32,
 }
 
@@ -84,18 +96,41 @@ struct Offsets {
 #[serde(deny_unknown_fields)]
 struct Offset {
     topic: String,
+    #[serde(deserialize_with = "crate::number::required")]
     partition: i32,
+    #[serde(deserialize_with = "crate::number::required")]
     offset: i64,
     metadata: Option<String>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Positions {
+    offsets: Option<Vec<Offset>>,
+    timestamps: Option<Vec<Timestamp>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Timestamp {
+    topic: String,
+    #[serde(deserialize_with = "crate::number::required")]
+    partition: i32,
+    /// In RFC 3339.
+    timestamp: String,
+    /// A position has no metadata in Confluent's proxy either.
+    #[serde(rename = "metadata")]
+    _metadata: Option<String>,
+}
+
 impl Creation {
-    pub(super) fn parse(call: &Call) -> Result<Self> {
+    pub(super) fn parse(call: &Call, defaults: ConsumerSettings) -> Result<Self> {
         let format = match call.content_type {
             Some(Media::PlainJson) => Format::Json,
             Some(Media::Records(_) | Media::V2 | Media::Other) | None => Format::Binary,
         };
-        let mut creation = Self { name: None, format, commits_automatically: true, wait: DEFAULT_WAIT, options: Vec::new() };
+        let mut creation =
+            Self { name: None, format, commits_automatically: defaults.commits_automatically, wait: DEFAULT_WAIT, options: Vec::new() };
         let given: Map<String, Value> = if call.body.text().is_empty() { Map::new() } else { body(call)? };
         for (name, value) in given.into_iter().filter(|(_, value)| !value.is_null()) {
             creation.set(&name, value).map_err(|reason| Code::InvalidConsumerConfig.because(format_args!("{name}: {reason}")))?;
@@ -137,7 +172,6 @@ impl Creation {
 
 impl Command {
     pub(super) fn parse(operation: InstanceOperation, call: &Call, meaning: CommitOffset) -> Result<Self> {
-        let seek_all = |to: SeekTo| Ok(Self::Seek(partitions(call)?.into_iter().map(|partition| (partition, to)).collect()));
         match operation {
             InstanceOperation::Delete => Ok(Self::Delete),
             InstanceOperation::Subscribe => subscription(body(call)?),
@@ -149,12 +183,9 @@ impl Command {
             InstanceOperation::Commit if call.body.text().is_empty() => Ok(Self::CommitPositions),
             InstanceOperation::Commit => commit(body(call)?, meaning),
             InstanceOperation::Committed => partitions(call).map(Self::Committed),
-            InstanceOperation::Seek => {
-                let offsets = body::<Offsets>(call)?.offsets.ok_or_else(|| Code::Invalid.because("The request body lacks offsets"))?;
-                offsets.into_iter().map(Offset::into_seek).collect::<Result<_>>().map(Self::Seek)
-            }
-            InstanceOperation::SeekToBeginning => seek_all(SeekTo::Beginning),
-            InstanceOperation::SeekToEnd => seek_all(SeekTo::End),
+            InstanceOperation::Seek => seek(body(call)?).map(Self::Seek),
+            InstanceOperation::SeekToBeginning => Ok(Self::Seek(seek_each(partitions(call)?, SeekTo::Beginning))),
+            InstanceOperation::SeekToEnd => Ok(Self::Seek(seek_each(partitions(call)?, SeekTo::End))),
         }
     }
 }
@@ -171,6 +202,14 @@ impl Offset {
             return Err(Code::Invalid.because(format_args!("The offset {} is negative", self.offset)));
         }
         Ok((TopicPartition::new(self.topic, self.partition), SeekTo::Offset(self.offset)))
+    }
+}
+
+impl Timestamp {
+    fn into_seek(self) -> Result<(TopicPartition, i64)> {
+        let invalid = |_| Code::Invalid.because("timestamp: expected a time such as 2026-03-01T12:00:00Z");
+        let time = DateTime::parse_from_rfc3339(&self.timestamp).map_err(invalid)?;
+        Ok((TopicPartition::new(self.topic, self.partition), time.timestamp_millis().max(0)))
     }
 }
 
@@ -194,6 +233,23 @@ fn subscription(given: Subscription) -> Result<Command> {
         (None, Some(pattern)) => Ok(Command::SubscribeToPattern(pattern)),
         _ => Err(Code::Invalid.because("Give either topics or topic_pattern")),
     }
+}
+
+fn seek(given: Positions) -> Result<Seek> {
+    if given.offsets.is_none() && given.timestamps.is_none() {
+        return Err(Code::Invalid.because("The request body lacks offsets or timestamps"));
+    }
+    Ok(Seek::Listed {
+        positions: given.offsets.into_iter().flatten().map(Offset::into_seek).collect::<Result<_>>()?,
+        times: given.timestamps.into_iter().flatten().map(Timestamp::into_seek).collect::<Result<_>>()?,
+    })
+}
+
+fn seek_each(partitions: Vec<TopicPartition>, to: SeekTo) -> Seek {
+    if partitions.is_empty() {
+        return Seek::All(to);
+    }
+    Seek::Listed { positions: partitions.into_iter().map(|partition| (partition, to)).collect(), times: Vec::new() }
 }
 
 fn commit(given: Offsets, meaning: CommitOffset) -> Result<Command> {

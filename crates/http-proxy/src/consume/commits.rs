@@ -70,7 +70,7 @@ impl AutoCommits {
         let assignment = consumer.assignment();
         let is_recent = self.last.as_ref().is_some_and(|(at, known)| at.elapsed() < EMPTY_INTERVAL && *known == assignment);
         if has_records || !is_recent {
-            self.unconfirmed.push_back((sent, Box::pin(consumer.commit())));
+            self.unconfirmed.push_back((sent, Box::pin(consumer.commit_kept())));
             self.last = Some((sent, assignment));
         }
     }

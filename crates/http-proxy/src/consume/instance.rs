@@ -11,23 +11,25 @@ use std::time::{Duration, Instant};
 use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
-use super::command::{Command, Creation, Fetch};
+use super::command::{Command, Creation, Fetch, Seek};
 use super::commits::AutoCommits;
-use super::{Instances, Key, records};
+use super::{Instances, Key, probe, records};
 use crate::callers::Clients;
 use crate::failure::{Code, Result};
 use crate::format::Format;
 use crate::http::{Reply, records_type};
 use crate::{lock, metrics};
 
-/// A caller that fetches again within this time finds records that were fetched ahead.
+/// A caller that fetches again within this time finds records that were fetched ahead, unless memory is short.
 const PAUSE_DELAY: Duration = Duration::from_secs(1);
 const IDLE_POLL: Duration = Duration::from_secs(10);
 /// Replaces [`IDLE_POLL`] while the starting position of a partition has not been committed.
 const START_POLL: Duration = Duration::from_millis(100);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The size of a response while slow callers hold much memory in earlier responses.
+const SHORT_RESPONSE_BYTES: usize = 16 << 10;
 
 type Responder = oneshot::Sender<Result<Reply>>;
 
@@ -51,6 +53,10 @@ pub(super) struct Instance {
     commits: Option<AutoCommits>,
     /// A lasting error that occurred between requests. The next fetch reports it.
     error: Option<milena_client::Error>,
+    /// When the instance gives up the records that it has fetched ahead.
+    pause_at: Instant,
+    /// When a probe last showed that the cluster answers.
+    probed_at: Option<Instant>,
 }
 
 enum Source {
@@ -70,7 +76,19 @@ impl Instance {
             ready(Ok(()))
         });
         let source = Source::Nothing;
-        Self { instances, key, consumer, rebalanced, format: creation.format, wait: creation.wait, source, commits, error: None }
+        Self {
+            instances,
+            key,
+            consumer,
+            rebalanced,
+            format: creation.format,
+            wait: creation.wait,
+            source,
+            commits,
+            error: None,
+            pause_at: Instant::now() + PAUSE_DELAY,
+            probed_at: None,
+        }
     }
 
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Request>, permit: OwnedSemaphorePermit) {
@@ -110,7 +128,9 @@ impl Instance {
 
     /// Never returns.
     async fn idle(&mut self) {
-        sleep(PAUSE_DELAY).await;
+        if !self.instances.fetched.is_tight() {
+            sleep_until(self.pause_at.into()).await;
+        }
         loop {
             self.change_all(Consumer::pause);
             let lacks_starts = self.commits.as_ref().is_some_and(|commits| commits.lacks_starts(&self.consumer));
@@ -150,26 +170,36 @@ impl Instance {
             Command::CommitPositions => self.consumer.commit().await.map(|()| json!([]).into()).map_err(Into::into),
             Command::Commit(offsets) => self.consumer.commit_offsets(offsets).await.map(|()| json!([]).into()).map_err(Into::into),
             Command::Committed(partitions) => committed(&self.consumer, &partitions).await,
-            Command::Seek(targets) => self.seek(&targets).await,
+            Command::Seek(seek) => self.seek(seek).await,
         };
         drop(reply.send(result));
     }
 
     async fn fetch(&mut self, fetch: &Fetch, clients: Arc<Clients>, arrived: Instant, mut reply: Responder) {
+        let content_type = match records_type(&fetch.accepted, self.format) {
+            Ok(content_type) => content_type,
+            Err(failure) => return drop(reply.send(Err(failure))),
+        };
+        let instances = Arc::clone(&self.instances);
         let polled = tokio::select! {
             biased;
             () = reply.closed() => return,
-            polled = self.poll(fetch, arrived) => polled,
+            polled = self.poll(fetch, &clients, arrived) => polled,
+            () = instances.stopping() => Ok(Vec::new()),
         };
-        let (content_type, records) = match polled {
-            Ok(polled) => polled,
+        self.pause_at = Instant::now() + PAUSE_DELAY;
+        let records = match polled {
+            Ok(records) => records,
             Err(failure) => return drop(reply.send(Err(failure))),
         };
-        let rendered = records::render(&records, self.format, fetch.max_bytes, clients).await;
+        let wanted = if instances.unsent.is_tight() { short_prefix(&records) } else { &records };
+        let rendered = records::render(wanted, self.format, clients).await;
         let count = rendered.as_ref().map_or(0, |rendered| rendered.count);
         let has_failed = rendered.is_err();
         let sent = Instant::now();
-        if reply.send(rendered.map(|rendered| Reply::of_text(content_type, rendered.text))).is_err() || has_failed {
+        if reply.send(rendered.map(|rendered| Reply::of_text(content_type, instances.unsent.track(rendered.text.into_bytes())))).is_err()
+            || has_failed
+        {
             return self.put_back(&records);
         }
         self.put_back(&records[count..]);
@@ -179,9 +209,7 @@ impl Instance {
         }
     }
 
-    /// Returns the response's content type, and its records.
-    async fn poll(&mut self, fetch: &Fetch, arrived: Instant) -> Result<(&'static str, Vec<ConsumerRecord>)> {
-        let content_type = records_type(&fetch.accepted, self.format)?;
+    async fn poll(&mut self, fetch: &Fetch, clients: &Clients, arrived: Instant) -> Result<Vec<ConsumerRecord>> {
         if matches!(self.source, Source::Nothing) {
             return Err(Code::IllegalState.because("The instance reads nothing yet; POST to its /subscription or /assignments first"));
         }
@@ -190,11 +218,31 @@ impl Instance {
             return Err(error.into());
         }
         self.change_all(Consumer::resume);
-        let records = self.consumer.poll(fetch.wait.unwrap_or(self.wait)).await?;
+        let mut records = self.consumer.poll_bytes(fetch.wait.unwrap_or(self.wait), fetch.max_bytes).await?;
+        if records.is_empty() && self.probed_at.is_none_or(|at| at.elapsed() >= probe::VALIDITY) {
+            records = Box::pin(self.poll_while_probing(fetch, clients)).await?;
+        }
         self.commit_starts(&records);
         match self.consumer.stall().filter(|_| records.is_empty()) {
             Some(error) => Err(Code::Unavailable.because(error)),
-            None => Ok((content_type, records)),
+            None => Ok(records),
+        }
+    }
+
+    /// Returns no records only if the cluster answers. The poll goes on meanwhile, so that one offline partition delays no other.
+    async fn poll_while_probing(&mut self, fetch: &Fetch, clients: &Clients) -> Result<Vec<ConsumerRecord>> {
+        let assignment = self.consumer.assignment();
+        tokio::select! {
+            biased;
+            reached = probe::reach(&clients.admin, &self.key.group, &assignment) => {
+                reached?;
+                self.probed_at = Some(Instant::now());
+                Ok(Vec::new())
+            }
+            polled = self.consumer.poll_bytes(probe::TIMEOUT, fetch.max_bytes) => {
+                let silent = || Code::Unavailable.because("A broker that the instance needs does not answer; fetch again");
+                Some(polled?).filter(|records| !records.is_empty()).ok_or_else(silent)
+            }
         }
     }
 
@@ -212,11 +260,21 @@ impl Instance {
         while change(&self.consumer, &self.consumer.assignment()).is_err() {}
     }
 
-    async fn seek(&mut self, targets: &[(TopicPartition, SeekTo)]) -> Result<Reply> {
+    async fn seek(&mut self, seek: Seek) -> Result<Reply> {
         let assignment = self.consumer.assignment();
-        if let Some((partition, _)) = targets.iter().find(|(partition, _)| !assignment.contains(partition)) {
+        let (mut targets, times) = match seek {
+            Seek::All(to) => (assignment.iter().map(|partition| (partition.clone(), to)).collect(), Vec::new()),
+            Seek::Listed { positions, times } => (positions, times),
+        };
+        let named = targets.iter().map(|(partition, _)| partition).chain(times.iter().map(|(partition, _)| partition));
+        if let Some(partition) = named.into_iter().find(|partition| !assignment.contains(partition)) {
             return Err(Code::IllegalState
                 .because(format_args!("The instance does not have {partition}; fetch until its /assignments list the partition")));
+        }
+        if !times.is_empty() {
+            for (partition, found) in self.consumer.offsets_for_times(times).await? {
+                targets.push((partition, found.map_or(SeekTo::End, |found| SeekTo::Offset(found.offset))));
+            }
         }
         let sought = targets.iter().try_for_each(|(partition, to)| self.consumer.seek(partition, *to));
         if let Some(commits) = &mut self.commits {
@@ -224,7 +282,7 @@ impl Instance {
         }
         sought?;
         // The end is the one at the time of this request, so a record that is produced after the response is read.
-        for (partition, _) in targets {
+        for (partition, _) in &targets {
             self.consumer.position(partition).await?;
         }
         Ok(Reply::EMPTY)
@@ -269,6 +327,16 @@ impl Instance {
             commits.finish().await;
         }
     }
+}
+
+/// The first records that have about [`SHORT_RESPONSE_BYTES`], and at least one.
+fn short_prefix(records: &[ConsumerRecord]) -> &[ConsumerRecord] {
+    let mut total = 0;
+    let last = records.iter().position(|record| {
+        total += record.size();
+        total >= SHORT_RESPONSE_BYTES
+    });
+    last.map_or(records, |last| &records[..=last])
 }
 
 async fn committed(consumer: &Consumer, partitions: &[TopicPartition]) -> Result<Reply> {

@@ -3,19 +3,20 @@
 mod command;
 mod commits;
 mod instance;
+mod probe;
 mod records;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use milena_client::{Consumer, ConsumerConfig};
+use milena_client::{Consumer, ConsumerConfig, MemoryBudget};
 use milena_gateway::Identity;
 use milena_security::sasl::SharedToken;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use self::command::{Command, Creation};
 use self::instance::{Instance, Request};
@@ -31,6 +32,10 @@ const MAX_QUEUED: usize = 32;
 const MAX_NAME_BYTES: usize = 1000;
 /// How long a stopping proxy waits for its instances to leave their groups.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For the records that all instances have fetched from the brokers.
+const FETCHED_BYTES: u32 = 32 << 20;
+/// For the responses that their callers have not read yet.
+const UNSENT_BYTES: u32 = 32 << 20;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 pub(crate) struct Instances {
@@ -39,6 +44,10 @@ pub(crate) struct Instances {
     table: Mutex<HashMap<Key, Entry>>,
     /// An instance holds a permit until its consumer has left its group.
     permits: Arc<Semaphore>,
+    fetched: MemoryBudget,
+    /// It is apart from `fetched`, so that a slow caller makes no other caller wait.
+    unsent: MemoryBudget,
+    is_stopping: watch::Sender<bool>,
 }
 
 /// Each owner has its own names, so no caller can see or block the instance of another.
@@ -58,11 +67,29 @@ struct Entry {
 
 impl Instances {
     pub(crate) fn new(settings: ConsumerSettings, metrics: Arc<Metrics>) -> Self {
-        Self { settings, metrics, table: Mutex::default(), permits: Arc::new(Semaphore::new(settings.max_instances as usize)) }
+        Self {
+            settings,
+            metrics,
+            table: Mutex::default(),
+            permits: Arc::new(Semaphore::new(settings.max_instances as usize)),
+            fetched: MemoryBudget::new(FETCHED_BYTES),
+            unsent: MemoryBudget::new(UNSENT_BYTES),
+            is_stopping: watch::Sender::new(false),
+        }
     }
 
     pub(crate) fn count(&self) -> usize {
         lock(&self.table).len()
+    }
+
+    /// Ends the wait of all fetches.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Returns once [`Instances::stop`] has been called.
+    pub(crate) async fn stopping(&self) {
+        drop(self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
     }
 
     pub(crate) async fn close_all(&self) {
@@ -72,7 +99,7 @@ impl Instances {
 }
 
 pub(crate) fn create(instances: &Arc<Instances>, call: &Call, base_url: &str) -> Result<Reply> {
-    let creation = Creation::parse(call)?;
+    let creation = Creation::parse(call, instances.settings)?;
     let name = creation.name.clone().unwrap_or_else(|| format!("rest-consumer-{:032x}", fastrand::u128(..)));
     let key = Key { owner: call.clients.identity.clone(), group: call.names.group.clone(), name };
     if ["", ".", ".."].contains(&key.name.as_str()) || key.name.len().max(key.group.len()) > MAX_NAME_BYTES {
@@ -89,7 +116,7 @@ pub(crate) fn create(instances: &Arc<Instances>, call: &Call, base_url: &str) ->
     };
     // The instance commits for the consumer, because only the instance knows which responses have arrived.
     let config = creation.apply(ConsumerConfig::from(client).group_id(&key.group).auto_commit(false))?;
-    let consumer = Consumer::new(config)?;
+    let consumer = Consumer::new(config.prefer_cooperative().memory_budget(instances.fetched.clone()))?;
     let mut table = lock(&instances.table);
     if table.contains_key(&key) {
         return Err(Code::InstanceExists.because("The group has an instance with this name; use that instance, or DELETE it first"));

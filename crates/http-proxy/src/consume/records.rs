@@ -19,25 +19,13 @@ pub(super) struct Rendered {
     pub(super) count: usize,
 }
 
-/// Renders the records before the first one that exceeds `max_bytes` or cannot be decoded. The first record is rendered whatever its
-/// size, and fails the call if it cannot be decoded.
-pub(super) async fn render(records: &[ConsumerRecord], format: Format, max_bytes: usize, clients: Arc<Clients>) -> Result<Rendered> {
-    let mut total = 0;
-    let fitting = records.iter().take_while(|record| {
-        total += size(record);
-        total <= max_bytes
-    });
-    let records = &records[..fitting.count().max(1).min(records.len())];
+/// Renders the records before the first one that cannot be decoded. The call fails if that is the first record.
+pub(super) async fn render(records: &[ConsumerRecord], format: Format, clients: Arc<Clients>) -> Result<Rendered> {
     if format.language().is_none() || records.is_empty() {
         return list(records, format, &clients);
     }
     let records = records.to_vec();
     tokio::task::spawn_blocking(move || list(&records, format, &clients)).await?
-}
-
-fn size(record: &ConsumerRecord) -> usize {
-    let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    length(record.key()) + length(record.value()) + record.headers().map(|(name, value)| name.len() + length(value)).sum::<usize>()
 }
 
 fn list(records: &[ConsumerRecord], format: Format, clients: &Clients) -> Result<Rendered> {
@@ -49,7 +37,7 @@ fn list(records: &[ConsumerRecord], format: Format, clients: &Clients) -> Result
             Err(_) => break,
         }
     }
-    Ok(Rendered { text: format!("[{}]", objects.join(",")), count: objects.len() })
+    Ok(Rendered { text: ["[", &objects.join(","), "]"].concat(), count: objects.len() })
 }
 
 fn object(record: &ConsumerRecord, format: Format, clients: &Clients) -> Result<String> {

@@ -1,7 +1,10 @@
-//! Sends the records of a request in their order, and waits for each result. `v2` and `v3` read and write the two APIs' JSON.
+//! Sends the records of a request in their order, and waits for each result. `v2` and `v3` read and write the two APIs' JSON, and
+//! `webhook` stores a request as it is.
 
+mod excluded_headers;
 pub(crate) mod v2;
 pub(crate) mod v3;
+pub(crate) mod webhook;
 
 use std::time::Duration;
 
@@ -12,6 +15,7 @@ use milena_client::{Delivery, ProducerRecord, RecordMetadata};
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
+pub(crate) use self::excluded_headers::ExcludedHeaders;
 use crate::callers::Clients;
 use crate::failure::{Code, Failure, Result};
 use crate::metadata;
@@ -123,6 +127,12 @@ fn from_base64(text: &str) -> Result<Vec<u8>> {
 
 fn string_of(value: &RawValue) -> Result<String> {
     serde_json::from_str(value.get()).map_err(|_| Code::BadRequest.because("expected a string in this format"))
+}
+
+/// Adds advice to a failure that a sender of bare events would meet.
+fn suggest_webhook(failure: impl Into<Failure>, topic: &str) -> Failure {
+    let failure = failure.into();
+    failure.code.because(format_args!("{:.1000}. To store a request's body as it is, POST it to /webhooks/{topic}", failure.message))
 }
 
 fn too_many_records() -> Failure {

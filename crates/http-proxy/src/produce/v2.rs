@@ -9,12 +9,12 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use super::{Destination, Header, MAX_RECORDS, Record, from_base64, string_of, too_many_records};
+use super::{Destination, Header, MAX_RECORDS, Record, from_base64, string_of, suggest_webhook, too_many_records};
+use crate::App;
 use crate::failure::{Code, Failure, Result};
 use crate::format::{Format, Media};
 use crate::http::{Call, Reply};
-use crate::json::compact;
-use crate::metrics::Metrics;
+use crate::json::{Strings, compact};
 use crate::schemas::{Choice, Writer, subject_of};
 
 #[derive(Deserialize)]
@@ -23,9 +23,13 @@ struct Request<'a> {
     /// Has one more than the limit if the request exceeds it.
     #[serde(borrow, deserialize_with = "limited")]
     records: Vec<Given<'a>>,
+    key_subject: Option<String>,
     key_schema: Option<String>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     key_schema_id: Option<i32>,
+    value_subject: Option<String>,
     value_schema: Option<String>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     value_schema_id: Option<i32>,
 }
 
@@ -36,7 +40,9 @@ struct Given<'a> {
     key: Option<&'a RawValue>,
     #[serde(borrow)]
     value: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     partition: Option<i32>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     timestamp: Option<i64>,
     headers: Option<Vec<GivenHeader>>,
 }
@@ -48,10 +54,17 @@ struct GivenHeader {
     value: Option<String>,
 }
 
+/// What a request says about the schema of its keys or values.
+struct GivenSchema<'a> {
+    subject: Option<&'a str>,
+    id: Option<i32>,
+    text: Option<&'a str>,
+}
+
 enum Encoder {
     Binary,
-    Json,
-    Schema(Writer),
+    Json(Strings),
+    Schema(Writer, Strings),
     /// The request names no schema for this part, so the part must be null.
     NoSchema(Part),
 }
@@ -86,29 +99,30 @@ struct Outcome<'a> {
     error: Option<&'a str>,
 }
 
-pub(crate) async fn handle(call: Call, metrics: Arc<Metrics>) -> Result<Reply> {
+pub(crate) async fn handle(call: Call, app: Arc<App>) -> Result<Reply> {
     let format = match call.content_type {
         Some(Media::Records(format)) => format,
         Some(Media::PlainJson) => Format::Json,
         Some(Media::V2 | Media::Other) | None => {
             let json = Format::Json.media_type();
             let advice = format!("Send Content-Type: {json}, with binary, avro, jsonschema or protobuf in place of json for those formats");
-            return Err(Code::UnsupportedMediaType.because(advice));
+            return Err(suggest_webhook(Code::UnsupportedMediaType.because(advice), &call.names.topic));
         }
     };
     let call = Arc::new(call);
-    let early = format.language().is_none().then(|| encode(&call, format)).transpose()?;
+    let json_keys = app.settings.json_keys;
+    let early = format.language().is_none().then(|| encode(&call, format, json_keys)).transpose()?;
     let mut destination = Destination::find(&call.clients, &call.names.topic).await?;
     // A schema is registered only for a topic that exists.
     let shared = Arc::clone(&call);
     let encoded = match early {
         Some(encoded) => encoded,
-        None => tokio::task::spawn_blocking(move || encode(&shared, format)).await??,
+        None => tokio::task::spawn_blocking(move || encode(&shared, format, json_keys)).await??,
     };
     for partition in encoded.records.iter().map(|record| record.partition) {
         destination.check(partition).await?;
     }
-    let results = destination.send(encoded.records, &metrics).await;
+    let results = destination.send(encoded.records, &app.metrics).await;
     let decisive = decisive_failure(&results, call.content_type == Some(Media::PlainJson));
     let response = Response {
         summary: decisive.map(|failure| summary(&results, failure)),
@@ -117,7 +131,7 @@ pub(crate) async fn handle(call: Call, metrics: Arc<Metrics>) -> Result<Reply> {
         value_schema_id: encoded.value_schema_id,
     };
     let text = serde_json::to_string(&response).expect("the response has only text and numbers");
-    Ok(Reply { status: decisive.map_or(200, |failure| failure.code.status()), content_type: None, text })
+    Ok(Reply { status: decisive.map_or(200, |failure| failure.code.status()), content_type: None, text: text.into() })
 }
 
 /// The failure that gives the response its status. With Confluent's content types, only a refused login or permission does.
@@ -142,16 +156,20 @@ fn outcome(result: &Result<RecordMetadata>) -> Outcome<'_> {
     }
 }
 
-fn encode(call: &Call, format: Format) -> Result<Encoded> {
-    let request: Request<'_> = serde_json::from_slice(call.body.text())?;
+fn encode(call: &Call, format: Format, json_keys: Strings) -> Result<Encoded> {
+    let request: Request<'_> = serde_json::from_slice(call.body.text()).map_err(|error| suggest_webhook(error, &call.names.topic))?;
     if request.records.is_empty() {
         return Err(Code::Invalid.because("The list of records is empty"));
     }
     if request.records.len() > MAX_RECORDS {
         return Err(too_many_records());
     }
-    let keys = Encoder::new(call, format, Part::Key, request.key_schema_id, request.key_schema.as_deref())?;
-    let values = Encoder::new(call, format, Part::Value, request.value_schema_id, request.value_schema.as_deref())?;
+    let key_schema =
+        GivenSchema { subject: request.key_subject.as_deref(), id: request.key_schema_id, text: request.key_schema.as_deref() };
+    let value_schema =
+        GivenSchema { subject: request.value_subject.as_deref(), id: request.value_schema_id, text: request.value_schema.as_deref() };
+    let keys = Encoder::new(call, format, Part::Key, &key_schema, json_keys)?;
+    let values = Encoder::new(call, format, Part::Value, &value_schema, Strings::Verbatim)?;
     let mut records = Vec::with_capacity(request.records.len());
     for (index, given) in request.records.into_iter().enumerate() {
         let record = encode_record(given, call.names.partition, &keys, &values);
@@ -179,35 +197,39 @@ fn encode_record(given: Given<'_>, partition_of_path: Option<i32>, keys: &Encode
 
 impl Encoder {
     /// An ID takes precedence over a text, as for Confluent's proxy.
-    fn new(call: &Call, format: Format, part: Part, id: Option<i32>, text: Option<&str>) -> Result<Self> {
+    fn new(call: &Call, format: Format, part: Part, given: &GivenSchema<'_>, strings: Strings) -> Result<Self> {
         let topic = &call.names.topic;
-        let choice = match (format.language(), id, text) {
-            (None, None, None) => return Ok(if format == Format::Binary { Self::Binary } else { Self::Json }),
+        let subject = given.subject.map_or_else(|| subject_of(topic, part), str::to_owned);
+        let choice = match (format.language(), given.id, given.text) {
+            (None, None, None) if given.subject.is_none() => {
+                return Ok(if format == Format::Binary { Self::Binary } else { Self::Json(strings) });
+            }
             (None, _, _) => {
                 let avro = Format::Avro.media_type();
                 let advice = format!("The request names a schema; send Content-Type: {avro}, or the type for jsonschema or protobuf");
                 return Err(Code::UnsupportedMediaType.because(advice));
             }
+            (Some(_), None, None) if given.subject.is_some() => Choice::Version { subject, version: None },
             (Some(_), None, None) => return Ok(Self::NoSchema(part)),
-            (Some(_), Some(id), _) => Choice::Id(id),
-            (Some(language), None, Some(text)) => Choice::Text { subject: subject_of(topic, part), language, text },
+            (Some(_), Some(id), _) => Choice::Id { subject, id },
+            (Some(language), None, Some(text)) => Choice::Text { subject, language, text },
         };
         let writer = call.clients.schemas()?.writer(topic, part, choice, format.language());
-        writer.map(Self::Schema).map_err(|failure| failure.within(format_args!("the {} schema", part.name())))
+        writer.map(|writer| Self::Schema(writer, strings)).map_err(|failure| failure.within(format_args!("the {} schema", part.name())))
     }
 
     fn encode(&self, value: &RawValue) -> Result<Vec<u8>> {
         match self {
             Self::Binary => from_base64(&string_of(value)?),
-            Self::Json => Ok(compact(value)?.into_bytes()),
-            Self::Schema(writer) => writer.encode(&compact(value)?),
+            Self::Json(strings) => Ok(compact(value, *strings)?.into_bytes()),
+            Self::Schema(writer, strings) => writer.encode(&compact(value, *strings)?),
             Self::NoSchema(Part::Key) => Err(Code::KeySchemaMissing.because("the request lacks key_schema or key_schema_id")),
             Self::NoSchema(Part::Value) => Err(Code::ValueSchemaMissing.because("the request lacks value_schema or value_schema_id")),
         }
     }
 
     fn schema_id(&self) -> Option<i32> {
-        if let Self::Schema(writer) = self { Some(writer.id) } else { None }
+        if let Self::Schema(writer, _) = self { Some(writer.id) } else { None }
     }
 }
 

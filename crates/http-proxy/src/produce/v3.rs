@@ -10,17 +10,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{Destination, Header, MAX_RECORDS, Record, from_base64, string_of, too_many_records};
+use super::{Destination, Header, MAX_RECORDS, Record, from_base64, string_of, suggest_webhook, too_many_records};
 use crate::failure::{Code, Failure, Result};
 use crate::format::{Media, PLAIN_JSON};
 use crate::http::{Call, Reply};
-use crate::json::compact;
-use crate::metrics::Metrics;
+use crate::json::{Strings, compact};
 use crate::schemas::{Choice, subject_of};
+use crate::{App, metrics};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = r#"a record such as {"value": {"type": "JSON", "data": ...}}"#)]
 struct Given<'a> {
+    #[serde(default, deserialize_with = "crate::number::optional")]
     partition_id: Option<i32>,
     headers: Option<Vec<GivenHeader>>,
     #[serde(borrow)]
@@ -47,7 +48,9 @@ struct Data<'a> {
     #[serde(rename = "subject_name_strategy")]
     _strategy: Option<Strategy>,
     subject: Option<String>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     schema_id: Option<i32>,
+    #[serde(default, deserialize_with = "crate::number::optional")]
     schema_version: Option<i32>,
     schema: Option<String>,
     #[serde(borrow)]
@@ -86,9 +89,9 @@ struct Summary {
     value: Option<Written>,
 }
 
-pub(crate) async fn handle(call: Call, metrics: Arc<Metrics>) -> Result<Reply> {
+pub(crate) async fn handle(call: Call, app: Arc<App>) -> Result<Reply> {
     if call.content_type != Some(Media::PlainJson) {
-        return Err(Code::UnsupportedMediaType.because("Send Content-Type: application/json"));
+        return Err(suggest_webhook(Code::UnsupportedMediaType.because("Send Content-Type: application/json"), &call.names.topic));
     }
     let cluster = call.clients.cluster_id().await?;
     if call.names.cluster != cluster {
@@ -97,9 +100,10 @@ pub(crate) async fn handle(call: Call, metrics: Arc<Metrics>) -> Result<Reply> {
     let call = Arc::new(call);
     let mut destination = Destination::find(&call.clients, &call.names.topic).await?;
     let shared = Arc::clone(&call);
+    let json_keys = app.settings.json_keys;
     let mut records = Vec::new();
     let mut summaries = Vec::new();
-    for encoded in tokio::task::spawn_blocking(move || encode_all(&shared)).await?? {
+    for encoded in tokio::task::spawn_blocking(move || encode_all(&shared, json_keys)).await?? {
         let checked = async {
             let (record, summary) = encoded?;
             destination.check(record.partition).await?;
@@ -108,7 +112,8 @@ pub(crate) async fn handle(call: Call, metrics: Arc<Metrics>) -> Result<Reply> {
         };
         summaries.push(checked.await);
     }
-    let mut results = destination.send(records, &metrics).await.into_iter();
+    metrics::add(&app.metrics.failed, summaries.len() - records.len());
+    let mut results = destination.send(records, &app.metrics).await.into_iter();
     let mut text = String::new();
     for summary in summaries {
         let result = summary.and_then(|summary| Ok(success(&call, &summary, &results.next().expect("each sent record has a result")?)));
@@ -134,9 +139,10 @@ fn success(call: &Call, summary: &Summary, stored: &RecordMetadata) -> Value {
 }
 
 /// Fails as a whole if the body is not a sequence of JSON values.
-fn encode_all(call: &Call) -> Result<Vec<Result<(Record, Summary)>>> {
+fn encode_all(call: &Call, json_keys: Strings) -> Result<Vec<Result<(Record, Summary)>>> {
     let values = serde_json::Deserializer::from_slice(call.body.text()).into_iter::<&RawValue>();
-    let values: Vec<&RawValue> = values.take(MAX_RECORDS + 1).collect::<serde_json::Result<_>>()?;
+    let values: Vec<&RawValue> =
+        values.take(MAX_RECORDS + 1).collect::<serde_json::Result<_>>().map_err(|error| suggest_webhook(error, &call.names.topic))?;
     if values.is_empty() {
         return Err(Code::BadRequest.because("The request has no record"));
     }
@@ -147,28 +153,28 @@ fn encode_all(call: &Call) -> Result<Vec<Result<(Record, Summary)>>> {
     // Each later record would wait for the registry again.
     let mut outage: Option<Failure> = None;
     for value in values {
-        let result = outage.clone().map_or_else(|| encode(call, value), Err);
+        let result = outage.clone().map_or_else(|| encode(call, value, json_keys), Err);
         outage = result.as_ref().err().filter(|failure| failure.code == Code::Unavailable).cloned();
         encoded.push(result);
     }
     Ok(encoded)
 }
 
-fn encode(call: &Call, value: &RawValue) -> Result<(Record, Summary)> {
-    let given: Given<'_> = serde_json::from_str(value.get())?;
-    let part = |data: Option<Data<'_>>, part: Part| {
-        let encoded = data.and_then(|data| data.data.map(|value| encode_data(call, part, &data, value))).transpose();
+fn encode(call: &Call, value: &RawValue, json_keys: Strings) -> Result<(Record, Summary)> {
+    let given: Given<'_> = serde_json::from_str(value.get()).map_err(|error| suggest_webhook(error, &call.names.topic))?;
+    let part = |data: Option<Data<'_>>, part: Part, strings: Strings| {
+        let encoded = data.and_then(|data| data.data.map(|value| encode_data(call, part, &data, value, strings))).transpose();
         encoded.map(Option::unzip).map_err(|failure| failure.within(part.name()))
     };
-    let (key, written_key) = part(given.key, Part::Key)?;
-    let (value, written_value) = part(given.value, Part::Value)?;
+    let (key, written_key) = part(given.key, Part::Key, json_keys)?;
+    let (value, written_value) = part(given.value, Part::Value, Strings::Verbatim)?;
     let headers = given.headers.into_iter().flatten().map(|header| Header::new(header.name, header.value.as_deref()));
     let timestamp = given.timestamp.as_deref().map(milliseconds).transpose()?;
     let record = Record { key, value, partition: given.partition_id, timestamp, headers: headers.collect::<Result<_>>()? };
     Ok((record, Summary { key: written_key, value: written_value }))
 }
 
-fn encode_data(call: &Call, part: Part, data: &Data<'_>, value: &RawValue) -> Result<(Vec<u8>, Written)> {
+fn encode_data(call: &Call, part: Part, data: &Data<'_>, value: &RawValue, strings: Strings) -> Result<(Vec<u8>, Written)> {
     let names_schema = data.subject.is_some() || data.schema_id.is_some() || data.schema_version.is_some() || data.schema.is_some();
     let plain = |kind: Kind, bytes: Vec<u8>| {
         let size = bytes.len();
@@ -180,7 +186,7 @@ fn encode_data(call: &Call, part: Part, data: &Data<'_>, value: &RawValue) -> Re
         }
         Some(Kind::Binary) => return Ok(plain(Kind::Binary, from_base64(&string_of(value)?)?)),
         Some(Kind::String) => return Ok(plain(Kind::String, string_of(value)?.into_bytes())),
-        Some(Kind::Json) => return Ok(plain(Kind::Json, compact(value)?.into_bytes())),
+        Some(Kind::Json) => return Ok(plain(Kind::Json, compact(value, strings)?.into_bytes())),
         Some(Kind::Avro) => Some(Language::Avro),
         Some(Kind::JsonSchema) => Some(Language::Json),
         Some(Kind::Protobuf) => Some(Language::Protobuf),
@@ -189,13 +195,13 @@ fn encode_data(call: &Call, part: Part, data: &Data<'_>, value: &RawValue) -> Re
     let topic = &call.names.topic;
     let subject = data.subject.clone().unwrap_or_else(|| subject_of(topic, part));
     let choice = match (data.schema_id, data.schema_version, data.schema.as_deref().map(|text| (text, language))) {
-        (Some(id), None, None) => Choice::Id(id),
+        (Some(id), None, None) => Choice::Id { subject, id },
         (None, version, None) => Choice::Version { subject, version },
         (None, None, Some((text, Some(language)))) => Choice::Text { subject, language, text },
         _ => return Err(Code::BadRequest.because("give only one of schema_id, schema_version, and schema with its type")),
     };
     let writer = call.clients.schemas()?.writer(topic, part, choice, language)?;
-    let bytes = writer.encode(&compact(value)?)?;
+    let bytes = writer.encode(&compact(value, strings)?)?;
     let kind = match writer.language() {
         Language::Avro => Kind::Avro,
         Language::Json => Kind::JsonSchema,

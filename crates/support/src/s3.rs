@@ -35,6 +35,8 @@ impl Access<'_> {
         };
         if let Some(url) = self.endpoint {
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_allow_http(url.starts_with("http:"));
+        } else if has_plain_endpoint(&builder) {
+            builder = builder.with_allow_http(true);
         }
         if !self.is_path_style {
             builder = builder.with_virtual_hosted_style_request(true);
@@ -57,4 +59,11 @@ fn with_environment(builder: AmazonS3Builder) -> AmazonS3Builder {
         Ok(key) => builder.with_config(key, value),
         Err(_) => builder,
     })
+}
+
+/// Whether the environment has named an `http:` endpoint. As in the library, the variable for S3 precedes the general one.
+fn has_plain_endpoint(builder: &AmazonS3Builder) -> bool {
+    let endpoint = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint].iter().find_map(|key| builder.get_config_value(key));
+    // An explicit variable decides by itself.
+    std::env::var_os("AWS_ALLOW_HTTP").is_none() && endpoint.is_some_and(|url| url.starts_with("http:"))
 }

@@ -31,6 +31,8 @@ pub mod file;
 #[doc(hidden)]
 pub mod json;
 mod json_schema;
+#[doc(hidden)]
+pub mod proto_file;
 mod protobuf;
 mod references;
 mod schema;

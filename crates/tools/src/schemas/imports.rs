@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use milena_schema::client::{Method, RegistryClient};
+use milena_schema::proto_file::search_path;
 use milena_schema::{Definition, ErrorKind, Format, Reference, file};
 use serde_json::json;
 
@@ -105,10 +106,4 @@ pub(crate) fn registered_version(client: &RegistryClient, subject: &str, definit
         Err(error) if matches!(error.kind(), ErrorKind::Registry(40400..40500)) => Ok(None),
         Err(error) => Err(failure(error)),
     }
-}
-
-/// Without `roots`, an import is searched in the directory of `file` and in those above it.
-pub(super) fn search_path(file: &Path, roots: &[PathBuf]) -> Vec<PathBuf> {
-    let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-    if roots.is_empty() { absolute.ancestors().skip(1).map(Path::to_owned).collect() } else { roots.to_vec() }
 }

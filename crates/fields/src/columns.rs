@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::parser::{Parser, token};
-use crate::path::{Path, Root, Step};
+use crate::path::{Path, Root, Step, integer};
 use crate::{Contents, Headers};
 
 const MAX_COLUMNS: usize = 32;
@@ -60,6 +60,9 @@ impl Column {
     pub fn json_with_headers<'a>(&self, contents: Contents<'a>, headers: Headers<'a>) -> Option<String> {
         let path = self.path.as_ref()?;
         let root = path.root(contents, headers)?;
+        if path.is_integer {
+            return integer(root);
+        }
         let mut found = Vec::new();
         path.any(root, &mut |field| {
             found.push(compact(field));
@@ -139,6 +142,24 @@ mod tests {
         for list in ["headers", "headers[0]", "headers.", "headers['a'"] {
             assert!(Column::parse_list(list, &[]).is_err(), "{list}");
         }
+    }
+
+    #[test]
+    fn binary_integers_are_read_on_request() {
+        let key = i64::MIN.to_be_bytes();
+        let contents = [Some(&key[..]), None];
+        let headers: Headers<'_> = &[(b"a-b", Some(b"\0\0\0\x03")), (b"minus", Some(b"\xff\xff\xff\xfe")), (b"short", Some(b"3"))];
+        let columns = Column::parse_list("int(key), int( headers.a-b ), int(headers['minus']), int(headers.short)", &[]).unwrap();
+        let cells = Vec::from_iter(columns.iter().map(|column| column.json_with_headers(contents, headers).unwrap_or_default()));
+        assert_eq!(cells, ["-9223372036854775808", "3", "-2", ""]);
+        for (text, is_match) in [
+            ("int(headers.a-b) > 2 and int(key) < -9223372036854775807 and int(headers.short) missing", true),
+            ("headers.a-b > 2 or int(headers.a-b) != 3 or int(headers.short) != 0 or int(value) exists", false),
+        ] {
+            let verdict = crate::FieldFilter::parse(text).unwrap().examine_with_headers(contents, contents, headers);
+            assert_eq!(verdict == crate::Verdict::Match, is_match, "{text}");
+        }
+        assert!(Column::parse_list("int(value.id)", &[]).is_err() && Column::parse_list("int(key", &[]).is_err());
     }
 
     #[test]

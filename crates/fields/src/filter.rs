@@ -6,7 +6,7 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use serde_json::value::RawValue;
 
 use crate::parser::{Parser, token};
-use crate::path::Path;
+use crate::path::{Path, integer};
 use crate::{Contents, Headers};
 
 const OPERATORS: &str = "==, !=, <, <=, >, >=, contains, exists or missing";
@@ -137,6 +137,10 @@ impl Parser<'_> {
 impl Condition {
     fn examine<'a>(&self, contents: Contents<'a>, headers: Headers<'a>) -> Verdict {
         let content = self.path.root(contents, headers);
+        if self.path.is_integer {
+            let is_found = content.and_then(integer).is_some_and(|digits| self.test.accepts(&Scalar::Number(digits)));
+            return if is_found == matches!(self.test, Test::Missing) { Verdict::NoMatch } else { Verdict::Match };
+        }
         let is_whole = self.path.steps.is_empty();
         let mut is_string = false;
         let in_json = content.and_then(|bytes| {

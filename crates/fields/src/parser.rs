@@ -24,6 +24,7 @@ pub(crate) use token;
 
 impl<'a> Parser<'a> {
     pub(crate) fn path(&mut self) -> Result<Path, String> {
+        let is_integer = self.take(token!(r"^\s*(int)\s*\(")).is_some();
         let expected = "a path that starts with `key`, `value` or `headers`, such as value.status";
         let root = match self.expect(token!(r"^\s*(key|value|headers)\b"), expected)? {
             "key" => Root::Key,
@@ -31,13 +32,17 @@ impl<'a> Parser<'a> {
             _ => Root::Header(self.header_name()?),
         };
         let mut steps = Vec::new();
+        if is_integer {
+            self.expect(token!(r"^\s*(\))"), "`)`, because int() reads a whole key, value or header")?;
+            return Ok(Path { root, steps, is_integer });
+        }
         while let Some(step) = self.step()? {
             steps.push(step);
         }
         if steps.len() > MAX_STEPS {
             return Err(format!("a path may have at most {MAX_STEPS} steps"));
         }
-        Ok(Path { root, steps })
+        Ok(Path { root, steps, is_integer })
     }
 
     /// Many headers have dots in their names, so only a name in brackets can be followed by `.field`.

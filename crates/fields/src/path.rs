@@ -11,6 +11,8 @@ use crate::{Contents, Headers};
 pub(crate) struct Path {
     pub(crate) root: Root,
     pub(crate) steps: Vec<Step>,
+    /// Written as `int(ROOT)`. Such a path has no steps.
+    pub(crate) is_integer: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -43,6 +45,12 @@ impl Path {
         let text = str::from_utf8(root).ok()?;
         any_field(text.strip_prefix('\u{feff}').unwrap_or(text), &self.steps, accepts).ok()
     }
+}
+
+/// The digits of a signed big-endian integer of four or eight bytes, as Java writes it.
+pub(crate) fn integer(bytes: &[u8]) -> Option<String> {
+    let narrow = bytes.try_into().map(i32::from_be_bytes).map(i64::from);
+    narrow.or_else(|_| bytes.try_into().map(i64::from_be_bytes)).ok().map(|number| number.to_string())
 }
 
 /// Validates all of `json` before it descends.

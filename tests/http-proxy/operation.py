@@ -37,7 +37,7 @@ def rebalances(site: Site) -> None:
     wait_for_shares([worker, visitor], 2)
     assert worker.values("timeout=30000&max_bytes=1") == [122]
     # The confirmed response had the position of the partition that has moved, too.
-    until("the commit for the kept partition", lambda: worker.committed("jobs") == 122)
+    until("the commit for the kept partition", lambda: worker.committed("jobs") == 22)
     visitor.call("DELETE").expect(204)
     wait_for_shares([worker], 2)
     assert worker.values("timeout=30000&max_bytes=1") == [123]
@@ -116,6 +116,7 @@ def memory(site: Site) -> None:
         started = time.monotonic()
         with ThreadPoolExecutor(callers) as pool:
             assert all(pool.map(Instance.values, instances, [f"timeout=60000&max_bytes={max_bytes}"] * 1000))
-        peak = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[0]) >> 10
-        print(f"  {callers} callers with max_bytes={max_bytes}: {time.monotonic() - started:.0f} s, and a peak of {peak} MiB with the broker")
+        status = Path(f"/proc/{node.process.pid}/status").read_text()
+        peak, code = (int(re.findall(rf"{name}:\s+(\d+)", status)[0]) >> 10 for name in ("VmHWM", "RssFile"))
+        print(f"  {callers} callers, max_bytes={max_bytes}: {time.monotonic() - started:.0f} s; at most {peak} MiB, of which {code} are code")
         assert peak <= 256

@@ -14,6 +14,8 @@ use crate::{Error, ErrorKind, MemoryBudget, Result};
 
 /// The read size between frames. One read usually gets all the small responses that have arrived.
 const CHUNK: usize = 16 << 10;
+/// Replaces that read size under a budget, where a process has thousands of connections.
+const BUDGETED_CHUNK: usize = 1 << 10;
 /// The number of large frames kept for reuse: a consumer buffers two responses per node, and the application holds records of a third.
 const KEPT_FRAMES: usize = 3;
 
@@ -55,8 +57,9 @@ impl Frames {
             let read = match &mut self.large {
                 Some((frame, size)) => (&mut *socket).take((*size - frame.len()) as u64).read_buf(frame).await,
                 None => {
-                    if self.buffer.capacity() - self.buffer.len() < CHUNK / 4 {
-                        self.buffer.reserve(CHUNK);
+                    let chunk = if self.budget.is_some() { BUDGETED_CHUNK } else { CHUNK };
+                    if self.buffer.capacity() - self.buffer.len() < chunk / 4 {
+                        self.buffer.reserve(chunk);
                     }
                     socket.read_buf(&mut self.buffer).await
                 }

@@ -61,7 +61,7 @@ impl Column {
         let path = self.path.as_ref()?;
         let root = path.root(contents, headers)?;
         if path.is_integer {
-            return integer(root);
+            return integer(root).map(|number| number.to_string());
         }
         let mut found = Vec::new();
         path.any(root, &mut |field| {

@@ -138,7 +138,7 @@ impl Condition {
     fn examine<'a>(&self, contents: Contents<'a>, headers: Headers<'a>) -> Verdict {
         let content = self.path.root(contents, headers);
         if self.path.is_integer {
-            let is_found = content.and_then(integer).is_some_and(|digits| self.test.accepts(&Scalar::Number(digits)));
+            let is_found = content.and_then(integer).is_some_and(|number| self.test.accepts(&Scalar::Number(number.to_string())));
             return if is_found == matches!(self.test, Test::Missing) { Verdict::NoMatch } else { Verdict::Match };
         }
         let is_whole = self.path.steps.is_empty();

@@ -12,6 +12,7 @@ mod path;
 
 pub use self::columns::{Column, compact, plain_text};
 pub use self::filter::{FieldFilter, Verdict};
+pub use self::path::integer;
 
 /// A key and a value.
 pub type Contents<'a> = [Option<&'a [u8]>; 2];

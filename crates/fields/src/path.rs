@@ -47,10 +47,10 @@ impl Path {
     }
 }
 
-/// The digits of a signed big-endian integer of four or eight bytes, as Java writes it.
-pub(crate) fn integer(bytes: &[u8]) -> Option<String> {
+/// Reads a signed big-endian integer of four or eight bytes, as Java writes it.
+pub fn integer(bytes: &[u8]) -> Option<i64> {
     let narrow = bytes.try_into().map(i32::from_be_bytes).map(i64::from);
-    narrow.or_else(|_| bytes.try_into().map(i64::from_be_bytes)).ok().map(|number| number.to_string())
+    narrow.or_else(|_| bytes.try_into().map(i64::from_be_bytes)).ok()
 }
 
 /// Validates all of `json` before it descends.

@@ -54,9 +54,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
         &["milena-fields", "milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"],
     ),
     ("milena-admin", &["milena-client", "milena-protocol"]),
+    ("milena-operations", &["milena-admin", "milena-engine", "milena-fields", "milena-client", "milena-config"]),
     (
         "milena-tools",
         &[
+            "milena-operations",
             "milena-fields",
             "milena-schema",
             "milena-admin",
@@ -91,6 +93,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "milena-console",
         &[
+            "milena-operations",
             "milena-gateway",
             "milena-fields",
             "milena-schema",
@@ -120,6 +123,7 @@ const EVERYTHING: &[&str] = &[
     "milena-client",
     "milena-broker",
     "milena-admin",
+    "milena-operations",
     "milena-tools",
     "milena-streams",
     "milena-connect",

@@ -6,16 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use milena_admin::health::{ClusterView, collect};
-use milena_client::admin::{Admin, ConfigResource, LogDir};
-use milena_client::{Error, ErrorCode, ErrorKind, TopicPartition};
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, ConfigResource};
 use milena_config::broker::BALANCER_PINNED_TOPICS;
 use milena_config::dynamic::MAINTENANCE;
-use tokio::task::JoinSet;
+pub(super) use milena_operations::disks::storage;
+use milena_operations::disks::{Storage, is_outage};
 
 use super::plan::{self, BrokerState};
-
-/// Moves leave a twentieth of each disk free, and at most this much: twice the largest default reserve of a broker.
-const KEPT_FREE_MAX: i64 = 2 << 30;
 
 #[derive(Debug)]
 pub(super) struct Snapshot {
@@ -37,16 +35,6 @@ pub(super) struct Broker {
     pub(super) fenced: bool,
     /// `None` if the broker is fenced or did not respond.
     pub(super) storage: Option<Storage>,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Storage {
-    pub(super) cordoned: bool,
-    pub(super) offline_directories: Vec<String>,
-    /// The bytes that fit its fullest directory, if it reports them.
-    room: Option<u64>,
-    /// In bytes.
-    pub(super) sizes: BTreeMap<TopicPartition, u64>,
 }
 
 #[derive(Debug)]
@@ -159,40 +147,4 @@ pub(super) async fn partitions(admin: &Admin) -> anyhow::Result<Partitions> {
         (TopicPartition::new(topic.name.as_str(), it.index), state)
     });
     Ok(partitions.collect())
-}
-
-/// Asks the brokers concurrently. Returns the responses and the failures.
-pub(super) async fn storage(admin: &Admin, brokers: impl Iterator<Item = i32>) -> (BTreeMap<i32, Storage>, BTreeMap<i32, Error>) {
-    let request = |id| {
-        let admin = admin.clone();
-        async move { (id, admin.describe_log_dirs(id).await) }
-    };
-    let (mut storage, mut failures) = (BTreeMap::new(), BTreeMap::new());
-    for (id, result) in brokers.map(request).collect::<JoinSet<_>>().join_all().await {
-        match result {
-            Ok(directories) => drop(storage.insert(id, Storage::of(directories))),
-            Err(error) => drop(failures.insert(id, error)),
-        }
-    }
-    (storage, failures)
-}
-
-/// Whether a broker did not respond, as opposed to refusing the request.
-fn is_outage(error: &Error) -> bool {
-    let is_refusal = matches!(error.kind(), ErrorKind::Authentication | ErrorKind::UnsupportedVersion);
-    !is_refusal && error.code() != Some(ErrorCode::ClusterAuthorizationFailed)
-}
-
-impl Storage {
-    fn of(directories: Vec<LogDir>) -> Self {
-        let (online, offline): (Vec<_>, Vec<_>) = directories.into_iter().partition(|directory| directory.error.is_none());
-        let replicas = online.iter().flat_map(|directory| &directory.replicas).filter(|replica| !replica.future);
-        let room = |it: &LogDir| Some(u64::try_from(it.usable_bytes? - (it.total_bytes? / 20).min(KEPT_FREE_MAX)).unwrap_or(0));
-        Self {
-            room: online.iter().filter(|directory| !directory.cordoned).filter_map(room).min(),
-            cordoned: online.iter().all(|directory| directory.cordoned),
-            offline_directories: offline.into_iter().map(|directory| directory.path).collect(),
-            sizes: replicas.map(|replica| (replica.partition.clone(), u64::try_from(replica.size).unwrap_or(0))).collect(),
-        }
-    }
 }

@@ -1,0 +1,179 @@
+//! Reads the letters that match a filter and have not been replayed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use milena_admin::partitions::Offsets;
+use milena_client::admin::Admin;
+use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, SeekTo, TopicPartition};
+use milena_fields::{FieldFilter, Verdict};
+
+use super::progress::Progress;
+use super::{Error, Letter, Origin, Writer, describe};
+
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// The dead-letter topic.
+    pub topic: String,
+    pub filter: Option<String>,
+    /// Includes the letters that earlier runs have replayed or skipped.
+    pub from_beginning: bool,
+}
+
+/// Counts the records that were read and left out.
+#[derive(Debug, Clone, Copy, Default, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Omitted {
+    pub done: u64,
+    /// The filter names a field, and the key or value is not JSON.
+    pub not_json: u64,
+    /// Such a letter may lack its record, which only a replay for its group reads from the source.
+    pub of_share_groups: u64,
+}
+
+pub struct Pending {
+    consumer: Consumer,
+    filter: Option<FieldFilter>,
+    from_beginning: bool,
+    /// `None` selects every origin.
+    origins: Option<BTreeSet<Origin>>,
+    progress: Progress,
+    starts: Offsets,
+    ends: Offsets,
+    /// Every selected letter before these offsets has been passed to [`Pending::advance`], or was done before.
+    next: Offsets,
+    fetched: VecDeque<ConsumerRecord>,
+    pub omitted: Omitted,
+}
+
+impl Pending {
+    /// Fixes the offsets at which the run ends. The letters of aborted transactions are left out, because their records were retried.
+    pub async fn open(admin: &Admin, config: ConsumerConfig, selection: Selection) -> Result<Self, Error> {
+        let filter = selection.filter.as_deref().map(FieldFilter::parse).transpose().map_err(Error::Filter)?;
+        let described = describe(admin, &selection.topic).await?;
+        let partitions = Vec::from_iter(described.partitions.iter().map(|it| TopicPartition::new(&described.name, it.index)));
+        let config = config.auto_commit(false).auto_offset_reset(OffsetReset::Earliest).isolation_level(IsolationLevel::ReadCommitted);
+        let consumer = Consumer::new(config.set("allow.auto.create.topics", "false")?)?;
+        let starts = consumer.beginning_offsets(&partitions).await?;
+        let ends = consumer.end_offsets(&partitions).await?;
+        let mut pending = Self {
+            consumer,
+            filter,
+            from_beginning: selection.from_beginning,
+            origins: None,
+            progress: Progress::new(admin.clone(), selection, ends.clone()),
+            starts: starts.clone(),
+            ends,
+            next: Offsets::new(),
+            fetched: VecDeque::new(),
+            omitted: Omitted::default(),
+        };
+        pending.seek(starts)?;
+        Ok(pending)
+    }
+
+    /// The offsets at which the run ends, by partition index.
+    pub fn ends(&self) -> Vec<i64> {
+        self.ends.values().copied().collect()
+    }
+
+    /// Continues a run that has begun with these [`Pending::ends`].
+    pub fn end_at(&mut self, earlier: &[i64]) {
+        for (index, end) in self.ends.values_mut().enumerate() {
+            *end = earlier.get(index).map_or(0, |earlier| *earlier.min(end));
+        }
+    }
+
+    /// Starts again, and reads only the letters of `origins`.
+    pub async fn restart_with(&mut self, origins: BTreeSet<Origin>) -> Result<(), Error> {
+        let mut next = self.ends.clone();
+        for origin in &origins {
+            let done = self.progress.of(origin).await?;
+            for (partition, next) in &mut next {
+                let resumed = done.get(partition).copied().filter(|_| !self.from_beginning).unwrap_or(0);
+                *next = resumed.min(*next).max(self.starts[partition]);
+            }
+        }
+        self.origins = Some(origins);
+        self.seek(next)
+    }
+
+    /// The next letter, which stays the next one until [`Pending::advance`]. `None` at the end of the run. It is cancel-safe.
+    pub async fn peek(&mut self) -> Result<Option<Letter>, Error> {
+        loop {
+            while let Some(letter) = self.fetched.front().cloned().map(Letter::new) {
+                if self.is_selected(&letter).await? {
+                    return Ok(Some(letter));
+                }
+                self.advance();
+            }
+            if !self.fetch().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    pub fn advance(&mut self) {
+        if let Some(record) = self.fetched.pop_front() {
+            self.next.insert(record.topic_partition().clone(), record.offset() + 1);
+        }
+    }
+
+    /// Records the letters of `origin` as done, up to the next one.
+    pub(super) async fn record(&mut self, origin: &Origin) -> Result<(), Error> {
+        self.progress.advance(origin, &self.next).await
+    }
+
+    fn seek(&mut self, next: Offsets) -> Result<(), Error> {
+        self.fetched.clear();
+        self.consumer.assign(next.keys().cloned())?;
+        next.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, SeekTo::Offset(*offset)))?;
+        self.next = next;
+        Ok(())
+    }
+
+    /// Returns false if every partition is at its end.
+    async fn fetch(&mut self) -> Result<bool, Error> {
+        let mut unfinished = Vec::new();
+        for partition in self.consumer.assignment() {
+            // A log can end in transaction markers or in offsets that compaction has removed.
+            let position = self.consumer.position(&partition).await?;
+            let end = self.ends[&partition];
+            self.next.insert(partition.clone(), position.min(end).max(0));
+            unfinished.extend((position < end).then_some(partition));
+        }
+        if unfinished.is_empty() {
+            return Ok(false);
+        }
+        self.consumer.assign(unfinished)?;
+        let records = self.consumer.poll(POLL_TIMEOUT).await?;
+        self.fetched.extend(records.into_iter().filter(|record| record.offset() < self.ends[record.topic_partition()]));
+        Ok(true)
+    }
+
+    async fn is_selected(&mut self, letter: &Letter) -> Result<bool, Error> {
+        let record = &letter.record;
+        let origin = letter.origin();
+        if self.origins.as_ref().is_some_and(|origins| !origins.contains(&origin)) {
+            return Ok(false);
+        }
+        if letter.writer() == Some(Writer::ShareGroup) {
+            self.omitted.of_share_groups += 1;
+            return Ok(false);
+        }
+        if let Some(filter) = &self.filter {
+            let contents = [record.key(), record.value()];
+            let verdict = filter.examine_with_headers(contents, contents, &Vec::from_iter(record.headers()));
+            self.omitted.not_json += u64::from(verdict == Verdict::NotJson);
+            if verdict != Verdict::Match {
+                return Ok(false);
+            }
+        }
+        let is_done = !self.from_beginning
+            && self.progress.of(&origin).await?.get(record.topic_partition()).is_some_and(|next| record.offset() < *next);
+        self.omitted.done += u64::from(is_done);
+        Ok(!is_done)
+    }
+}

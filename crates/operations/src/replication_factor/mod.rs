@@ -1,0 +1,180 @@
+//! Changes the replication factor of one topic.
+//!
+//! All reassignments start together and then need no client, so an interrupted caller leaves nothing to clean up. A later plan for the
+//! same factor skips the partitions that are on their way.
+
+mod placement;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::TopicPartition;
+use milena_client::admin::{Admin, ConfigResource, PartitionDescription, Reassignment, ReplicationFactorChange};
+use milena_config::dynamic::MAINTENANCE;
+use milena_engine::balance::{Broker, BrokerState, Disk};
+use serde::Serialize;
+
+use self::placement::{Cluster, Replicas, Stored};
+use crate::disks;
+
+pub const MIN_ISR_OPTION: &str = "min.insync.replicas";
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("a replication factor of {factor} is below the topic's {MIN_ISR_OPTION} of {min_isr}; lower that option too")]
+    BelowMinIsr { factor: usize, min_isr: usize },
+    #[error("the brokers do not report the topic's {MIN_ISR_OPTION}")]
+    UnknownMinIsr,
+    #[error("{0} is being moved to other brokers; repeat this when `milena reassign --list` no longer shows it")]
+    Moving(TopicPartition),
+    #[error("{0} has no leader; start a broker that has its data")]
+    Offline(TopicPartition),
+    #[error("{partition} is to keep {factor} replicas, but has only {in_sync} in sync; repeat this when enough have caught up")]
+    TooFewInSync { partition: TopicPartition, factor: usize, in_sync: usize },
+    #[error(
+        "{partition} can have only {possible} of {factor} replicas; a new replica needs a running broker that has disk space, and is neither \
+         cordoned nor in maintenance"
+    )]
+    TooFewBrokers { partition: TopicPartition, factor: usize, possible: usize },
+    #[error(transparent)]
+    Client(#[from] milena_client::Error),
+}
+
+/// The new replica lists of the partitions that have to change.
+#[derive(Debug)]
+pub struct Plan {
+    targets: BTreeMap<TopicPartition, Vec<i32>>,
+    is_lowering: bool,
+}
+
+/// The state of a topic's reassignments.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Progress {
+    pub partitions: usize,
+    pub moving: usize,
+    /// What the new replicas have yet to copy. `None` if a broker does not report its sizes.
+    pub remaining_bytes: Option<u64>,
+    /// The brokers whose new replicas are unfinished.
+    pub copying: BTreeSet<i32>,
+    /// The numbers of replicas that the partitions have.
+    pub factors: BTreeSet<usize>,
+}
+
+impl Plan {
+    /// Changes nothing. `new_min_isr` is a value that the caller sets before it starts a lowering.
+    pub async fn new(admin: &Admin, topic: &str, factor: usize, new_min_isr: Option<usize>) -> Result<Self, Error> {
+        let moving = admin.list_reassignments().await?;
+        let mut changing = Vec::new();
+        for described in admin.describe_topic(topic).await?.partitions {
+            let partition = TopicPartition::new(topic, described.index);
+            changing.extend(to_change(moving.get(&partition), partition, described, factor)?);
+        }
+        let is_lowering = changing.iter().any(|replicas| replicas.brokers.len() > factor);
+        if is_lowering {
+            let min_isr = match new_min_isr {
+                Some(min_isr) => min_isr,
+                None => option(admin, ConfigResource::topic(topic), MIN_ISR_OPTION)
+                    .await?
+                    .and_then(|it| it.parse().ok())
+                    .ok_or(Error::UnknownMinIsr)?,
+            };
+            if factor < min_isr {
+                return Err(Error::BelowMinIsr { factor, min_isr });
+            }
+        }
+        let targets = if changing.is_empty() { BTreeMap::new() } else { placement::place(&survey(admin).await?, &changing, factor)? };
+        Ok(Self { targets, is_lowering })
+    }
+
+    /// Whether a partition loses a replica.
+    pub fn is_lowering(&self) -> bool {
+        self.is_lowering
+    }
+
+    /// The number of partitions that change.
+    pub fn changes(&self) -> usize {
+        self.targets.len()
+    }
+
+    /// After an error, some of the reassignments may have started.
+    pub async fn start(&self, admin: &Admin) -> milena_client::Result<()> {
+        if self.targets.is_empty() {
+            return Ok(());
+        }
+        let targets = self.targets.iter().map(|(partition, brokers)| (partition.clone(), Some(brokers.clone()))).collect();
+        admin.try_alter_reassignments(&targets, ReplicationFactorChange::Allow).await?.into_values().collect()
+    }
+}
+
+impl Progress {
+    pub async fn of(admin: &Admin, topic: &str) -> milena_client::Result<Self> {
+        let mut moving = admin.list_reassignments().await?;
+        moving.retain(|partition, _| partition.topic() == topic);
+        let partitions = admin.describe_topic(topic).await?.partitions;
+        let involved: BTreeSet<i32> = moving.values().flat_map(|it| it.replicas.iter().copied()).collect();
+        let (storage, _) = disks::storage(admin, involved.into_iter()).await;
+        let mut progress = Self { partitions: partitions.len(), moving: moving.len(), remaining_bytes: Some(0), ..Self::default() };
+        for described in partitions {
+            progress.factors.insert(described.replicas.len());
+            let partition = TopicPartition::new(topic, described.index);
+            let size_on = |broker: i32| Some(storage.get(&broker)?.sizes.get(&partition).copied().unwrap_or(0));
+            for &broker in moving.get(&partition).iter().flat_map(|it| &it.adding).filter(|broker| !described.isr.contains(broker)) {
+                let missing = described.leader.and_then(size_on).zip(size_on(broker)).map(|(whole, copied)| whole.saturating_sub(copied));
+                progress.remaining_bytes = progress.remaining_bytes.zip(missing).map(|(sum, missing)| sum + missing);
+                progress.copying.insert(broker);
+            }
+        }
+        Ok(progress)
+    }
+}
+
+/// `None` if the partition has `factor` replicas, or will have when its reassignment ends. An unfinished change to another factor is replaced.
+fn to_change(
+    moving: Option<&Reassignment>,
+    partition: TopicPartition,
+    described: PartitionDescription,
+    factor: usize,
+) -> Result<Option<Replicas>, Error> {
+    let brokers = match moving {
+        None if described.replicas.len() == factor => return Ok(None),
+        None => described.replicas,
+        Some(it) if it.replicas.len() == factor + it.removing.len() => return Ok(None),
+        Some(it) if !it.adding.is_empty() && !it.removing.is_empty() => return Err(Error::Moving(partition)),
+        Some(it) => it.replicas.iter().copied().filter(|broker| !it.adding.contains(broker)).collect(),
+    };
+    match described.leader {
+        Some(leader) => Ok(Some(Replicas { partition, brokers, leader, in_sync: described.isr })),
+        None => Err(Error::Offline(partition)),
+    }
+}
+
+/// The load comes from the log directories, which unlike the metadata include the topics that the caller may not describe.
+async fn survey(admin: &Admin) -> Result<Cluster, Error> {
+    let nodes = admin.describe_cluster().await?.nodes;
+    let (mut storage, failures) = disks::storage(admin, Vec::from_iter(nodes.iter().map(|node| node.id)).into_iter()).await;
+    if let Some(refusal) = failures.into_values().find(|error| !disks::is_outage(error)) {
+        return Err(refusal.into());
+    }
+    let mut cluster = Cluster::default();
+    for node in nodes {
+        let mut broker = Broker::new(node.id, node.rack, BrokerState::Down);
+        if let Some(storage) = storage.remove(&node.id) {
+            let maintenance = option(admin, ConfigResource::broker(node.id), MAINTENANCE).await?;
+            let is_closed = storage.cordoned || maintenance.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+            broker.state = if is_closed { BrokerState::Cordoned } else { BrokerState::Active };
+            broker.disk = storage.room.map_or(broker.disk, |room| Disk::new(room, room, 0));
+            for (partition, bytes) in storage.sizes {
+                let stored: &mut Stored = cluster.stored.entry(partition).or_default();
+                stored.brokers.push(node.id);
+                stored.bytes = stored.bytes.max(bytes);
+            }
+        }
+        cluster.brokers.push(broker);
+    }
+    Ok(cluster)
+}
+
+async fn option(admin: &Admin, resource: ConfigResource, name: &str) -> milena_client::Result<Option<String>> {
+    let entries = admin.describe_configs(&[resource]).await?.into_values().next().transpose()?.unwrap_or_default();
+    Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).map(|value| value.trim().to_owned()))
+}

@@ -88,7 +88,13 @@ def resending(site: Site) -> None:
     other.tool("produce t --input json --keep-schemas", line, refusal="is another schema in this registry")
     node.tool("produce t --input json --keep-schemas", '{"value": "{}"}', refusal="it names no schema")
     node.tool("produce plain --input json", line)
+    assert "add --keep-schemas" in node.stderr, node.stderr
     assert stored(node, "plain")[0][0] == json.loads(line)["key"]
+
+    node.tool("produce AVRO --input json", node.tool("consume original --to-end --output json"))
+    assert node.stderr == "", "an exact copy has schema IDs, and needs no warning"
+    node.tool("produce plain --input json", '{"value": "a", "timestamp": 1767225600}\n' * 2)
+    assert node.stderr.count("is read as milliseconds") == 1, node.stderr
 
     (site.directory / "events.jsonl").write_text('{"id": 1}\n{"id": 2}\n')
     node.tool("produce events events.jsonl --input json", refusal="< FILE")

@@ -21,7 +21,7 @@ pub(super) struct JsonRecord {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(String, Option<Vec<u8>>)>,
-    timestamp: Option<i64>,
+    pub(super) timestamp: Option<i64>,
     schemas: SchemaNames,
     pub(super) partition: Option<i32>,
 }
@@ -67,6 +67,16 @@ impl JsonRecord {
         let value = content("value")?;
         let timestamp = number(&document, "timestamp", ", in milliseconds since the epoch")?;
         Ok(Self { key, value, headers, timestamp, schemas: SCHEMA_FIELDS.map(|field| object.get(field).cloned()), partition })
+    }
+
+    /// Whether `consume --decode` has turned the key or the value into JSON.
+    pub(super) fn names_schema(&self) -> bool {
+        self.schemas.iter().flatten().any(|name| !name.is_null())
+    }
+
+    /// Whether a header has the value's schema ID.
+    pub(super) fn has_id_header(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name == ID_HEADERS[1])
     }
 
     /// Encodes each part that names a schema.

@@ -6,6 +6,7 @@ mod input;
 mod json;
 mod lines;
 mod objects;
+mod warnings;
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
@@ -22,6 +23,7 @@ use self::input::{Format, Input};
 use self::json::JsonRecord;
 use self::lines::{Line, Splitter};
 use self::objects::Objects;
+use self::warnings::Warnings;
 use crate::arguments::{pair, part_was, renamed};
 use crate::connect::{Connection, Settings, setup};
 use crate::context::{Context, Mode};
@@ -157,9 +159,11 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let encoder = Encoder::new(&input.encoding, &arguments.topic, &settings, context).await?;
     let kept = KeptSchemas::new(&input.encoding, &settings, context).await?;
     let uses_registry = kept.is_some() || (encoder.is_some() && !input.encoding.has_proto_file());
-    if !uses_registry && crate::schemas::has_subject(&arguments.topic, &settings, context).await {
-        context.warn(unused_schema_warning(&arguments.topic, &input));
-    }
+    let warnings = if uses_registry {
+        Warnings::ENCODED
+    } else {
+        Warnings::unencoded(crate::schemas::has_subject(&arguments.topic, &settings, context).await)
+    };
 
     // Asked before the first record, which may create the topic.
     let confirms = context.mode == Mode::Milena && io::stdout().is_terminal() && io::stderr().is_terminal();
@@ -171,6 +175,7 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
         input,
         encoder,
         kept,
+        warnings,
         sync: arguments.sync,
         pending: VecDeque::new(),
         lines: 0,
@@ -191,15 +196,6 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     result
 }
 
-fn unused_schema_warning(topic: &str, input: &Input) -> String {
-    let remedy = match input.format {
-        _ if input.encoding.has_proto_file() => "replace --proto with",
-        Format::Json => "add --keep-schemas for the lines of `consume --decode`, or else",
-        Format::Text | Format::Raw => "add",
-    };
-    format!("the topic {topic} has a schema, and these values are not encoded with it; {remedy} --value-schema latest")
-}
-
 async fn is_missing(topic: &str, settings: &Settings) -> bool {
     let Ok(admin) = settings.quiet_admin(Mode::Milena) else { return false };
     admin.describe_topic(topic).await.is_err_and(|error| error.code() == Some(milena_client::ErrorCode::UnknownTopicOrPartition))
@@ -212,6 +208,7 @@ struct Sender {
     input: Input,
     encoder: Option<Encoder>,
     kept: Option<KeptSchemas>,
+    warnings: Warnings,
     sync: bool,
     /// Unacknowledged records with their line numbers. The producer's buffer limits their number.
     pending: VecDeque<(u64, Delivery)>,
@@ -330,7 +327,9 @@ impl Sender {
             Err(_) if context.mode == Mode::Milena && self.input.files.is_empty() && text.trim_ascii().is_empty() => return Ok(()),
             record => record.map_err(|problem| Failure::Rejected(format!("{}: {problem}", self.name(self.lines))))?,
         };
-        let named = parsed.as_ref().and_then(|json| json.as_ref().ok()?.partition).filter(|_| self.input.keep_partitions);
+        let json = parsed.as_ref().and_then(|json| json.as_ref().ok());
+        self.warnings.check(&self.topic, value.as_deref().or(record.key_and_value().1), json, &self.input, context);
+        let named = json.and_then(|json| json.partition).filter(|_| self.input.keep_partitions);
         let (producer, partition) = (&self.producer, named.or(self.input.partition));
         let count = match partition {
             Some(_) => match producer.partition_count(&self.topic).await {

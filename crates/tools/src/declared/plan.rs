@@ -116,7 +116,7 @@ impl<'a> Plan<'a> {
         // A partition that is being reassigned has more replicas for a while.
         let factor = description.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
         if let Some(wanted) = topic.replication_factor.filter(|wanted| usize::try_from(*wanted) != Ok(factor)) {
-            let remedy = "correct the file, or change the replicas with `milena reassign` and let that finish";
+            let remedy = "correct the file, or change the replicas with `milena topics alter --replication-factor`";
             self.problems.push(topic.remark(format!("its replication factor is {factor}, not {wanted}; {remedy}")));
         }
         for (name, wanted) in &topic.options {

@@ -16,9 +16,6 @@ pub(crate) fn advice(words: &[OsString]) -> Option<&'static str> {
         ("produce", _) if has("-Z") => "for tombstones, use --reader-property null.marker=TEXT, or --input json with \"value\": null",
         ("produce", _) if has("-f") => "format strings are not supported; use -K SEPARATOR, or --input json",
         ("topics", _) if has("--user") => "give client options with -X or --command-config FILE, or run 'milena profile create'",
-        ("topics", "alter") if has("-r") || has("--replication-factor") => {
-            "'milena cluster rebalance --replication-factor N' raises all topics to N replicas; for one topic, use 'milena reassign'"
-        }
         ("topics", "add-partitions") => "to add partitions, run 'milena topics alter TOPIC --partitions TOTAL'",
         _ => return None,
     })

@@ -33,7 +33,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         ("groups", "List groups, show their lag, and move their offsets"),
         ("consumer-groups", "Show the lag of consumer groups; reset or delete their offsets"),
         ("share-groups", "Show the lag of share groups; reset or delete their offsets"),
-        ("dead-letters", "List and replay the dead letters of a share group"),
+        ("dead-letters", "List and replay dead letters"),
         ("streams-groups", "Show the lag and tasks of streams groups; reset or delete them"),
         ("streams-reset", "Reset a streams application"),
     ]),

@@ -4,6 +4,7 @@ mod describe;
 mod model;
 mod names;
 mod overview;
+mod replication;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,12 +139,15 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
 }
 
 fn check(arguments: &Arguments, literals: &[String], context: &mut Context) -> Result<()> {
-    if arguments.alter && arguments.partitions.is_none() && (arguments.config.is_empty() || arguments.replica_assignment.is_some()) {
+    let has_other_change = !arguments.config.is_empty() || arguments.replication_factor.is_some();
+    if arguments.alter && arguments.partitions.is_none() && (!has_other_change || arguments.replica_assignment.is_some()) {
         let topic = literals.first().or(arguments.topic.as_ref()).expect("a topic is present");
         return usage(match (context.mode, arguments.delete_config.join(",")) {
             (Mode::Kafka, _) => "--alter requires --partitions".to_owned(),
             (Mode::Milena, _) if arguments.replica_assignment.is_some() => "--replica-assignment requires --partitions".to_owned(),
-            (Mode::Milena, options) if options.is_empty() => "--alter requires --partitions or --config".to_owned(),
+            (Mode::Milena, options) if options.is_empty() => {
+                "--alter requires --partitions or --config, or --replication-factor".to_owned()
+            }
             (Mode::Milena, options) => format!("to delete options, run 'milena configs --alter --topic {topic} --delete-config {options}'"),
         });
     }
@@ -152,6 +156,9 @@ fn check(arguments: &Arguments, literals: &[String], context: &mut Context) -> R
         && (arguments.partitions.is_some() || arguments.replication_factor.is_some())
     {
         return usage("--replica-assignment implies --partitions and --replication-factor, and cannot be used with them");
+    }
+    if arguments.alter && arguments.replica_assignment.is_some() && arguments.replication_factor.is_some() {
+        return usage("--replica-assignment cannot be used with --replication-factor; change the factor first");
     }
     if !arguments.delete_config.is_empty() {
         if context.mode == Mode::Milena && arguments.delete {
@@ -185,16 +192,31 @@ async fn delete(arguments: &Arguments, admin: &Admin, names: &[String], context:
 }
 
 async fn alter(arguments: &Arguments, admin: &Admin, names: &[String], context: &mut Context) -> Result<()> {
-    let changes: Vec<_> = options(arguments, context)?.iter().map(|(name, value)| ConfigChange::set(name, value)).collect();
-    // The options go first: they can be set back, and added partitions cannot be removed.
-    for name in names.iter().filter(|_| !changes.is_empty()) {
-        admin.alter_configs(&ConfigResource::topic(name), &changes).await?;
-        outln!(context, "Completed updating config for topic {name}.");
+    let options = options(arguments, context)?;
+    let total = arguments.partitions.as_deref().map(|text| count("--partitions", text)).transpose()?;
+    let factor = arguments.replication_factor.as_deref().map(|text| count::<u16>("--replication-factor", text)).transpose()?;
+    // The partitions go last: the other changes can be set back, and added partitions cannot be removed.
+    for name in names {
+        match factor {
+            Some(factor) => replication::change(admin, name, factor.into(), &options, context).await?,
+            None => set_options(admin, name, &options, context).await?,
+        }
     }
-    match &arguments.partitions {
-        Some(total) => add_partitions(count("--partitions", total)?, arguments, admin, names).await,
-        None => Ok(()),
+    let Some(total) = total else { return Ok(()) };
+    add_partitions(total, arguments, admin, names).await?;
+    if context.is_for_person() {
+        names.iter().for_each(|name| context.note(format!("Topic {name} now has {total} partitions.")));
     }
+    Ok(())
+}
+
+async fn set_options(admin: &Admin, topic: &str, options: &[(String, String)], context: &mut Context) -> Result<()> {
+    if !options.is_empty() {
+        let changes: Vec<_> = options.iter().map(|(name, value)| ConfigChange::set(name, value)).collect();
+        admin.alter_configs(&ConfigResource::topic(topic), &changes).await?;
+        outln!(context, "Completed updating config for topic {topic}.");
+    }
+    Ok(())
 }
 
 /// The values of `--config`.

@@ -26,17 +26,21 @@ pub(super) struct Names {
 
 pub(crate) fn extend(command: Command) -> Command {
     let of_alter = ACTIONS.iter().filter(|(action, _)| *action == "alter").flat_map(|(_, options)| *options);
-    let allowed: Vec<&str> = of_alter.copied().chain(["config"]).collect();
+    let allowed: Vec<&str> = of_alter.copied().chain(["config", "replication_factor"]).collect();
     let refused = ACTIONS.iter().flat_map(|(_, options)| *options).copied().filter(|option| !allowed.contains(option));
     let command = command.mut_args(|flag| match flag.get_long() {
         Some("partitions") => flag.short('p'),
-        Some("replication-factor") => flag.short('r').alias("replicas"),
+        Some("replication-factor") => flag
+            .short('r')
+            .alias("replicas")
+            .help("The number of replicas of each partition [default for a new topic: default.replication.factor]"),
         Some("config") => {
             flag.short('c').aliases(["topic-config", "set"]).help("Set a topic option, such as retention.ms=7d. May be repeated")
         }
-        Some("alter") => {
-            flag.conflicts_with(Resettable::<Id>::Reset).conflicts_with_all(refused.clone()).help("Add partitions, or set topic options")
-        }
+        Some("alter") => flag
+            .conflicts_with(Resettable::<Id>::Reset)
+            .conflicts_with_all(refused.clone())
+            .help("Add partitions, change the replication factor, or set topic options"),
         _ => flag,
     });
     Names::augment_args(command)

@@ -47,6 +47,10 @@ def values(work: Path) -> None:
         r"config.milena\.metrics\.security\.protocol=SASL_SSL": "scheme: HTTPS",
         r"config.log\.retention\.ms=604800000": "log.retention.ms=604800000",
         "httpProxy.enabled=true": "http.proxy.listener=:8082",
+        "serviceAccount.annotations.role=tiering": "serviceAccountName: events\n",
+        "serviceAccount.annotations.role=r": "annotations:\n    role: r\n",
+        "serviceAccount.annotations.role=r,rack.enabled=true": "kind: ServiceAccount, name: events,",
+        "rack.enabled=true": "serviceAccountName: events-rack\n",
     }.items():
         check(expected in run(*template, "--set", setting) and expected not in run(*template), f"{setting} has no effect")
     in_racks = run(*template, "--set", "rack.enabled=true")

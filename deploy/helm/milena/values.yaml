@@ -138,6 +138,9 @@ requireSeparateHosts: true
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# With annotations, such as that of a cloud role, the nodes get a service account with the StatefulSet's name.
+serviceAccount:
+  annotations: {}
 podAnnotations: {}
 podLabels: {}
 # Set the three IDs to null where the platform assigns them.

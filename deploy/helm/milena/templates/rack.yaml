@@ -23,4 +23,7 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $global }} }
 subjects:
   - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }} }
+  {{- if (.Values.serviceAccount).annotations }}
+  - { kind: ServiceAccount, name: {{ include "milena.name" . }}, namespace: {{ quote .Release.Namespace }} }
+  {{- end }}
 {{- end }}

@@ -39,8 +39,12 @@ spec:
               labelSelector:
                 matchLabels: {{- include "milena.labels" . | nindent 18 }}
       {{- end }}
-      {{- if (.Values.rack).enabled }}
+      {{- if (.Values.serviceAccount).annotations }}
+      serviceAccountName: {{ $name }}
+      {{- else if (.Values.rack).enabled }}
       serviceAccountName: {{ $name }}-rack
+      {{- end }}
+      {{- if (.Values.rack).enabled }}
       topologySpreadConstraints:
         - topologyKey: {{ quote .Values.rack.label }}
           maxSkew: 1

@@ -1,4 +1,4 @@
-// Runs the suites in order. All but `secured` and `singleSignOn` share one three-node cluster, which `outage` ends.
+// Runs the suites in order. All but `resending`, `secured` and `singleSignOn` share one three-node cluster, which `outage` ends.
 
 import { after, afterEach, before, describe } from "node:test";
 import { brokers } from "./suites/brokers";
@@ -14,6 +14,7 @@ import { links } from "./suites/links";
 import { outage } from "./suites/outage";
 import { prefix } from "./suites/prefix";
 import { records } from "./suites/records";
+import { resending } from "./suites/resending";
 import { schemas } from "./suites/schemas";
 import { secured } from "./suites/secured";
 import { singleSignOn } from "./suites/single-sign-on";
@@ -30,6 +31,7 @@ const suites = options.speed
       topics,
       records,
       editing,
+      resending,
       groups,
       decoding,
       clients,

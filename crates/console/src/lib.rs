@@ -22,6 +22,7 @@ mod listener;
 mod monitor;
 mod oidc;
 mod prefix;
+mod proto_files;
 mod records;
 mod registry;
 mod session;

@@ -8,12 +8,14 @@ use milena_client::ConsumerRecord;
 use milena_config::properties::Properties;
 use milena_schema::client::{Method, RegistryClient, SchemaCodec};
 use milena_schema::wire::{Framed, Part, SchemaId};
-use milena_schema::{ErrorKind, Format, Schema, cost};
+use milena_schema::{ErrorKind, Format, Schema, cost, proto_file};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Result};
+use crate::proto_files::{Message, ProtoFiles};
+use crate::session::Session;
 use crate::settings::invalid;
-use crate::{StartError, lock};
+use crate::{App, StartError, lock};
 
 pub(crate) const PREFIX: &str = "console.registry.";
 const USER_INFO: &str = "basic.auth.user.info";
@@ -39,6 +41,7 @@ type Lookup = (SchemaId, bool);
 #[derive(Clone, Default)]
 pub(crate) struct Schemas {
     client: Option<RegistryClient>,
+    files: Arc<ProtoFiles>,
     found: Arc<Mutex<HashMap<Lookup, milena_schema::Result<Arc<Schema>>>>>,
 }
 
@@ -146,15 +149,19 @@ async fn call<T: Send + 'static>(
     }
 }
 
+pub(crate) fn content(part: Part, record: &ConsumerRecord) -> Option<&[u8]> {
+    if part == Part::Key { record.key() } else { record.value() }
+}
+
 /// Binary numbers start with zero bytes too, so only a positive ID counts. A GUID counts only in a header.
-fn framed(part: Part, record: &ConsumerRecord) -> Option<Framed<'_>> {
-    let (bytes, header) = (if part == Part::Key { record.key() } else { record.value() }?, part.find_header(record.headers()));
+pub(crate) fn framed(part: Part, record: &ConsumerRecord) -> Option<Framed<'_>> {
+    let (bytes, header) = (content(part, record)?, part.find_header(record.headers()));
     Framed::read(bytes, header).ok().filter(|framed| header.is_some() || matches!(framed.id, SchemaId::Id(1..)))
 }
 
 impl Schemas {
-    pub(crate) fn new(client: Option<&RegistryClient>) -> Self {
-        Self { client: client.cloned(), found: Arc::default() }
+    pub(crate) fn new(app: &App, session: &Session) -> Self {
+        Self { client: session.registry(), files: Arc::clone(&app.settings.proto_files), found: Arc::default() }
     }
 
     /// Looks up the schemas that `records` name.
@@ -187,10 +194,22 @@ impl Schemas {
         })
     }
 
-    /// The schema that a value names, if that is known, and the value without its ID.
-    pub(crate) fn of_value<'a>(&self, record: &'a ConsumerRecord) -> Option<(Arc<Schema>, Framed<'a>)> {
-        let framed = framed(Part::Value, record)?;
-        Some((lock(&self.found).get(&(framed.id, false))?.clone().ok()?, framed))
+    /// The schema with which [`Schemas::decode`] reads a key or value, and the bytes after its schema ID.
+    pub(crate) fn writer_of<'a>(&self, part: Part, record: &'a ConsumerRecord) -> Option<(Message, &'a [u8])> {
+        let registered = || {
+            let framed = framed(part, record)?;
+            let schema = lock(&self.found).get(&(framed.id, part == Part::Key))?.clone().ok()?;
+            let (indexes, payload) = framed.split(schema.format()).ok()?;
+            Some((Message { schema, indexes }, payload))
+        };
+        registered()
+            .or_else(|| Some((self.files.message(record.topic(), part)?.clone(), proto_file::payload(content(part, record)?).ok()?)))
+    }
+
+    /// Names a field that the topic's `.proto` file lacks.
+    pub(crate) fn omitted_field(&self, part: Part, record: &ConsumerRecord) -> Option<String> {
+        let message = self.files.message(record.topic(), part).filter(|_| self.describe(part, record).is_none())?;
+        proto_file::omitted_field(&message.schema, &message.indexes, content(part, record)?)
     }
 
     /// Why a value that names a schema has none, although no lookup has failed.
@@ -199,8 +218,15 @@ impl Schemas {
         Some(format!("{id}: {}", if self.client.is_some() { "the registry does not have it" } else { "no schema registry is configured" }))
     }
 
-    /// The JSON form of a key or value, or why there is none. `None` if it does not name a registered schema.
+    /// The JSON form of a key or value, or why there is none. `None` if it has neither a registered schema nor a `.proto` file.
     pub(crate) fn decode(&self, part: Part, record: &ConsumerRecord, notation: Notation) -> Option<std::result::Result<String, String>> {
+        self.decode_registered(part, record, notation).or_else(|| {
+            let message = self.files.message(record.topic(), part)?;
+            Some(proto_file::decode(&message.schema, &message.indexes, content(part, record)?).map_err(|error| error.to_string()))
+        })
+    }
+
+    fn decode_registered(&self, part: Part, record: &ConsumerRecord, notation: Notation) -> Option<std::result::Result<String, String>> {
         let framed = self.client.as_ref().and_then(|_| framed(part, record))?;
         let found = lock(&self.found).get(&(framed.id, part == Part::Key)).cloned();
         let decoded = match found {

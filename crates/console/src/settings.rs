@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::ClientConfig;
@@ -20,6 +21,7 @@ use crate::StartError;
 use crate::connect::Connect;
 use crate::oidc::{self, Provider};
 use crate::prefix::Prefix;
+use crate::proto_files::{self, ProtoFiles};
 use crate::registry::{self, Registry};
 
 const READ_ONLY: &str = "console.read.only";
@@ -53,13 +55,15 @@ pub(crate) struct Settings {
     pub(crate) tls: Option<Tls>,
     pub(crate) connect: Option<Connect>,
     pub(crate) registry: Option<Registry>,
+    pub(crate) proto_files: Arc<ProtoFiles>,
     /// Replaces the embedded front end.
     pub(crate) assets: Option<PathBuf>,
     pub(crate) warnings: Vec<String>,
 }
 
 pub(crate) fn is_option(name: &str) -> bool {
-    OPTIONS.contains(&name) || ["console.ssl.", registry::PREFIX, oidc::PREFIX].iter().any(|prefix| name.starts_with(prefix))
+    OPTIONS.contains(&name)
+        || ["console.ssl.", registry::PREFIX, oidc::PREFIX, proto_files::PREFIX].iter().any(|prefix| name.starts_with(prefix))
 }
 
 impl Settings {
@@ -76,7 +80,10 @@ impl Settings {
                 Some(_) => {
                     return Err(invalid(
                         name,
-                        format_args!("unknown option; use console.ssl.*, console.registry.*, console.oidc.* or {}", OPTIONS.join(", ")),
+                        format_args!(
+                            "unknown option; use console.ssl.*, console.registry.*, console.oidc.*, console.proto.* or {}",
+                            OPTIONS.join(", ")
+                        ),
                     ));
                 }
                 // The client would resolve a placeholder that a user types as a password.
@@ -101,6 +108,7 @@ impl Settings {
             tls: tls.map_err(|error| invalid("console.ssl.*", error))?.map(|tls| tls.config()),
             connect: Connect::load(&options)?,
             registry: Registry::load(properties)?,
+            proto_files: Arc::new(ProtoFiles::load(properties)?),
             assets: options.get("console.assets.dir").map(PathBuf::from),
             warnings,
         };
@@ -197,6 +205,10 @@ mod tests {
             ("console.read.only=yes", "console.read.only: `yes`"),
             ("console.allowed.hosts=https://a.example", "console.allowed.hosts: `https://a.example`"),
             ("console.connect.url=localhost:8083", "console.connect.url:"),
+            ("console.proto.a.b.message=Order", "console.proto.a.b.message: unknown option"),
+            ("console.proto.a.b.value.message=Order", "console.proto.a.b.file: expected the path"),
+            ("console.proto.a*.file=a.proto", "console.proto.a*.file: expected the whole name"),
+            ("console.proto.a.file=/nonexistent", "console.proto.a.file: cannot read"),
             ("console.connect.username=me", "console.connect.username:"),
             ("console.ssl.keystore.type=PEM", "console.ssl.*:"),
             ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER", "sasl.mechanism:"),

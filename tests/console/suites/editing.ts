@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { click, dialog, expectRows, fill, fillOptions, inspect, page, rows, see } from "../support/browser";
+import { act, click, dialog, expectRows, fill, fillOptions, inspect, page, rows, see } from "../support/browser";
 import { Cluster, MARKUP } from "../support/cluster";
 
 export function editing(): void {
@@ -52,7 +52,7 @@ export function editing(): void {
     await page.goto(`${cluster.url}/topics/failures?record=0-1`);
     await see("Edit and resend");
     await click("Edit and resend");
-    const text = dialog().locator("textarea");
+    const text = dialog().locator("textarea").first();
     const indented = await text.inputValue();
     assert.match(indented, /^\{\n {2}"first": /);
     await fill({ Topic: "retries", Value: indented.slice(0, -1) });
@@ -107,6 +107,26 @@ export function editing(): void {
         { ...kept, value: null },
       ]);
     }
+  });
+
+  it("changes a replication factor, and refuses one below min.insync.replicas", async () => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("ledger", "--partitions 2 --replication-factor 1 --config follower.replication.throttled.replicas=*");
+    await cluster.tool("produce ledger -p 0", [], `${"x".repeat(100_000)}\n`.repeat(50));
+    const brokers = "configs --alter --entity-type brokers --entity-default";
+    await cluster.tool(`${brokers} --add-config follower.replication.throttled.rate=1024`);
+    await page.goto(`${cluster.url}/topics/ledger/partitions`);
+    await act("Change replication factor", { "Replication factor": "3" }, "Change");
+    await see("remain to be copied");
+    await inspect("topic-factor-progress");
+    await cluster.tool(`${brokers} --delete-config follower.replication.throttled.rate`);
+    await cluster.expectOutput("topics --describe --topic ledger", /(Isr: \d,\d,\d.*){2}/s);
+    await act("Change replication factor", { "Replication factor": "1" }, "Change");
+    await see("below the topic's min.insync.replicas of 2");
+    await inspect("topic-factor");
+    await fill({ "Replication factor": "2" });
+    await click("Change");
+    await cluster.expectOutput("topics --describe --topic ledger", /ReplicationFactor: 2/);
   });
 
   it("says that deleted records are held, and lists them", async () => {

@@ -32,6 +32,9 @@ pub(super) async fn list(State(app): State<Arc<App>>, User(session): User) -> Re
             Err(failure) => warnings.push(format!("The dead-letter topics of {kind}s are not listed: {}", failure.message)),
         }
     }
+    for topic in admin.list_topics().await?.into_iter().filter(|topic| has_usual_name(&topic.name)) {
+        sources.entry(topic.name).or_default();
+    }
     let names: Vec<String> = sources.keys().cloned().collect();
     let topics: Vec<TopicDescription> = admin.describe_topics(&names).await?.into_values().flatten().collect();
     let (starts, ends) = tokio::try_join!(offsets(admin, &topics, OffsetSpec::Earliest), offsets(admin, &topics, OffsetSpec::Latest))?;
@@ -109,6 +112,11 @@ fn replay_failure(error: ReplayError, writer: Writer, name: &str) -> Failure {
         ReplayError::Read(error) => error.into(),
         ReplayError::Refused(error) | ReplayError::Client(error) => error.into(),
     }
+}
+
+/// Nothing in the cluster marks the dead-letter topic of an application. Spring's ends with `-dlt` or `.DLT`.
+fn has_usual_name(topic: &str) -> bool {
+    topic.rsplit_once(['.', '-', '_']).is_some_and(|(_, last)| last.eq_ignore_ascii_case("dlt") || last.eq_ignore_ascii_case("dlq"))
 }
 
 async fn of_groups(admin: &Admin) -> Result<Sources> {

@@ -58,6 +58,7 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
     }
     add_lag(admin, &mut groups).await?;
     add_backlogs(admin, &mut groups).await;
+    groups.iter_mut().filter(|group| group.members.is_some()).for_each(|group| lock(&session.lag).record(now_ms(), group));
     let page = match selection.sort {
         Sort::Name => &groups,
         Sort::Lag => {
@@ -65,9 +66,11 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
             paging.slice(&groups)
         }
     };
-    let rows = page.iter().map(|group| {
+    let lookups: Vec<_> = page.iter().map(|group| open_transactions(&session.probe, group)).collect();
+    let transactions = join_all(lookups).await;
+    let rows = page.iter().zip(transactions).map(|(group, transactions)| {
         let identity = json!({ "id": group.id, "kind": group.kind, "state": group.state, "error": errors.get(&group.id) });
-        merged(identity, totals(group, Vec::new()))
+        merged(identity, totals(group, transactions))
     });
     Ok(Json(merged(paging.json(listings.len(), rows.collect()), json!({ "gaps": gaps }))))
 }

@@ -14,6 +14,7 @@ mod groups;
 mod links;
 mod login;
 mod offset_reset;
+mod pending_letters;
 mod quotas;
 mod reassignments;
 mod records;
@@ -73,6 +74,7 @@ fn reads() -> Router<Arc<App>> {
         .route("/api/brokers", get(brokers::list))
         .route("/api/broker", get(brokers::describe))
         .route("/api/reassignments", get(reassignments::list))
+        .route("/api/topic/reassignments", get(reassignments::of_topic))
         .route("/api/topics", get(topics::list))
         .route("/api/topic", get(topics::describe))
         .route("/api/topic/scan", post(records::scan))
@@ -85,6 +87,7 @@ fn reads() -> Router<Arc<App>> {
         .route("/api/group", get(groups::describe))
         .route("/api/group/preview", post(offset_reset::preview))
         .route("/api/dead-letters", get(dead_letters::list))
+        .route("/api/dead-letters/pending", get(pending_letters::summarize))
         .route("/api/connectors", get(connectors::list))
         .route("/api/connector", get(connectors::describe))
         .route("/api/connector-plugins", get(connectors::plugins))
@@ -114,11 +117,14 @@ fn changes() -> Router<Arc<App>> {
         .route("/api/topic/resend", post(resend::resend))
         .route("/api/topic/key", delete(resend::delete_key))
         .route("/api/topic/replicas", put(reassignments::alter))
+        .route("/api/topic/replication-factor", put(reassignments::change_factor))
         .route("/api/elect-leaders", post(reassignments::elect_preferred))
         .route("/api/configs/alter", post(configs::alter))
         .route("/api/group/delete", delete(groups::delete))
         .route("/api/group/offsets", put(offset_reset::apply))
         .route("/api/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/dead-letters/replay-letter", post(pending_letters::replay_one))
+        .route("/api/dead-letters/replay-origin", post(pending_letters::replay_origin))
         .route("/api/connector/config", post(connectors::create).put(connectors::update))
         .route("/api/connector/action", post(connectors::act))
         .route("/api/connector/delete", delete(connectors::delete))

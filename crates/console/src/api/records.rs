@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -64,7 +64,8 @@ pub(super) struct NewRecord {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Data {
+pub(super) enum Data {
+    Null,
     Text(String),
     Base64(String),
     /// JSON, to be encoded with the latest schema of the topic.
@@ -80,7 +81,7 @@ pub(super) async fn scan(
     let tail_permit = if request.is_live() { Some(records::tail_permit(&app).await?) } else { None };
     let permit = records::reader_permit(&app).await?;
     let (sender, mut receiver) = mpsc::channel(1);
-    let scan = Scan::prepare(&session, name, request, sender, permit).await?;
+    let scan = Scan::prepare(&session, Schemas::new(&app, &session), name, request, sender, permit).await?;
     let session_end = session.alive.subscribe();
     // The task ends when the response is dropped. Unlike the response, it keeps its deadline if the browser stops reading.
     tokio::spawn(async move {
@@ -102,7 +103,7 @@ pub(super) async fn describe(
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
     let record = address.read(&session).await?;
-    let schemas = Schemas::new(session.registry().as_ref());
+    let schemas = Schemas::new(&app, &session);
     schemas.look_up(std::slice::from_ref(&record)).await;
     let unmarked = vec![Unmarked::new(&record, record_json(&record, decoders, &schemas, &DETAIL))];
     Ok(Json(Outcomes::new(&session.client).mark(unmarked).await?.pop().expect("marking keeps every record")))
@@ -115,7 +116,7 @@ pub(super) async fn export(
     Json(selection): Json<Selection>,
 ) -> Result<Response> {
     let permit = records::reader_permit(&app).await?;
-    let lines = export::export(&session, &name, selection).await?;
+    let lines = export::export(&session, Schemas::new(&app, &session), &name, selection).await?;
     let head = [(header::CONTENT_TYPE, "application/x-ndjson".to_owned()), (header::CONTENT_LENGTH, lines.len().to_string())];
     Ok((head, stream(lines.into(), permit)).into_response())
 }
@@ -158,11 +159,7 @@ fn stream(bytes: Bytes, permit: OwnedSemaphorePermit) -> Body {
 }
 
 pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {
-    // A producer would create a missing topic, and wait for a missing partition.
-    let topic = user_topic(&session, &name).await?;
-    if let Some(index) = new.partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
-        return Err(Failure::invalid(format_args!("topic {name} has no partition {index}")));
-    }
+    check_destination(&session, &name, new.partition).await?;
     for (data, part) in [(&new.key, wire::Part::Key), (&new.value, wire::Part::Value)] {
         if matches!(data, Some(Data::Text(_))) && !new.skips_schema {
             refuse_text_for_schema(&session, &name, part).await?;
@@ -177,8 +174,20 @@ pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Na
     records::produce(&session.client, &name, record).await
 }
 
+/// A producer would create a missing topic, and wait for a missing partition.
+pub(super) async fn check_destination(session: &Session, name: &str, partition: Option<i32>) -> Result<()> {
+    let topic = user_topic(session, name).await.map_err(|failure| match failure.status {
+        StatusCode::NOT_FOUND => Failure::not_found(format_args!("topic {name} does not exist")),
+        _ => failure,
+    })?;
+    match partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
+        Some(index) => Err(Failure::invalid(format_args!("topic {name} has no partition {index}"))),
+        None => Ok(()),
+    }
+}
+
 /// A registry that cannot be read must not block topics without a schema. The dialog warns of that case.
-async fn refuse_text_for_schema(session: &Session, topic: &str, part: wire::Part) -> Result<()> {
+pub(super) async fn refuse_text_for_schema(session: &Session, topic: &str, part: wire::Part) -> Result<()> {
     let subject = format!("{topic}-{}", part.name());
     match registry::get(session.registry().as_ref(), &["subjects", &subject, "versions", "latest"], &[]).await {
         Ok(Some(_)) => Err(Failure::invalid(format_args!(
@@ -208,7 +217,7 @@ impl Address {
 }
 
 impl Data {
-    async fn bytes(
+    pub(super) async fn bytes(
         data: Option<Self>,
         part: wire::Part,
         message: Option<String>,
@@ -216,7 +225,7 @@ impl Data {
         session: &Session,
     ) -> Result<Option<Vec<u8>>> {
         match data {
-            None => Ok(None),
+            None | Some(Self::Null) => Ok(None),
             Some(Self::Text(text)) => Ok(Some(text.into_bytes())),
             Some(Self::Base64(text)) => BASE64_STANDARD
                 .decode(text.split_whitespace().collect::<String>())

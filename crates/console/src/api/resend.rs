@@ -1,4 +1,4 @@
-//! Sending a record again, with an edited value or as a tombstone. The key and the headers come from the stored record.
+//! Sending a record again, edited or as a tombstone. Whatever the user has not edited keeps its stored bytes.
 
 use std::sync::Arc;
 
@@ -6,34 +6,76 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_schema::wire::{Framed, Part};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::merged;
-use super::records::Address;
-use super::topics::user_topic;
+use super::records::{Address, Data, check_destination, refuse_text_for_schema};
 use crate::failure::{Failure, Reply, Result};
+use crate::records::decode::hex_digits;
 use crate::records::draft::Draft;
-use crate::registry::Schemas;
+use crate::registry::{Schemas, content, framed};
 use crate::session::{Session, User};
 use crate::{App, records};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+/// An absent field keeps that part of the stored record.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Edit {
-    /// `None` keeps the stored value.
-    value: Option<Draft>,
-    /// `None` is the record's own topic.
+    key: Option<Content>,
+    value: Option<Content>,
+    headers: Option<Vec<Header>>,
     topic: Option<String>,
+    /// By default, a record keeps its partition in its own topic, and its key chooses one in another topic.
+    partition: Option<i32>,
+    /// Lets the key choose in the record's own topic too.
+    by_key: bool,
+    /// As for a new record.
+    message: Option<String>,
+    skip_schema: bool,
 }
 
-/// `exact` is false if encoding the unedited text gives other bytes, as for Protobuf fields that the schema lacks.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a key or value with its form and text")]
+enum Content {
+    /// In the form of the stored bytes.
+    Edited(Draft),
+    /// In one of the formats of a new record.
+    New(Data),
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "the index of a stored header, or a name and a value")]
+enum Header {
+    Stored(usize),
+    New(String, String),
+}
+
+/// A stored record with the schemas that it names.
+#[derive(Clone)]
+struct Original {
+    record: ConsumerRecord,
+    schemas: Schemas,
+}
+
+/// A record on its way to `topic`.
+struct Outgoing<'a> {
+    session: &'a Session,
+    original: &'a Original,
+    topic: &'a str,
+    headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
+    skips_schema: bool,
+}
+
+/// The draft of the value, with that of the key and a line for each header.
 pub(super) async fn draft(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    with_schemas(&session, address.read(&session).await?, |record, schemas| {
-        let draft = Draft::of(record, schemas)?;
-        let is_exact = draft.bytes(record, schemas).is_ok_and(|bytes| bytes == record.value().unwrap_or_default());
-        Ok(Json(merged(json!(draft), json!({ "exact": is_exact }))))
+    let original = Original::read(&app, &session, &address).await?;
+    blocking(move || {
+        let headers: Value =
+            original.record.headers().map(|(name, value)| format!("{}={}", shown(name), shown(value.unwrap_or_default()))).collect();
+        Ok(Json(merged(original.draft(Part::Value)?, json!({ "key": original.draft(Part::Key)?, "headers": headers }))))
     })
     .await
 }
@@ -45,48 +87,104 @@ pub(super) async fn resend(
     Json(edit): Json<Edit>,
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    let record = address.read(&session).await?;
-    let edited = match edit.value {
-        Some(draft) => Some(with_schemas(&session, record.clone(), move |record, schemas| draft.bytes(record, schemas)).await?),
-        None => None,
-    };
-    send(&session, &record, edit.topic.as_deref().unwrap_or(record.topic()), edited.as_deref().or(record.value())).await
+    send(&session, &Original::read(&app, &session, &address).await?, edit).await
 }
 
 pub(super) async fn delete_key(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    let record = address.read(&session).await?;
-    if record.key().is_none() {
+    let original = Original { record: address.read(&session).await?, schemas: Schemas::default() };
+    if original.record.key().is_none() {
         return Err(Failure::invalid("the record has no key"));
     }
-    send(&session, &record, record.topic(), None).await
+    send(&session, &original, Edit { value: Some(Content::New(Data::Null)), ..Edit::default() }).await
 }
 
 /// The copy has the current time, because retention could delete one with the original's at once.
-async fn send(session: &Session, original: &ConsumerRecord, topic: &str, value: Option<&[u8]>) -> Reply {
-    user_topic(session, topic).await?;
-    let mut record = ProducerRecord::new(topic);
-    // In another topic, the key chooses the partition.
-    if topic == original.topic() {
-        record = record.partition(original.partition());
+async fn send(session: &Session, original: &Original, edit: Edit) -> Reply {
+    let stored = &original.record;
+    let topic = edit.topic.as_deref().unwrap_or(stored.topic());
+    let partition = edit.partition.or((topic == stored.topic() && !edit.by_key).then_some(stored.partition()));
+    check_destination(session, topic, partition).await?;
+    let mut headers = Vec::from_iter(stored.headers());
+    if let Some(edited) = &edit.headers {
+        headers = edited.iter().map(|header| header.resolve(&headers)).collect::<Result<_>>()?;
     }
-    record = original.key().into_iter().fold(record, ProducerRecord::key);
-    record = value.into_iter().fold(record, ProducerRecord::value);
-    for (name, value) in original.headers() {
+    let mut outgoing = Outgoing { session, original, topic, headers, skips_schema: edit.skip_schema };
+    let key = outgoing.encode(Part::Key, edit.key, None).await?;
+    let value = outgoing.encode(Part::Value, edit.value, edit.message).await?;
+    let mut record = partition.into_iter().fold(ProducerRecord::new(topic), ProducerRecord::partition);
+    record = key.iter().fold(record, ProducerRecord::key);
+    record = value.iter().fold(record, ProducerRecord::value);
+    for (name, value) in outgoing.headers {
         record = record.header(str::from_utf8(name).map_err(|_| Failure::invalid("a header's name is not UTF-8"))?, value);
     }
     records::produce(&session.client, topic, record).await
 }
 
+impl Outgoing<'_> {
+    /// Refuses bytes without a schema ID for a topic that has a schema, unless that topic has them already or the user gives them in Base64.
+    async fn encode(&mut self, part: Part, edit: Option<Content>, message: Option<String>) -> Result<Option<Vec<u8>>> {
+        let is_checked = match &edit {
+            None => self.topic != self.original.record.topic(),
+            Some(Content::Edited(draft)) => !draft.is_base64(),
+            Some(Content::New(data)) => matches!(data, Data::Text(_)),
+        };
+        if matches!(edit, Some(Content::New(Data::Text(_) | Data::Schema(_)))) {
+            // This header would name the schema of the replaced bytes.
+            self.headers.retain(|(name, _)| *name != part.header().as_bytes());
+        }
+        let original = self.original.clone();
+        let bytes = match edit {
+            None => content(part, &original.record).map(<[u8]>::to_vec),
+            Some(Content::Edited(draft)) => Some(blocking(move || draft.bytes(part, &original.record, &original.schemas)).await?),
+            Some(Content::New(data)) => Data::bytes(Some(data), part, message, self.topic, self.session).await?,
+        };
+        let lacks_id = bytes.as_ref().is_some_and(|bytes| Framed::read(bytes, part.find_header(self.headers.iter().copied())).is_err());
+        if is_checked && lacks_id && !self.skips_schema {
+            refuse_text_for_schema(self.session, self.topic, part).await?;
+        }
+        Ok(bytes)
+    }
+}
+
+impl Header {
+    fn resolve<'a>(&'a self, stored: &[(&'a [u8], Option<&'a [u8]>)]) -> Result<(&'a [u8], Option<&'a [u8]>)> {
+        match self {
+            Self::Stored(index) => {
+                stored.get(*index).copied().ok_or_else(|| Failure::invalid(format_args!("the record has no header {index}")))
+            }
+            Self::New(name, value) => Ok((name.as_bytes(), Some(value.as_bytes()))),
+        }
+    }
+}
+
+impl Original {
+    async fn read(app: &App, session: &Session, address: &Address) -> Result<Self> {
+        let record = address.read(session).await?;
+        let schemas = Schemas::new(app, session);
+        schemas.look_up(std::slice::from_ref(&record)).await;
+        Ok(Self { record, schemas })
+    }
+
+    fn draft(&self, part: Part) -> Result<Value> {
+        let Self { record, schemas } = self;
+        let draft = Draft::of(part, record, schemas)?;
+        let facts = json!({
+            "exact": draft.is_exact(part, record, schemas),
+            "isNull": content(part, record).is_none(),
+            "hasSchemaId": framed(part, record).is_some(),
+        });
+        Ok(merged(json!(draft), facts))
+    }
+}
+
+/// A header's name or value on one line.
+fn shown(bytes: &[u8]) -> String {
+    let text = str::from_utf8(bytes).map(|text| text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"));
+    text.ok().filter(|text| !text.contains(char::is_control)).unwrap_or_else(|| format!("0x{}", hex_digits(bytes)))
+}
+
 /// Validation can be slow, so `work` runs on another thread.
-async fn with_schemas<T: Send + 'static>(
-    session: &Session,
-    record: ConsumerRecord,
-    work: impl FnOnce(&ConsumerRecord, &Schemas) -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let schemas = Schemas::new(session.registry().as_ref());
-    schemas.look_up(std::slice::from_ref(&record)).await;
-    tokio::task::spawn_blocking(move || work(&record, &schemas))
-        .await
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
 }

@@ -68,7 +68,7 @@ pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<N
         let templates = templates(registry.as_ref(), &name, part, id).await.ok().flatten().unwrap_or_else(|| json!([]));
         Ok::<_, Failure>(json!({ "format": entry["schemaType"].as_str().unwrap_or("AVRO"), "id": entry["id"], "templates": templates }))
     };
-    Ok(Json(json!({ "key": latest(Part::Key).await?, "value": latest(Part::Value).await? })))
+    Ok(Json(json!({ "topic": name, "key": latest(Part::Key).await?, "value": latest(Part::Value).await? })))
 }
 
 pub(super) async fn check(User(session): User, Query(Named { name }): Query<Named>, Json(candidate): Json<Candidate>) -> Reply {

@@ -55,7 +55,7 @@ impl LagHistories {
     }
 
     /// Adds a point if the group is watched, and sets how long each of its partitions has been stuck.
-    pub(super) fn record(&mut self, now_ms: i64, group: &mut Group) {
+    pub(crate) fn record(&mut self, now_ms: i64, group: &mut Group) {
         let Some(history) = self.0.get_mut(&group.id) else { return };
         // A recent point is updated instead, so that the chart ends with the value that the table shows.
         let recent = if history.is_due(now_ms) { None } else { history.points.pop_back() };

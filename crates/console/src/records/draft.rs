@@ -1,14 +1,16 @@
-//! Turns a value into text that a person can edit, and the edited text into bytes of the same form.
+//! Turns a key or value into text that a person can edit, and the edited text into bytes of the same form.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use milena_client::ConsumerRecord;
+use milena_schema::wire::Part;
 use milena_schema::{Format, cost};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Result};
-use crate::registry::{Notation, Schemas};
+use crate::proto_files::Message;
+use crate::registry::{Notation, Schemas, content};
 
 /// The edited text must fit the body of a request.
 const MAX_TEXT_BYTES: usize = 1 << 20;
@@ -34,13 +36,16 @@ enum Form {
 }
 
 impl Draft {
-    pub(crate) fn of(record: &ConsumerRecord, schemas: &Schemas) -> Result<Self> {
-        let draft = match schemas.decode(milena_schema::wire::Part::Value, record, Notation::Text) {
+    pub(crate) fn of(part: Part, record: &ConsumerRecord, schemas: &Schemas) -> Result<Self> {
+        let draft = match schemas.decode(part, record, Notation::Text) {
             Some(Ok(text)) => Self { form: Form::Schema, text },
-            Some(Err(_)) | None => Self::of_bytes(record.value().unwrap_or_default()),
+            Some(Err(_)) | None => Self::of_bytes(content(part, record).unwrap_or_default()),
         };
         if draft.text.len() > MAX_TEXT_BYTES {
-            return Err(Failure::invalid("the value has more than 1 MiB of text; download it, and send the file with milena produce"));
+            return Err(Failure::invalid(format_args!(
+                "the {} has more than 1 MiB of text; download it, and send the file with milena produce",
+                part.name()
+            )));
         }
         Ok(draft)
     }
@@ -59,21 +64,32 @@ impl Draft {
         Self { form: Form::Base64, text: BASE64_STANDARD.encode(bytes) }
     }
 
-    /// The new value for `record`.
-    pub(crate) fn bytes(&self, record: &ConsumerRecord, schemas: &Schemas) -> Result<Vec<u8>> {
+    /// Whether the unedited text encodes to the stored bytes, apart from the white space in JSON. It does not if a schema lacks fields.
+    pub(crate) fn is_exact(&self, part: Part, record: &ConsumerRecord, schemas: &Schemas) -> bool {
+        let is_json = self.form == Form::Json || schemas.writer_of(part, record).is_some_and(|(it, _)| it.schema.format() == Format::Json);
+        is_json || self.bytes(part, record, schemas).is_ok_and(|bytes| bytes == content(part, record).unwrap_or_default())
+    }
+
+    /// Whether the user gives the exact bytes.
+    pub(crate) fn is_base64(&self) -> bool {
+        self.form == Form::Base64
+    }
+
+    /// The new key or value for `record`.
+    pub(crate) fn bytes(&self, part: Part, record: &ConsumerRecord, schemas: &Schemas) -> Result<Vec<u8>> {
         match self.form {
             Form::Text => Ok(self.text.clone().into_bytes()),
             Form::Crlf => Ok(self.text.replace('\n', "\r\n").into_bytes()),
             Form::Json => match serde_json::from_str::<IgnoredAny>(&self.text) {
                 Ok(_) => Ok(milena_fields::compact(&self.text).into_bytes()),
-                Err(error) => Err(Failure::invalid(format_args!("the value is not valid JSON: {error}"))),
+                Err(error) => Err(Failure::invalid(format_args!("the {} is not valid JSON: {error}", part.name()))),
             },
             Form::Base64 => BASE64_STANDARD
                 .decode(self.text.split_whitespace().collect::<String>())
-                .map_err(|error| Failure::invalid(format_args!("the value is not valid Base64: {error}"))),
+                .map_err(|error| Failure::invalid(format_args!("the {} is not valid Base64: {error}", part.name()))),
             Form::Schema => {
-                let (schema, framed) = schemas.of_value(record).ok_or_else(|| Failure::invalid("the record's schema could not be read"))?;
-                let (indexes, payload) = framed.split(schema.format()).map_err(Failure::invalid)?;
+                let (Message { schema, indexes }, payload) =
+                    schemas.writer_of(part, record).ok_or_else(|| Failure::invalid("the record's schema could not be read"))?;
                 let mut text = self.text.clone();
                 if schema.format() == Format::Json {
                     // The console may share its process with a broker.
@@ -83,7 +99,7 @@ impl Draft {
                     // This payload is the text itself, which the browser has indented.
                     text = milena_fields::compact(&text);
                 }
-                let id = record.value().and_then(|value| value.strip_suffix(payload)).expect("a value ends with its payload");
+                let id = content(part, record).and_then(|value| value.strip_suffix(payload)).expect("a value ends with its payload");
                 Ok([id, &schema.encode_json(&text, &indexes).map_err(Failure::invalid)?].concat())
             }
         }

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::decode::{Decoded, Decoders};
 use super::outcome::{Outcomes, Unmarked};
 use super::scan::MAX_PAGE_RECORDS;
+use super::view::{cells, parse_columns};
 use crate::failure::{Failure, Result};
 use crate::registry::Schemas;
 use crate::session::Session;
@@ -23,17 +24,20 @@ pub(crate) struct Selection {
     records: Vec<(i32, i64)>,
     #[serde(default)]
     decoders: Decoders,
+    /// Adds these fields to each line as `cells`, for a CSV file.
+    #[serde(default)]
+    columns: String,
 }
 
 /// The lines are in the order of partitions and offsets. If a record is gone, the export fails rather than omit it.
-pub(crate) async fn export(session: &Session, topic: &str, selection: Selection) -> Result<String> {
+pub(crate) async fn export(session: &Session, schemas: Schemas, topic: &str, selection: Selection) -> Result<String> {
     if selection.records.len() > MAX_PAGE_RECORDS {
         return Err(Failure::invalid(format_args!("an export may have at most {MAX_PAGE_RECORDS} records")));
     }
     let partitions: BTreeMap<i32, TopicPartition> =
         session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect();
     let (mut addresses, mut reader, mut lines, mut bytes) = (selection.records, super::reader(&session.client)?, Vec::new(), 0);
-    let schemas = Schemas::new(session.registry().as_ref());
+    let columns = parse_columns(&selection.columns)?;
     addresses.sort_unstable();
     for (index, offset) in addresses {
         let partition = partitions.get(&index).ok_or_else(|| Failure::not_found(format_args!("topic {topic} has no partition {index}")))?;
@@ -44,6 +48,9 @@ pub(crate) async fn export(session: &Session, topic: &str, selection: Selection)
         let [key, value] = decoded.each_ref().map(|part| part.as_ref().and_then(Decoded::text));
         if key.or(value).is_some() {
             line["decoded"] = json!({ "key": key, "value": value });
+        }
+        if !columns.is_empty() {
+            line["cells"] = json!(cells(&record, &decoded, &columns));
         }
         bytes += line.to_string().len();
         lines.push(Unmarked::new(&record, line));

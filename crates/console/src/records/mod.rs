@@ -23,6 +23,7 @@ use milena_client::{
     ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, Producer, ProducerConfig, ProducerRecord,
     RecordMetadata, TopicPartition,
 };
+use milena_operations::dead_letters::{Pending, Selection};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -78,9 +79,18 @@ pub(crate) fn stored(record: &RecordMetadata) -> Reply {
 
 /// Replays dead letters that name one of `sources`. The caller must hold a reader permit.
 pub(crate) fn replayer(session: &Session, sources: BTreeSet<String>) -> Result<Replayer> {
+    Ok(Replayer::new(session.admin.clone(), replay_producer(session)?, reader(&session.client)?, sources))
+}
+
+pub(crate) fn replay_producer(session: &Session) -> Result<Producer> {
     let config =
         PRODUCER_DEFAULTS.into_iter().try_fold(producer_config(&session.client), |config, (name, value)| config.set(name, value))?;
-    Ok(Replayer::new(session.admin.clone(), Producer::new(config)?, reader(&session.client)?, sources))
+    Ok(Producer::new(config)?)
+}
+
+/// The caller must hold a reader permit.
+pub(crate) async fn pending_letters(session: &Session, selection: Selection) -> Result<Pending> {
+    Ok(Pending::open(&session.admin, consumer_config(&session.client, IsolationLevel::ReadCommitted, FETCH_WAIT)?, selection).await?)
 }
 
 async fn permit(permits: &Arc<Semaphore>, holders: String) -> Result<OwnedSemaphorePermit> {

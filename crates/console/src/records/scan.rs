@@ -17,7 +17,7 @@ use super::decode::Decoders;
 use super::filter::{Filter, Search};
 use super::outcome::{Outcomes, Unmarked};
 use super::page::{Direction, Page, Ranges};
-use super::view::{SUMMARY, cells_json, record_json};
+use super::view::{SUMMARY, cells_json, parse_columns, record_json};
 use super::{FETCH_WAIT, POLL_TIMEOUT, consumer};
 use crate::failure::{Failure, Result};
 use crate::registry::Schemas;
@@ -43,6 +43,8 @@ const GRACE: Duration = Duration::from_secs(60);
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Request {
     start: Start,
+    /// Each partition ends before its first record at or after this time, in milliseconds since 1970.
+    until: Option<i64>,
     partition: Option<i32>,
     #[serde(default)]
     search: Search,
@@ -109,6 +111,7 @@ impl Scan {
     /// Validates `request` and looks up the offsets to read.
     pub(crate) async fn prepare(
         session: &Session,
+        schemas: Schemas,
         topic: String,
         request: Request,
         lines: mpsc::Sender<Value>,
@@ -117,12 +120,11 @@ impl Scan {
         if !(1..=MAX_PAGE_RECORDS).contains(&request.limit) {
             return Err(Failure::invalid(format_args!("the limit must be from 1 to {MAX_PAGE_RECORDS}")));
         }
-        let (filter, permit) =
-            (Arc::new(Filter::new(&request.search, request.decoders, Schemas::new(session.registry().as_ref()))?), Arc::new(permit));
-        let columns = match request.columns.trim() {
-            "" => Vec::new(),
-            list => Column::parse_list(list, &[]).map_err(Failure::invalid)?,
-        };
+        if request.is_live() && request.until.is_some() {
+            return Err(Failure::invalid("a live tail has no end time"));
+        }
+        let (filter, permit) = (Arc::new(Filter::new(&request.search, request.decoders, schemas)?), Arc::new(permit));
+        let columns = parse_columns(&request.columns)?;
         let mut described = session.topic(&topic).await?;
         if let Some(index) = request.partition {
             described.partitions.retain(|partition| partition.index == index);
@@ -298,10 +300,13 @@ async fn ranges(consumer: &Consumer, partitions: &[TopicPartition], request: &Re
         _ => Vec::new(),
     };
     let at_time = consumer.offsets_for_times(times).await?;
+    let end_times = Vec::from_iter(partitions.iter().filter_map(|partition| Some((partition.clone(), request.until?))));
+    let at_end_time = consumer.offsets_for_times(end_times).await?;
     let cursor: Option<Ranges> =
         request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect());
     let mut ranges = Ranges::new();
     for (partition, end) in ends {
+        let end = at_end_time.get(&partition).and_then(Option::as_ref).map_or(end, |found| found.offset.min(end));
         let wanted = match (&cursor, request.start) {
             (_, Start::Live) => end..end,
             (Some(cursor), _) => cursor.get(&partition.partition()).cloned().unwrap_or(0..0),

@@ -3,10 +3,12 @@
 use milena_admin::dead_letters::{DeadLetter, Field};
 use milena_client::ConsumerRecord;
 use milena_fields::{Column, plain_text};
+use milena_operations::dead_letters::{Letter, Writer};
 use milena_schema::wire::Part;
 use serde_json::{Value, json};
 
 use super::decode::{Decoded, Decoders, Form};
+use crate::failure::{Failure, Result};
 use crate::registry::Schemas;
 
 const MAX_CAUSE_BYTES: usize = 500;
@@ -20,13 +22,17 @@ pub(crate) struct Limits {
 }
 
 pub(crate) const SUMMARY: Limits = Limits { field_bytes: 240, headers: 0, header_bytes: 0 };
-pub(crate) const DETAIL: Limits = Limits { field_bytes: 64 << 10, headers: 100, header_bytes: 2 << 10 };
+pub(crate) const DETAIL: Limits = Limits { field_bytes: 64 << 10, headers: 100, header_bytes: 16 << 10 };
 
 pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, schemas: &Schemas, limits: &Limits) -> Value {
     let [mut key, mut value] = decoders.decode(record, schemas).map(|part| part.map(|part| decoded_field(&part, limits.field_bytes)));
     for (part, field) in [(Part::Key, &mut key), (Part::Value, &mut value)] {
-        if let (Some(field), Some(schema)) = (field, schemas.describe(part, record)) {
+        let Some(field) = field else { continue };
+        if let Some(schema) = schemas.describe(part, record) {
             field["schema"] = schema;
+        }
+        if let Some(omitted) = schemas.omitted_field(part, record) {
+            field["omitted"] = omitted.into();
         }
     }
     let header = |(name, value)| json!({ "name": field(Some(name), limits.header_bytes), "value": field(value, limits.header_bytes) });
@@ -38,16 +44,39 @@ pub(crate) fn record_json(record: &ConsumerRecord, decoders: Decoders, schemas: 
         "value": value,
         "headerCount": record.headers().len(),
         "headers": record.headers().take(limits.headers).map(header).collect::<Value>(),
-        "cause": DeadLetter::detect(record).and_then(cause_json),
+        "cause": application_cause(&Letter::new(record.clone())).or_else(|| DeadLetter::detect(record).and_then(cause_json)),
     })
+}
+
+/// `list` has paths that commas separate, and may be empty.
+pub(super) fn parse_columns(list: &str) -> Result<Vec<Column>> {
+    if list.trim().is_empty() { Ok(Vec::new()) } else { Column::parse_list(list.trim(), &[]).map_err(Failure::invalid) }
 }
 
 /// The start of each column's text, or null if the record lacks the field.
 pub(super) fn cells_json(record: &ConsumerRecord, decoded: &[Option<Decoded<'_>>; 2], columns: &[Column]) -> Value {
+    cells(record, decoded, columns).iter().map(|cell| field(cell.as_deref().map(str::as_bytes), SUMMARY.field_bytes)).collect()
+}
+
+pub(super) fn cells(record: &ConsumerRecord, decoded: &[Option<Decoded<'_>>; 2], columns: &[Column]) -> Vec<Option<String>> {
     let contents = decoded.each_ref().map(|part| part.as_ref().map(Decoded::content));
     let headers = Vec::from_iter(record.headers());
     let cell = |column: &Column| column.json_with_headers(contents.each_ref().map(Option::as_deref), &headers).map(plain_text);
-    columns.iter().map(|column| field(cell(column).as_deref().map(str::as_bytes), SUMMARY.field_bytes)).collect()
+    columns.iter().map(cell).collect()
+}
+
+/// The cluster cannot vouch for the origin of these letters, so the user has to confirm it.
+fn application_cause(letter: &Letter) -> Option<Value> {
+    let writer = letter.writer().filter(|writer| matches!(writer, Writer::Spring | Writer::Streams))?;
+    Some(json!({
+        "topic": letter.origin()?,
+        "partition": letter.original_partition().map(|index| index.to_string()),
+        "offset": letter.original_offset().map(|offset| offset.to_string()),
+        "source": writer.name(),
+        "deliveries": null,
+        "message": letter.message().or_else(|| letter.exception()),
+        "needsConfirmation": true,
+    }))
 }
 
 /// The headers are shown as they are, even if a replay would reject them.

@@ -5,7 +5,7 @@ import { type Paged, url, useApi } from "../api";
 import { count, duration, sentence, upTo } from "../format";
 import { local, setQuery, useQuery } from "../router";
 import type { GroupSummary } from "../types";
-import { Badge, StateBadge } from "./badge";
+import { Badge, GroupBadge } from "./badge";
 import { Select } from "./fields";
 import { Filter } from "./filter";
 import { Gaps } from "./gaps";
@@ -81,7 +81,8 @@ export function GroupList({ topic }: { topic?: string }) {
   );
 }
 
-function GroupState({ group: { state, causes, error } }: { group: GroupSummary }) {
+function GroupState({ group }: { group: GroupSummary }) {
+  const { causes, error } = group;
   const [cause] = causes;
   if (error) {
     return (
@@ -90,7 +91,7 @@ function GroupState({ group: { state, causes, error } }: { group: GroupSummary }
       </Badge>
     );
   }
-  if (!cause) return <StateBadge state={state} />;
+  if (!cause) return <GroupBadge group={group} />;
   return (
     <Badge tone="warn" title={cause.detail}>
       {cause.title}

@@ -1,76 +1,103 @@
-// Produces one record.
+// Produces one record: a new one, or an edited copy of a stored one.
 
 import { useState } from "preact/hooks";
 import { change, url, useApi } from "../api";
 import { FormDialog } from "../components/dialog";
 import { Field, Input, optionalNumber, Select, TextArea } from "../components/fields";
 import { Notice } from "../components/states";
-import { parsePairs } from "../properties";
-import { indentedText, schemaLabel } from "../records/payload";
-import { recordsChanged, type SchemaName } from "../records/scan";
+import { editedHeaders, type RecordDraft, usePart } from "../records/draft";
+import { indentedText } from "../records/payload";
+import { type KafkaRecord, recordsChanged, type SchemaName } from "../records/scan";
+import { setQuery } from "../router";
 import { useSession } from "../session";
-import type { TopicSummary } from "../types";
 
 /** A Protobuf schema has a template for each of its messages. */
 type TopicSchema = SchemaName & { templates: { message: string | null; text: string }[] };
+type TopicSchemas = { topic: string } & Record<"key" | "value", TopicSchema | null>;
 
-const KEY_FORMATS = [
-  ["text", "Text"],
-  ["base64", "Base64"],
-] as const;
-const VALUE_FORMATS = [...KEY_FORMATS, ["null", "Null (tombstone)"]] as const;
+export type Address = { name: string; partition: number; offset: number };
 
-function withSchema(schema: SchemaName | null | undefined, formats: readonly (readonly [string, string])[]) {
-  return schema ? [["schema", `JSON as ${schemaLabel(schema)}`] as const, ...formats] : formats;
+export interface Original {
+  address: Address;
+  draft: RecordDraft;
+  cause: KafkaRecord["cause"];
 }
 
-export function Produce({ topic }: { topic: TopicSummary }) {
-  const target = useSession().hasRegistry ? url("topic/schemas", { name: topic.name }) : undefined;
-  const schemas = useApi<Record<"key" | "value", TopicSchema | null>>(target, { poll: false });
-  const isLoading = target !== undefined && !schemas.data && !schemas.error;
-  const [key, setKey] = useState("");
-  const [chosenKeyFormat, setKeyFormat] = useState<string>();
-  const keyFormat = chosenKeyFormat ?? (schemas.data?.key ? "schema" : "text");
-  const [value, setValue] = useState("");
-  const [chosenValueFormat, setValueFormat] = useState<string>();
-  const valueFormat = chosenValueFormat ?? (schemas.data?.value ? "schema" : "text");
-  const skipsSchema = (schemas.data?.key && keyFormat === "text") || (schemas.data?.value && valueFormat === "text");
-  const [headers, setHeaders] = useState("");
-  const [partition, setPartition] = useState("");
-  const templates = valueFormat === "schema" ? (schemas.data?.value?.templates ?? []) : [];
+/** Sends the request, and returns the message for its result. */
+export async function produce(method: string, target: string, body?: unknown): Promise<string> {
+  const stored = await change<{ partition: number; offset: number }>(method, target, body);
+  setQuery({ record: "" });
+  recordsChanged();
+  return `Produced offset ${stored.offset} of partition ${stored.partition}.`;
+}
+
+/** A record keeps its partition in its own topic, and a dead letter returns to its original one. */
+function usualPartition(topic: string, original?: Original): string {
+  if (topic === original?.address.name) return String(original.address.partition);
+  return topic === original?.cause?.topic ? (original.cause.partition ?? "") : "";
+}
+
+export function Produce({ name, original }: { name: string; original?: Original }) {
+  const [typedTopic, setTopic] = useState(name);
+  const topic = typedTopic.trim();
+  const target = useSession().hasRegistry && topic !== "" ? url("topic/schemas", { name: topic }) : undefined;
+  const loaded = useApi<TopicSchemas>(target, { poll: false });
+  const schemas = loaded.data?.topic === topic ? loaded.data : undefined;
+  const isLoading = target !== undefined && !schemas && !loaded.error;
+  const key = usePart("key", { draft: original?.draft.key, schema: schemas?.key, isMoved: topic !== name });
+  const value = usePart("value", { draft: original?.draft, schema: schemas?.value, isMoved: topic !== name });
+  const skipSchema = key.skipsSchema || value.skipsSchema;
+  const storedHeaders = original?.draft.headers ?? [];
+  const [headers, setHeaders] = useState(storedHeaders.join("\n"));
+  const [typedPartition, setPartition] = useState<string>();
+  const partition = typedPartition ?? usualPartition(topic, original);
+  const templates = value.format === "schema" ? (schemas?.value?.templates ?? []) : [];
   const [message, setMessage] = useState("");
   const template = templates.find((it) => it.message === message) ?? templates[0];
-  const keyTemplate = keyFormat === "schema" ? schemas.data?.key?.templates[0] : undefined;
+  const keyTemplate = key.format === "schema" ? schemas?.key?.templates[0] : undefined;
   const fillIn = () => {
-    if (template) setValue(indentedText(template.text));
-    if (keyTemplate && key === "") setKey(keyTemplate.text);
+    if (template) value.setText(indentedText(template.text));
+    if (keyTemplate && key.text === "") key.setText(keyTemplate.text);
   };
-  const produce = async () => {
-    const stored = await change<{ partition: number; offset: number }>("POST", url("topic/records", { name: topic.name }), {
-      key: key === "" ? null : { [keyFormat]: key },
-      value: valueFormat === "null" ? null : { [valueFormat]: value },
-      headers: parsePairs(headers),
+  const submit = () => {
+    const record = {
+      key: key.data,
+      value: value.data,
+      headers: editedHeaders(headers, storedHeaders),
       partition: optionalNumber(partition),
       message: template?.message,
-      skipSchema: Boolean(skipsSchema),
-    });
-    recordsChanged();
-    return `Produced offset ${stored.offset} of partition ${stored.partition}.`;
+      skipSchema,
+    };
+    if (!original) return produce("POST", url("topic/records", { name }), record);
+    return produce("POST", url("topic/resend", original.address), { ...record, topic, byKey: partition === "" });
   };
+  const labels = original ? { title: "Edit and resend", submit: "Resend" } : { title: `Produce to ${name}`, submit: "Produce" };
   return (
-    <FormDialog title={`Produce to ${topic.name}`} class="wide" submit="Produce" disabled={isLoading} onSubmit={produce}>
-      {schemas.error && <Notice tone="warn">It is unknown whether this topic has a schema: {schemas.error.message}</Notice>}
-      {skipsSchema && <Notice tone="warn">This topic has a schema. Consumers that expect it cannot read plain text.</Notice>}
-      <Field label="Key" hint="An empty key is sent as null.">
-        <Input value={key} set={setKey} />
-      </Field>
+    <FormDialog {...labels} class="wide" disabled={isLoading} onSubmit={submit}>
+      {loaded.error && <Notice tone="warn">It is unknown whether this topic has a schema: {loaded.error.message}</Notice>}
+      {skipSchema && <Notice tone="warn">This topic has a schema. Consumers that expect it cannot read plain text.</Notice>}
+      {(key.changesOtherBytes || value.changesOtherBytes) && (
+        <Notice tone="warn">
+          An edit also changes other bytes of this {value.changesOtherBytes ? "value" : "key"}, such as fields that its schema lacks.
+        </Notice>
+      )}
+      <div class="columns">
+        {original && (
+          <Field label="Topic" hint="The original record stays.">
+            <Input required value={typedTopic} set={setTopic} />
+          </Field>
+        )}
+        <Field label="Key" hint="An empty key is sent as null.">
+          <Input value={key.text} set={key.setText} />
+        </Field>
+      </div>
       {templates.length > 1 && (
         <Field label="Message">
           <Select value={template?.message ?? ""} set={setMessage} options={templates.map((it) => [it.message ?? "", it.message ?? ""])} />
         </Field>
       )}
       <Field label="Value">
-        <TextArea rows={7} disabled={valueFormat === "null"} value={value} set={setValue} />
+        <TextArea rows={Math.min(10, Math.max(7, value.lines))} disabled={value.format === "null"} value={value.text} set={value.setText} />
       </Field>
       {template && (
         <div>
@@ -79,20 +106,28 @@ export function Produce({ topic }: { topic: TopicSummary }) {
           </button>
         </div>
       )}
-      <Field label="Headers" hint="One name=value on each line.">
-        <TextArea rows={2} value={headers} set={setHeaders} />
+      <Field
+        label="Headers"
+        hint={`One name=value on each line.${original ? " An unedited line keeps its bytes, and an edited one is sent as text." : ""}`}
+      >
+        <TextArea rows={Math.min(4, Math.max(2, storedHeaders.length))} wrap="off" value={headers} set={setHeaders} />
       </Field>
       <div class="columns">
         <Field label="Key format">
-          <Select value={keyFormat} set={setKeyFormat} options={withSchema(schemas.data?.key, KEY_FORMATS)} />
+          <Select value={key.format} set={key.setFormat} options={key.formats} />
         </Field>
         <Field label="Value format">
-          <Select value={valueFormat} set={setValueFormat} options={withSchema(schemas.data?.value, VALUE_FORMATS)} />
+          <Select value={value.format} set={value.setFormat} options={value.formats} />
         </Field>
         <Field label="Partition">
-          <Input type="number" min={0} max={topic.partitions - 1} placeholder="Automatic" value={partition} set={setPartition} />
+          <Input type="number" min={0} placeholder="Automatic" value={partition} set={setPartition} />
         </Field>
       </div>
+      {partition === "" && (
+        <small class="muted">
+          Automatic is the Java client's choice for the key. Clients built on librdkafka choose another partition by default.
+        </small>
+      )}
     </FormDialog>
   );
 }

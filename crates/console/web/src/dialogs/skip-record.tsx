@@ -21,6 +21,7 @@ export function SkipRecord({ group, topic, partition, committed }: Props) {
   const { scan, restart } = useScan(topic, {
     start: { offset: start },
     partition,
+    until: null,
     search: { text: "", scope: "all", regex: false, fields: "" },
     decoders: { key: "auto", value: "auto" },
     committedOnly: false,

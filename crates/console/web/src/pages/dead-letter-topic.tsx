@@ -5,6 +5,7 @@ import { Action } from "../components/action";
 import { Badge } from "../components/badge";
 import { FormDialog } from "../components/dialog";
 import { Header } from "../components/header";
+import { PendingLetters } from "../components/pending-letters";
 import { Loaded } from "../components/states";
 import type { Column } from "../components/table";
 import { plural, UNKNOWN } from "../format";
@@ -39,7 +40,14 @@ export function DeadLetterTopic({ name }: { name: string }) {
           Open as a topic
         </a>
       </Header>
-      <Loaded from={topic}>{(data) => <RecordBrowser topic={name} partitions={data.partitions} columns={columns} />}</Loaded>
+      <Loaded from={topic}>
+        {(data) => (
+          <>
+            <PendingLetters name={name} />
+            <RecordBrowser topic={name} partitions={data.partitions} columns={columns} isWritable={!data.internal} />
+          </>
+        )}
+      </Loaded>
     </>
   );
 }
@@ -57,9 +65,10 @@ function Original({ record: { cause } }: { record: KafkaRecord }) {
 function Replay({ topic, record: { cause, partition, offset } }: { topic: string; record: KafkaRecord }) {
   if (!cause) return null;
   const replay = async () => {
+    const address = { name: topic, partition, offset };
     const stored = await change<{ partition: number; offset: number }>(
       "POST",
-      url("dead-letters/replay", { name: topic, partition, offset }),
+      cause.needsConfirmation ? url("dead-letters/replay-letter", { ...address, to: cause.topic }) : url("dead-letters/replay", address),
     );
     return `Replayed as offset ${stored.offset} of ${cause.topic}-${stored.partition}.`;
   };
@@ -68,7 +77,7 @@ function Replay({ topic, record: { cause, partition, offset } }: { topic: string
       <FormDialog title="Replay this record?" submit="Replay" onSubmit={replay}>
         <p>
           A copy without the cause headers is produced to <strong>{cause.topic}</strong>. Every group that reads that topic receives it. The
-          dead letter stays here.
+          dead letter stays here, and a later replay of all letters sends it again.
         </p>
       </FormDialog>
     </Action>

@@ -1,4 +1,4 @@
-// The dead-letter topics of share groups and sink connectors.
+// The dead-letter topics of applications, share groups and sink connectors.
 
 import { MailCheck } from "lucide-preact";
 import { useState } from "preact/hooks";
@@ -25,11 +25,15 @@ const COLUMNS: Column<Queue>[] = [
     title: "Written by",
     class: "half",
     cell: (it) =>
-      it.sources.map(({ kind, name }) => (
-        <div key={`${kind} ${name}`}>
-          <span class="muted">{kind}</span> <Name section={`${kind}s`} name={name} />
-        </div>
-      )),
+      it.sources.length === 0 ? (
+        <span class="muted">an application</span>
+      ) : (
+        it.sources.map(({ kind, name }) => (
+          <div key={`${kind} ${name}`}>
+            <span class="muted">{kind}</span> <Name section={`${kind}s`} name={name} />
+          </div>
+        ))
+      ),
   },
   { title: "Records", cell: (it) => (it.exists ? count(it.records) : <Badge tone="bad">Topic not found</Badge>), class: "number" },
 ];
@@ -63,6 +67,7 @@ export function DeadLetters() {
               <Empty icon={MailCheck} title="No dead-letter topics">
                 <p>A share group or sink connector keeps the records that it cannot process if it has this option:</p>
                 <code class="command">errors.deadletterqueue.topic.name</code>
+                <p>An application's topic is listed if its name ends with DLT or DLQ. Open any other by its name.</p>
               </Empty>
             )}
           </>

@@ -3,7 +3,7 @@
 import { History, Inbox, Trash2, Users } from "lucide-preact";
 import { type Paged, request, url, useApi } from "../api";
 import { Action } from "../components/action";
-import { Badge, StateBadge } from "../components/badge";
+import { Badge, GroupBadge, NOT_STALLS } from "../components/badge";
 import { Chart, SECOND_STEPS } from "../components/chart";
 import { Configs } from "../components/configs";
 import { ConfirmByName } from "../components/dialog";
@@ -48,8 +48,6 @@ interface Details extends GroupSummary {
   history: { time: number; records: number | null; seconds: number | null }[];
 }
 
-/** A group that makes progress can have these causes too. */
-const NOT_STALLS = ["No committed offset", "Missed records", "Unread topic"];
 const TABS = ["partitions", "members", "configuration"] as const;
 const positionColumns = (isBound: (position: Position) => boolean): Column<Position>[] => [
   { title: "Topic", cell: (it) => <Name section="topics" name={it.topic} />, class: "main" },
@@ -82,7 +80,7 @@ export function Group({ name, tab }: { name: string; tab?: string }) {
   };
   return (
     <>
-      <Header title={name} parent={["Groups", "/groups"]} badges={group.data && <StateBadge state={group.data.state} />}>
+      <Header title={name} parent={["Groups", "/groups"]} badges={group.data && <GroupBadge group={group.data} />}>
         {group.data && (
           <>
             <Action label="Delete group" icon={Trash2} class="danger">

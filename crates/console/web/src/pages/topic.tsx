@@ -1,6 +1,6 @@
 // One topic: its records, partitions, groups and options.
 
-import { Eraser, Plus, Send, Trash2 } from "lucide-preact";
+import { Copy, Eraser, Plus, Send, Trash2 } from "lucide-preact";
 import { type Paged, request, url, useApi } from "../api";
 import { useCleanup } from "../cleanup";
 import { Action } from "../components/action";
@@ -18,6 +18,7 @@ import { AddPartitions } from "../dialogs/add-partitions";
 import { DeleteRecords } from "../dialogs/delete-records";
 import { MovePartition } from "../dialogs/move-partition";
 import { Produce } from "../dialogs/produce";
+import { ChangeFactor, ReassignmentProgress } from "../dialogs/replication-factor";
 import { bytes, compact, count, topicSize } from "../format";
 import { RecordBrowser } from "../records/browser";
 import { local, navigate, pathTo } from "../router";
@@ -74,6 +75,7 @@ export function Topic({ name, tab }: { name: string; tab?: string }) {
       <Loaded from={topic}>
         {(data) => (
           <>
+            {data.underReplicated > 0 && <ReassignmentProgress name={name} />}
             <Stats
               items={[
                 ["Records", count(data.records)],
@@ -92,6 +94,9 @@ export function Topic({ name, tab }: { name: string; tab?: string }) {
                 <div class="toolbar">
                   <Action label="Add partitions" icon={Plus}>
                     <AddPartitions topic={data} />
+                  </Action>
+                  <Action label="Change replication factor" icon={Copy}>
+                    <ChangeFactor topic={data} />
                   </Action>
                   <ReplicaLegend />
                 </div>
@@ -130,7 +135,7 @@ function Actions({ topic, isReadOnly }: { topic: TopicSummary; isReadOnly: boole
       </Action>
       {!isReadOnly && (
         <Action label="Produce" icon={Send} class="primary">
-          <Produce topic={topic} />
+          <Produce name={name} />
         </Action>
       )}
     </>

@@ -93,7 +93,7 @@ export function RecordBrowser({ topic, partitions, isWritable = false, columns =
       {scan.error && rows.length > 0 && <Notice tone="bad">{sentence(scan.error.message)}</Notice>}
       {!scan.error && (
         <Status scan={scan} isLive={isLive} stop={stop} restart={restart}>
-          {rows.length > 0 && <Export topic={topic} records={rows} request={request} />}
+          {rows.length > 0 && <Export topic={topic} records={rows} columns={scan.columns} request={request} />}
         </Status>
       )}
       {rows.length > 0 ? (
@@ -181,10 +181,14 @@ function NoRecords({ scan, request, restart }: { scan: Scan; request: ScanReques
   if (scan.status !== "complete") return <Empty icon={SearchX} title="No records so far" />;
   if (scan.progress.undecoded > 0) return <Empty icon={SearchX} title="No match among the decoded records" />;
   const isNarrowed =
-    request.search.text !== "" || request.search.fields !== "" || typeof request.start === "object" || request.partition !== null;
+    request.search.text !== "" ||
+    request.search.fields !== "" ||
+    typeof request.start === "object" ||
+    request.partition !== null ||
+    request.until !== null;
   return (
     <Empty icon={isNarrowed ? SearchX : Inbox} title={isNarrowed ? "No records match" : "No records"}>
-      <p>{isNarrowed ? "Change the search or where it starts." : "The topic is empty, or its records have been deleted."}</p>
+      <p>{isNarrowed ? "Change the search or where it starts and ends." : "The topic is empty, or its records have been deleted."}</p>
     </Empty>
   );
 }

@@ -10,19 +10,27 @@ interface Line {
   value: Bytes;
   headers: unknown[];
   transaction?: string;
+  cells?: (string | null)[];
   decoded?: Record<"key" | "value", string | null>;
 }
 
-/** The byte order mark makes Excel read the file as UTF-8. */
-export const CSV_HEADING = "\ufeffpartition,offset,timestamp,transaction,key,value,headers\r\n";
+/** Chosen columns replace the value and the headers. The byte order mark makes Excel read the file as UTF-8. */
+export function csvHeading(columns: string[]): string {
+  return `\ufeffpartition,offset,timestamp,transaction,key,${columns.length > 0 ? columns.map(cell).join(",") : "value,headers"}\r\n`;
+}
 
 export function csvRows(jsonLines: string): string {
   const lines: Line[] = jsonLines.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
   const row = (it: Line) => {
-    const texts = [it.decoded?.key ?? it.key, it.decoded?.value ?? it.value, it.headers.length > 0 ? JSON.stringify(it.headers) : null];
-    return `${[it.partition, it.offset, it.timestamp, it.transaction ?? "", ...texts.map(cell)].join(",")}\r\n`;
+    const texts = [it.decoded?.value ?? it.value, it.headers.length > 0 ? JSON.stringify(it.headers) : null];
+    return `${[it.partition, it.offset, it.timestamp, it.transaction ?? "", cell(it.decoded?.key ?? it.key), ...(it.cells?.map(fieldCell) ?? texts.map(cell))].join(",")}\r\n`;
   };
   return lines.map(row).join("");
+}
+
+/** A negative number is no formula, and must stay a number. */
+function fieldCell(text: string | null): string {
+  return text !== null && /^-\d+(\.\d+)?([eE][-+]?\d+)?$/.test(text) ? `"${text}"` : cell(text);
 }
 
 /**

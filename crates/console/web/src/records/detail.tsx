@@ -30,7 +30,23 @@ const headerColumns = (addColumn: (path: string) => void): Column<Header>[] => [
       ),
     class: "half",
   },
-  { title: "Value", cell: (it) => <Preview payload={it.value} />, class: "half" },
+  {
+    title: "Value",
+    cell: ({ name, value }) => (
+      <>
+        {value?.text.includes("\n") ? (
+          <pre class="trace">
+            {value.text}
+            {value.shown < value.size && "…"}
+          </pre>
+        ) : (
+          <Preview payload={value} />
+        )}
+        {!name.binary && <AsInteger payload={value} choose={() => addColumn(`int(headers${step(name.text)})`)} />}
+      </>
+    ),
+    class: "half",
+  },
 ];
 
 interface Props {
@@ -50,7 +66,7 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable, a
     <Dialog title="Record" class="drawer">
       <div class="body">
         <Loaded from={record}>
-          {({ key, value, headers, headerCount, timestamp: time, transaction }) => (
+          {({ key, value, headers, headerCount, timestamp: time, transaction, cause }) => (
             <>
               <OutcomeNotice transaction={transaction} />
               <Stats
@@ -63,7 +79,7 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable, a
               {isWritable && !readOnly && (
                 <div class="actions">
                   <Action label="Edit and resend" icon={Pencil}>
-                    <Resend address={address} />
+                    <Resend address={address} cause={cause} />
                   </Action>
                   {key && value && (
                     <Action label="Delete this key" icon={Trash2} class="danger">
@@ -115,6 +131,7 @@ function Part({ part, payload, download, addColumn }: PartProps) {
         </span>
         {payload && payload.size > 0 && (
           <span class="actions end">
+            <AsInteger payload={payload} choose={() => addColumn(`int(${part})`)} />
             {isWhole && !payload.binary && isSecureContext && (
               <button type="button" class="small" onClick={() => copy(payload.text)}>
                 <Copy /> Copy
@@ -127,7 +144,18 @@ function Part({ part, payload, download, addColumn }: PartProps) {
         )}
       </header>
       {payload?.problem && <Notice tone="warn">Not decoded: {payload.problem}.</Notice>}
+      {payload?.omitted && <Notice tone="warn">The .proto file lacks {payload.omitted}. Such fields are not shown.</Notice>}
       {payload && payload.size > 0 && <Content payload={payload} choose={(steps) => addColumn(part + steps)} />}
     </section>
+  );
+}
+
+/** Offers to read four or eight binary bytes as Java writes an integer. */
+function AsInteger({ payload, choose }: { payload: Payload | null; choose: () => void }) {
+  if (!payload?.binary || (payload.size !== 4 && payload.size !== 8)) return null;
+  return (
+    <button type="button" class="small" title="Show as a column of integers" onClick={choose}>
+      As integer: {BigInt.asIntN(payload.size * 8, BigInt(`0x${payload.text}`)).toString()}
+    </button>
   );
 }

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { send, url } from "../api";
 import { report, reportFailure } from "../components/toasts";
 import { plural } from "../format";
-import { CSV_HEADING, csvRows } from "./csv";
+import { csvHeading, csvRows } from "./csv";
 import { allMatches, type KafkaRecord, type ScanRequest } from "./scan";
 
 /** The browser needs the data until it has started the download. */
@@ -15,15 +15,27 @@ const MAX_FILE_MIB = 256;
 
 type Pages = AsyncIterable<KafkaRecord[]> | Iterable<KafkaRecord[]>;
 
-export function Export({ topic, records, request }: { topic: string; records: KafkaRecord[]; request: ScanRequest }) {
+interface Props {
+  topic: string;
+  records: KafkaRecord[];
+  /** The chosen fields. */
+  columns: string[];
+  request: ScanRequest;
+}
+
+export function Export({ topic, records, columns, request }: Props) {
   const [isBusy, setBusy] = useState(false);
   const omitted = { undecoded: 0 };
   const save = async (pages: Pages, format: "jsonl" | "csv") => {
-    const parts = [new Blob([format === "csv" ? CSV_HEADING : ""])];
+    const parts = [new Blob([format === "csv" ? csvHeading(columns) : ""])];
     let total = 0;
     omitted.undecoded = 0;
     for await (const page of pages) {
-      const selection = { records: page.map((it) => [it.partition, it.offset]), decoders: request.decoders };
+      const selection = {
+        records: page.map((it) => [it.partition, it.offset]),
+        decoders: request.decoders,
+        columns: format === "csv" ? request.columns : "",
+      };
       const lines = await (await send("POST", url("topic/export", { name: topic }), selection)).text();
       parts.push(new Blob([format === "csv" ? csvRows(lines) : lines]));
       total += page.length;

@@ -20,6 +20,7 @@ export function Preview({ payload }: { payload: Payload | null }) {
   return (
     <code>
       {payload.schema && <Badge tone="info">{schemaLabel(payload.schema)}</Badge>}
+      {payload.omitted && <Badge tone="warn">unknown fields</Badge>}
       {payload.problem ? <Badge tone="warn">not decoded</Badge> : payload.binary && <Badge>binary</Badge>}{" "}
       {payload.binary ? payload.text.replace(/../g, "$& ") : payload.text}
       {payload.shown < payload.size && "…"}

@@ -15,6 +15,8 @@ export interface Payload {
   text: string;
   /** Why the chosen decoder could not read it. */
   problem?: string;
+  /** A field that the topic's .proto file lacks. */
+  omitted?: string;
   schema?: SchemaName;
 }
 
@@ -39,11 +41,14 @@ export interface KafkaRecord {
   /** Present if a `read_committed` consumer does not get the record. */
   transaction?: "aborted" | "unsettled";
   /** From the headers of a dead letter. */
-  cause: ({ topic: string } & Record<"partition" | "offset" | "source" | "deliveries" | "message", string | null>) | null;
+  cause:
+    | ({ topic: string; needsConfirmation?: boolean } & Record<"partition" | "offset" | "source" | "deliveries" | "message", string | null>)
+    | null;
 }
 
 export interface ScanRequest {
   start: "newest" | "oldest" | "live" | { offset: number } | { time: number };
+  until: number | null;
   partition: number | null;
   search: { text: string; scope: string; regex: boolean; fields: string };
   decoders: Decoders;

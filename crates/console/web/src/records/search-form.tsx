@@ -32,7 +32,7 @@ const DECODERS = [
   ["uuid", "UUID (16 bytes)"],
 ] as const;
 /** The parameters of the folded controls that change which records are shown, or how. */
-const OPTIONS = ["in", "regex", "committed", "key", "value"];
+const OPTIONS = ["until", "in", "regex", "committed", "key", "value"];
 const HOUR_MS = 3_600_000;
 
 export function useScanRequest(): ScanRequest {
@@ -42,6 +42,7 @@ export function useScanRequest(): ScanRequest {
     from === "offset" ? { offset: at } : from === "time" ? { time: at } : from === "oldest" || from === "live" ? from : "newest";
   return {
     start,
+    until: start === "live" ? null : wholeNumber(query("until")),
     partition: wholeNumber(query("partition")),
     search: { text: query("q"), scope: query("in") || "all", regex: query("regex") !== "", fields: query("where") },
     decoders: { key: query("key") || "auto", value: query("value") || "auto" },
@@ -58,16 +59,22 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
   const [where, setWhere] = useState(query("where"));
   const [columns, setColumns] = useState(query("columns"));
   const [at, setAt] = useState(appliedAt);
+  const untilMs = wholeNumber(query("until"));
+  const appliedUntil = untilMs === null ? "" : localInput(untilMs);
+  const [until, setUntil] = useState(appliedUntil);
   const chosen = [...OPTIONS, "columns"].filter((name) => query(name) !== "").length;
   const [isUnfolded, setUnfolded] = useState(OPTIONS.some((name) => query(name) !== ""));
   useLayoutEffect(() => setAt(appliedAt), [appliedAt]);
+  useLayoutEffect(() => setUntil(appliedUntil), [appliedUntil]);
   useLayoutEffect(() => setText(query("q")), [query("q")]);
   useLayoutEffect(() => setWhere(query("where")), [query("where")]);
   useLayoutEffect(() => setColumns(query("columns")), [query("columns")]);
-  const apply = (values: Record<string, string>) => setQuery({ q: text, where, columns, ...values });
+  const apply = (values: Record<string, string>) =>
+    setQuery({ q: text, where, columns, until: until && String(new Date(until).getTime()), ...values });
   const submit = (event: Event) => {
     event.preventDefault();
-    if (text === query("q") && where === query("where") && columns === query("columns") && at === appliedAt) restart();
+    if (text === query("q") && where === query("where") && columns === query("columns") && at === appliedAt && until === appliedUntil)
+      restart();
     else apply({ at: from === "time" ? String(new Date(at).getTime()) : at });
   };
   const startAt = (start: string) =>
@@ -110,6 +117,17 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
       {isUnfolded && (
         <>
           <div class="break" />
+          <Field label="End before">
+            <Input
+              type="datetime-local"
+              step={1}
+              min="1970-01-02T00:00"
+              title="Local time"
+              disabled={from === "live"}
+              value={until}
+              set={setUntil}
+            />
+          </Field>
           <Field label="Search in">
             <Select value={query("in")} set={(scope) => apply({ in: scope })} options={SCOPES} />
           </Field>

@@ -1,0 +1,119 @@
+//! Counting and replaying the letters of an application's own dead-letter topic. The progress is that of `milena dead-letters --topic`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use milena_operations::dead_letters::{Error, Letter, Origin, Replay, Selection, Summary, Target};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::records::Address;
+use crate::failure::{Failure, Reply, Result};
+use crate::session::User;
+use crate::{App, records};
+
+const COUNT_TIME: Duration = Duration::from_secs(20);
+/// A replay takes as many requests as it needs, so that the browser can show its progress and stop it.
+const STEP_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Deserialize)]
+pub(super) struct Letters {
+    name: String,
+    #[serde(rename = "where")]
+    filter: Option<String>,
+}
+
+/// The topic that the user has named or confirmed. It is in the query, so that the log of changes has it.
+#[derive(Deserialize)]
+pub(super) struct Destination {
+    to: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Step {
+    origin: Origin,
+    /// From the summary that the user has seen.
+    ends: Vec<i64>,
+}
+
+pub(super) async fn summarize(State(app): State<Arc<App>>, User(session): User, Query(letters): Query<Letters>) -> Reply {
+    let _permit = records::reader_permit(&app).await?;
+    let mut pending = records::pending_letters(&session, letters.into()).await?;
+    let mut summary = Summary::default();
+    let is_complete = timeout(COUNT_TIME, summary.read(&mut pending, u64::MAX)).await.ok().transpose()?.is_some();
+    Ok(Json(json!({ "rows": summary.rows(), "omitted": pending.omitted, "ends": pending.ends(), "isComplete": is_complete })))
+}
+
+pub(super) async fn replay_origin(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(letters): Query<Letters>,
+    Query(Destination { to }): Query<Destination>,
+    Json(step): Json<Step>,
+) -> Reply {
+    let permit = records::reader_permit(&app).await?;
+    let target = Target::find(&session.admin, &to, &letters.name).await?;
+    let mut pending = records::pending_letters(&session, letters.into()).await?;
+    pending.end_at(&step.ends);
+    let mut replay = Replay::start(pending, records::replay_producer(&session)?, [(step.origin, target)].into()).await?;
+    // In a task, so that the progress is recorded even if the browser disconnects.
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        let sent = send_for_a_while(&mut replay).await;
+        replay.record_all().await?;
+        Ok(Json(json!({ "isComplete": sent?, "sent": replay.sent })))
+    });
+    task.await.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, error))?
+}
+
+/// Records no progress.
+pub(super) async fn replay_one(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(address): Query<Address>,
+    Query(Destination { to }): Query<Destination>,
+) -> Reply {
+    let _permit = records::reader_permit(&app).await?;
+    let letter = Letter::new(address.read(&session).await?);
+    let target = Target::find(&session.admin, &to, letter.record.topic()).await?;
+    records::stored(&target.send(&records::replay_producer(&session)?, &letter).await?)
+}
+
+/// Returns whether the run has ended.
+async fn send_for_a_while(replay: &mut Replay) -> Result<bool> {
+    let deadline = Instant::now() + STEP_TIME;
+    while Instant::now() < deadline
+        && let Ok(next) = timeout_at(deadline, replay.peek()).await
+    {
+        let Some(letter) = next? else { return Ok(true) };
+        replay.send(&letter).await.map_err(|error| match error {
+            Error::Letter { .. } => {
+                Failure::invalid(format_args!("{error}; `milena dead-letters replay --skip-message-on-error` skips such letters"))
+            }
+            error => error.into(),
+        })?;
+    }
+    Ok(false)
+}
+
+impl From<Letters> for Selection {
+    fn from(letters: Letters) -> Self {
+        Self { topic: letters.name, filter: letters.filter.filter(|filter| !filter.trim().is_empty()), from_beginning: false }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match &error {
+            Error::Client(cause) | Error::Progress { error: cause, .. } => Self::new(Self::from(cause.clone()).status, &error),
+            Error::UnknownTopic(_) => Self::not_found(error),
+            Error::Filter(_) | Error::InternalTarget(_) | Error::OwnTarget(_) | Error::TooManyOrigins | Error::Letter { .. } => {
+                Self::invalid(error)
+            }
+        }
+    }
+}

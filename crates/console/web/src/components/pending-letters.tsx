@@ -1,0 +1,137 @@
+// The letters of a dead-letter topic that have not been replayed, by origin and cause, and the replay of one origin.
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { refresh, request, url, useApi } from "../api";
+import { count, plural, sentence, UNKNOWN } from "../format";
+import { useQuery } from "../router";
+import { Action } from "./action";
+import { FormDialog } from "./dialog";
+import { Field, Input } from "./fields";
+import { Notice } from "./states";
+import { type Column, Table } from "./table";
+
+interface Row {
+  origin: string | null;
+  cause: string | null;
+  letters: number;
+  message: string | null;
+}
+
+interface Summary {
+  rows: Row[];
+  omitted: { done: number; notJson: number; ofShareGroups: number };
+  ends: number[];
+  isComplete: boolean;
+}
+
+type Letters = { name: string; where: string };
+
+export function PendingLetters({ name }: { name: string }) {
+  const where = useQuery()("where");
+  // The key discards the counts of another filter at once.
+  return <Counts key={where} letters={{ name, where }} />;
+}
+
+function Counts({ letters }: { letters: Letters }) {
+  const { data, error } = useApi<Summary>(url("dead-letters/pending", letters), { poll: false });
+  if (!data) {
+    if (!error) return <p class="muted">Counting the letters…</p>;
+    return (
+      <Notice tone="neutral" title="It is unknown which letters are waiting">
+        {sentence(error.message)}
+      </Notice>
+    );
+  }
+  const { rows, omitted, isComplete } = data;
+  if (rows.length === 0 && omitted.ofShareGroups > 0) return null;
+  const isFirst = (row: Row) => rows.find((it) => it.origin === row.origin) === row;
+  const columns: Column<Row>[] = [
+    { title: "Origin", cell: (it) => it.origin ?? <em class="muted">none</em>, class: "key" },
+    { title: "Waiting", cell: (it) => count(it.letters), class: "number" },
+    {
+      title: "Cause",
+      cell: (it) => <span title={it.cause ?? undefined}>{it.cause?.split(".").at(-1) ?? UNKNOWN}</span>,
+      class: "optional third",
+    },
+    {
+      title: "Latest message",
+      cell: (it) => <span title={it.message ?? undefined}>{it.message ?? UNKNOWN}</span>,
+      class: "main clipped optional",
+    },
+    {
+      title: "Actions",
+      class: "buttons",
+      cell: (it) =>
+        isFirst(it) && (
+          <Action label="Replay all" subject={it.origin === null ? "without an origin" : `from ${it.origin}`} class="small">
+            <ReplayOrigin letters={letters} origin={it.origin} summary={data} />
+          </Action>
+        ),
+    },
+  ];
+  return (
+    <>
+      {!isComplete && <Notice tone="warn">The topic is too large to count here, so more letters may be waiting.</Notice>}
+      {omitted.notJson > 0 && (
+        <Notice tone="warn">A replay decodes no schemas, so the filter finds no field in {plural(omitted.notJson, "letter")}.</Notice>
+      )}
+      {rows.length > 0 && (
+        <Table label="Waiting letters" columns={columns} rows={rows} id={(it) => JSON.stringify([it.origin, it.cause])} />
+      )}
+      {omitted.done > 0 && (
+        <p class="muted">
+          Earlier replays{letters.where && " with this filter"} have handled {plural(omitted.done, "letter")}. The records below include
+          them.
+        </p>
+      )}
+    </>
+  );
+}
+
+function ReplayOrigin({ letters, origin, summary }: { letters: Letters; origin: string | null; summary: Summary }) {
+  const [to, setTo] = useState(origin ?? "");
+  const [sent, setSent] = useState(0);
+  const isOpen = useRef(true);
+  useEffect(
+    () => () => {
+      isOpen.current = false;
+      refresh();
+    },
+    [],
+  );
+  const waiting = summary.rows.reduce((sum, it) => sum + (it.origin === origin ? it.letters : 0), 0);
+  const replay = async () => {
+    let total = sent;
+    let isComplete = false;
+    while (!isComplete && isOpen.current) {
+      const target = url("dead-letters/replay-origin", { ...letters, to: to.trim() });
+      const step = await request<{ sent: number; isComplete: boolean }>("POST", target, { origin, ends: summary.ends });
+      total += step.sent;
+      isComplete = step.isComplete;
+      setSent(total);
+    }
+    if (!isOpen.current) refresh();
+    return `${isComplete ? "Replayed" : "Stopped after sending"} ${plural(total, "letter")} to ${to.trim()}.`;
+  };
+  const hint =
+    to.trim() === origin
+      ? "The letters name this topic themselves, so check that you expect it. Each returns to its original partition."
+      : "Each key chooses its partition, as in the Java client.";
+  return (
+    <FormDialog title={`Replay ${summary.isComplete ? "" : "at least "}${plural(waiting, "letter")}?`} submit="Replay" onSubmit={replay}>
+      <p>Every group that reads the topic receives the copies, without the headers of their failures. The letters stay here.</p>
+      <Field label="To topic" hint={hint}>
+        <Input required value={to} set={setTo} />
+      </Field>
+      {letters.where ? (
+        <Notice tone="info">
+          Only the letters that match <code class="wrap">{letters.where}</code> are sent. A replay with another filter, or with none, can
+          repeat them.
+        </Notice>
+      ) : (
+        <p class="muted">This covers every cause. Of the search below, only Filter narrows a replay.</p>
+      )}
+      {sent > 0 && <progress aria-label="Replay progress" value={sent} max={waiting} />}
+    </FormDialog>
+  );
+}

@@ -143,13 +143,13 @@ export function resending(): void {
 
   it("filters, exports and edits Protobuf from a file, up to an end time", async () => {
     const sales = [-250, 100, 900].map((cents, day) =>
-      JSON.stringify({ value: { item: `tea-${day}`, price: { cents } }, timestamp: Date.UTC(2026, 0, day + 1) }),
+      JSON.stringify({ value: { item: `tea-${day}`, price: { cents } }, timestamp: Date.UTC(2024, 0, day + 1) }),
     );
     await tool(`produce shop.sales --input json --proto ${proto}`, sales.join("\n"));
     await write("shop.sales", [{ value: { base64: "GAE=" } }]);
     await page.goto(`${url}/topics/shop.sales`);
     await expectRows("Records", [/unknown fields/, /tea-2/, /tea-1/, /"cents":-250/]);
-    await fillOptions({ Filter: "value.price.cents != 100", Columns: "value.item, value.price.cents", "End before": "2026-01-03T05:30" });
+    await fillOptions({ Filter: "value.price.cents != 100", Columns: "value.item, value.price.cents", "End before": "2024-01-03T05:30" });
     await click("Search");
     await expectRows("Records", [/tea-0\s+-250/]);
     await inspect("records-protobuf");

@@ -162,7 +162,8 @@ impl Tier {
         self.node.metrics.replication_store_failures.of(operation).increment();
         if outage.is_reported(now) && !before.is_some_and(|before| before.is_reported(now)) {
             tracing::warn!(operation = operation.name(), %error, "store_route_failing");
-        } else if before.is_none() {
+        } else if before.is_none() && !matches!(error, TransitError::NoMemory) {
+            // Every other failure pauses its fetcher, which limits the rate of this line.
             tracing::info!(operation = operation.name(), %error, "store_route_interrupted");
         }
     }

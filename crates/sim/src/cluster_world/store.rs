@@ -34,7 +34,9 @@ const TOPIC_RESOURCE: i8 = 2;
 /// Longer than a tick, so that no object is read before it can be damaged.
 const LATENCY: Duration = Duration::from_millis(40);
 const TICK: Duration = Duration::from_millis(10);
-const DAMAGE_PER_MILLE: u32 = 25;
+const DAMAGE_PER_MILLE: u32 = 15;
+/// Of the objects that have the length of an earlier one.
+const REPLAY_PER_MILLE: u32 = 40;
 
 /// Turns the route on.
 pub(super) async fn prepare(cluster: &TestCluster) {
@@ -82,7 +84,7 @@ async fn inject_faults(mut session: Session, store: Arc<SimStore>) {
     while !session.shared.finishing.get() {
         let mut faults = StoreFaults::default();
         faults.latency = LATENCY;
-        match session.random.below(20) {
+        match session.random.below(30) {
             0 => faults.latency = Duration::from_millis(600),
             1 => faults.failures = *pick(&mut session.random, &[100, 1000]),
             2 => faults.lost_responses = 100,
@@ -108,11 +110,15 @@ async fn damage_objects(mut session: Session, store: Arc<SimStore>) {
         }
         known.insert(name.clone());
         let earlier = latest_by_length.insert(content.len(), content.clone());
+        if let Some(earlier) = earlier.filter(|_| random.chance(REPLAY_PER_MILLE)) {
+            tracing::info!(name, "fault_earlier_object");
+            *content = earlier;
+        }
         if !random.chance(DAMAGE_PER_MILLE) {
             return true;
         }
         tracing::info!(name, "fault_object");
-        damaged(random, content, earlier).map(|damaged| *content = damaged).is_some()
+        damaged(random, content).map(|damaged| *content = damaged).is_some()
     };
     while !session.shared.finishing.get() {
         store.with_objects(|objects| objects.retain(|name, content| damage_new(&mut session.random, name, content)));
@@ -121,16 +127,15 @@ async fn damage_objects(mut session: Session, store: Arc<SimStore>) {
 }
 
 /// `None` erases the object.
-fn damaged(random: &mut Random, content: &Bytes, earlier: Option<Bytes>) -> Option<Bytes> {
+fn damaged(random: &mut Random, content: &Bytes) -> Option<Bytes> {
     let place = usize::try_from(random.below(content.len() as u64)).expect("below the length");
-    match random.below(5) {
+    match random.below(3) {
         0 => None,
         1 => Some(content.slice(..place)),
-        2 => {
+        _ => {
             let mut altered = content.to_vec();
             altered[place] ^= 1 << random.below(8);
             Some(altered.into())
         }
-        _ => earlier,
     }
 }

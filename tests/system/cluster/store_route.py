@@ -143,8 +143,9 @@ def tiered_route_recovery(context: Context) -> None:
     lost = start_cluster(context, "lost", bucket, network, {"log.cleaner.backoff.ms": "500"})
     with Clients(lost, {}) as clients:
         clients.create_topic("table", 1, 3, {ROUTE: "store", "cleanup.policy": "compact", "max.compaction.lag.ms": "2000"})
+        # Only a write closes the active segment.
+        wait_for("the compaction", lambda: update_table(clients, context) and read_all(clients, "table", 1)[0].offset() > 0)
         table = update_table(clients, context)
-        wait_for("the compaction", lambda: len(read_all(clients, "table", 1)) == len(table))
         check_table(clients, table, "the compaction")
         clients.admin.delete_topics(["table"])["table"].result(TIMEOUT_SECONDS)
         milena(lost, "topics", "undelete", "table")

@@ -68,7 +68,7 @@ def copy(run: Run) -> None:
 
 
 def tiered_route_exactly_once(context: Context) -> None:
-    """Every record is copied once while leaders and the store are killed. Each killed node catches up under load, and returns to the route."""
+    """Every record is copied once while leaders and the store are killed. Each node catches up under load, and returns to the route."""
     network = Loopback()
     bucket = Bucket(context, network)
     cluster = start_cluster(context, "nodes", bucket, network, {"milena.tier.backup.enable": "false"})

@@ -134,7 +134,8 @@ impl State {
             Request::Create(_) if self.objects.contains_key(&name) && !self.faults.ignores_conditions => {
                 return Err(StoreError::Exists(name));
             }
-            Request::Put(content) | Request::Create(content) => drop(self.objects.insert(name, content)),
+            // As a real store does, it releases the caller's buffer.
+            Request::Put(content) | Request::Create(content) => drop(self.objects.insert(name, Bytes::copy_from_slice(&content))),
             Request::Get(range) => {
                 let content = self.objects.get(&name).ok_or(StoreError::NotFound(name))?;
                 let within = |position: u64| usize::try_from(position).unwrap_or(usize::MAX).min(content.len());

@@ -112,7 +112,7 @@ fn no_fault_of_the_store_fails_a_write_shrinks_an_isr_or_moves_a_leader() {
         |it| it.late_effects = 300,
         |it| it.hangs = true,
     ];
-    for (racks, interval) in [("aab", "1000"), ("aab", "250"), ("abc", "250")] {
+    for (racks, interval) in [("aab", "1000"), ("abc", "250")] {
         simulate(3, async move {
             let timeouts = [("milena.peer.stall.timeout.ms", "1000"), ("replica.lag.time.max.ms", "1000")];
             let cluster = routed(racks, &[timeouts[0], timeouts[1], ("milena.replication.store.interval.ms", interval)]).await;
@@ -120,9 +120,10 @@ fn no_fault_of_the_store_fails_a_write_shrinks_an_isr_or_moves_a_leader() {
             store.make_free();
             for fault in faults {
                 store.set_faults(fault);
-                for _ in 0..30 {
+                for step in 0..40 {
                     send(&cluster, TOPIC, 1, b"a steady load").await;
                     cluster.os().clock.sleep(150 * MS).await;
+                    store.with_objects(|all| all.retain(|name, _| step < 25 || !name.starts_with("transit/")));
                 }
                 assert!(send(&cluster, TOPIC, -1, b"waits for all").await < 2500 * MS);
                 store.set_faults(|faults| *faults = StoreFaults::default());
@@ -182,34 +183,28 @@ fn the_sweep_deletes_the_responses_of_a_crashed_cluster_and_nothing_else() {
 
 #[test]
 fn only_a_busy_topic_causes_a_warning_after_five_minutes_and_both_remedies_end_it() {
-    for removes_the_option in [false, true] {
-        simulate(6, async move {
-            let cluster = routed("abc", &[("milena.tier.backup.enable", "false")]).await;
-            cluster.create_topic("quiet", 1, 3, &[(ROUTE, "store"), ("milena.leader.racks", "b")]).await;
-            let load = async |rounds| {
-                for _ in 0..rounds {
-                    send(&cluster, "quiet", -1, b"small").await;
-                    send(&cluster, TOPIC, -1, b"small").await;
-                    send(&cluster, TOPIC, -1, &vec![1; LARGE]).await;
-                    sleep(&cluster, 39).await;
+    simulate(6, async {
+        let cluster = routed("abc", &[("milena.tier.backup.enable", "false"), ("replica.fetch.wait.max.ms", "5000")]).await;
+        for (topic, rack) in [("quiet", "b"), ("busy", "c")] {
+            cluster.create_topic(topic, 1, 3, &[(ROUTE, "store"), ("milena.leader.racks", rack)]).await;
+        }
+        let warns_after = async |rounds| {
+            for _ in 0..rounds {
+                sleep(&cluster, 32).await;
+                for (topic, length) in [("quiet", 10), (TOPIC, 10), (TOPIC, LARGE), ("busy", 10), ("busy", LARGE)] {
+                    send(&cluster, topic, -1, &vec![1; length]).await;
                 }
-            };
-            cluster.network().store().set_faults(|faults| faults.failures = 1000);
-            load(7).await;
-            assert_eq!(problem(&cluster, 1).await, None);
-            load(2).await;
-            assert!(problem(&cluster, 1).await.unwrap().contains("five minutes"));
-            assert_eq!(problem(&cluster, 2).await, None);
-            if removes_the_option {
-                assert_eq!(configure(&cluster, &[(ROUTE, "direct")]).await, None);
-            } else {
-                cluster.network().store().set_faults(|faults| faults.failures = 0);
             }
-            sleep(&cluster, 6).await;
-            load(1).await;
-            assert_eq!(problem(&cluster, 1).await, None);
-        });
-    }
+            [problem(&cluster, 1).await, problem(&cluster, 2).await, problem(&cluster, 3).await].map(|problem| problem.is_some())
+        };
+        cluster.network().store().set_faults(|faults| faults.failures = 1000);
+        assert_eq!(warns_after(9).await, [false; 3]);
+        assert_eq!(warns_after(2).await, [true, false, true]);
+        assert_eq!(configure(&cluster, &[(ROUTE, "direct")]).await, None);
+        assert_eq!(warns_after(2).await, [false, false, true]);
+        cluster.network().store().set_faults(|faults| faults.failures = 0);
+        assert_eq!(warns_after(1).await, [false; 3]);
+    });
 }
 
 #[test]

@@ -228,7 +228,7 @@ fn print_topics(survey: &Survey) {
     topics.retain(|_, partitions| partitions.iter().any(|partition| use_of(partition) != "local"));
     if topics.is_empty() {
         if survey.problems.is_empty() && survey.missing.is_empty() {
-            println!("No topic uses the object store. Set remote.storage.enable=true on one.");
+            println!("No topic is tiered. Set remote.storage.enable=true on one.");
         }
         return;
     }

@@ -24,8 +24,8 @@ pub(super) fn findings(view: &ClusterView) -> Vec<Finding> {
 fn store_route_failing(node: &NodeView) -> Option<Finding> {
     let problem = node.report.as_ref()?.store_route_problem.as_ref()?;
     let message = format!("replication through the object store fails on broker {}: {problem}", node.id);
-    let remedy = "No record is at risk, because the brokers replicate directly when the store fails. Remove the cause, or run \
-                  `milena configs --alter --topic NAME --delete-config milena.replication.route`.";
+    let remedy = "No record is at risk, but failed transfers cross zones directly, and objects that are not deleted stay billed. \
+                  Remove the cause, or end the transfers with `milena configs --alter --topic NAME --delete-config milena.replication.route`.";
     Some(Finding::warning("store_route_failing", message, remedy))
 }
 

@@ -41,6 +41,7 @@ def signed_bodies(node: Node) -> None:
 
 def keys(node: Node) -> None:
     expected = {"key=a%20b&sender=1": "a b", "key_header=X-Shop": "tea", "key_field=shop.city": "Zürich", "key_field=records[0].id": "12.50"}
+    expected["key_field=$.shop.city"] = "Zürich"
     keyless = ["key_field=absent", "key_field=none", "key_field=shop", "key_header=X-Absent"]
     for query in [*expected, *keyless]:
         response = node.http.call("POST", f"/webhooks/keyed?{query}", EVENT, PLAIN, X_Shop="tea").expect()

@@ -9,7 +9,7 @@ use crate::failure::{Code, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strings {
     Verbatim,
-    /// With only the escapes that JSON requires, spelled as Jackson spells them.
+    /// As Jackson writes them in Confluent's proxy: with the escapes that JSON requires, and surrogate pairs above U+FFFF.
     Canonical,
 }
 
@@ -60,7 +60,7 @@ fn write_canonical(literal: &str, out: &mut String) -> Result<()> {
             '\n' => out.push_str("\\n"),
             '\u{c}' => out.push_str("\\f"),
             '\r' => out.push_str("\\r"),
-            ..' ' => out.push_str(&format!("\\u{:04X}", u32::from(character))),
+            ..' ' | '\u{10000}'.. => out.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04X}"))),
             _ => out.push(character),
         }
     }
@@ -114,8 +114,8 @@ mod tests {
     #[test]
     fn canonical_strings_have_one_spelling() {
         let canonical = |text| compact(serde_json::from_str(text).unwrap(), Strings::Canonical);
-        let spelled = r#"{"Z\u00fc": ["\/\u0026 \ud83d\ude00", 1.10, "\u0022\u005c\u000a\u001f"], "a": ""}"#;
-        let expected = r#"{"Zü":["/& 😀",1.10,"\"\\\n\u001F"],"a":""}"#;
+        let spelled = r#"{"Z\u00fc": ["\/\u0026 \ud83d\ude00😀", 1.10, "\u0022\u005c\u000a\u001f"], "a": ""}"#;
+        let expected = r#"{"Zü":["/& \uD83D\uDE00\uD83D\uDE00",1.10,"\"\\\n\u001F"],"a":""}"#;
         assert_eq!(canonical(spelled).unwrap(), expected);
         assert_eq!(canonical(expected).unwrap(), expected);
         assert_eq!(canonical(r#""\ud83d""#).unwrap_err().code, Code::Invalid);

@@ -19,8 +19,8 @@ options! { HTTP_PROXY_ROWS:
     HTTP_PROXY_CONSUMER_TIMEOUT_MS: int "http.proxy.consumer.timeout.ms" = "300000", AtLeast(1), Low, ReadOnly, Works, own;
     /// The most consumer instances that the proxy holds.
     HTTP_PROXY_MAX_CONSUMERS: int "http.proxy.max.consumers" = "1000", AtLeast(1), Low, ReadOnly, Works, own;
-    /// How the proxy stores the strings in a JSON key. `verbatim` keeps the sender's escapes. `canonical` writes only the escapes that JSON
-    /// requires, so equal keys from all senders go to one partition. Changing the option moves the keys that have other escapes.
+    /// How the proxy stores the strings in a JSON key. `verbatim` keeps the sender's escapes. `canonical` writes each string as Confluent's
+    /// proxy does, so equal keys from all senders go to one partition. Changing the option moves the keys that have other escapes.
     HTTP_PROXY_JSON_KEYS: string "http.proxy.json.keys" = "verbatim", OneOfAnyCase(&["verbatim", "canonical"]), Medium, ReadOnly, Works, own;
     /// A comma-separated list of request headers that a webhook's record omits, in addition to the built-in list of credentials and
     /// hop-by-hop headers.

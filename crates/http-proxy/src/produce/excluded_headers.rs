@@ -15,7 +15,7 @@ const HOP_BY_HOP: [&str; 10] = [
     "upgrade",
 ];
 /// A header whose name has one of these endings is taken for a credential.
-const CREDENTIAL_ENDINGS: [&str; 17] = [
+const CREDENTIAL_ENDINGS: [&str; 19] = [
     "access-key",
     "api-key",
     "apikey",
@@ -29,10 +29,12 @@ const CREDENTIAL_ENDINGS: [&str; 17] = [
     "jwt-assertion",
     "oidc-data",
     "password",
+    "sas-key",
     "secret",
     "secret-key",
     "subscription-key",
     "token",
+    "webhook-key",
 ];
 
 pub(crate) struct ExcludedHeaders {

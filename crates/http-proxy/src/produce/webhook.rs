@@ -38,7 +38,9 @@ pub(crate) async fn handle(call: Call, headers: HeaderMap, app: Arc<App>) -> Res
     // One URL receives events of many shapes, and a sender would drop an event that is refused.
     if source.is_some() && key.is_none() {
         metrics::add(&app.metrics.keyless, 1);
-        response["warning"] = json!("The record has no key, because the event lacks the header or field that the URL names");
+        response["warning"] = json!(
+            "The record has no key, because the event lacks the named header or field. A field must be a string, a number or a boolean in uncompressed JSON"
+        );
     }
     Ok(response.into())
 }
@@ -81,6 +83,8 @@ impl KeySource {
     }
 
     fn of_field(path: &str) -> std::result::Result<Self, String> {
+        // JSONPath starts this way.
+        let path = path.strip_prefix("$.").unwrap_or(path);
         let separator = if path.starts_with('[') { "" } else { "." };
         match Column::parse_list(&format!("value{separator}{path}"), &[]).as_deref() {
             Ok([column]) => Ok(Self::Field(column.clone())),

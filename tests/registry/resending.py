@@ -95,6 +95,10 @@ def resending(site: Site) -> None:
     assert node.stderr == "", "an exact copy has schema IDs, and needs no warning"
     node.tool("produce plain --input json", '{"value": "a", "timestamp": 1767225600}\n' * 2)
     assert node.stderr.count("is read as milliseconds") == 1, node.stderr
+    for retention, warns in (("7d", True), ("-1", False)):
+        node.tool(f"topics alter plain -c retention.ms={retention}")
+        node.tool("produce plain --input json", '{"value": "a", "timestamp": 1600000000000}')
+        assert ("older than the topic's retention.ms" in node.stderr) == warns, node.stderr
 
     (site.directory / "events.jsonl").write_text('{"id": 1}\n{"id": 2}\n')
     node.tool("produce events events.jsonl --input json", refusal="< FILE")

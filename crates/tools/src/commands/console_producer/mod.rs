@@ -159,11 +159,10 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let encoder = Encoder::new(&input.encoding, &arguments.topic, &settings, context).await?;
     let kept = KeptSchemas::new(&input.encoding, &settings, context).await?;
     let uses_registry = kept.is_some() || (encoder.is_some() && !input.encoding.has_proto_file());
-    let warnings = if uses_registry {
-        Warnings::ENCODED
-    } else {
-        Warnings::unencoded(crate::schemas::has_subject(&arguments.topic, &settings, context).await)
-    };
+    let mut warnings = Warnings::new((input.format == Format::Json).then(|| settings.quiet_admin(context.mode)).transpose()?);
+    if !uses_registry {
+        warnings.watch_schemas(crate::schemas::has_subject(&arguments.topic, &settings, context).await);
+    }
 
     // Asked before the first record, which may create the topic.
     let confirms = context.mode == Mode::Milena && io::stdout().is_terminal() && io::stderr().is_terminal();
@@ -328,7 +327,7 @@ impl Sender {
             record => record.map_err(|problem| Failure::Rejected(format!("{}: {problem}", self.name(self.lines))))?,
         };
         let json = parsed.as_ref().and_then(|json| json.as_ref().ok());
-        self.warnings.check(&self.topic, value.as_deref().or(record.key_and_value().1), json, &self.input, context);
+        self.warnings.check(&self.topic, value.as_deref().or(record.key_and_value().1), json, &self.input, context).await;
         let named = json.and_then(|json| json.partition).filter(|_| self.input.keep_partitions);
         let (producer, partition) = (&self.producer, named.or(self.input.partition));
         let count = match partition {

@@ -32,13 +32,13 @@ groups:
         annotations: {summary: "{{ $labels.instance }}: compaction has had a backlog for an hour"}
       - alert: MilenaGroupBehind
         # Uses the recent maximum, because a scrape that runs out of lookup time underreports or omits the lag.
-        # Kafka's console consumer commits nothing without a group, so it always seems behind.
-        expr: max_over_time(milena_group_lag_seconds{group!~"console-consumer-.*"}[5m]) > 600
+        # Kafka's console consumer commits nothing without a group, so it always seems behind. So does the progress of a dead-letter replay.
+        expr: max_over_time(milena_group_lag_seconds{group!~"console-consumer-.*|dead-letters[.].*:.*"}[5m]) > 600
         for: 5m
         annotations: {summary: "group {{ $labels.group }} is {{ $value }} s behind on topic {{ $labels.topic }}"}
       - alert: MilenaGroupMissedRecords
         # One offset may be only the marker of a transaction that the group has read.
-        expr: milena_group_missed_records > 1
+        expr: milena_group_missed_records{group!~"dead-letters[.].*:.*"} > 1
         for: 5m
         annotations: {summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.group }} had read them"}
       - alert: MilenaGroupLagUnknown

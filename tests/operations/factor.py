@@ -28,6 +28,7 @@ def factor(site: Site) -> None:
     other = replicas("other")
     load = site.start(milena.words("verifiable-producer --topic orders --throughput 100 --acks -1 --repeating-keys 60"), "load.log")
     milena.run("topics alter orders -r 4", code=1, says="only 3 of 4")
+    milena.run("topics alter orders -r 2 -c min.insync.replicas=3", code=1, says="is unchanged")
 
     throttle = "configs --alter --entity-type brokers --entity-default --add-config follower.replication.throttled.rate="
     milena.run(f"{throttle}1024")

@@ -74,12 +74,19 @@ def filters_and_faults(milena: Commands) -> None:
     write(milena, "filtered.dead", [spring("filtered", partition) for partition in (0, 1, 9, 3)])
     replay = "dead-letters replay --topic filtered.dead --source-topic filtered"
     some = f"{replay} --where 'value.n == 1 or int(headers.retry_topic-attempts) == 3'"
-    assert "Replayed 2 " in milena.run(some, says="another filter")
+    milena.run(some, says="Replayed 2 ")
     milena.run(some, says="Replayed 0 ")
-    assert "Replayed 2 " in milena.run(replay, code=1, says="filtered-9 does not exist; use --skip-message-on-error")
-    milena.run(f"{replay} --skip-message-on-error", code=1, says="Replayed 1 ")
+    assert "Replayed 1 " in milena.run(replay, code=1, says="filtered-9 does not exist; use --skip-message-on-error")
+    milena.run(f"{replay} --skip-message-on-error", code=1, says="Replayed 0 ")
+    milena.run(f"{replay} --where 'key exists'", says="Replayed 0 ")
     milena.run(f"{replay} --from-beginning --max-messages 1", says="Replayed 1 ")
     milena.run(replay, says="Replayed 0 ")
+
+    milena.run("produce opaque.dead", "not JSON")
+    replay = "dead-letters replay --topic opaque.dead --to-topic filtered --from-beginning --where"
+    assert "Replayed 0 " in milena.run(f"{replay} 'value.n missing'", says="is not JSON")
+    for number in range(5):
+        milena.run(f"{replay} 'value != {'x' * 900}{number}'", says="no room for the oldest filter" if number == 4 else "")
 
 
 def ends_at_its_first_offsets(milena: Commands) -> None:

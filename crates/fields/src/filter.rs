@@ -28,6 +28,7 @@ pub enum Verdict {
 struct Condition {
     path: Path,
     test: Test,
+    needs_json: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -69,6 +70,13 @@ impl FieldFilter {
                 parser.expect(token!(r"(?i)^\s*(and\b|&&)"), "`and` or `or`")?;
             }
         }
+    }
+
+    /// Makes `missing` fail for a field of content that is not JSON, because undecoded content may well have that field.
+    #[must_use]
+    pub fn needing_json(mut self) -> Self {
+        self.0.iter_mut().flatten().for_each(|condition| condition.needs_json = true);
+        self
     }
 
     /// Whether [`FieldFilter::examine`] reads `numeric`.
@@ -115,7 +123,7 @@ impl Parser<'_> {
             "!=" | "!==" => Test::NotEqual(self.operand()?.1),
             _ => Test::Equal(self.operand()?.1),
         };
-        Ok(Condition { path, test })
+        Ok(Condition { path, test, needs_json: false })
     }
 
     /// The operand's text and its value. A bare word that is not a number, `true`, `false` or `null` is a string.
@@ -159,9 +167,10 @@ impl Condition {
                 _ => is_found || self.test.accepts(&whole),
             };
         }
-        if is_found != matches!(self.test, Test::Missing) {
+        let is_unreadable = content.is_some() && in_json.is_none() && !is_whole;
+        if is_found != matches!(self.test, Test::Missing) && !(is_unreadable && self.needs_json) {
             Verdict::Match
-        } else if content.is_some() && in_json.is_none() && !is_whole {
+        } else if is_unreadable {
             Verdict::NotJson
         } else {
             Verdict::NoMatch

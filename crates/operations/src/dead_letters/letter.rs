@@ -140,10 +140,9 @@ impl Letter {
         self.text(self.convention?.message)
     }
 
-    /// The headers that the record had before its failure.
-    pub(super) fn own_headers(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let added = self.convention.map_or(&[][..], |convention| convention.added);
-        self.record.headers().filter(move |(name, _)| !added.iter().any(|prefix| name.starts_with(prefix.as_bytes())))
+    /// Whether the failure has added the header with this name.
+    pub fn is_added(&self, header: &[u8]) -> bool {
+        self.convention.is_some_and(|convention| convention.added.iter().any(|prefix| header.starts_with(prefix.as_bytes())))
     }
 
     /// Spring writes numbers in binary, and the others as text.

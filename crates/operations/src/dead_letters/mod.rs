@@ -6,8 +6,9 @@
 //! - D3: a run reads no further than the end offsets at its start, so a letter that fails again waits for the next run.
 //! - D4: each origin has its own progress, so replaying one origin leaves the letters of the others pending.
 //!
-//! Reading order: `letter` (the headers), `progress`, `pending` (the reader), `summary`, `target`, `replay`.
+//! Reading order: `letter` (the headers), `filter`, `progress`, `pending` (the reader), `summary`, `target`, `replay`.
 
+mod filter;
 mod letter;
 mod pending;
 mod progress;
@@ -17,6 +18,7 @@ mod target;
 
 pub use self::letter::{Letter, Origin, Writer};
 pub use self::pending::{Omitted, Pending, Selection};
+pub use self::progress::is_progress_group;
 pub use self::replay::Replay;
 pub use self::summary::{Row, Summary};
 pub use self::target::Target;

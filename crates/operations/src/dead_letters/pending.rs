@@ -6,8 +6,9 @@ use std::time::Duration;
 use milena_admin::partitions::Offsets;
 use milena_client::admin::Admin;
 use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, SeekTo, TopicPartition};
-use milena_fields::{FieldFilter, Verdict};
+use milena_fields::Verdict;
 
+use super::filter::Filter;
 use super::progress::Progress;
 use super::{Error, Letter, Origin, Writer, describe};
 
@@ -35,11 +36,11 @@ pub struct Omitted {
 
 pub struct Pending {
     consumer: Consumer,
-    filter: Option<FieldFilter>,
+    filter: Option<Filter>,
     from_beginning: bool,
     /// `None` selects every origin.
     origins: Option<BTreeSet<Origin>>,
-    progress: Progress,
+    pub(super) progress: Progress,
     starts: Offsets,
     ends: Offsets,
     /// Every selected letter before these offsets has been passed to [`Pending::advance`], or was done before.
@@ -51,7 +52,7 @@ pub struct Pending {
 impl Pending {
     /// Fixes the offsets at which the run ends. The letters of aborted transactions are left out, because their records were retried.
     pub async fn open(admin: &Admin, config: ConsumerConfig, selection: Selection) -> Result<Self, Error> {
-        let filter = selection.filter.as_deref().map(FieldFilter::parse).transpose().map_err(Error::Filter)?;
+        let filter = selection.filter.as_deref().map(Filter::parse).transpose()?;
         let described = describe(admin, &selection.topic).await?;
         let partitions = Vec::from_iter(described.partitions.iter().map(|it| TopicPartition::new(&described.name, it.index)));
         let config = config.auto_commit(false).auto_offset_reset(OffsetReset::Earliest).isolation_level(IsolationLevel::ReadCommitted);
@@ -63,7 +64,7 @@ impl Pending {
             filter,
             from_beginning: selection.from_beginning,
             origins: None,
-            progress: Progress::new(admin.clone(), selection, ends.clone()),
+            progress: Progress::new(admin.clone(), selection.topic, ends.clone()),
             starts: starts.clone(),
             ends,
             next: Offsets::new(),
@@ -92,7 +93,7 @@ impl Pending {
         for origin in &origins {
             let done = self.progress.of(origin).await?;
             for (partition, next) in &mut next {
-                let resumed = done.get(partition).copied().filter(|_| !self.from_beginning).unwrap_or(0);
+                let resumed = done.get(partition).filter(|_| !self.from_beginning).map_or(0, |done| done.next_for(self.filter.as_ref()));
                 *next = resumed.min(*next).max(self.starts[partition]);
             }
         }
@@ -123,7 +124,7 @@ impl Pending {
 
     /// Records the letters of `origin` as done, up to the next one.
     pub(super) async fn record(&mut self, origin: &Origin) -> Result<(), Error> {
-        self.progress.advance(origin, &self.next).await
+        self.progress.advance(origin, self.filter.as_ref(), &self.next).await
     }
 
     fn seek(&mut self, next: Offsets) -> Result<(), Error> {
@@ -164,15 +165,14 @@ impl Pending {
             return Ok(false);
         }
         if let Some(filter) = &self.filter {
-            let contents = [record.key(), record.value()];
-            let verdict = filter.examine_with_headers(contents, contents, &Vec::from_iter(record.headers()));
+            let verdict = filter.examine(record);
             self.omitted.not_json += u64::from(verdict == Verdict::NotJson);
             if verdict != Verdict::Match {
                 return Ok(false);
             }
         }
         let is_done = !self.from_beginning
-            && self.progress.of(&origin).await?.get(record.topic_partition()).is_some_and(|next| record.offset() < *next);
+            && self.progress.of(&origin).await?.get(record.topic_partition()).is_some_and(|done| done.includes(record));
         self.omitted.done += u64::from(is_done);
         Ok(!is_done)
     }

@@ -52,6 +52,11 @@ impl Replay {
         Ok(())
     }
 
+    /// Whether the progress has had no room for an earlier filter, whose letters therefore count as waiting again.
+    pub fn has_forgotten_filter(&self) -> bool {
+        self.pending.progress.has_forgotten
+    }
+
     /// Call this however the run ends.
     pub async fn record_all(&mut self) -> Result<(), Error> {
         for origin in self.targets.keys() {

@@ -44,7 +44,7 @@ impl Target {
         let mut record = self.partition_for(letter)?.into_iter().fold(ProducerRecord::new(&self.topic), ProducerRecord::partition);
         record = letter.record.key().into_iter().fold(record, ProducerRecord::key);
         record = letter.record.value().into_iter().fold(record, ProducerRecord::value);
-        for (name, value) in letter.own_headers() {
+        for (name, value) in letter.record.headers().filter(|(name, _)| !letter.is_added(name)) {
             record = record.header(str::from_utf8(name).map_err(|_| problem(letter, "a header name is not UTF-8"))?, value);
         }
         let failed = |error| if is_about_record(&error) { problem(letter, error) } else { Error::Client(error) };

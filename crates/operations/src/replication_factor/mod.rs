@@ -31,7 +31,7 @@ pub enum Error {
     #[error("{partition} is to keep {factor} replicas, but has only {in_sync} in sync; repeat this when enough have caught up")]
     TooFewInSync { partition: TopicPartition, factor: usize, in_sync: usize },
     #[error(
-        "{partition} can have only {possible} of {factor} replicas; a new replica needs a running broker that has disk space, and is neither \
+        "{partition} can have only {possible} of {factor} replicas; each needs a broker of its own that runs, has disk space, and is neither \
          cordoned nor in maintenance"
     )]
     TooFewBrokers { partition: TopicPartition, factor: usize, possible: usize },
@@ -61,7 +61,7 @@ pub struct Progress {
 }
 
 impl Plan {
-    /// Changes nothing. `new_min_isr` is a value that the caller sets before it starts a lowering.
+    /// Changes nothing. `new_min_isr` is a value that the caller sets together with the factor.
     pub async fn new(admin: &Admin, topic: &str, factor: usize, new_min_isr: Option<usize>) -> Result<Self, Error> {
         let moving = admin.list_reassignments().await?;
         let mut changing = Vec::new();
@@ -70,7 +70,7 @@ impl Plan {
             changing.extend(to_change(moving.get(&partition), partition, described, factor)?);
         }
         let is_lowering = changing.iter().any(|replicas| replicas.brokers.len() > factor);
-        if is_lowering {
+        if is_lowering || new_min_isr.is_some() {
             let min_isr = match new_min_isr {
                 Some(min_isr) => min_isr,
                 None => option(admin, ConfigResource::topic(topic), MIN_ISR_OPTION)

@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     /// Replay the letters that came from this topic. With --group, trust it beside the topics that the group reads. May be repeated.
     #[arg(long, value_name = "TOPIC")]
     source_topic: Vec<String>,
-    /// Only the letters that match, as in `consume --where`. Each filter has its own progress, so another filter can repeat letters.
+    /// Only the letters that match, as in `consume --where`. The progress keeps 4 KiB of filters; beyond that, another filter can repeat letters.
     #[arg(long = "where", value_name = "FILTER", conflicts_with = "group")]
     filter: Option<String>,
     /// Print where each letter would go, and send nothing.

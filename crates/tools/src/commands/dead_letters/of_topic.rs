@@ -72,7 +72,7 @@ fn list(summary: &Summary, arguments: &Arguments, context: &mut Context) {
 
 fn report_omitted(omitted: Omitted, context: &mut Context) {
     if omitted.done > 0 {
-        context.note(format!("Earlier runs have handled {}, which --from-beginning includes.", letters(omitted.done)));
+        context.note(format!("Earlier runs have handled {} of this topic, which --from-beginning includes.", letters(omitted.done)));
     }
     if omitted.not_json > 0 {
         context.warn(format!("--where finds no field in {} whose content is not JSON", letters(omitted.not_json)));
@@ -110,7 +110,9 @@ impl Run<'_> {
                 Some(name) => {
                     self.context.warn(format!("leaving {count} from {name}; if you expect that origin, add --source-topic {name}"))
                 }
-                None => self.context.warn(format!("leaving {count} without an origin; use --to-topic without --source-topic for those")),
+                None => {
+                    self.context.warn(format!("leaving {count} without an origin; when no others wait, send them with --to-topic alone"))
+                }
             }
         }
         if targets.is_empty() && !summary.origins.is_empty() {
@@ -155,8 +157,8 @@ impl Run<'_> {
         let result = self.send_all(&mut replay, total).await;
         let recorded = replay.record_all().await;
         outln!(self.context, "Replayed {}.", letters(replay.sent));
-        if self.arguments.filter.is_some() && replay.sent > 0 {
-            self.context.note("This progress belongs to this filter. A run with another filter, or with none, can repeat these letters.");
+        if replay.has_forgotten_filter() {
+            self.context.warn("the progress has no room for the oldest filter, so another run can repeat that filter's letters");
         }
         if let (Err(_), Err(error)) = (&result, &recorded) {
             self.context.warn(format!("the next run can repeat letters: {error}"));

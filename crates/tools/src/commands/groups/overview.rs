@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use milena_admin::lag::{GroupLag, Total};
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, GroupListing};
+use milena_operations::dead_letters::is_progress_group;
 
 use crate::arguments::join;
 use crate::commands::consumer_groups::overview::{known_total, up_to};
@@ -106,13 +107,19 @@ async fn read_share_group(admin: &Admin, id: &str, is_chosen: impl Fn(&str) -> b
     Ok(Reading { members: Some(members), topics, total, known: total })
 }
 
-/// An unknown lag comes first, and one that is only an upper bound after those that are known.
+/// An unknown lag comes first, and one that is only an upper bound after those that are known. The progress of replays comes last.
 pub(super) fn print(mut rows: Vec<Row>, context: &mut Context) {
     if rows.is_empty() {
         return outln!(context, "No groups.");
     }
-    rows.sort_by_key(|Row { reading: Reading { total, known, .. }, .. }| {
-        std::cmp::Reverse((total.unknown_partitions > 0, known.seconds as u64, known.records, total.records))
+    rows.sort_by_key(|Row { listing, reading: Reading { total, known, .. } }| {
+        std::cmp::Reverse((
+            !is_progress_group(&listing.id),
+            total.unknown_partitions > 0,
+            known.seconds as u64,
+            known.records,
+            total.records,
+        ))
     });
     let has_missed = rows.iter().any(|row| row.reading.total.missed > 0);
     let mut table =

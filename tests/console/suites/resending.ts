@@ -112,6 +112,17 @@ export function resending(): void {
     );
   });
 
+  it("returns a corrected letter to its origin, without the headers of its failure", async () => {
+    await page.goto(`${url}/dead-letters/orders-dlt?record=0-1`);
+    await click("Edit and resend");
+    await fill({ Value: '{"total": 13}' });
+    await inspect("resend-corrected-letter");
+    await click("Resend");
+    await see("Produced offset 1 of partition 5");
+    const [, copy] = await read("orders -p 5");
+    assert.deepEqual([copy.value, copy.headers.length], ['{"total":13}', 1]);
+  });
+
   it("reads binary headers and keys as integers on request", async () => {
     await page.goto(`${url}/topics/orders-dlt?record=0-0`);
     await see("As integer: 7");
@@ -121,6 +132,8 @@ export function resending(): void {
     await fill({ Filter: "int(headers.kafka_dlt-original-partition) > 4 and int(key) == 7" });
     await click("Search");
     await expectRows("Records", [/\s149$/]);
+    const [download] = await Promise.all([page.waitForEvent("download"), click("All as CSV")]);
+    assert.match(await readFile(await download.path(), "utf8"), /"base64:AAAAAAAAAAc=","149"/);
   });
 
   it("encodes a corrected value with the topic's schema", async () => {
@@ -160,9 +173,18 @@ export function resending(): void {
     await click("Resend");
     await see("Produced offset 4");
     assert.match(await tool(`consume shop.sales -p 0 -o 4:5 --proto ${proto}`), /"item":"coffee"/);
+    await write("shop.sales", [{ value: "unreadable" }]);
+    await page.goto(`${url}/topics/shop.sales?record=0-5`);
+    await click("Edit and resend");
+    await fill({ Value: '{"item": "fixed"}' });
+    await click("Resend");
+    await see("Produced offset 6");
+    assert.match(await tool(`consume shop.sales -p 0 -o 6:7 --proto ${proto}`), /"item":"fixed"/);
   });
 
   it("shows a group that does not advance as green on no page", async (test) => {
+    // This gives the progress of the replays a lag, which is no stall.
+    await write("orders-dlt", [{ value: "new" }]);
     await tool("group seek stuck --to start --topics shop.sales");
     const member = new Milena("consume", "shop.sales", "--group", "stuck", "-X", "enable.auto.commit=false", "-b", bootstrap);
     test.after(() => member.kill());
@@ -174,6 +196,7 @@ export function resending(): void {
       await page.goto(url + path);
       await page.locator(".badge.warn", { hasText: /Behind|Stalled|Not committing/ }).waitFor();
       assert.equal(await page.locator(".badge.good", { hasText: "Stable" }).count(), 0);
+      assert.equal(await page.getByText("No members").count(), 0);
       await inspect(`group-behind-${name}`);
     }
   });

@@ -7,6 +7,7 @@ use axum::extract::Query;
 use futures_util::future::join_all;
 use milena_admin::listing;
 use milena_client::admin::{Admin, GroupListing};
+use milena_operations::dead_letters::is_progress_group;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -126,5 +127,6 @@ fn totals(group: &Group, transactions: Vec<Cause>) -> Value {
     json!({
         "memberCount": members, "topics": group.topics(), "lag": group.lag(), "lagSeconds": group.lag_seconds(),
         "lagIsBound": group.lag_is_bound(), "missed": group.missed(), "causes": causes(group, transactions),
+        "isReplayProgress": is_progress_group(&group.id),
     })
 }

@@ -10,6 +10,7 @@ mod configs;
 mod connectors;
 mod dead_letters;
 mod deleted_topics;
+mod destination;
 mod groups;
 mod links;
 mod login;

@@ -65,7 +65,7 @@ pub(super) async fn replay_origin(
         let _permit = permit;
         let sent = send_for_a_while(&mut replay).await;
         replay.record_all().await?;
-        Ok(Json(json!({ "isComplete": sent?, "sent": replay.sent })))
+        Ok(Json(json!({ "isComplete": sent?, "sent": replay.sent, "hasForgottenFilter": replay.has_forgotten_filter() })))
     });
     task.await.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, error))?
 }

@@ -7,16 +7,15 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use milena_client::{ConsumerRecord, ProducerRecord, TopicPartition};
 use milena_schema::wire;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::destination::{Data, Destination};
 use super::topics::user_topic;
 use super::{Named, done};
 use crate::failure::{Failure, Reply, Result, all};
@@ -25,7 +24,7 @@ use crate::records::export::{self, Selection};
 use crate::records::outcome::{Outcomes, Unmarked};
 use crate::records::scan::{Request, Scan};
 use crate::records::view::{DETAIL, record_json};
-use crate::registry::{self, Schemas};
+use crate::registry::Schemas;
 use crate::session::{Session, User};
 use crate::{App, records};
 
@@ -60,16 +59,6 @@ pub(super) struct NewRecord {
     /// Confirms plain text for a topic that has a schema.
     #[serde(default, rename = "skipSchema")]
     skips_schema: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Data {
-    Null,
-    Text(String),
-    Base64(String),
-    /// JSON, to be encoded with the latest schema of the topic.
-    Schema(String),
 }
 
 pub(super) async fn scan(
@@ -158,44 +147,28 @@ fn stream(bytes: Bytes, permit: OwnedSemaphorePermit) -> Body {
     Body::from_stream(futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)))
 }
 
-pub(super) async fn produce(User(session): User, Query(Named { name }): Query<Named>, Json(new): Json<NewRecord>) -> Reply {
-    check_destination(&session, &name, new.partition).await?;
+pub(super) async fn produce(
+    State(app): State<Arc<App>>,
+    User(session): User,
+    Query(Named { name }): Query<Named>,
+    Json(new): Json<NewRecord>,
+) -> Reply {
+    let destination = Destination { app: &app, session: &session, topic: &name };
+    destination.check(new.partition).await?;
     for (data, part) in [(&new.key, wire::Part::Key), (&new.value, wire::Part::Value)] {
-        if matches!(data, Some(Data::Text(_))) && !new.skips_schema {
-            refuse_text_for_schema(&session, &name, part).await?;
+        if let Some(Data::Text(text)) = data
+            && !new.skips_schema
+        {
+            destination.refuse_unencoded(part, text.as_bytes()).await?;
         }
     }
-    let key = Data::bytes(new.key, wire::Part::Key, None, &name, &session).await?;
-    let value = Data::bytes(new.value, wire::Part::Value, new.message, &name, &session).await?;
+    let key = destination.encode(wire::Part::Key, new.key.unwrap_or(Data::Null), None).await?;
+    let value = destination.encode(wire::Part::Value, new.value.unwrap_or(Data::Null), new.message).await?;
     let record = key.iter().fold(ProducerRecord::new(&name), ProducerRecord::key);
     let record = value.iter().fold(record, ProducerRecord::value);
     let record = new.partition.into_iter().fold(record, ProducerRecord::partition);
     let record = new.headers.iter().fold(record, |record, (name, value)| record.header(name, Some(value.as_bytes())));
     records::produce(&session.client, &name, record).await
-}
-
-/// A producer would create a missing topic, and wait for a missing partition.
-pub(super) async fn check_destination(session: &Session, name: &str, partition: Option<i32>) -> Result<()> {
-    let topic = user_topic(session, name).await.map_err(|failure| match failure.status {
-        StatusCode::NOT_FOUND => Failure::not_found(format_args!("topic {name} does not exist")),
-        _ => failure,
-    })?;
-    match partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
-        Some(index) => Err(Failure::invalid(format_args!("topic {name} has no partition {index}"))),
-        None => Ok(()),
-    }
-}
-
-/// A registry that cannot be read must not block topics without a schema. The dialog warns of that case.
-pub(super) async fn refuse_text_for_schema(session: &Session, topic: &str, part: wire::Part) -> Result<()> {
-    let subject = format!("{topic}-{}", part.name());
-    match registry::get(session.registry().as_ref(), &["subjects", &subject, "versions", "latest"], &[]).await {
-        Ok(Some(_)) => Err(Failure::invalid(format_args!(
-            "the subject {subject} has a schema, and consumers that expect it cannot read plain text; encode the {} with it, or set skipSchema",
-            part.name()
-        ))),
-        Ok(None) | Err(_) => Ok(()),
-    }
 }
 
 pub(super) async fn delete_all(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
@@ -213,25 +186,5 @@ impl Address {
             return Err(Failure::not_found(format_args!("topic {} has no partition {}", self.name, self.partition)));
         }
         records::read_one(&session.client, TopicPartition::new(&self.name, self.partition), self.offset).await
-    }
-}
-
-impl Data {
-    pub(super) async fn bytes(
-        data: Option<Self>,
-        part: wire::Part,
-        message: Option<String>,
-        topic: &str,
-        session: &Session,
-    ) -> Result<Option<Vec<u8>>> {
-        match data {
-            None | Some(Self::Null) => Ok(None),
-            Some(Self::Text(text)) => Ok(Some(text.into_bytes())),
-            Some(Self::Base64(text)) => BASE64_STANDARD
-                .decode(text.split_whitespace().collect::<String>())
-                .map(Some)
-                .map_err(|error| Failure::invalid(format_args!("the {} is not valid Base64: {error}", part.name()))),
-            Some(Self::Schema(json)) => registry::encode(session.registry().as_ref(), topic, part, json, message).await.map(Some),
-        }
     }
 }

@@ -6,12 +6,14 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_operations::dead_letters::Letter;
 use milena_schema::wire::{Framed, Part};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::destination::{Data, Destination};
 use super::merged;
-use super::records::{Address, Data, check_destination, refuse_text_for_schema};
+use super::records::Address;
 use crate::failure::{Failure, Reply, Result};
 use crate::records::decode::hex_digits;
 use crate::records::draft::Draft;
@@ -59,11 +61,10 @@ struct Original {
     schemas: Schemas,
 }
 
-/// A record on its way to `topic`.
+/// A record on its way to its destination.
 struct Outgoing<'a> {
-    session: &'a Session,
+    destination: Destination<'a>,
     original: &'a Original,
-    topic: &'a str,
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     skips_schema: bool,
 }
@@ -75,7 +76,10 @@ pub(super) async fn draft(State(app): State<Arc<App>>, User(session): User, Quer
     blocking(move || {
         let headers: Value =
             original.record.headers().map(|(name, value)| format!("{}={}", shown(name), shown(value.unwrap_or_default()))).collect();
-        Ok(Json(merged(original.draft(Part::Value)?, json!({ "key": original.draft(Part::Key)?, "headers": headers }))))
+        Ok(Json(merged(
+            original.draft(Part::Value)?,
+            json!({ "key": original.draft(Part::Key)?, "headers": headers, "ownHeaders": original.own_headers() }),
+        )))
     })
     .await
 }
@@ -87,7 +91,7 @@ pub(super) async fn resend(
     Json(edit): Json<Edit>,
 ) -> Reply {
     let _permit = records::reader_permit(&app).await?;
-    send(&session, &Original::read(&app, &session, &address).await?, edit).await
+    send(&app, &session, &Original::read(&app, &session, &address).await?, edit).await
 }
 
 pub(super) async fn delete_key(State(app): State<Arc<App>>, User(session): User, Query(address): Query<Address>) -> Reply {
@@ -96,20 +100,23 @@ pub(super) async fn delete_key(State(app): State<Arc<App>>, User(session): User,
     if original.record.key().is_none() {
         return Err(Failure::invalid("the record has no key"));
     }
-    send(&session, &original, Edit { value: Some(Content::New(Data::Null)), ..Edit::default() }).await
+    // With the headers of a failure, a replay would send the tombstone to the letter's origin.
+    let headers = Some(original.own_headers().into_iter().map(Header::Stored).collect());
+    send(&app, &session, &original, Edit { value: Some(Content::New(Data::Null)), headers, ..Edit::default() }).await
 }
 
 /// The copy has the current time, because retention could delete one with the original's at once.
-async fn send(session: &Session, original: &Original, edit: Edit) -> Reply {
+async fn send(app: &App, session: &Session, original: &Original, edit: Edit) -> Reply {
     let stored = &original.record;
     let topic = edit.topic.as_deref().unwrap_or(stored.topic());
     let partition = edit.partition.or((topic == stored.topic() && !edit.by_key).then_some(stored.partition()));
-    check_destination(session, topic, partition).await?;
+    let destination = Destination { app, session, topic };
+    destination.check(partition).await?;
     let mut headers = Vec::from_iter(stored.headers());
     if let Some(edited) = &edit.headers {
         headers = edited.iter().map(|header| header.resolve(&headers)).collect::<Result<_>>()?;
     }
-    let mut outgoing = Outgoing { session, original, topic, headers, skips_schema: edit.skip_schema };
+    let mut outgoing = Outgoing { destination, original, headers, skips_schema: edit.skip_schema };
     let key = outgoing.encode(Part::Key, edit.key, None).await?;
     let value = outgoing.encode(Part::Value, edit.value, edit.message).await?;
     let mut record = partition.into_iter().fold(ProducerRecord::new(topic), ProducerRecord::partition);
@@ -125,7 +132,7 @@ impl Outgoing<'_> {
     /// Refuses bytes without a schema ID for a topic that has a schema, unless that topic has them already or the user gives them in Base64.
     async fn encode(&mut self, part: Part, edit: Option<Content>, message: Option<String>) -> Result<Option<Vec<u8>>> {
         let is_checked = match &edit {
-            None => self.topic != self.original.record.topic(),
+            None => self.destination.topic != self.original.record.topic(),
             Some(Content::Edited(draft)) => !draft.is_base64(),
             Some(Content::New(data)) => matches!(data, Data::Text(_)),
         };
@@ -137,11 +144,11 @@ impl Outgoing<'_> {
         let bytes = match edit {
             None => content(part, &original.record).map(<[u8]>::to_vec),
             Some(Content::Edited(draft)) => Some(blocking(move || draft.bytes(part, &original.record, &original.schemas)).await?),
-            Some(Content::New(data)) => Data::bytes(Some(data), part, message, self.topic, self.session).await?,
+            Some(Content::New(data)) => self.destination.encode(part, data, message).await?,
         };
         let lacks_id = bytes.as_ref().is_some_and(|bytes| Framed::read(bytes, part.find_header(self.headers.iter().copied())).is_err());
         if is_checked && lacks_id && !self.skips_schema {
-            refuse_text_for_schema(self.session, self.topic, part).await?;
+            self.destination.refuse_unencoded(part, bytes.as_deref().unwrap_or_default()).await?;
         }
         Ok(bytes)
     }
@@ -164,6 +171,12 @@ impl Original {
         let schemas = Schemas::new(app, session);
         schemas.look_up(std::slice::from_ref(&record)).await;
         Ok(Self { record, schemas })
+    }
+
+    /// The indexes of the headers that no failure has added.
+    fn own_headers(&self) -> Vec<usize> {
+        let letter = Letter::new(self.record.clone());
+        self.record.headers().enumerate().filter(|(_, (name, _))| !letter.is_added(name)).map(|(index, _)| index).collect()
     }
 
     fn draft(&self, part: Part) -> Result<Value> {

@@ -1,14 +1,18 @@
 //! The subjects and versions of the schema registry.
 
+use std::sync::Arc;
+
 use axum::Json;
-use axum::extract::Query;
+use axum::extract::{Query, State};
 use milena_schema::client::Method;
 use milena_schema::wire::Part;
 use milena_schema::{Format, Reference, file};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::destination::Destination;
 use super::{Named, Paging, done};
+use crate::App;
 use crate::failure::{Failure, Reply, Result};
 use crate::registry::{get, send, templates};
 use crate::session::User;
@@ -58,11 +62,15 @@ pub(super) async fn version(User(session): User, Query(Version { name, version }
 }
 
 /// The latest version of the subjects of a topic's keys and values.
-pub(super) async fn of_topic(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
+pub(super) async fn of_topic(State(app): State<Arc<App>>, User(session): User, Query(Named { name }): Query<Named>) -> Reply {
     let registry = session.registry();
+    let destination = Destination { app: &app, session: &session, topic: &name };
     let latest = async |part: Part| {
-        let entry = get(registry.as_ref(), &["subjects", &format!("{name}-{}", part.name()), "versions", "latest"], &[]).await?;
-        let Some(entry) = entry else { return Ok(Value::Null) };
+        let Some(entry) = destination.latest(part).await? else {
+            let Some(file) = destination.file(part) else { return Ok(Value::Null) };
+            let templates = Value::from_iter(file.schema.template(&file.indexes).map(|text| json!({ "message": null, "text": text })));
+            return Ok(json!({ "format": Format::Protobuf, "id": null, "templates": templates }));
+        };
         let id = entry["id"].as_i64().and_then(|id| i32::try_from(id).ok()).unwrap_or_default();
         // Producing reports a schema that cannot be parsed.
         let templates = templates(registry.as_ref(), &name, part, id).await.ok().flatten().unwrap_or_else(|| json!([]));

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use milena_admin::lag::{self, Backlog, Progress};
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing, OffsetSpec, TopicDescription};
+use milena_operations::dead_letters::is_progress_group;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
@@ -114,7 +115,7 @@ impl Group {
         let known = || self.partitions.values().filter(|it| self.is_empty() || !it.lacks_commit());
         let seconds = known().filter_map(|it| it.lag_seconds).fold(0.0, f64::max);
         let is_unknown = self.members.is_none() || self.lag().is_none() && !self.partitions.is_empty();
-        (is_unknown, seconds as u64, known().filter_map(|it| it.lag).fold(0, i64::saturating_add), self.lag())
+        (!is_progress_group(&self.id), is_unknown, seconds as u64, known().filter_map(|it| it.lag).fold(0, i64::saturating_add), self.lag())
     }
 
     pub(crate) fn missed(&self) -> i64 {

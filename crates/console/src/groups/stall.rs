@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, TransactionFilter};
+use milena_operations::dead_letters::is_progress_group;
 use serde::Serialize;
 
 use super::{Group, Position};
@@ -23,6 +24,9 @@ pub(crate) struct Cause {
 
 /// The causes that apply to `group`, the most fundamental first. `transactions` is the result of [`open_transactions`].
 pub(crate) fn causes(group: &Group, transactions: Vec<Cause>) -> Vec<Cause> {
+    if is_progress_group(&group.id) {
+        return Vec::new();
+    }
     let mut causes = Vec::new();
     if let Some(offline) = named(group, |position| position.offline) {
         let detail = format!("No broker leads {offline}. Start a broker that has a replica.");

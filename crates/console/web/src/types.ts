@@ -57,6 +57,8 @@ export interface GroupSummary {
   lagSeconds: number | null;
   /** Whether the lag is only an upper bound, because members read a partition without a commit. */
   lagIsBound: boolean;
+  /** The group only records how far a dead-letter topic has been replayed. */
+  isReplayProgress: boolean;
   missed: number;
   causes: { title: string; detail: string }[];
   error?: string | null;

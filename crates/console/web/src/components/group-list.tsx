@@ -39,7 +39,7 @@ export function GroupsBehind() {
         {sentence(error.message)}
       </Notice>
     );
-  const behind = data?.items.filter((it) => it.error || (it.lag !== 0 && it.topics.length > 0)) ?? [];
+  const behind = data?.items.filter((it) => it.error || (it.lag !== 0 && it.topics.length > 0 && !it.isReplayProgress)) ?? [];
   const columns = COLUMNS.map((column) => (column.title === "Group" ? { ...column, title: "Groups with lag" } : column));
   return (
     <>

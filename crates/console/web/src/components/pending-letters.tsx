@@ -79,10 +79,7 @@ function Counts({ letters }: { letters: Letters }) {
         <Table label="Waiting letters" columns={columns} rows={rows} id={(it) => JSON.stringify([it.origin, it.cause])} />
       )}
       {omitted.done > 0 && (
-        <p class="muted">
-          Earlier replays{letters.where && " with this filter"} have handled {plural(omitted.done, "letter")}. The records below include
-          them.
-        </p>
+        <p class="muted">Earlier replays have handled {plural(omitted.done, "letter")}. The records below include them.</p>
       )}
     </>
   );
@@ -103,15 +100,20 @@ function ReplayOrigin({ letters, origin, summary }: { letters: Letters; origin: 
   const replay = async () => {
     let total = sent;
     let isComplete = false;
+    let warning = "";
     while (!isComplete && isOpen.current) {
       const target = url("dead-letters/replay-origin", { ...letters, to: to.trim() });
-      const step = await request<{ sent: number; isComplete: boolean }>("POST", target, { origin, ends: summary.ends });
+      const step = await request<{ sent: number; isComplete: boolean; hasForgottenFilter: boolean }>("POST", target, {
+        origin,
+        ends: summary.ends,
+      });
       total += step.sent;
       isComplete = step.isComplete;
       setSent(total);
+      if (step.hasForgottenFilter) warning = " The progress has no room for the oldest filter, whose letters count as waiting again.";
     }
     if (!isOpen.current) refresh();
-    return `${isComplete ? "Replayed" : "Stopped after sending"} ${plural(total, "letter")} to ${to.trim()}.`;
+    return `${isComplete ? "Replayed" : "Stopped after sending"} ${plural(total, "letter")} to ${to.trim()}.${warning}`;
   };
   const hint =
     to.trim() === origin
@@ -125,8 +127,7 @@ function ReplayOrigin({ letters, origin, summary }: { letters: Letters; origin: 
       </Field>
       {letters.where ? (
         <Notice tone="info">
-          Only the letters that match <code class="wrap">{letters.where}</code> are sent. A replay with another filter, or with none, can
-          repeat them.
+          Only the letters that match <code class="wrap">{letters.where}</code> are sent. The others keep waiting.
         </Notice>
       ) : (
         <p class="muted">This covers every cause. Of the search below, only Filter narrows a replay.</p>

@@ -9,7 +9,6 @@ import { editedHeaders, type RecordDraft, usePart } from "../records/draft";
 import { indentedText } from "../records/payload";
 import { type KafkaRecord, recordsChanged, type SchemaName } from "../records/scan";
 import { setQuery } from "../router";
-import { useSession } from "../session";
 
 /** A Protobuf schema has a template for each of its messages. */
 type TopicSchema = SchemaName & { templates: { message: string | null; text: string }[] };
@@ -21,6 +20,8 @@ export interface Original {
   address: Address;
   draft: RecordDraft;
   cause: KafkaRecord["cause"];
+  /** Proposes the origin as the topic, and leaves out the headers of the failure. */
+  isLetter: boolean;
 }
 
 /** Sends the request, and returns the message for its result. */
@@ -38,9 +39,9 @@ function usualPartition(topic: string, original?: Original): string {
 }
 
 export function Produce({ name, original }: { name: string; original?: Original }) {
-  const [typedTopic, setTopic] = useState(name);
+  const [typedTopic, setTopic] = useState(original?.isLetter ? (original.cause?.topic ?? "") : name);
   const topic = typedTopic.trim();
-  const target = useSession().hasRegistry && topic !== "" ? url("topic/schemas", { name: topic }) : undefined;
+  const target = topic !== "" ? url("topic/schemas", { name: topic }) : undefined;
   const loaded = useApi<TopicSchemas>(target, { poll: false });
   const schemas = loaded.data?.topic === topic ? loaded.data : undefined;
   const isLoading = target !== undefined && !schemas && !loaded.error;
@@ -48,7 +49,9 @@ export function Produce({ name, original }: { name: string; original?: Original 
   const value = usePart("value", { draft: original?.draft, schema: schemas?.value, isMoved: topic !== name });
   const skipSchema = key.skipsSchema || value.skipsSchema;
   const storedHeaders = original?.draft.headers ?? [];
-  const [headers, setHeaders] = useState(storedHeaders.join("\n"));
+  const [headers, setHeaders] = useState(
+    storedHeaders.filter((_, index) => !original?.isLetter || original.draft.ownHeaders.includes(index)).join("\n"),
+  );
   const [typedPartition, setPartition] = useState<string>();
   const partition = typedPartition ?? usualPartition(topic, original);
   const templates = value.format === "schema" ? (schemas?.value?.templates ?? []) : [];
@@ -83,7 +86,10 @@ export function Produce({ name, original }: { name: string; original?: Original 
       )}
       <div class="columns">
         {original && (
-          <Field label="Topic" hint="The original record stays.">
+          <Field
+            label="Topic"
+            hint={original.isLetter ? "Check this topic. The letter keeps waiting for a replay." : "The original record stays."}
+          >
             <Input required value={typedTopic} set={setTopic} />
           </Field>
         )}

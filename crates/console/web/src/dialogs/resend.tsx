@@ -9,9 +9,9 @@ import { Preview } from "../records/payload";
 import type { Payload } from "../records/scan";
 import { type Address, type Original, Produce, produce } from "./produce";
 
-export function Resend({ address, cause }: Omit<Original, "draft">) {
+export function Resend({ address, cause, isLetter }: Omit<Original, "draft">) {
   const draft = useApi<RecordDraft>(url("topic/draft", address), { poll: false });
-  if (draft.data) return <Produce name={address.name} original={{ address, cause, draft: draft.data }} />;
+  if (draft.data) return <Produce name={address.name} original={{ address, cause, isLetter, draft: draft.data }} />;
   return (
     <Dialog title="Edit and resend" class="wide">
       <div class="body">

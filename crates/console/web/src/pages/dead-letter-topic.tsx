@@ -44,7 +44,7 @@ export function DeadLetterTopic({ name }: { name: string }) {
         {(data) => (
           <>
             <PendingLetters name={name} />
-            <RecordBrowser topic={name} partitions={data.partitions} columns={columns} isWritable={!data.internal} />
+            <RecordBrowser topic={name} partitions={data.partitions} columns={columns} isWritable={!data.internal} hasLetters />
           </>
         )}
       </Loaded>

@@ -61,11 +61,13 @@ interface Props {
   partitions: number;
   /** Whether a record can be sent again. */
   isWritable?: boolean;
+  /** Whether the records are shown as dead letters. */
+  hasLetters?: boolean;
   /** Those after the timestamp. */
   columns?: Column<KafkaRecord>[];
 }
 
-export function RecordBrowser({ topic, partitions, isWritable = false, columns = COLUMNS }: Props) {
+export function RecordBrowser({ topic, partitions, isWritable = false, hasLetters = false, columns = COLUMNS }: Props) {
   const request = useScanRequest();
   const { scan, stop, restart, more } = useScan(topic, request);
   const isLive = request.start === "live";
@@ -120,6 +122,7 @@ export function RecordBrowser({ topic, partitions, isWritable = false, columns =
             offset={Number(opened[2])}
             decoders={request.decoders}
             isWritable={isWritable}
+            isLetter={hasLetters}
             addColumn={addColumn}
           />
         </CloseContext.Provider>

@@ -39,6 +39,12 @@ function fieldCell(text: string | null): string {
  */
 function cell(bytes: Bytes): string {
   if (bytes === null) return "";
-  const text = typeof bytes === "string" ? bytes : `base64:${bytes.base64}`;
+  const text = typeof bytes === "string" ? printable(bytes) : `base64:${bytes.base64}`;
   return `"${text.replace(/(^|[;\t\r\n])([ "]*[=+\-@])/g, "$1'$2").replaceAll('"', '""')}"`;
+}
+
+/** Valid UTF-8 with control characters, such as a small binary integer, is binary data too. */
+function printable(text: string): string {
+  if (!/[^\P{Cc}\t\r\n]/u.test(text)) return text;
+  return `base64:${btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""))}`;
 }

@@ -55,10 +55,11 @@ interface Props {
   offset: number;
   decoders: Decoders;
   isWritable: boolean;
+  isLetter: boolean;
   addColumn: (path: string) => void;
 }
 
-export function RecordDetail({ topic, partition, offset, decoders, isWritable, addColumn }: Props) {
+export function RecordDetail({ topic, partition, offset, decoders, isWritable, isLetter, addColumn }: Props) {
   const { readOnly } = useSession();
   const address = { name: topic, partition, offset };
   const record = useApi<KafkaRecord>(url("topic/record", { ...address, ...decoders }), { poll: false });
@@ -79,9 +80,9 @@ export function RecordDetail({ topic, partition, offset, decoders, isWritable, a
               {isWritable && !readOnly && (
                 <div class="actions">
                   <Action label="Edit and resend" icon={Pencil}>
-                    <Resend address={address} cause={cause} />
+                    <Resend address={address} cause={cause} isLetter={isLetter} />
                   </Action>
-                  {key && value && (
+                  {key && value && !isLetter && (
                     <Action label="Delete this key" icon={Trash2} class="danger">
                       <DeleteKey address={address} payload={key} />
                     </Action>

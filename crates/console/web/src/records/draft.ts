@@ -15,7 +15,7 @@ export interface Draft {
   hasSchemaId: boolean;
 }
 
-export type RecordDraft = Draft & { key: Draft; headers: string[] };
+export type RecordDraft = Draft & { key: Draft; headers: string[]; ownHeaders: number[] };
 
 const STORED_FORMS = {
   text: "Text, as stored",
@@ -40,7 +40,9 @@ export function usePart(part: "key" | "value", { draft, schema, isMoved }: Origi
   const [text, setText] = useState(original);
   const [chosen, setFormat] = useState(draft?.isNull && part === "value" ? "null" : "");
   const isEdited = text !== original;
-  const lacksSchema = Boolean(schema) && !stored?.hasSchemaId && (isEdited || isMoved);
+  // Protobuf from a file has no schema ID, so the server checks whether those bytes decode.
+  const isEncoded = schema?.id === null ? stored?.form === "schema" || stored?.form === "base64" : stored?.hasSchemaId;
+  const lacksSchema = Boolean(schema) && !isEncoded && (isEdited || isMoved);
   // An unedited key keeps its bytes, which identify its records.
   const staysAsStored = stored && (!lacksSchema || stored.form === "base64" || (part === "key" && !isEdited));
 

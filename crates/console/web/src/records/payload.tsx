@@ -43,7 +43,7 @@ export function Content({ payload, choose }: { payload: Payload; choose?: (steps
 }
 
 export function schemaLabel({ format, id }: SchemaName): string {
-  return `${SCHEMA_FORMATS.find(([name]) => name === format)?.[1] ?? format}, ID ${id}`;
+  return `${SCHEMA_FORMATS.find(([name]) => name === format)?.[1] ?? format}${id === null ? "" : `, ID ${id}`}`;
 }
 
 function isJson(text: string): boolean {

@@ -20,10 +20,10 @@ export interface Payload {
   schema?: SchemaName;
 }
 
-/** The format of a schema, and its ID or GUID. */
+/** The format of a schema, and its ID or GUID. A .proto file has neither. */
 export interface SchemaName {
   format: string;
-  id: number | string;
+  id: number | string | null;
 }
 
 export type Decoders = Record<"key" | "value", string>;

@@ -122,7 +122,7 @@ export function SearchForm({ partitions, restart }: { partitions: number; restar
               type="datetime-local"
               step={1}
               min="1970-01-02T00:00"
-              title="Local time"
+              title="Each partition ends before its first record at or after this local time."
               disabled={from === "live"}
               value={until}
               set={setUntil}

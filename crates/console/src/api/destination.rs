@@ -1,0 +1,90 @@
+//! The topic that receives a new or a resent record, and its schemas. A subject in the registry precedes a `.proto` file.
+
+use axum::http::StatusCode;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use milena_schema::proto_file;
+use milena_schema::wire::Part;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::topics::user_topic;
+use crate::failure::{Failure, Result};
+use crate::proto_files::Message;
+use crate::session::Session;
+use crate::{App, registry};
+
+/// A key or value as the user has typed it.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Data {
+    Null,
+    Text(String),
+    Base64(String),
+    /// JSON, to be encoded with the topic's schema.
+    Schema(String),
+}
+
+pub(super) struct Destination<'a> {
+    pub(super) app: &'a App,
+    pub(super) session: &'a Session,
+    pub(super) topic: &'a str,
+}
+
+impl Destination<'_> {
+    /// A producer would create a missing topic, and wait for a missing partition.
+    pub(super) async fn check(&self, partition: Option<i32>) -> Result<()> {
+        let name = self.topic;
+        let topic = user_topic(self.session, name).await.map_err(|failure| match failure.status {
+            StatusCode::NOT_FOUND => Failure::not_found(format_args!("topic {name} does not exist")),
+            _ => failure,
+        })?;
+        match partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {
+            Some(index) => Err(Failure::invalid(format_args!("topic {name} has no partition {index}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The latest version of the topic's subject, if there is a registry and it has that subject.
+    pub(super) async fn latest(&self, part: Part) -> Result<Option<Value>> {
+        let Some(client) = self.session.registry() else { return Ok(None) };
+        registry::get(Some(&client), &["subjects", &format!("{}-{}", self.topic, part.name()), "versions", "latest"], &[]).await
+    }
+
+    pub(super) fn file(&self, part: Part) -> Option<&Message> {
+        self.app.settings.proto_files.message(self.topic, part)
+    }
+
+    /// For `bytes` without a schema ID. A registry that cannot be read must not block topics without a schema; the dialog warns of that case.
+    pub(super) async fn refuse_unencoded(&self, part: Part, bytes: &[u8]) -> Result<()> {
+        let owner = if let Ok(Some(_)) = self.latest(part).await {
+            format!("the subject {}-{}", self.topic, part.name())
+        } else if self.file(part).is_some_and(|file| proto_file::decode(&file.schema, &file.indexes, bytes).is_err()) {
+            format!("the topic {}", self.topic)
+        } else {
+            return Ok(());
+        };
+        Err(Failure::invalid(format_args!(
+            "{owner} has a schema, and consumers that expect it cannot read plain text; encode the {} with it, or set skipSchema",
+            part.name()
+        )))
+    }
+
+    /// `message` chooses among the messages of a registered Protobuf schema.
+    pub(super) async fn encode(&self, part: Part, data: Data, message: Option<String>) -> Result<Option<Vec<u8>>> {
+        let bytes = match data {
+            Data::Null => return Ok(None),
+            Data::Text(text) => text.into_bytes(),
+            Data::Base64(text) => BASE64_STANDARD
+                .decode(text.split_whitespace().collect::<String>())
+                .map_err(|error| Failure::invalid(format_args!("the {} is not valid Base64: {error}", part.name())))?,
+            Data::Schema(json) => match self.file(part) {
+                Some(file) if self.latest(part).await?.is_none() => {
+                    file.schema.encode_json(&json, &file.indexes).map_err(Failure::invalid)?
+                }
+                _ => registry::encode(self.session.registry().as_ref(), self.topic, part, json, message).await?,
+            },
+        };
+        Ok(Some(bytes))
+    }
+}
